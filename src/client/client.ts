@@ -122,8 +122,8 @@ export class KvsClient extends Locks {
     const askKey: AskKey = (kind, key, value, read) => {
       return this.ask(this.operation(kind, key, value, { context: factory.viewContext }), read);
     };
-    const writeUnder: WriteUnder = async (key, value, lock) =>
-      this.transactions.write(key, value, await this.locked.partOf(lock));
+    const writeUnder: WriteUnder = async (key, value, lease, lock) =>
+      this.transactions.write(key, value, lease, await this.locked.partOf(lock));
     this.orderedSpaces =
       orderedSpaces ?? new OrderedSpaces({ ask, askKey, writeUnder }, timeoutMs, views, this.admin);
   }

@@ -7,6 +7,7 @@ import {
   OperationKind,
   type Result,
 } from '../core/common/operation.js';
+import type { LeaseId } from '../core/common/ordered.js';
 import { keyIn } from '../core/view/namespace.js';
 import { KvsError } from '../transport/kvs-error.js';
 import { keyFrom } from './arguments.js';
@@ -25,9 +26,14 @@ export class Transactions {
     private readonly timeoutMs: number,
   ) {}
 
-  /** Writes one key under a lock; null deletes it. */
-  write(key: Key, value: Uint8Array | null, lock: ConditionalWrite): Promise<Committed> {
-    return this.commit([{ key, value, condition: ConditionKind.None, ifVersion: 0 }], lock);
+  /** Writes one key under a lock; null deletes it. `lease`: 0 for none. */
+  write(
+    key: Key,
+    value: Uint8Array | null,
+    lease: LeaseId,
+    lock: ConditionalWrite,
+  ): Promise<Committed> {
+    return this.commit([{ key, value, condition: ConditionKind.None, ifVersion: 0, lease }], lock);
   }
 
   /** `lock`: see `lockOf`. Conflicts with other transactions are retried, with jitter. */

@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer';
 import { createHash } from 'node:crypto';
 
 import type { BucketId, Key, Version } from '../core/common/ids.js';
@@ -11,6 +12,8 @@ const DIGEST_CHARACTERS = 10_000;
 function sha256(text: string): string {
   return createHash('sha256').update(text, 'latin1').digest('hex');
 }
+
+const NO_BYTES = new Uint8Array(0);
 
 export type Records = Map<BucketId, Map<Key, StoredRecord>>;
 
@@ -113,6 +116,14 @@ export class SimulatedStore implements StateStore {
     const { version = 0 } = this.live.get(bucket)?.get(record.key) ?? {};
     this.write({ bucket, key: record.key, record });
     return version;
+  }
+
+  append(bucket: BucketId, record: StoredRecord): void {
+    const { key, value, version } = record;
+    const before = this.get(bucket, key);
+    if ((before?.version ?? 0) >= version) return;
+    const whole = Buffer.concat([before?.value ?? NO_BYTES, value]);
+    this.write({ bucket, key, record: { key, value: whole, version } });
   }
 
   remove(bucket: BucketId, key: Key): void {

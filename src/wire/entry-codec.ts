@@ -132,13 +132,13 @@ function keptPart(frame: Buffer, start: number, end: number): Buffer {
 const CLIENT = 50;
 /**
  * Most bytes of each field that follows the ballot of a set or delete. A field of bytes begins with
- * its length, which takes 1 to 3 bytes.
+ * its length, which takes 1 to 4 bytes.
  */
 const PLAIN = new Uint32Array(128);
 for (const tag of [32, 40, 56, 64, 96]) PLAIN[tag] = 8;
 PLAIN[CLIENT] = 1 + RANGES.Entry.client.most;
 PLAIN[74] = 2 + RANGES.Entry.key.most;
-PLAIN[82] = 3 + RANGES.Entry.value.most;
+PLAIN[82] = 4 + RANGES.Entry.value.most;
 
 /** True for an entry that writes one key. */
 function isWrite(kind: number): boolean {

@@ -1,12 +1,22 @@
+import { Buffer } from 'node:buffer';
+
+import { KeptVersion } from '../core/common/kept-version.js';
 import type {
   KeyRange,
   KeyVersion,
   OrderedAnswer,
   OrderedRequest,
 } from '../core/common/ordered.js';
+import { WireError } from './binary.js';
 import type { HotReader } from './protobuf-reader.js';
-import type { HotWriter } from './protobuf-writer.js';
+import { HotWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
+import {
+  type ReceivedRecord,
+  ReceivedStep,
+  type ReceivedVersion,
+  versionOf,
+} from './received-step.js';
 
 /**
  * Converts reads and watches of ordered namespaces and their answers directly between bytes and
@@ -36,7 +46,8 @@ const Watch = { range: 10, after: 16, waitMs: 24, previous: 32 };
 const OVERHEAD_BYTES = 64;
 /** Usual size of a version beside its key and value. */
 const VERSION_BYTES = 16;
-const EMPTY = new Uint8Array(0);
+const NO_BYTES = Buffer.alloc(0);
+const writer = new HotWriter();
 const MOST = {
   key: RANGES.KeyRange.start.most,
   limit: RANGES.OrderedRead.limit.most,
@@ -88,20 +99,44 @@ function guessOf(versions: readonly KeyVersion[]): number {
 }
 
 function writeVersions(out: HotWriter, tag: number, versions: readonly KeyVersion[]): void {
-  for (const { key, value, created, modified, writes, lease } of versions) {
-    const bytes = value ?? EMPTY;
-    const payload = key.length + bytes.length;
-    out.reserve(payload + OVERHEAD_BYTES);
-    const start = out.begin(tag, payload + VERSION_BYTES);
-    out.binary(Version.key, key);
-    out.bytes(Version.value, bytes);
-    out.boolean(Version.deleted, value === null);
-    out.number(Version.created, created);
-    out.number(Version.modified, modified);
-    out.number(Version.writes, writes);
-    out.number(Version.lease, lease);
-    out.end(start, payload + VERSION_BYTES);
+  for (const version of versions) {
+    if (version instanceof KeptVersion) {
+      const encoded = version.encoded ?? encode(version);
+      out.reserve(encoded.length + OVERHEAD_BYTES);
+      out.message(tag, encoded);
+      continue;
+    }
+    const guess = version.key.length + (version.value?.length ?? 0) + VERSION_BYTES;
+    out.reserve(guess + OVERHEAD_BYTES);
+    const start = out.begin(tag, guess);
+    writeVersion(out, version);
+    out.end(start, guess);
   }
+}
+
+/** Returns where the value ends. */
+function writeVersion(out: HotWriter, version: KeyVersion): number {
+  const { key, value, created, modified, writes, lease } = version;
+  out.binary(Version.key, key);
+  out.bytes(Version.value, value ?? NO_BYTES);
+  const valueEnd = out.at;
+  out.boolean(Version.deleted, value === null);
+  out.number(Version.created, created);
+  out.number(Version.modified, modified);
+  out.number(Version.writes, writes);
+  out.number(Version.lease, lease);
+  return valueEnd;
+}
+
+/** Encodes a version that will be sent again. */
+function encode(version: KeptVersion): Uint8Array {
+  const size = version.value?.length ?? 0;
+  writer.reserve(version.key.length + size + OVERHEAD_BYTES);
+  const valueEnd = writeVersion(writer, version);
+  // In memory of its own, because short buffers share theirs.
+  const encoded = new Uint8Array(writer.take());
+  version.encodeAs(encoded, valueEnd - size);
+  return encoded;
 }
 
 /** Reads the answer up to `input.end`. Returns null if the generated code must decode it. */
@@ -117,15 +152,18 @@ export function readAnswer(input: HotReader): OrderedAnswer | null {
     else if (tag === Answer.succeeded) succeeded = input.varint() !== 0;
     else if (tag === Answer.results) {
       input.end = input.lengthEnd();
-      const versions: KeyVersion[] = [];
+      const records: ReceivedRecord[] = [];
       let count = 0;
       while (input.at < input.end) {
         const field = input.varint();
-        if (field === Result.versions) versions.push(readVersion(input));
-        else if (field === Result.count) count = input.varint();
+        if (field === Result.versions) {
+          const version = readVersion(input);
+          if (!isRecord(version)) return null;
+          records.push(version);
+        } else if (field === Result.count) count = input.varint();
         else return null;
       }
-      results.push({ versions, count });
+      results.push(new ReceivedStep(records, count));
       input.end = end;
     } else if (tag === Answer.changes) {
       input.end = input.lengthEnd();
@@ -135,8 +173,8 @@ export function readAnswer(input: HotReader): OrderedAnswer | null {
       while (input.at < input.end) {
         const field = input.varint();
         if (field === Change.revision) changed = input.varint();
-        else if (field === Change.versions) versions.push(readVersion(input));
-        else if (field === Change.previous) previous.push(readVersion(input));
+        else if (field === Change.versions) versions.push(versionOf(readVersion(input)));
+        else if (field === Change.previous) previous.push(versionOf(readVersion(input)));
         else return null;
       }
       changes.push({ revision: changed, versions, previous });
@@ -146,11 +184,15 @@ export function readAnswer(input: HotReader): OrderedAnswer | null {
   return { revision, succeeded, results, changes, leases: [], buckets: [] };
 }
 
-function readVersion(input: HotReader): KeyVersion {
+function isRecord(version: ReceivedVersion): version is ReceivedRecord {
+  return version.value !== null;
+}
+
+function readVersion(input: HotReader): ReceivedVersion {
   const { end } = input;
   input.end = input.lengthEnd();
-  let key = '';
-  let value: Uint8Array = EMPTY;
+  let key: Buffer = NO_BYTES;
+  let value: Buffer = NO_BYTES;
   let isDeleted = false;
   let created = 0;
   let modified = 0;
@@ -158,30 +200,36 @@ function readVersion(input: HotReader): KeyVersion {
   let lease = 0;
   while (input.at < input.end) {
     const tag = input.varint();
+    if (tag > Version.lease) {
+      input.skip(tag);
+      continue;
+    }
+    // The number of the field or the length of its bytes, read at one place that V8 can inline.
+    const number = input.varint();
     switch (tag) {
       case Version.key:
-        key = input.binary();
+        key = input.copy(number);
         break;
       case Version.value:
-        value = input.bytes();
+        value = input.copy(number);
         break;
       case Version.deleted:
-        isDeleted = input.varint() !== 0;
+        isDeleted = number !== 0;
         break;
       case Version.created:
-        created = input.varint();
+        created = number;
         break;
       case Version.modified:
-        modified = input.varint();
+        modified = number;
         break;
       case Version.writes:
-        writes = input.varint();
+        writes = number;
         break;
       case Version.lease:
-        lease = input.varint();
+        lease = number;
         break;
       default:
-        input.skip(tag);
+        throw new WireError(`a version has a field with the wrong tag ${tag}`);
     }
   }
   input.end = end;

@@ -14,8 +14,10 @@ const PIECE_BYTES = 4000;
 export class HotReader {
   at = 0;
   end = 0;
-  /** A copied part of the buffer, from which short values are taken. */
-  private piece = EMPTY;
+  /** Memory of a copied part of the buffer, from which short values are taken. */
+  private piece: ArrayBufferLike = EMPTY.buffer;
+  /** Difference between a position in `piece` and the same one in the buffer. */
+  private shift = 0;
   private pieceStart = 0;
   private pieceEnd = 0;
   /** Kept here, because V8 is slow to return the memory of a view. */
@@ -72,20 +74,31 @@ export class HotReader {
 
   /** Returns a copy unless `lends` is set, so that no value keeps its whole frame in memory. */
   bytes(): Uint8Array {
+    if (!this.lends) return this.copy(this.varint());
     const end = this.lengthEnd();
     const start = this.at;
     this.at = end;
-    if (start === end) return EMPTY;
-    if (this.lends) return new Uint8Array(this.memory, this.offset + start, end - start);
+    return start === end ? EMPTY : new Uint8Array(this.memory, this.offset + start, end - start);
+  }
+
+  /** Returns a copy of the next bytes. */
+  copy(length: number): Buffer {
+    const start = this.at;
+    const end = start + length;
+    if (end > this.end) throw new WireError('the message ends too early');
+    if (length === 0) return EMPTY;
+    this.at = end;
     if (start < this.pieceStart || end > this.pieceEnd) this.copyPiece(start, end);
-    return this.piece.subarray(start - this.pieceStart, end - this.pieceStart);
+    return Buffer.from(this.piece, start + this.shift, length);
   }
 
   /** Copies several consecutive short values at once. They share the memory. */
   private copyPiece(start: number, end: number): void {
     const pieceEnd = Math.max(end, Math.min(start + PIECE_BYTES, this.buffer.length));
-    this.piece = Buffer.allocUnsafe(pieceEnd - start);
-    this.buffer.copy(this.piece, 0, start, pieceEnd);
+    const piece = Buffer.allocUnsafe(pieceEnd - start);
+    this.buffer.copy(piece, 0, start, pieceEnd);
+    this.piece = piece.buffer;
+    this.shift = piece.byteOffset - start;
     this.pieceStart = start;
     this.pieceEnd = pieceEnd;
   }

@@ -1,6 +1,7 @@
 import { causalHalf } from '../core/protocol/causal-record.js';
 import { LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
 import { MAX_EPOCH, MAX_INCARNATION, MAX_ORDINAL } from '../core/common/ids.js';
+import { KEPT_TTL } from '../core/common/operation.js';
 import { MOST_NAMESPACES } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
@@ -87,8 +88,6 @@ const NAMED_OR_NONE: Choice = { kind: 'choice', isOptional: true };
 /** Includes the four bytes that precede the key in a namespace. */
 const KEY = size(0, LIMITS.keyBytes + 4, Code.TooLarge);
 const VALUE = size(0, LIMITS.valueBytes, Code.TooLarge);
-/** Includes the eight bytes with the expiry time of a value in a namespace. */
-const STORED_VALUE = size(0, LIMITS.valueBytes + 8);
 /** Rows of ordered namespaces: each zero byte of a key is two, and some rows have many keys. */
 const ROW_NAME = size(0, 2 * LIMITS.keyBytes + 32);
 const ROW = size(0, LIMITS.orderedBytes);
@@ -218,7 +217,7 @@ const CONDITIONAL = { condition: NAMED_OR_NONE, ifVersion: NUMBER } as const;
 const NUMBERED = { client: CLIENT, clientSequence: NUMBER } as const;
 
 const OPERATIONS = {
-  Write: { key: KEY, value: VALUE, ...CONDITIONAL, ttlMs: whole(0, LIMITS.ttlMs + 1) },
+  Write: { key: KEY, value: VALUE, ...CONDITIONAL, ttlMs: whole(0, KEPT_TTL), lease: NUMBER },
   Seen: { server: SERVER, number: NUMBER },
   Context: { clock: CLOCK, seen: MEMBERS, epoch: EPOCH, ended: CLOCK },
   Operation: {
@@ -327,12 +326,7 @@ const LEADER = {
   RemoveServerRequest: { id: TEXT },
   ChangeViewRequest: { servers: SERVER_IDS },
   DrainServerRequest: { id: TEXT },
-  CreateNamespaceRequest: {
-    name: NAME,
-    mode: NAMED,
-    ttlMs: whole(0, LIMITS.ttlMs),
-    replicas: COUNT_OF_REPLICAS,
-  },
+  CreateNamespaceRequest: { name: NAME, mode: NAMED, ttlMs: TTL, replicas: COUNT_OF_REPLICAS },
   DeleteNamespaceRequest: { name: NAME },
   SteerRebalanceRequest: { rateBytes: NUMBER },
   PreviewPlacementRequest: { added: whole(0, LIMITS.servers), without: SERVER_IDS },
@@ -379,8 +373,9 @@ const PEERS = {
     client: CLIENT,
     clientSequence: NUMBER,
     resolvedBelow: NUMBER,
-    key: KEY,
-    value: STORED_VALUE,
+    key: ROW_NAME,
+    // A transaction of an ordered namespace is one value.
+    value: ROW,
     previous: NUMBER,
   },
   EntryWrite: { key: ROW_NAME, value: ROW },

@@ -64,6 +64,14 @@ export class MapStore implements StateStore {
     return version;
   }
 
+  append(bucket: BucketId, { key, value, version }: StoredRecord): void {
+    const before = this.buckets.get(bucket)?.get(key);
+    if (this.damaged.has(key)) throw new DamagedBucket(bucket, `${key} is damaged`, key);
+    if ((before?.version ?? 0) >= version) return;
+    const whole = Buffer.concat([before?.value ?? new Uint8Array(0), value]);
+    this.put(bucket, { key, value: whole, version });
+  }
+
   remove(bucket: BucketId, key: Key): void {
     this.buckets.get(bucket)?.delete(key);
   }
@@ -80,10 +88,15 @@ export class MapStore implements StateStore {
     // There is nothing to be fetched.
   }
 
-  page(bucket: BucketId, after: Key, limit: number): { records: StoredRecord[]; more: boolean } {
+  page(
+    bucket: BucketId,
+    after: Key,
+    limit: number,
+    isReverse = false,
+  ): { records: StoredRecord[]; more: boolean } {
     const rows = Array.from(this.buckets.get(bucket)?.values() ?? [])
-      .filter(({ key }) => key > after)
-      .toSorted((a, b) => (a.key < b.key ? -1 : 1));
+      .filter(({ key }) => (isReverse ? after === '' || key < after : key > after))
+      .toSorted((a, b) => (a.key < b.key !== isReverse ? -1 : 1));
     return { records: rows.slice(0, limit), more: rows.length > limit };
   }
 }
@@ -181,11 +194,12 @@ export class Node implements Outbox {
     limit: number,
     _bytes?: number,
     snapshot = 0,
+    isReverse = false,
   ): void {
     this.completes(() => {
       const store = snapshot > 0 ? this.kept.get(snapshot) : this.store;
       if (store === undefined) return { type: 'released', token };
-      return { type: 'scanned', token, ...store.page(bucket, after, limit) };
+      return { type: 'scanned', token, ...store.page(bucket, after, limit, isReverse) };
     });
   }
 

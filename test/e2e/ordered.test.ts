@@ -157,8 +157,12 @@ test('every strong write can depend on a lock', async () => {
   expect(writes).toBe(2);
   expect(await config.delete('b', { under: lock })).toEqual({ revision: 0, previous });
   const lease = await config.lease(60_000);
-  const leased = config.set('b', '3', { under: lock, lease: lease.id });
-  expect(await codeOf(leased)).toBe('INVALID');
+  const leased = { under: lock, lease: lease.id };
+  await config.set('b', '3', leased);
+  expect(await config.get('b')).toMatchObject({ lease: lease.id });
+  await lease.revoke();
+  expect(await config.get('b')).toBeNull();
+  expect(await codeOf(config.set('b', '4', leased))).toBe('LEASE_ENDED');
   await lock.release();
   expect(await codeOf(config.set('b', 'late', { under: lock }))).toBe('LOCK_LOST');
   expect(await config.get('b')).toBeNull();

@@ -116,7 +116,7 @@ test('unary calls and frames of every kind need the right permission for their k
   const { certsDir = '' } = cluster.clientOptions;
   const key = Buffer.from('k');
   const anonymous = { client: Buffer.alloc(0), clientSequence: 0 };
-  const write = { key, value: key, delete: false, condition: 0, ifVersion: 0, ttlMs: 0 };
+  const write = { key, value: key, delete: false, condition: 0, ifVersion: 0, ttlMs: 0, lease: 0 };
   type Done = (error: ServiceError | null) => void;
   const calls: Record<
     string,

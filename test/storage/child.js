@@ -55,6 +55,7 @@ async function changeEngine() {
     const action = random(1000);
     if (action === 0 && random(10) === 0) engine.clear(bucket);
     else if (action < 300) engine.remove(bucket, record(round).key);
+    else if (action < 400) engine.append(bucket, record(round));
     else engine.put(bucket, record(round));
     if (action === 1) void engine.ingest(COPIED, [record(round)], true);
     if (random(50) === 0) await engine.settled();

@@ -24,6 +24,7 @@ import { readResponse, writeResult } from '../../src/wire/result-codec.js';
 import { ExchangeRequest, ExchangeResponse } from '../../src/wire/gen/kvs/v1/kv.js';
 import { SendRequest } from '../../src/wire/gen/kvs/v1/peer.js';
 import { HotWriter } from '../../src/wire/protobuf-writer.js';
+import { recordsOf } from '../../src/wire/received-step.js';
 import { readPeerRequest, writePeerMessage } from '../../src/wire/peer-codec.js';
 import { fieldOf, fieldsOf, varintOf } from './fields.js';
 import { answer, messages, operation, some } from './support.js';
@@ -134,14 +135,24 @@ const request: Kind = {
   shape: { inside: { 3: operationShape }, narrow: [] },
 };
 
+/** Shows the records of ordered namespaces as the core reads them and as clients do. */
+function withBothForms([{ ordered, ...result }, id]: readonly [Result, number]): unknown {
+  const results = ordered?.results.map((step) => {
+    return { records: recordsOf(step), versions: step.versions, count: step.count };
+  });
+  return [{ ...result, ordered: ordered && { ...ordered, results } }, id];
+}
+
 const response: Kind = {
   hot: (bytes) => {
     const list: [Result, number][] = [];
     readResponse(bytes, (each, id) => list.push([each, id]));
-    return list;
+    return list.map(withBothForms);
   },
   generated: (bytes) =>
-    ExchangeResponse.decode(bytes).results.map((each) => [resultFromWire(each), each.id]),
+    ExchangeResponse.decode(bytes).results.map((each) => {
+      return withBothForms([resultFromWire(each), each.id]);
+    }),
   frames: some(answer).map(responseOf),
   shape: { inside: { 1: resultShape }, narrow: [] },
 };

@@ -94,12 +94,17 @@ const meta = fc.record({
 
 const stored = fc.record({ key: binary, value: bytes, version: whole });
 const condition = fc.constantFrom(...Object.values(ConditionKind));
-const write = fc.record({
-  key: binary,
-  value: fc.option(bytes),
-  condition,
-  ifVersion: whole,
-});
+const write = fc.record(
+  {
+    key: binary,
+    value: fc.option(bytes),
+    condition,
+    ifVersion: whole,
+    ttlMs: fc.integer({ min: 1, max: RANGES.Write.ttlMs.most }),
+    lease: fc.integer({ min: 1, max: RANGES.Write.lease.most }),
+  },
+  { requiredKeys: ['key', 'value', 'condition', 'ifVersion'] },
+);
 
 const parameters = fc.record({
   bucketCount: fc.constant(2),

@@ -110,6 +110,7 @@ async function restore(
       const run = new restoring.Restore(
         client,
         existing ?? 'keep',
+        contents,
         onRecord,
         surroundings.interrupted,
       );

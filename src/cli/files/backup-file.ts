@@ -4,8 +4,13 @@ import { crc32 } from 'node:zlib';
 import { BackupBlock } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
 
-/** Format number of the file, which `proto/kvs/v1/backup.proto` describes. */
-export const FORMAT = 1;
+/**
+ * Format number of the file, which `proto/kvs/v1/backup.proto` describes. 2: rows of ordered
+ * namespaces as in `core/ordered/rows.ts`.
+ */
+export const FORMAT = 2;
+/** Differs in these rows: see `FormerRows`. */
+export const FORMER_FORMAT = 1;
 
 /** Size of the length and checksum before each block. */
 const HEAD_BYTES = 8;

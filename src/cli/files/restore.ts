@@ -1,12 +1,22 @@
 import type { FileHandle } from 'node:fs/promises';
 
 import { type KvsClient, KvsError, Mode } from '../../client/index.js';
-import { Row, unpackVersion, versionIn } from '../../core/ordered/rows.js';
+import type { KeyVersion } from '../../core/common/ordered.js';
+import {
+  APART,
+  BEFORE_KEYS,
+  keyOfNewest,
+  unpackVersion,
+  valueRow,
+  versionIn,
+} from '../../core/ordered/rows.js';
+import { FIRST_ORDERED } from '../../core/view/namespace.js';
 import type { BackupHeader, BackupNamespace, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
-import { BadBackup, blocksOf, FORMAT, UNFINISHED } from './backup-file.js';
+import { BadBackup, blocksOf, FORMAT, FORMER_FORMAT, UNFINISHED } from './backup-file.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { durationText } from '../output.js';
 import { type Keys, keysIn } from '../ordered-keys.js';
+import { FormerRows } from './former-rows.js';
 import { WritePool } from './write-pool.js';
 
 /** How to treat records that already exist in the cluster. */
@@ -15,24 +25,38 @@ export type Existing = 'keep' | 'replace';
 export interface Contents {
   readonly namespaces: readonly BackupNamespace[];
   readonly records: number;
+  /** Rows with large values that are present in ordered namespaces: see `core/ordered/rows.ts`. */
+  readonly large: ReadonlySet<string>;
+  /** Set if an earlier version of kvs wrote the file. */
+  readonly former: FormerRows | null;
 }
 
 /** Reads the whole file and resolves to a summary. Throws BadBackup. */
 export async function verify(file: FileHandle): Promise<Contents> {
   let header: BackupHeader | undefined;
+  const large = new Set<string>();
   let records = 0;
   let last = 0;
   for await (const { block, end } of blocksOf(file)) {
     header ??= block.header;
     if (header === undefined) throw notOne('this is not a backup of kvs');
-    if (header.format !== FORMAT) {
-      throw notOne(`the backup has format ${header.format}; this program reads ${FORMAT}`);
+    const isFormer = header.format === FORMER_FORMAT;
+    if (header.format !== FORMAT && !isFormer) {
+      throw notOne(`the backup has format ${header.format}; this program reads 1 to ${FORMAT}`);
     }
-    records += block.page?.records.length ?? 0;
+    for (const record of block.page?.records ?? []) {
+      records += 1;
+      const isRow = record.namespace >= FIRST_ORDERED && !isFormer;
+      const version = isRow ? versionOf(record) : null;
+      if (version?.value !== APART) continue;
+      large.add(record.namespace + valueRow(version.key, version.modified));
+    }
     last = end;
     if (block.end === undefined) continue;
     const { namespaces } = block.end;
-    if (block.end.records === records) return { namespaces, records };
+    if (block.end.records === records) {
+      return { namespaces, records, large, former: isFormer ? new FormerRows() : null };
+    }
     throw notOne(`the backup has ${records} records instead of ${block.end.records}`);
   }
   throw new BadBackup('the backup is not complete', UNFINISHED, last, true);
@@ -49,26 +73,19 @@ function livesFor(ttlMs: number): string {
 interface Space {
   readonly client: Keys;
   readonly isCausal: boolean;
-  /** Null unless the namespace is ordered. */
-  readonly rows: OrderedRows | null;
+  readonly isOrdered: boolean;
 }
 
-/** Finds the present keys of an ordered namespace in its rows, which come in order. */
-class OrderedRows {
-  private last: string | null = null;
+/** Returns the name of a row of an ordered namespace. */
+function nameOf({ key }: BackupRecord): string {
+  return Buffer.from(key).toString('latin1');
+}
 
-  /** Returns null for a row that has no present value, or one that ends with a lease. */
-  recordIn(row: BackupRecord): BackupRecord | null {
-    const name = Buffer.from(row.key).toString('latin1');
-    if (!name.startsWith(Row.version)) return null;
-    const { key } = versionIn(name);
-    // The newest version of a key comes first.
-    if (key === this.last) return null;
-    this.last = key;
-    const { value, lease } = unpackVersion(key, row.value);
-    if (value === null || lease > 0) return null;
-    return { ...row, key: Buffer.from(key, 'latin1'), value: Buffer.from(value) };
-  }
+/** Returns the present version of a key. Null for other rows, and for keys that have a lease. */
+function versionOf(row: BackupRecord): KeyVersion | null {
+  const name = nameOf(row);
+  const version = name < BEFORE_KEYS ? null : unpackVersion(keyOfNewest(name), row.value);
+  return version === null || version.value === null || version.lease > 0 ? null : version;
 }
 
 /** Writes the records of a backup into a cluster. */
@@ -88,13 +105,14 @@ export class Restore {
   constructor(
     private readonly client: KvsClient,
     private readonly existing: Existing,
+    private readonly contents: Contents,
     private readonly onRecord: () => void,
     private readonly interrupted: AbortSignal,
   ) {}
 
   /** Creates missing namespaces. */
   async prepare(namespaces: readonly BackupNamespace[]): Promise<void> {
-    this.spaces.set(0, { client: this.client, isCausal: false, rows: null });
+    this.spaces.set(0, { client: this.client, isCausal: false, isOrdered: false });
     const { namespaces: present } = await this.client.view();
     const live = Array.from(present.values()).filter(({ deleted }) => !deleted);
     for (const { name, causal: isCausal, ttlMs, history } of namespaces) {
@@ -123,8 +141,8 @@ export class Restore {
         const kept = history === undefined ? {} : { history };
         await this.client.admin.createNamespace(name, mode, { ttlMs, replicas, ...kept });
       }
-      const rows = history === undefined ? null : new OrderedRows();
-      this.spaces.set(number, { client: await keysIn(this.client, name), isCausal, rows });
+      const isOrdered = history !== undefined;
+      this.spaces.set(number, { client: await keysIn(this.client, name), isCausal, isOrdered });
     }
   }
 
@@ -140,11 +158,24 @@ export class Restore {
     return !this.interrupted.aborted;
   }
 
+  /** Returns the record in a row of an ordered namespace, or null if the row has no present one. */
+  private recordIn(row: BackupRecord): BackupRecord | null {
+    const { former, large } = this.contents;
+    if (former !== null) return former.recordIn(row);
+    const name = nameOf(row);
+    if (large.has(row.namespace + name)) {
+      return { ...row, key: Buffer.from(versionIn(name).key, 'latin1') };
+    }
+    const version = versionOf(row);
+    if (version === null || version.value === APART) return null;
+    return { ...row, key: Buffer.from(version.key, 'latin1'), value: Buffer.from(version.value!) };
+  }
+
   private async start(stored: BackupRecord, passedMs: number): Promise<void> {
     const space = this.spaces.get(stored.namespace);
     // The namespace was deleted during the backup.
     if (space === undefined) return;
-    const record = space.rows === null ? stored : space.rows.recordIn(stored);
+    const record = space.isOrdered ? this.recordIn(stored) : stored;
     if (record === null) return;
     const { namespace, key, value, ttlMs } = record;
     if (ttlMs > 0 && ttlMs <= passedMs) {

@@ -227,6 +227,15 @@ function isDeleted(error: unknown): boolean {
   return error instanceof KvsError && error.code === 'INVALID';
 }
 
+/**
+ * Returns the error of a write that may name a lease. Unmet conditions of a transaction are an
+ * answer, so a refusal because of a condition is about the lease.
+ */
+export function leaseErrorFrom(error: unknown): unknown {
+  const { code, message } = error as Partial<KvsError>;
+  return code === 'CONDITION_NOT_MET' ? ended(message) : error;
+}
+
 /** Creates the error for what needs a lease that is over. */
 export function ended(why = 'the lease has ended'): KvsError {
   const hint = 'stop what needs it, and take a new one';

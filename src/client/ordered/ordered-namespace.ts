@@ -21,9 +21,19 @@ import {
 } from '../../core/common/ordered.js';
 import { justAfter } from '../../core/protocol/scan-pages.js';
 import { KvsError } from '../../transport/kvs-error.js';
-import { asBuffer } from '../../wire/binary.js';
+import { toBinary } from '../../wire/binary.js';
+import { type ReceivedRecord, recordsOf } from '../../wire/received-step.js';
 import { BYTES, check, keyFrom, valueFrom } from '../arguments.js';
-import { ended, Lease, LeaseRenewals, LeaseTime, type Moment, momentNow } from './lease.js';
+import { valueIn, watchedChange, writtenKey } from './answers.js';
+import {
+  ended,
+  Lease,
+  leaseErrorFrom,
+  LeaseRenewals,
+  LeaseTime,
+  type Moment,
+  momentNow,
+} from './lease.js';
 import type { Lock } from './lock.js';
 import { Locks } from './locks.js';
 import {
@@ -40,7 +50,6 @@ import {
 } from './ordered-arguments.js';
 import type {
   Action,
-  ChangedValue,
   Condition,
   ListedLease,
   OrderedValue,
@@ -68,8 +77,16 @@ export type AskKey = <T>(
   read: (result: Result) => T,
 ) => Promise<T>;
 
-/** Writes a key of the namespace while the client has a lock of another one; null: deletes it. */
-export type WriteUnder = (key: Key, value: Uint8Array | null, lock: Lock) => Promise<unknown>;
+/**
+ * Writes a key of the namespace while the client has a lock of another one. `value`: null deletes
+ * the key. `lease`: 0 for none.
+ */
+export type WriteUnder = (
+  key: Key,
+  value: Uint8Array | null,
+  lease: LeaseId,
+  lock: Lock,
+) => Promise<unknown>;
 
 /** Sends a request, perhaps several times. */
 type Send = <T>(request: () => Promise<T>) => Promise<T>;
@@ -110,9 +127,7 @@ export class OrderedNamespace extends Locks {
       try {
         return await send(request);
       } catch (error) {
-        // Unmet conditions of a transaction are an answer, so this is about a lease.
-        const { code, message } = error as Partial<KvsError>;
-        throw code === 'CONDITION_NOT_MET' ? ended(message) : error;
+        throw leaseErrorFrom(error);
       }
     };
     this.progressMs = progressFor(timeoutMs);
@@ -129,8 +144,7 @@ export class OrderedNamespace extends Locks {
     }
     check('options', options, READ_OPTIONS);
     const { results } = await this.read(only(name), { at: options.at ?? 0, limit: 1 });
-    const [version] = results[0]?.versions ?? [];
-    return version === undefined ? null : valueOf(version);
+    return results.flatMap(recordsOf)[0] ?? null;
   }
 
   /**
@@ -150,11 +164,8 @@ export class OrderedNamespace extends Locks {
     check('value', value, BYTES);
     check('options', options, PUT_OPTIONS);
     const { lease = 0, under } = options;
-    if (!this.isFar(under)) return this.write({ set: key, value, lease }, under);
-    if (lease === 0) return this.writeFar(keyFrom(key), valueFrom(value), under);
-    const why = `the lock is in namespace ${under.namespace}, so the key cannot have a lease`;
-    const hint = `take the lock in namespace ${this.name}: \`kvs.ordered\` returns it`;
-    throw KvsError.ofCode(Code.Invalid, why, hint);
+    if (this.isFar(under)) return this.writeFar(keyFrom(key), valueFrom(value), lease, under);
+    return this.write({ set: key, value, lease }, under);
   }
 
   async delete(key: Bytes, options: { readonly under?: Lock } = NOTHING): Promise<WrittenKey> {
@@ -164,7 +175,7 @@ export class OrderedNamespace extends Locks {
     check('key', key, BYTES);
     check('options', options, REMOVE_KEY_OPTIONS);
     const { under } = options;
-    if (this.isFar(under)) return this.writeFar(keyFrom(key), null, under);
+    if (this.isFar(under)) return this.writeFar(keyFrom(key), null, 0, under);
     return this.write({ delete: key }, under);
   }
 
@@ -178,7 +189,7 @@ export class OrderedNamespace extends Locks {
       success: steps.map(stepOf),
       failure: others.map(stepOf),
     });
-    return { succeeded, revision, results: results.map(({ versions }) => versions.map(valueOf)) };
+    return { succeeded, revision, results: results.map(recordsOf) };
   }
 
   /** Yields keys in order, all as one transaction left them. */
@@ -215,8 +226,8 @@ export class OrderedNamespace extends Locks {
     try {
       let { after } = options;
       if (snapshot) {
-        for await (const { versions, revision } of this.pages(selection, insist)) {
-          yield { revision, changes: versions.map(valueOf) };
+        for await (const { records, revision } of this.pages(selection, insist)) {
+          yield { revision, changes: records };
           after = revision;
         }
       }
@@ -288,9 +299,18 @@ export class OrderedNamespace extends Locks {
    * Writes a key under the lock of another namespace; null deletes it. Nothing is read afterwards:
    * if that failed, a write that took effect would seem to have failed.
    */
-  private async writeFar(key: Key, value: Uint8Array | null, lock: Lock): Promise<WrittenKey> {
+  private async writeFar(
+    key: Key,
+    value: Uint8Array | null,
+    lease: LeaseId,
+    lock: Lock,
+  ): Promise<WrittenKey> {
     const before = value === null ? await this.get(key) : null;
-    await this.writeUnder(key, value, lock);
+    try {
+      await this.writeUnder(key, value, lease, lock);
+    } catch (error) {
+      throw leaseErrorFrom(error);
+    }
     return { revision: 0, previous: before?.modified ?? 0 };
   }
 
@@ -300,14 +320,14 @@ export class OrderedNamespace extends Locks {
 
   private async *pagesOfValues(options: ReadRangeOptions): AsyncGenerator<readonly OrderedValue[]> {
     check('options', options, READ_RANGE_OPTIONS);
-    for await (const { versions } of this.pages(options)) yield valuesOf(versions);
+    for await (const { records } of this.pages(options)) yield records;
   }
 
   /** Yields pages of keys as one transaction left them. `revision`: 0 before the last page. */
   private async *pages(
     options: ReadRangeOptions,
     send: Send = (request) => request(),
-  ): AsyncGenerator<{ readonly versions: readonly KeyVersion[]; readonly revision: Revision }> {
+  ): AsyncGenerator<{ readonly records: readonly ReceivedRecord[]; readonly revision: Revision }> {
     const { reverse = false, keysOnly = false } = options;
     let left = options.limit ?? Number.MAX_SAFE_INTEGER;
     let range = rangeOf(options);
@@ -318,14 +338,16 @@ export class OrderedNamespace extends Locks {
       const { results, revision, hasMore } = await send(() =>
         this.read(from.range, { at: from.at, limit, reverse, keysOnly }),
       );
-      const versions = results[0]?.versions ?? [];
-      const last = versions.at(-1);
+      const records = results[0] === undefined ? [] : recordsOf(results[0]);
+      const last = records.at(-1);
       const isLast = !hasMore || last === undefined;
-      yield { versions, revision: isLast ? revision : 0 };
+      // Converted first, because callers may change the bytes that they get.
+      const key = isLast ? '' : toBinary(last.key);
+      yield { records, revision: isLast ? revision : 0 };
       if (isLast) return;
-      left -= versions.length;
+      left -= records.length;
       at = revision;
-      range = reverse ? { ...range, end: last.key } : { ...range, start: `${last.key}\0` };
+      range = reverse ? { ...range, end: key } : { ...range, start: `${key}\0` };
     }
   }
 
@@ -446,50 +468,4 @@ function stepOf(action: Action): Step {
   if ('deleteAll' in action) return { type: 'delete', range: rangeOf(action.deleteAll) };
   const { set, value, lease = 0 } = action;
   return { type: 'put', key: keyFrom(set), value: valueFrom(value), lease };
-}
-
-function valueIn(result: Result, name: Key): OrderedValue | null {
-  const { found, value, version: modified, lineage } = result;
-  if (!found || lineage === null) return null;
-  const { created, writes, lease } = lineage;
-  const key = Buffer.from(name, 'latin1');
-  return { key, value: asBuffer(value), created, modified, writes, lease };
-}
-
-function writtenKey({ version: revision, previous }: Result): WrittenKey {
-  return { revision, previous };
-}
-
-function valueOf(version: KeyVersion): OrderedValue {
-  const { key, value, created, modified, writes, lease } = version;
-  const name = Buffer.from(key, 'latin1');
-  return { key: name, value: asBuffer(value), created, modified, writes, lease };
-}
-
-/** Converts a page. Its keys share one block of memory. */
-function valuesOf(versions: readonly KeyVersion[]): OrderedValue[] {
-  let names = '';
-  for (const { key } of versions) names += key;
-  const keys = Buffer.from(names, 'latin1');
-  let end = 0;
-  return versions.map(({ key, value, created, modified, writes, lease }) => {
-    const start = end;
-    end += key.length;
-    const name = keys.subarray(start, end);
-    return { key: name, value: asBuffer(value), created, modified, writes, lease };
-  });
-}
-
-function watchedChange({ revision, versions, previous = [] }: Change): WatchedChange {
-  const replaced = new Map(previous.map((version) => [version.key, valueOf(version)]));
-  const changes = versions.map((version): ChangedValue => {
-    const { key, value } = version;
-    const before = replaced.get(key);
-    const now =
-      value === null
-        ? { key: Buffer.from(key, 'latin1'), deleted: true as const }
-        : valueOf(version);
-    return before === undefined ? now : { ...now, previous: before };
-  });
-  return { revision, changes };
 }

@@ -1,3 +1,4 @@
+import type { Code } from './codes.js';
 import type { Key, Sequence, Version } from './ids.js';
 import { ConditionKind, type ConditionalWrite } from './operation.js';
 
@@ -6,6 +7,14 @@ export interface Current {
   readonly exists: boolean;
   readonly version: Version;
   /** Entry that must commit before this state is certain; 0 when it is committed. */
+  readonly sequence: Sequence;
+}
+
+/** Why a write cannot take effect. */
+export interface Unmet {
+  readonly code: Code;
+  readonly detail: string;
+  /** Entry that must commit before this is certain; 0 when it is committed. */
   readonly sequence: Sequence;
 }
 

@@ -1,4 +1,4 @@
-import type { Lineage, OrderedAnswer, OrderedRequest } from './ordered.js';
+import type { LeaseId, Lineage, OrderedAnswer, OrderedRequest } from './ordered.js';
 import type { Context } from './session-context.js';
 import { LIMITS } from './limits.js';
 import type { BucketId, ClientId, Epoch, Key, Ordinal, Version } from './ids.js';
@@ -46,6 +46,8 @@ export interface ConditionalWrite {
    * value ends when the one that it replaces would.
    */
   readonly ttlMs?: number;
+  /** In an ordered namespace: the key is deleted when this lease ends; absent or 0: none. */
+  readonly lease?: LeaseId;
 }
 
 export const KEPT_TTL = LIMITS.ttlMs + 1;

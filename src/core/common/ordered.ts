@@ -142,6 +142,8 @@ export interface Change {
    * was too large for the answer.
    */
   readonly previous?: readonly KeyVersion[];
+  /** At the primary: the first transaction of the block of the history that has this one. */
+  readonly block?: Revision;
 }
 
 export interface LeaseStatus {
@@ -167,10 +169,12 @@ export interface OrderedAnswer {
   readonly buckets: readonly BucketId[];
 }
 
-/** An answer that only names the newest transaction. */
+const NONE: readonly never[] = [];
+
+/** Returns an answer that names the newest transaction, and what else is given. */
 export function answerAt(revision: Revision, more: Partial<OrderedAnswer> = {}): OrderedAnswer {
-  const none = { results: [], changes: [], leases: [], buckets: [] };
-  return { revision, succeeded: true, ...none, ...more };
+  const { succeeded = true, results = NONE, changes = NONE, leases = NONE, buckets = NONE } = more;
+  return { revision, succeeded, results, changes, leases, buckets };
 }
 
 export function isInRange(key: Key, { start, end }: KeyRange): boolean {

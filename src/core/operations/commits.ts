@@ -1,3 +1,4 @@
+import { Code } from '../common/codes.js';
 import { unmetIn } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
 import { changesOf, LOCK_LOST, type Operation } from '../common/operation.js';
@@ -54,8 +55,14 @@ export class Commits {
     if (named.some(({ key }) => serving.blocked(request, operation, key))) return;
     if (serving.awaitsReader(request, operation, asked)) return;
     serving.endWhatIsDue(asked.map(({ key }) => key));
-    const isLost = serving.hasLost(operation);
-    const detail = isLost ? LOCK_LOST : unmetIn(asked, (key) => serving.current(key));
+    const lease = serving.unmetLease(asked);
+    if (lease?.code === Code.TooLarge) {
+      this.host.refuse(request, state.id, lease.code, lease.detail);
+      return;
+    }
+    // The end of a lease is committed before the refusal, because it was logged before.
+    const unmet = unmetIn(asked, (key) => serving.current(key)) || (lease?.detail ?? '');
+    const detail = serving.hasLost(operation) ? LOCK_LOST : unmet;
     const commit = detail === '';
     const writes = commit ? serving.stored(asked) : [];
     const version = state.version + 1;

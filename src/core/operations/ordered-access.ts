@@ -3,6 +3,7 @@ import type { Operation, Result } from '../common/operation.js';
 import type { Revision } from '../common/ordered.js';
 import type { KeptSpace, OrderedLog } from '../ordered/ordered-log.js';
 import { type Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
+import { isTransaction } from '../protocol/history-block.js';
 import type { Primary } from '../replication/primary.js';
 import type { KeyLocks } from '../transactions/key-locks.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -58,6 +59,10 @@ export class OrderedAccess implements OrderedLog {
     return this.primary.clockMs;
   }
 
+  get commitPoint(): Sequence {
+    return this.primary.state.commitPoint;
+  }
+
   get holdsLease(): boolean {
     return this.primary.holdsLease;
   }
@@ -104,19 +109,28 @@ export class OrderedAccess implements OrderedLog {
     revision: Revision,
   ): Entry {
     const { state } = this.primary;
-    const home = state.bucketOf(key);
-    const body = {
-      coordinatorBucket: home,
-      participants: [home],
-      writes: rows,
-      commit: rows.length > 0,
-      detail: '',
-    };
     const version = state.version + 1;
     const asked = operation ?? NOBODY;
-    const entry = this.serving.log(EntryKind.Commit, version, revision, asked, key, null, body);
+    const [first] = rows;
+    const isSingle = rows.length === 1 && isTransaction(first!);
+    const entry = isSingle
+      ? this.serving.log(EntryKind.Set, version, revision, asked, first!.key, first!.value, null)
+      : this.commit(version, revision, asked, key, rows);
     if (operation !== null && operation.client !== '') this.serving.notePending(entry);
     return entry;
+  }
+
+  private commit(
+    version: Version,
+    revision: Revision,
+    asked: typeof NOBODY,
+    key: Key,
+    writes: readonly EntryWrite[],
+  ): Entry {
+    const home = this.primary.state.bucketOf(key);
+    const commit = writes.length > 0;
+    const body = { coordinatorBucket: home, participants: [home], writes, commit, detail: '' };
+    return this.serving.log(EntryKind.Commit, version, revision, asked, key, null, body);
   }
 
   awaits(

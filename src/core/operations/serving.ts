@@ -1,12 +1,12 @@
 import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
-import { type Current, met, UNKNOWN } from '../common/condition.js';
+import { type Current, met, UNKNOWN, type Unmet } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
 import { DEDUP_REFUSALS } from '../protocol/request-results.js';
 import { Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
 import { bare } from '../protocol/stored-value.js';
 import { Expiry } from './expiry.js';
-import { OrderedSpaces } from '../ordered/ordered-spaces.js';
+import { isForOrdered, OrderedSpaces } from '../ordered/ordered-spaces.js';
 import { NOBODY, OrderedAccess } from './ordered-access.js';
 import { LogFeed } from './log-feed.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -16,7 +16,6 @@ import {
   changesOf,
   type ConditionalWrite,
   ConditionKind,
-  isOfBucket,
   lockOf,
   type Operation,
   OperationKind,
@@ -139,7 +138,7 @@ export class Serving {
     if (kind === EntryKind.End) this.host.hastenReport();
     this.feed.onCommitted(entry);
     // Before the locks of the entry end, because requests that wait for them go on at once.
-    if (kind === Commit) this.ordered.onCommitted(entry);
+    this.ordered.onCommitted(entry);
     if (kind === Resolve) {
       this.ordered.outside.onResolved(entry, this.participant.intentOf(entry));
     }
@@ -155,7 +154,7 @@ export class Serving {
       else if (this.primary.holdsLease) this.host.answer(request, result);
       else this.host.route(request, operation);
     }
-    if (kind === Commit) this.ordered.forget(entry);
+    this.ordered.forget(entry);
     // Clients wait from the end of a log until its buckets have new ones.
     if (this.primary.isEnding) this.endLog();
   }
@@ -377,6 +376,10 @@ export class Serving {
     if (operation.client !== '') this.pending.add(entry);
   }
 
+  unmetLease(writes: readonly ConditionalWrite[]): Unmet | null {
+    return this.ordered.outside.unmetLease(writes, this.bucketOf);
+  }
+
   /** Returns what the log stores for the writes of a transaction. */
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[] {
     const hashed = writes
@@ -491,10 +494,4 @@ export class Serving {
   preparedOf(key: Key): PreparedKey | undefined {
     return this.prepared.get(key, this.primary.state.prepared);
   }
-}
-
-/** True for the operations of ordered namespaces. */
-function isForOrdered({ key, kind }: Operation): boolean {
-  // The key of a scan is only where it begins. That of a `setr` may be the lock that it needs.
-  return isOrdered(key) && !isOfBucket(kind) && kind !== OperationKind.SetR;
 }

@@ -8,15 +8,29 @@ import {
   type OrderedRequest,
   type Revision,
 } from '../common/ordered.js';
+import { type ChangedRow, recordsIn } from '../protocol/history-block.js';
+import { STAMP_BYTES } from '../protocol/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
-import type { RangeReader, Space } from './range-reader.js';
-import { changeRow, revisionIn, Row, unpackChange } from './rows.js';
+import type { FormerVersions } from './former-versions.js';
+import type { NamedRow, RangeReader } from './range-reader.js';
+import {
+  APART,
+  blockRow,
+  firstIn,
+  keyOfNewest,
+  type Place,
+  Row,
+  type Space,
+  unpackVersion,
+} from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { changeIn, type Watcher, Watchers } from './watchers.js';
 
-/** Transactions that are read from the store at once for one watcher. */
-const CHANGES_AT_ONCE = 512;
+/** Blocks of the history that are read at once for one watcher. */
+const BLOCKS_AT_ONCE = 8;
+
+type Rows = readonly NamedRow[] | null;
 
 /** The transactions of the ordered namespaces of a log, for their watchers (W1). */
 export class ChangeFeed {
@@ -27,6 +41,7 @@ export class ChangeFeed {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     private readonly reader: RangeReader,
+    private readonly former: FormerVersions,
   ) {}
 
   get isWatched(): boolean {
@@ -80,16 +95,14 @@ export class ChangeFeed {
     const untilMs = this.host.now + waitMs;
     const watcher = { request, operation, space, range, after, untilMs, wantsPrevious: previous };
     const noted = this.watchers.noted(watcher);
-    if (after === revision) this.watchers.add(watcher);
-    else if (noted === null) this.search(watcher, revision);
-    else this.tell(watcher, this.changesAt(space, noted), revision);
-  }
-
-  /** Yields committed transactions. Each is read when it is needed. */
-  private *changesAt(space: Space, revisions: readonly Revision[]): Generator<Change> {
-    for (const revision of revisions) {
-      yield this.watchers.at(space.prefix, revision) ?? this.changeAt(space, revision);
+    if (after === revision) {
+      this.watchers.add(watcher);
+      return;
     }
+    const [first = after + 1] = noted ?? [];
+    const changes = noted?.map((one) => this.watchers.at(space.prefix, one));
+    if (changes?.every((change) => change !== undefined)) this.tell(watcher, changes, revision);
+    else this.search({ ...watcher, after: first - 1 }, revision);
   }
 
   /** Looks for changes of the watched keys in all transactions after the watcher's position. */
@@ -99,50 +112,66 @@ export class ChangeFeed {
     else this.tell(watcher, recent, newest);
   }
 
-  /** Reads a committed transaction that is not in memory any more. */
-  private changeAt(space: Space, revision: Revision): Change {
-    const row = this.spaces.rows.committed(space, changeRow(revision));
-    return { revision, versions: row === null ? [] : this.versionsIn(space, revision, row) };
-  }
-
-  private versionsIn(space: Space, revision: Revision, row: Uint8Array): KeyVersion[] {
-    const { rows } = this.spaces;
-    return unpackChange(row).keys.flatMap(({ key }) => {
-      return rows.versionAt(space, key, revision, true) ?? [];
-    });
-  }
-
   /** Reads transactions that are not in memory any more. */
   private catchUp(watcher: Watcher, newest: Revision): void {
-    const { request, operation, space, after } = watcher;
-    const { rows } = this.spaces;
+    const { space, after } = watcher;
+    // The last block that begins with the next transaction, or before it.
     this.reader.page(
       space,
-      changeRow(after),
+      blockRow(after + 2),
       (found) => {
-        if (found === null) {
-          this.host.onDamaged(request, operation, this.log.id);
-          return;
+        const { name = '' } = found?.[0] ?? {};
+        const isBlock = name.startsWith(Row.block);
+        if (found === null || !isBlock) this.readOn(watcher, newest, found);
+        else {
+          const from = blockRow(firstIn(name) - 1);
+          const read = (rows: Rows): void => this.readOn(watcher, newest, rows);
+          this.reader.page(space, from, read, BLOCKS_AT_ONCE);
         }
-        if (rows.stateOf(space, true).compacted > after || !this.log.holdsLease) {
-          this.host.route(request, operation);
-          return;
-        }
-        const changes: Change[] = [];
-        let upTo = after;
-        let bytes = 0;
-        for (const { name, bytes: packed } of found) {
-          if (!name.startsWith(Row.change) || bytes > LIMITS.getrBytes) break;
-          upTo = revisionIn(name);
-          const versions = this.versionsIn(space, upTo, packed);
-          bytes += sizeOf(versions);
-          changes.push({ revision: upTo, versions });
-        }
-        this.watchers.extend(space.prefix, changes, rows.stateOf(space, true).revision);
-        this.tell(watcher, changes, Math.min(newest, upTo));
       },
-      CHANGES_AT_ONCE,
+      1,
+      true,
     );
+  }
+
+  /** Goes on with the transactions after the watcher's position in these blocks. */
+  private readOn(watcher: Watcher, newest: Revision, rows: Rows): void {
+    const { request, operation, space, after } = watcher;
+    if (rows === null) {
+      this.host.onDamaged(request, operation, this.log.id);
+      return;
+    }
+    const { revision, compacted } = this.spaces.rows.stateOf(space, true);
+    if (compacted > after || !this.log.holdsLease) {
+      this.host.route(request, operation);
+      return;
+    }
+    const changes: Change[] = [];
+    let upTo = after;
+    let bytes = 0;
+    for (const { block, changed } of recordsAfter(after, rows)) {
+      if (bytes > LIMITS.getrBytes) break;
+      upTo += 1;
+      const change = this.changeOf(space, { revision: upTo, block }, changed);
+      bytes += sizeOf(change.versions);
+      changes.push(change);
+    }
+    if (changes.length === 0) {
+      // The next transaction is missing, and searching again would not find it.
+      this.host.onDamaged(request, operation, this.log.id);
+      return;
+    }
+    this.watchers.extend(space.prefix, changes, revision);
+    this.tell(watcher, changes, Math.min(newest, upTo));
+  }
+
+  private changeOf(space: Space, place: Place, changed: readonly ChangedRow[]): Change {
+    const versions = changed.flatMap(({ name, row }): KeyVersion[] | KeyVersion => {
+      const [key, bytes] = [keyOfNewest(name), row.subarray(STAMP_BYTES)];
+      const version = unpackVersion(key, bytes);
+      return version.value === APART ? (this.former.versionIn(space, key, bytes) ?? []) : version;
+    });
+    return { ...place, versions };
   }
 
   /**
@@ -151,14 +180,11 @@ export class ChangeFeed {
    */
   private shownTo({ space, wantsPrevious }: Watcher, change: Change): Change {
     if (!wantsPrevious) return change;
-    const { rows } = this.spaces;
-    const row = rows.committed(space, changeRow(change.revision));
-    const changed = new Set(change.versions.map(({ key }) => key));
     const previous: KeyVersion[] = [];
     let bytes = sizeOf(change.versions);
-    for (const { key, previous: revision } of row === null ? [] : unpackChange(row).keys) {
-      if (revision === 0 || !changed.has(key)) continue;
-      const version = rows.versionAt(space, key, revision, true);
+    const { revision, block = 0 } = change;
+    for (const { key } of change.versions) {
+      const version = this.former.replacedBy(space, { revision, block }, key);
       if (version === undefined) continue;
       bytes += sizeOf([version]);
       previous.push(bytes > LIMITS.getrBytes ? { ...version, value: null } : version);
@@ -193,5 +219,20 @@ export class ChangeFeed {
     } else if (upTo === revision) this.watchers.add({ ...watcher, after: upTo });
     else if (this.host.now >= watcher.untilMs) this.spaces.answer(request, space, answerAt(upTo));
     else this.search({ ...watcher, after: upTo }, revision);
+  }
+}
+
+interface Recorded {
+  readonly block: Revision;
+  readonly changed: readonly ChangedRow[];
+}
+
+/** Yields the transactions after a revision from consecutive blocks of the history. */
+function* recordsAfter(after: Revision, blocks: readonly NamedRow[]): Generator<Recorded> {
+  for (const { name, bytes } of blocks) {
+    if (!name.startsWith(Row.block)) return;
+    const block = firstIn(name);
+    for (const changed of recordsIn(bytes, Math.max(0, after + 1 - block)))
+      yield { block, changed };
   }
 }

@@ -2,31 +2,38 @@ import type { Key } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
 import { answerAt, type Revision } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
+import { changesWith, Effect, summaryOf } from '../protocol/history-block.js';
+import { STAMP_BYTES } from '../protocol/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { KeptSpace, OrderedLog } from './ordered-log.js';
-import type { Space } from './range-reader.js';
-import { changeRow, packState, Row, type SpaceState, unpackChange, versionRow } from './rows.js';
+import {
+  blockRow,
+  deletedRow,
+  keyOfNewest,
+  packState,
+  Row,
+  unpackFormer,
+  unpackVersion,
+  valueRow,
+  type Space,
+} from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import { historyBytesOf } from './transaction-writes.js';
 
 /** Interval at which a namespace is looked at that has nothing to remove, ms. */
 const LOOK_MS = 1000;
-/** Transactions whose former versions one entry removes, unless more are written meanwhile. */
-const AT_ONCE = 512;
-/** Removes history faster than it grows. */
-const FASTER = 1.5;
-/** One entry removes the versions of no further transaction when it has these rows or bytes. */
-const ENOUGH = { rows: 4096, bytes: 1024 * 1024 } as const;
+/** One entry removes no further block when it removes this number of rows, or of bytes. */
+const ENOUGH = { rows: 4096, bytes: 512 * 1024 } as const;
+/** A block is complete when its first transaction has been kept for this part of the time. */
+const PART = 1 / 8;
 
 /**
- * Removes versions that no read needs any more: those that a later one had replaced before the
- * oldest revision that is kept. It runs beside all reads and writes and blocks none of them.
+ * Removes blocks of the history that no read needs any more, because all of their transactions are
+ * older than the oldest revision that is kept. It runs beside all reads and writes and blocks none
+ * of them.
  */
 export class HistoryTrimmer {
   /** When to look at each namespace again. */
   private readonly nextMs = new Map<Key, number>();
-  /** The newest transaction of each namespace when it was last looked at. */
-  private readonly seen = new Map<Key, Revision>();
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -39,7 +46,7 @@ export class HistoryTrimmer {
     const state = this.spaces.rows.stateOf(space, false);
     this.nextMs.delete(space.prefix);
     const rows = [{ key: Row.state, value: packState({ ...state, compacted }) }];
-    return this.spaces.logRows(operation, space, rows, answerAt(state.revision), null);
+    return this.spaces.logRows(operation, space, rows, answerAt(state.revision));
   }
 
   tick(spaces: readonly KeptSpace[]): void {
@@ -51,40 +58,71 @@ export class HistoryTrimmer {
     }
   }
 
-  /** Removes the oldest transactions that are not kept. Returns true if there may be more. */
+  /** Removes the oldest blocks that are not kept. Returns true if there may be more. */
   private trim(space: KeptSpace): boolean {
     const { rows } = this.spaces;
     const state = rows.stateOf(space, false);
-    // Versions that logged transactions replace are needed until these are committed.
-    const { revision: committed } = rows.stateOf(space, true);
-    let { compacted, historyBytes, trimmed } = state;
+    const { block: growing } = rows.stateOf(space, true);
+    const isGrowing = rows.pendingIn(space) > 0;
     const removed: EntryWrite[] = [];
+    let next = state;
     let removedBytes = 0;
-    const written = committed - (this.seen.get(space.prefix) ?? committed);
-    this.seen.set(space.prefix, committed);
-    const end = Math.min(committed, trimmed + Math.max(AT_ONCE, Math.ceil(written * FASTER)));
-    while (trimmed < end && removed.length < ENOUGH.rows && removedBytes < ENOUGH.bytes) {
-      const revision = trimmed + 1;
-      const row = rows.committed(space, changeRow(revision));
-      if (row === null) break;
-      const { atMs, keys } = unpackChange(row);
-      const isOld = atMs < this.log.clockMs - space.historyMs;
-      if (revision > compacted && !isOld && historyBytes <= space.historyBytes) break;
-      trimmed = revision;
-      removed.push({ key: changeRow(revision), value: null });
-      for (const { key, previous, isDeleted } of keys) {
-        const replaced = previous === 0 ? undefined : rows.versionAt(space, key, previous, true);
-        historyBytes -= historyBytesOf(key, replaced);
-        removedBytes += key.length;
-        if (replaced !== undefined) removed.push({ key: versionRow(key, previous), value: null });
-        if (isDeleted) removed.push({ key: versionRow(key, revision), value: null });
-      }
+    while (removed.length < ENOUGH.rows && removedBytes < ENOUGH.bytes) {
+      const first = next.trimmed + 1;
+      const name = blockRow(first);
+      const isWhole = growing !== first || !isGrowing;
+      const block = isWhole ? rows.peekCommitted(space, name) : null;
+      if (block === null) break;
+      const { count, lastMs } = summaryOf(block);
+      const last = next.trimmed + count;
+      const isOld = lastMs < this.log.clockMs - space.historyMs;
+      if (last > next.compacted && !isOld && next.historyBytes <= space.historyBytes) break;
+      removed.push({ key: name, value: null });
+      removedBytes += block.length;
+      const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);
+      const historyBytes = next.historyBytes - block.length - STAMP_BYTES - largeBytes;
+      const compacted = Math.max(next.compacted, last);
+      next = { ...next, compacted, historyBytes, trimmed: last };
+      if (next.block === first) next = { ...next, block: 0, blockBytes: 0 };
     }
-    if (removed.length === 0) return false;
-    compacted = Math.max(compacted, trimmed);
-    const next: SpaceState = { ...state, compacted, historyBytes, trimmed };
+    if (next.block === growing && !isGrowing && this.isLong(space, growing)) {
+      next = { ...next, block: 0, blockBytes: 0 };
+    }
+    if (next === state) return false;
     removed.push({ key: Row.state, value: packState(next) });
-    this.spaces.logRows(null, space, removed, answerAt(state.revision), null);
-    return true;
+    this.spaces.logRows(null, space, removed, answerAt(state.revision));
+    return removed.length > 1;
+  }
+
+  /** True if the first transaction of the newest block is old, so the next one begins a block. */
+  private isLong(space: KeptSpace, first: Revision): boolean {
+    const block = first === 0 ? null : this.spaces.rows.peekCommitted(space, blockRow(first));
+    if (block === null) return false;
+    return summaryOf(block).firstMs < this.log.clockMs - space.historyMs * PART;
+  }
+
+  /**
+   * Adds the rows that are not needed without the block: those of deleted keys, and large values
+   * that were replaced. Returns the size of the latter.
+   */
+  private endOf(space: Space, block: Uint8Array, removed: EntryWrite[]): number {
+    const { Deletes, ReplacesLarge } = Effect;
+    const { rows } = this.spaces;
+    let bytes = 0;
+    for (const { effects, name, former, row } of changesWith(block, Deletes | ReplacesLarge)) {
+      const key = keyOfNewest(name);
+      if ((effects & Deletes) !== 0) {
+        const newest = rows.newest(space, deletedRow(name));
+        const { modified } = unpackVersion(key, row.subarray(STAMP_BYTES));
+        if (newest !== null && unpackVersion(key, newest).modified === modified) {
+          removed.push({ key: deletedRow(name), value: null });
+        }
+      }
+      if ((effects & ReplacesLarge) === 0) continue;
+      const { apartBytes, revision } = unpackFormer(former);
+      removed.push({ key: valueRow(key, revision), value: null });
+      bytes += apartBytes;
+    }
+    return bytes;
   }
 }

@@ -2,13 +2,19 @@ import { Code } from '../common/codes.js';
 import { met } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
 import { NO_RECORDS, type Operation, OperationKind, Result } from '../common/operation.js';
-import { answerAt, type KeyVersion, type OrderedAnswer } from '../common/ordered.js';
+import {
+  answerAt,
+  type KeyVersion,
+  type LeaseId,
+  type OrderedAnswer,
+  type Revision,
+} from '../common/ordered.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { SPACE_BYTES } from '../view/namespace.js';
+import type { FormerVersions } from './former-versions.js';
 import type { OrderedLog } from './ordered-log.js';
-import type { Space } from './range-reader.js';
-import { changeRow, newestRow, unpackChange } from './rows.js';
+import { type Former, newestRow, type Space } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -23,6 +29,7 @@ export class KeyOperations {
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
+    private readonly former: FormerVersions,
   ) {}
 
   get(request: number, operation: Operation, space: Space): void {
@@ -66,42 +73,52 @@ export class KeyOperations {
     }
     const key = keyOf(operation);
     const { condition, ifVersion } = operation;
-    const before = spaces.rows.versionOf(space, key, false);
-    const current = { exists: before !== undefined, version: before?.modified ?? 0, sequence: 0 };
+    const { revision } = spaces.rows.stateOf(space, false);
+    const former = spaces.rows.formerOf(space, newestRow(key));
+    const exists = former !== null && former.created > 0;
+    const current = { exists, version: exists ? former.revision : 0, sequence: 0 };
     if (!met(condition, ifVersion, current)) {
       this.refuse(request, operation, space, current.version);
       return;
     }
-    const { revision } = spaces.rows.stateOf(space, false);
-    const replaced = before === undefined ? [] : [before];
-    const answer = { results: [{ versions: replaced, count: replaced.length }] };
     // A delete of an absent key is logged, too, so that no late copy deletes a later value (D4).
-    const isChange = operation.kind === OperationKind.Set || before !== undefined;
-    const value = operation.kind === OperationKind.Set ? (operation.value ?? NO_BYTES) : null;
-    const changed = isChange ? [versionAfter(before, key, value, revision + 1)] : [];
-    const entry = isChange
-      ? spaces.write(operation, space, changed, answer, [], () => before)
-      : spaces.logRows(operation, space, [], answerAt(revision, answer), null);
+    const isSet = operation.kind === OperationKind.Set;
+    const value = isSet ? (operation.value ?? NO_BYTES) : null;
+    const entry =
+      isSet || exists
+        ? spaces.write(
+            operation,
+            space,
+            [versionAfter(former, key, value, revision + 1)],
+            {},
+            [],
+            former,
+          )
+        : spaces.logRows(operation, space, [], answerAt(revision));
     log.awaits(entry.sequence, request, operation, 'written');
   }
 
   /** Returns the answer to a write whose entry is committed. */
-  written({ kind }: Operation, space: Space, { revision, results }: OrderedAnswer): Result {
-    const { modified: previous = 0 } = results[0]?.versions[0] ?? {};
+  written(
+    { kind }: Operation,
+    space: Space,
+    { revision }: OrderedAnswer,
+    previous: Revision,
+  ): Result {
     const isDeleted = kind === OperationKind.Delete && previous > 0;
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
   }
 
   /** Returns the answer that the first attempt of a logged write got (D4). */
   recalled(
-    { kind }: Operation,
+    operation: Operation,
     space: Space,
     { previous: revision, committed: hasChanged }: DedupResult,
   ): Result {
     // What the write replaced is unknown if the history does not go back that far.
-    const row = hasChanged ? this.spaces.rows.committed(space, changeRow(revision)) : null;
-    const { previous = 0 } = (row === null ? null : unpackChange(row).keys[0]) ?? {};
-    const isDeleted = kind === OperationKind.Delete && hasChanged;
+    const before = hasChanged ? this.former.at(space, keyOf(operation), revision - 1) : undefined;
+    const { modified: previous = 0 } = before ?? {};
+    const isDeleted = operation.kind === OperationKind.Delete && hasChanged;
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
   }
 
@@ -146,16 +163,18 @@ function keyOf({ key }: Operation): Key {
   return key.slice(SPACE_BYTES);
 }
 
-/** Returns the version that a write makes as transaction `modified`. `value`: null deletes. */
+/**
+ * Returns the version that a write makes as transaction `modified`. `value`: null deletes the key.
+ * `before`: null if the history has no version of it.
+ */
 export function versionAfter(
-  before: KeyVersion | undefined,
+  before: Pick<Former, 'created' | 'writes'> | null,
   key: Key,
   value: Uint8Array | null,
   modified: number,
+  lease: LeaseId = 0,
 ): KeyVersion {
-  if (value === null) {
-    return { key, value: null, created: 0, modified, writes: 0, lease: 0 };
-  }
-  const { created = modified, writes = 0 } = before ?? {};
-  return { key, value, created, modified, writes: writes + 1, lease: 0 };
+  if (value === null) return { key, value, created: 0, modified, writes: 0, lease: 0 };
+  const { created, writes } = before ?? { created: 0, writes: 0 };
+  return { key, value, created: created || modified, modified, writes: writes + 1, lease };
 }

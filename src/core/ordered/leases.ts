@@ -6,12 +6,26 @@ import { answerAt, type KeyVersion, type LeaseId, type LeaseStatus } from '../co
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from './ordered-log.js';
-import type { NamedRow, RangeReader, Space } from './range-reader.js';
-import { heldKeyIn, heldRow, leaseIn, leaseRow, packLease, Row, unpackLease } from './rows.js';
+import type { NamedRow, RangeReader } from './range-reader.js';
+import {
+  heldKeyIn,
+  heldRow,
+  leaseIn,
+  leaseRow,
+  packLease,
+  Row,
+  unpackLease,
+  type Space,
+} from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 /** Leases that end one after the other while writes wait. */
 const ENDED_AT_ONCE = 64;
+
+/** Reason for users why a write that names the lease is refused. */
+export function hasEnded(lease: LeaseId): string {
+  return `lease ${lease} has ended, and the keys that it held are deleted`;
+}
 
 /** The leases of one namespace at the primary. */
 interface Table {
@@ -62,7 +76,7 @@ export class Leases {
     const value = packLease({ ttlMs, heldBytes: 0, keys: 0, key: '' });
     const written = [{ key: leaseRow(lease), value }];
     const answer = answerAt(revision, { leases: [{ lease, ttlMs }] });
-    const entry = this.spaces.logRows(operation, space, written, answer, null);
+    const entry = this.spaces.logRows(operation, space, written, answer);
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 
@@ -159,8 +173,7 @@ export class Leases {
     }
     // Another primary may have granted it.
     if (this.log.unleased(request, operation)) return;
-    const why = `lease ${lease} has ended, and the keys that it held are deleted`;
-    this.host.refuse(request, this.log.id, Code.ConditionNotMet, why);
+    this.host.refuse(request, this.log.id, Code.ConditionNotMet, hasEnded(lease));
   }
 
   tick(spaces: readonly Space[]): void {
@@ -304,7 +317,7 @@ export class Leases {
       });
     const end = [{ key: leaseRow(lease), value: null }];
     if (deleted.length > 0) this.spaces.write(null, space, deleted, {}, end);
-    else this.spaces.logRows(null, space, end, answerAt(modified - 1), null);
+    else this.spaces.logRows(null, space, end, answerAt(modified - 1));
     timers.delete(lease);
   }
 

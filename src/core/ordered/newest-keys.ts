@@ -4,7 +4,7 @@ import type { KeyRange } from '../common/ordered.js';
 /** A part is divided when it has more keys. */
 const MOST_KEYS = 512;
 /** Approximate memory of a part or a version beside keys and values. */
-const OBJECT_BYTES = 200;
+const OBJECT_BYTES = 300;
 
 /** A record or a version of a key. */
 export interface Keyed {
@@ -38,7 +38,11 @@ export class NewestKeys<T extends Keyed> {
   bytes = 0;
   private uses = 0;
 
-  constructor(private readonly limitBytes: number) {}
+  constructor(
+    private readonly limitBytes: number,
+    /** Makes the object that stays here. */
+    private readonly toKeep: (version: T) => T = (version) => version,
+  ) {}
 
   /**
    * Visits the versions of a range in key order until `visit` returns false. Returns null, or the
@@ -71,7 +75,7 @@ export class NewestKeys<T extends Keyed> {
     const to = isFree ? end : next.start;
     const own = to === '' ? versions : versions.slice(0, placeOf(versions, to));
     this.uses += 1;
-    const part = { ...partOf(start, to, [...own]), used: this.uses };
+    const part = { ...partOf(start, to, own.map(this.toKeep)), used: this.uses };
     this.parts.splice(at, 0, part);
     this.bytes += part.bytes;
     this.evict();
@@ -88,7 +92,7 @@ export class NewestKeys<T extends Keyed> {
     const isThere = former?.key === key;
     const before = isThere ? bytesOf(former) : 0;
     // A copy, because a short value may be a part of a larger block of memory.
-    const kept = version === null ? [] : [{ ...version, value: version.value?.slice() ?? null }];
+    const kept = version === null ? [] : [this.toKeep({ ...version, value: copyOf(version) })];
     versions.splice(place, Number(isThere), ...kept);
     const grown = (version === null ? 0 : bytesOf(version)) - before;
     part.bytes += grown;
@@ -133,6 +137,11 @@ export class NewestKeys<T extends Keyed> {
       this.parts.splice(oldest, 1);
     }
   }
+}
+
+/** `slice` would not copy the value if it is a Buffer. */
+function copyOf({ value }: Keyed): Uint8Array | null {
+  return value === null ? null : new Uint8Array(value);
 }
 
 function partOf<T extends Keyed>(start: Key, end: Key, versions: T[]): Part<T> {

@@ -1,8 +1,9 @@
 import type { Key } from '../common/ids.js';
+import { KeptVersion } from '../common/kept-version.js';
 import type { Change, KeyRange, KeyVersion } from '../common/ordered.js';
 import { NewestKeys, type Visit } from './newest-keys.js';
-import type { RangeReader, Space } from './range-reader.js';
-import { beforeNewest, keyOfNewest, unpackNewest } from './rows.js';
+import type { RangeReader } from './range-reader.js';
+import { APART, beforeNewest, keyOfNewest, unpackVersion, type Space } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
 /** Keys that are read from the store at once. */
@@ -47,12 +48,12 @@ export class NewestReader {
       const versions = new Map<Key, KeyVersion>();
       for (const { name, bytes } of found ?? []) {
         const key = keyOfNewest(name);
-        const version = unpackNewest(key, bytes);
-        if (typeof version === 'number') {
+        const version = unpackVersion(key, bytes);
+        if (version.value === APART) {
           done(false);
           return;
         }
-        if (key >= start) versions.set(key, version);
+        if (key >= start && version.value !== null) versions.set(key, version);
       }
       const last = found?.at(-1);
       const end = hasMore && last !== undefined ? `${keyOfNewest(last.name)}\0` : '';
@@ -94,7 +95,9 @@ export class NewestReader {
   }
 
   private keysOf({ prefix }: Space): NewestKeys<KeyVersion> {
-    const keys = this.known.get(prefix) ?? new NewestKeys<KeyVersion>(this.limitBytes);
+    const keys =
+      this.known.get(prefix) ??
+      new NewestKeys<KeyVersion>(this.limitBytes, (version) => new KeptVersion(version));
     this.known.delete(prefix);
     this.known.set(prefix, keys);
     return keys;

@@ -1,7 +1,7 @@
+import type { Space } from './rows.js';
 import type { Key, LogId, Sequence } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Revision } from '../common/ordered.js';
-import type { Space } from './range-reader.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 
 /** An ordered namespace with the history that it keeps. */
@@ -17,6 +17,7 @@ export interface OrderedLog {
   readonly spaces: readonly KeptSpace[];
   /** Clock of the log, ms. */
   readonly clockMs: number;
+  readonly commitPoint: Sequence;
   /** True while no other primary can have continued from here. */
   readonly holdsLease: boolean;
   /** True while entries may be logged that no client asked for. */

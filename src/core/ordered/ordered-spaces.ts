@@ -1,7 +1,8 @@
 import { Code } from '../common/codes.js';
-import type { Key, Sequence } from '../common/ids.js';
+import type { Key } from '../common/ids.js';
 import {
   type ConditionalWrite,
+  isOfBucket,
   NO_RECORDS,
   type Operation,
   OperationKind,
@@ -16,23 +17,26 @@ import {
   type OrderedRequest,
   type Revision,
 } from '../common/ordered.js';
-import type { Entry, EntryWrite } from '../protocol/entry.js';
+import { WindowMap } from '../common/window-map.js';
+import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
+import { headOf, type TransactionWrite } from '../protocol/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { SPACE_BYTES } from '../view/namespace.js';
+import { isOrdered, SPACE_BYTES } from '../view/namespace.js';
 import { ChangeFeed } from './change-feed.js';
+import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
 import { KeyOperations } from './key-operations.js';
 import { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { NewestReader } from './newest-reader.js';
 import { OutsideWrites } from './outside-writes.js';
-import { type BareOf, RangeReader, type Space } from './range-reader.js';
+import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
 import { Reservations } from './reservations.js';
 import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import type { LeaseRow } from './rows.js';
+import type { BareOf, Former, LeaseRow, Space } from './rows.js';
 import { rowsOf } from './transaction-writes.js';
 import { Transactions } from './transactions.js';
 
@@ -44,6 +48,8 @@ interface Logged {
   readonly prefix: Key;
   readonly answer: OrderedAnswer;
   readonly change: Change | null;
+  /** For a write of one key: the version that it replaces, or 0. */
+  readonly replaced: Revision;
 }
 
 /**
@@ -52,13 +58,14 @@ interface Logged {
  */
 export class OrderedSpaces implements SpaceWriter {
   readonly rows: SpaceRows;
+  private readonly former: FormerVersions;
   private readonly reader: RangeReader;
   readonly reservations: Reservations;
   private readonly transactions: Transactions;
   private readonly keys: KeyOperations;
   private readonly newest: NewestReader;
   private readonly reads: RangeReads;
-  private readonly logged = new Map<Sequence, Logged>();
+  private readonly logged = new WindowMap<Logged>();
   readonly outside: OutsideWrites;
   private readonly feed: ChangeFeed;
   private readonly leases: Leases;
@@ -69,16 +76,21 @@ export class OrderedSpaces implements SpaceWriter {
     private readonly host: ReplicationContext,
     bareOf: BareOf,
   ) {
-    this.rows = new SpaceRows(() => host.store, bareOf);
-    this.reader = new RangeReader(host, bareOf);
+    this.rows = new SpaceRows(
+      () => host.store,
+      bareOf,
+      () => log.commitPoint,
+    );
+    this.former = new FormerVersions(this.rows);
+    this.reader = new RangeReader(host, bareOf, this.rows, this.former);
     this.newest = new NewestReader(this.rows, this.reader, host.settings.rangeBytes);
     this.reservations = new Reservations(host, log);
-    this.feed = new ChangeFeed(this, log, host, this.reader);
+    this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
     this.transactions = new Transactions(this, log, host, this.reader, this.leases);
-    this.keys = new KeyOperations(this, log, host);
-    this.reads = new RangeReads(this, log, host, this.reader, this.newest);
+    this.keys = new KeyOperations(this, log, host, this.former);
+    this.reads = new RangeReads(this, log, host, this.reader, this.newest, this.former);
     this.outside = new OutsideWrites(this, log, {
       onChange: (prefix, change) => this.onChange(prefix, change),
       goOn: (prefix) => this.goOn(prefix),
@@ -138,10 +150,14 @@ export class OrderedSpaces implements SpaceWriter {
 
   /** Call when the entry is committed, before its waiting requests are answered. */
   onCommitted(entry: Entry): void {
-    this.rows.onCommitted(entry);
+    const { Commit, Set } = EntryKind;
+    const { key, kind } = entry;
+    if (kind !== Commit && (kind !== Set || !isOrdered(key))) return;
     const logged = this.logged.get(entry.sequence);
-    if (logged === undefined) this.outside.onCommitted(entry.transaction?.writes ?? []);
+    const writes = entry.transaction?.writes ?? [entry];
+    if (logged === undefined) this.outside.onCommitted(writes);
     else {
+      this.rows.onCommitted(writes);
       if (logged.change !== null) this.onChange(logged.prefix, logged.change);
       this.goOn(logged.prefix);
     }
@@ -163,7 +179,8 @@ export class OrderedSpaces implements SpaceWriter {
     if (logged === undefined) return null;
     const space = spaceOf(operation, bucket);
     const { answer } = logged;
-    if (operation.ordered === null) return this.keys.written(operation, space, answer);
+    if (operation.ordered === null)
+      return this.keys.written(operation, space, answer, logged.replaced);
     return this.resultOf(space, answer);
   }
 
@@ -178,6 +195,8 @@ export class OrderedSpaces implements SpaceWriter {
 
   tick(): void {
     this.feed.tick();
+    this.rows.tick();
+    this.former.forget();
     if (!this.log.mayAct) return;
     this.host.guarded(() => this.leases.tick(this.log.spaces));
     this.host.guarded(() => this.history.tick(this.log.spaces));
@@ -187,6 +206,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed.end();
     this.leases.end();
     this.rows.clear();
+    this.former.forget();
     this.newest.end();
     this.reservations.clear();
     this.logged.clear();
@@ -229,20 +249,24 @@ export class OrderedSpaces implements SpaceWriter {
   write(
     operation: Operation | null,
     space: Space,
-    changed: Iterable<KeyVersion>,
+    versions: readonly KeyVersion[],
     answer: Partial<OrderedAnswer> = {},
     more: readonly EntryWrite[] = [],
-    versionOf = (key: Key) => this.rows.versionOf(space, key, false),
+    former?: Former | null,
   ): Entry {
     const { rows, log } = this;
+    const { prefix } = space;
     const state = rows.stateOf(space, false);
-    const versions = Array.from(changed);
     const leaseOf = (lease: LeaseId): LeaseRow | null => rows.leaseOf(space, lease);
-    const written = rowsOf(versions, { state, versionOf, leaseOf }, log.clockMs);
-    written.push(...more);
-    const revision = state.revision + 1;
-    const change = { revision, versions };
-    return this.logRows(operation, space, written, answerAt(revision, answer), change);
+    const formerOf = (name: string): Former | null =>
+      former === undefined ? rows.formerOf(space, name) : former;
+    const written = rowsOf(versions, { prefix, state, formerOf, leaseOf }, log.clockMs);
+    for (const { key, value } of more) written.push({ key: prefix + key, value });
+    const { block } = headOf(written[0] as TransactionWrite);
+    const change = { revision: state.revision + 1, versions, block };
+    const replaced = former && former.created > 0 ? former.revision : 0;
+    const whole = answerAt(change.revision, answer);
+    return this.logStored(operation, space, written, whole, change, replaced);
   }
 
   logRows(
@@ -250,13 +274,24 @@ export class OrderedSpaces implements SpaceWriter {
     space: Space,
     written: readonly EntryWrite[],
     answer: OrderedAnswer,
+  ): Entry {
+    const stored = written.map(({ key, value }) => ({ key: space.prefix + key, value }));
+    return this.logStored(operation, space, stored, answer, null);
+  }
+
+  /** `change`: null if the rows are no transaction. */
+  private logStored(
+    operation: Operation | null,
+    space: Space,
+    stored: readonly EntryWrite[],
+    answer: OrderedAnswer,
     change: Change | null,
+    replaced: Revision = 0,
   ): Entry {
     const { prefix } = space;
-    const stored = written.map(({ key, value }) => ({ key: prefix + key, value }));
     const entry = this.log.logRows(operation, prefix, stored, answer.revision);
-    this.rows.logged(entry, space, stored);
-    this.logged.set(entry.sequence, { prefix, answer, change });
+    this.rows.onLogged(entry, space, stored);
+    this.logged.set(entry.sequence, { prefix, answer, change, replaced });
     return entry;
   }
 
@@ -299,6 +334,12 @@ export class OrderedSpaces implements SpaceWriter {
       answer,
     );
   }
+}
+
+/** True for the operations of ordered namespaces. */
+export function isForOrdered({ key, kind }: Operation): boolean {
+  // The key of a scan is only where it begins. That of a `setr` may be the lock that it needs.
+  return isOrdered(key) && !isOfBucket(kind) && kind !== OperationKind.SetR;
 }
 
 function spaceOf({ key }: Operation, bucket: number): Space {

@@ -1,23 +1,35 @@
-import type { Current } from '../common/condition.js';
+import type { Current, Unmet } from '../common/condition.js';
+import { Code } from '../common/codes.js';
 import type { BucketId, Key } from '../common/ids.js';
-import type { Change, LeaseId } from '../common/ordered.js';
+import { LIMITS } from '../common/limits.js';
+import type { ConditionalWrite } from '../common/operation.js';
+import type { Change, KeyVersion, LeaseId } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
+import {
+  changesIn,
+  headOf,
+  isTransaction,
+  type TransactionWrite,
+} from '../protocol/history-block.js';
 import { STAMP_BYTES } from '../protocol/stored-value.js';
 import { isOrdered, placedPart, plainKey } from '../view/namespace.js';
 import { versionAfter } from './key-operations.js';
+import { hasEnded } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
-import type { Space } from './range-reader.js';
 import {
+  APART,
+  type Former,
+  keyOfNewest,
+  leaseRow,
   newestRow,
   packState,
-  revisionIn,
   Row,
-  unpackChange,
+  type Space,
   unpackVersion,
-  versionRow,
+  valueRow,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import { rowsOf } from './transaction-writes.js';
+import { loggedBytes, rowsOf } from './transaction-writes.js';
 
 interface Ports {
   /** Notes a committed transaction. */
@@ -53,26 +65,50 @@ export class OutsideWrites {
     return { exists: version !== undefined, version: version?.modified ?? 0, sequence };
   }
 
+  /**
+   * Returns why the keys cannot get the leases that the writes name, or null. A lease that exists
+   * in the newest logged state does not end before the transaction takes effect, because that is
+   * the next entry, or the namespace is locked until then.
+   */
+  unmetLease(writes: readonly ConditionalWrite[], bucketOf: (key: Key) => BucketId): Unmet | null {
+    const { rows } = this.spaces;
+    const leased = writes.filter(({ lease = 0 }) => lease > 0);
+    if (leased.length === 0) return null;
+    const bytes = loggedBytes(leased);
+    for (const { key, lease = 0 } of leased) {
+      const space = { bucket: bucketOf(key), prefix: placedPart(key) };
+      const row = rows.leaseOf(space, lease);
+      if (row === null) {
+        const sequence = rows.pendingAt(space, leaseRow(lease));
+        return { code: Code.ConditionNotMet, detail: hasEnded(lease), sequence };
+      }
+      // One entry must be able to delete all of its keys.
+      if (row.heldBytes + bytes > LIMITS.orderedBytes) {
+        const detail = `the transaction gives lease ${lease} too many keys`;
+        return { code: Code.TooLarge, detail, sequence: 0 };
+      }
+    }
+    return null;
+  }
+
   /** Returns the stored rows of the writes, which are one transaction in each namespace. */
-  rowsOf(writes: readonly EntryWrite[], bucketOf: (key: Key) => BucketId): EntryWrite[] {
+  rowsOf(writes: readonly ConditionalWrite[], bucketOf: (key: Key) => BucketId): EntryWrite[] {
     const { rows } = this.spaces;
     return prefixesOf(writes).flatMap((prefix) => {
       const space: Space = { bucket: bucketOf(prefix), prefix };
       const state = rows.stateOf(space, false);
-      const versionOf = (key: Key): ReturnType<typeof rows.versionOf> =>
-        rows.versionOf(space, key, false);
-      const changed = ownOf(writes, prefix).flatMap(({ key: stored, value }) => {
+      const formerOf = (name: string): Former | null => rows.formerOf(space, name);
+      const changed = ownOf(writes, prefix).flatMap(({ key: stored, value, lease }) => {
         const key = plainKey(stored);
-        const before = versionOf(key);
-        const isChange = value !== null || before !== undefined;
-        return isChange ? [versionAfter(before, key, value, state.revision + 1)] : [];
+        const before = formerOf(newestRow(key));
+        const isChange = value !== null || (before?.created ?? 0) > 0;
+        return isChange ? [versionAfter(before, key, value, state.revision + 1, lease)] : [];
       });
       // Without a row, nothing would show that the transaction locks the namespace.
       if (changed.length === 0) return [{ key: prefix + Row.state, value: packState(state) }];
       const leaseOf = (lease: LeaseId): ReturnType<typeof rows.leaseOf> =>
         rows.leaseOf(space, lease);
-      const made = rowsOf(changed, { state, versionOf, leaseOf }, this.log.clockMs);
-      return made.map(({ key, value }) => ({ key: prefix + key, value }));
+      return rowsOf(changed, { prefix, state, formerOf, leaseOf }, this.log.clockMs);
     });
   }
 
@@ -80,7 +116,7 @@ export class OutsideWrites {
   logged(entry: Entry, bucketOf: (key: Key) => BucketId): void {
     const writes = entry.transaction?.writes ?? [];
     for (const prefix of prefixesOf(writes)) {
-      this.spaces.rows.logged(entry, { bucket: bucketOf(prefix), prefix }, ownOf(writes, prefix));
+      this.spaces.rows.onLogged(entry, { bucket: bucketOf(prefix), prefix }, ownOf(writes, prefix));
     }
   }
 
@@ -92,29 +128,34 @@ export class OutsideWrites {
   /** Call when the writes of a transaction are committed. */
   onCommitted(writes: readonly EntryWrite[]): void {
     const prefixes = prefixesOf(writes);
-    for (const prefix of prefixes) {
-      const own = new Map(writes.map(({ key, value }) => [key, value?.subarray(STAMP_BYTES)]));
-      for (const [name, bytes] of own) {
-        if (bytes === undefined || !name.startsWith(prefix + Row.change)) continue;
-        const revision = revisionIn(name.slice(prefix.length));
-        const versions = unpackChange(bytes).keys.flatMap(({ key }) => {
-          const version = own.get(prefix + versionRow(key, revision));
-          return version === undefined ? [] : [unpackVersion(key, version)];
-        });
-        this.ports.onChange(prefix, { revision, versions });
-      }
+    this.spaces.rows.onCommitted(writes);
+    for (const write of writes) {
+      if (isTransaction(write)) this.ports.onChange(placedPart(write.key), changeIn(write, writes));
     }
     for (const prefix of prefixes) this.ports.goOn(prefix);
   }
 }
 
+/** Returns what a logged transaction changed. `writes`: all that were logged with it. */
+function changeIn(write: TransactionWrite, writes: readonly EntryWrite[]): Change {
+  const prefix = placedPart(write.key);
+  const versions = changesIn(write).map(({ name, row }): KeyVersion => {
+    const version = unpackVersion(keyOfNewest(name), row.subarray(STAMP_BYTES));
+    if (version.value !== APART) return version;
+    const apart = prefix + valueRow(version.key, version.modified);
+    const { value } = writes.find(({ key }) => key === apart)!;
+    return { ...version, value: value!.subarray(STAMP_BYTES) };
+  });
+  return { revision: versions[0]!.modified, versions, block: headOf(write).block };
+}
+
 /** Returns the ordered namespaces that the writes go to. */
-function prefixesOf(writes: readonly EntryWrite[]): Key[] {
+function prefixesOf(writes: readonly { readonly key: Key }[]): Key[] {
   const ordered = writes.filter(({ key }) => isOrdered(key));
   return Array.from(new Set(ordered.map(({ key }) => placedPart(key))));
 }
 
 /** Returns the writes to one ordered namespace. */
-function ownOf(writes: readonly EntryWrite[], prefix: Key): EntryWrite[] {
+function ownOf<T extends { readonly key: Key }>(writes: readonly T[], prefix: Key): T[] {
   return writes.filter(({ key }) => placedPart(key) === prefix);
 }

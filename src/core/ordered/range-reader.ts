@@ -1,30 +1,29 @@
-import type { BucketId, Key } from '../common/ids.js';
+import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { StoredRecord } from '../common/operation.js';
 import type { KeyRange, KeyVersion, Revision } from '../common/ordered.js';
 import type { NeededRange, Present } from './evaluate.js';
 import type { ServerContext } from '../protocol/server-context.js';
+import { justAfter } from '../protocol/scan-pages.js';
+import type { FormerVersions } from './former-versions.js';
 import {
-  afterVersions,
+  type BareOf,
   BEFORE_KEYS,
-  beforeVersions,
+  beforeNewest,
+  deletedRow,
+  keyOfNewest,
+  nameIn,
+  newestRow,
   Row,
-  unpackVersion,
-  versionIn,
-  versionRow,
+  type Space,
 } from './rows.js';
+import type { SpaceRows } from './space-rows.js';
 
 const PAGE_BYTES = 512 * 1024;
 const NO_BYTES = new Uint8Array(0);
-/** Rows of the first page of a range. Each further page has four times as many, up to the limit. */
+/** Rows of the first page of a range. Each further one has four times as many, up to the limit. */
 const FIRST_ROWS = 32;
-
-/** An ordered namespace on this server. */
-export interface Space {
-  readonly bucket: BucketId;
-  /** Beginning of its stored keys. */
-  readonly prefix: Key;
-}
+/** A former version of each of them may have to be read from the history. */
+const MOST_ROWS = 256;
 
 /** A row without the prefix of its namespace. */
 export interface NamedRow {
@@ -36,19 +35,31 @@ export interface NamedRow {
 export type ReadRanges =
   { readonly type: 'read'; readonly present: Present } | { readonly type: 'tooLarge' | 'damaged' };
 
-/** Removes from a record what the store adds to values in namespaces. */
-export type BareOf = (record: StoredRecord) => Uint8Array;
+/** The keys that a page begins after. In reverse: see `RangeReader.page`. */
+interface PageOfKeys {
+  readonly from: string;
+  readonly limit: number;
+  readonly isReverse: boolean;
+}
+
+/** Returns where the rows of deleted keys begin that belong to a page. */
+function startOfDeleted(from: string, isReverse: boolean): string {
+  if (from === '' && isReverse) return justAfter(Row.deleted);
+  return from === BEFORE_KEYS ? Row.deleted : deletedRow(from);
+}
 
 /** Reads rows of ordered namespaces beside everything else, a page at a time. */
 export class RangeReader {
   constructor(
     private readonly host: Pick<ServerContext, 'outbox' | 'expect'>,
     private readonly bareOf: BareOf,
+    private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf'>,
+    private readonly former: Pick<FormerVersions, 'at' | 'changedSince'>,
   ) {}
 
   /**
-   * Reads a page of the rows after a name, or in reverse of those before it. `done` gets null if
-   * they are damaged.
+   * Reads a page of the rows after a name, or in reverse of those before it, or from the end if it
+   * is ''. `done` gets null if they are damaged.
    */
   page(
     { bucket, prefix }: Space,
@@ -70,7 +81,8 @@ export class RangeReader {
       });
       done(rows, more && end < 0);
     });
-    this.host.outbox.scan(token, bucket, prefix + after, limit, PAGE_BYTES, 0, isReverse);
+    const from = isReverse && after === '' ? justAfter(prefix) : prefix + after;
+    this.host.outbox.scan(token, bucket, from, limit, PAGE_BYTES, 0, isReverse);
   }
 
   /**
@@ -83,98 +95,93 @@ export class RangeReader {
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (isWhole: boolean) => void,
+    isReverse = false,
   ): void {
-    /** The last key whose version was found. */
-    let found: Key | null = null;
-    const next = (after: string, limit: number): void => {
-      const visitPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
-        if (rows === null) {
+    const visitRow = ({ name, bytes }: NamedRow): boolean => {
+      const key = keyOfNewest(name);
+      const isInside = key >= start && (end === '' || key < end);
+      const version = isInside ? this.former.at(space, key, revision, bytes) : undefined;
+      return version === undefined || visit(version);
+    };
+    const isBeyond = ({ name }: NamedRow): boolean => {
+      const key = keyOfNewest(name);
+      return isReverse ? key < start : end !== '' && key >= end;
+    };
+    const next = (from: string, limit: number): void => {
+      this.keys(space, revision, { from, limit, isReverse }, (page) => {
+        if (page === null) {
           done(false);
           return;
         }
-        let last: ReturnType<typeof versionIn> | null = null;
-        for (const { name, bytes } of rows) {
-          const version = name.startsWith(Row.version) ? versionIn(name) : null;
-          if (version === null || (end !== '' && version.key >= end)) {
-            done(true);
-            return;
-          }
-          last = version;
-          if (version.key === found || version.revision > revision) continue;
-          found = version.key;
-          const whole = unpackVersion(version.key, bytes);
-          if (whole.value !== null && !visit(whole)) {
-            done(true);
-            return;
-          }
-        }
-        // Versions that are not needed are passed over.
-        const most = Math.min(4 * limit, LIMITS.scanRecords);
-        if (last === null || !hasMore) done(true);
-        else if (last.key === found) next(afterVersions(last.key), most);
-        else next(versionRow(last.key, revision + 1), most);
-      };
-      this.page(space, after, visitPage, limit);
+        const isEnd = page.rows.some((row) => isBeyond(row) || !visitRow(row));
+        if (isEnd || page.last === null) done(true);
+        else next(page.last, Math.min(4 * limit, MOST_ROWS));
+      });
     };
-    next(beforeVersions(start), FIRST_ROWS);
+    if (isReverse) next(end === '' ? '' : newestRow(end), FIRST_ROWS);
+    else next(beforeNewest(start), FIRST_ROWS);
   }
 
-  /** Like `read`, from the last key to the first one. */
-  readBack(
+  /** Reads the rows of keys, also of those that were deleted after `revision`, in order. */
+  private keys(
     space: Space,
-    { start, end }: KeyRange,
     revision: Revision,
-    visit: (version: KeyVersion) => boolean,
-    done: (isWhole: boolean) => void,
+    { from, limit, isReverse }: PageOfKeys,
+    done: (page: { rows: readonly NamedRow[]; last: string | null } | null) => void,
   ): void {
-    const visitRow = ({ name, bytes }: NamedRow): boolean => {
-      const version = unpackVersion(versionIn(name).key, bytes);
-      return version.value === null || visit(version);
-    };
-    let limit = FIRST_ROWS;
-    const next = (before: string): void => {
-      this.page(space, before, onPage, limit, true);
-      limit = Math.min(4 * limit, LIMITS.scanRecords);
-    };
-    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
-      if (rows === null) {
-        done(false);
+    const before = this.rows.stateOf(space, true);
+    const onPresent = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
+      // In reverse, other rows come after those of the keys.
+      const present = found?.filter(({ name }) => name > BEFORE_KEYS) ?? [];
+      const isCut = hasMore && present.length === found?.length;
+      const last = isCut ? present.at(-1)!.name : null;
+      if (found === null) {
+        done(null);
         return;
       }
-      const inside = rows.filter(({ name }) => name > beforeVersions(start));
-      // Older versions of a key come first here, and are replaced.
-      const newest = new Map<Key, NamedRow>();
-      let last: Key | null = null;
-      let lastButOne: Key | null = null;
-      for (const row of inside) {
-        const { key, revision: own } = versionIn(row.name);
-        if (key !== last) [last, lastButOne] = [key, last];
-        if (own <= revision) newest.set(key, row);
-      }
-      const isEnd = !hasMore || last === null || inside.length < rows.length;
-      // The page may lack newer versions of its last key, so the next one begins with it.
-      if (!isEnd) newest.delete(last!);
-      for (const row of newest.values()) {
-        if (visitRow(row)) continue;
-        done(true);
+      if (this.rows.stateOf(space, true).deleted <= revision) {
+        done({ rows: present, last });
         return;
       }
-      if (isEnd) done(true);
-      else if (lastButOne === null) visitNewest(last!);
-      else next(beforeVersions(lastButOne));
+      const start = startOfDeleted(from, isReverse);
+      const onPage = (rows: readonly NamedRow[] | null, isLong: boolean): void =>
+        onDeleted(present, last, rows, isLong);
+      this.page(space, start, onPage, limit, isReverse);
     };
-    // For a key that has more versions than a page.
-    const visitNewest = (key: Key): void => {
-      const onRow = (rows: readonly NamedRow[] | null): void => {
-        const [row] = rows ?? [];
-        const isOwn = row?.name.startsWith(Row.version) === true && versionIn(row.name).key === key;
-        if (rows === null) done(false);
-        else if (isOwn && !visitRow(row)) done(true);
-        else next(beforeVersions(key));
-      };
-      this.page(space, versionRow(key, revision + 1), onRow, 1);
+    const onDeleted = (
+      present: readonly NamedRow[],
+      lastPresent: string | null,
+      found: readonly NamedRow[] | null,
+      hasMore: boolean,
+    ): void => {
+      if (found === null) {
+        done(null);
+        return;
+      }
+      const deleted = found.filter(({ name }) => name.startsWith(Row.deleted));
+      const isCut = hasMore && deleted.length === found.length;
+      const lastDeleted = isCut ? nameIn(deleted.at(-1)!.name) : null;
+      const rows = new Map(deleted.map(({ name, bytes }) => [nameIn(name), bytes]));
+      for (const { name, bytes } of present) rows.set(name, bytes);
+      // A key that was deleted and created again may be in neither page.
+      for (const name of this.former.changedSince(space, before)) {
+        const bytes = this.rows.rowOf(space, name);
+        if (bytes !== null) rows.set(name, bytes);
+      }
+      const isAfter = isReverse ? isBefore : (one: string, other: string) => isBefore(other, one);
+      const ends = [lastPresent, lastDeleted].filter((name) => name !== null);
+      const last = ends.reduce<string | null>(
+        (first, name) => (first === null || isAfter(first, name) ? name : first),
+        null,
+      );
+      const isOfPage = (name: string): boolean =>
+        (from === '' || isAfter(name, from)) && (last === null || !isAfter(name, last));
+      const merged = Array.from(rows, ([name, bytes]) => ({ name, bytes }))
+        .filter(({ name }) => isOfPage(name))
+        .toSorted((one, other) => (isAfter(one.name, other.name) ? 1 : -1));
+      done({ rows: merged, last });
     };
-    next(end === '' ? BEFORE_KEYS : beforeVersions(end));
+    this.page(space, from, onPresent, limit, isReverse);
   }
 
   /** Reads ranges as of a revision, if they have at most 3 MiB. */
@@ -233,4 +240,8 @@ function within(
   return Array.from(all.values())
     .filter(({ key }) => key >= start && (end === '' || key < end))
     .toSorted((left, right) => (left.key < right.key ? -1 : 1));
+}
+
+function isBefore(one: string, other: string): boolean {
+  return one < other;
 }

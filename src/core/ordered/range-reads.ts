@@ -1,3 +1,4 @@
+import type { Space } from './rows.js';
 import { Code } from '../common/codes.js';
 import type { Operation } from '../common/operation.js';
 import {
@@ -9,10 +10,11 @@ import {
 } from '../common/ordered.js';
 import { LATE_SCAN } from '../protocol/scan-pages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import type { FormerVersions } from './former-versions.js';
 import type { NewestReader } from './newest-reader.js';
 import type { OrderedLog } from './ordered-log.js';
 import { Page } from './page.js';
-import type { RangeReader, Space } from './range-reader.js';
+import type { RangeReader } from './range-reader.js';
 import type { SpaceWriter } from './space-writer.js';
 
 type Read = Extract<OrderedRequest, { type: 'read' }>;
@@ -28,20 +30,20 @@ export class RangeReads {
     private readonly host: ReplicationContext,
     private readonly reader: RangeReader,
     private readonly newest: NewestReader,
+    private readonly former: FormerVersions,
   ) {}
 
   /** `loads`: times that this read has taken keys into memory. */
   read(request: number, operation: Operation, space: Space, asked: Read, loads = 0): void {
     const { range, options } = asked;
-    const { rows } = this.spaces;
-    const state = rows.stateOf(space, true);
+    const state = this.spaces.rows.stateOf(space, true);
     const revision = options.revision === 0 ? state.revision : options.revision;
     if (!this.isReadable(request, operation, space, revision)) return;
     const key = onlyKeyOf(range);
-    const version = key === null ? undefined : rows.versionOf(space, key, true);
     const isNewest = revision === state.revision;
     const page = new Page(options);
-    if (key !== null && (version === undefined ? isNewest : version.modified <= revision)) {
+    if (key !== null) {
+      const version = this.former.at(space, key, revision);
       if (version !== undefined) page.take(version);
     } else if (isNewest && !options.countOnly && !options.isReverse && loads < MOST_LOADS) {
       const missing = this.newest.read(space, range, (one) => page.take(one));
@@ -91,8 +93,7 @@ export class RangeReads {
         this.spaces.answer(request, space, answer, page.hasMore);
       }
     };
-    if (options.isReverse) this.reader.readBack(space, range, revision, visit, onRead);
-    else this.reader.read(space, range, revision, visit, onRead);
+    this.reader.read(space, range, revision, visit, onRead, options.isReverse);
   }
 
   /** Returns false if the request waits, or was refused because of its revision. */

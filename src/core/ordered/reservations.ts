@@ -1,7 +1,7 @@
+import type { Space } from './rows.js';
 import type { Key } from '../common/ids.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { OrderedLog } from './ordered-log.js';
-import type { Space } from './range-reader.js';
 
 /** A reservation ends after this time if its holder vanished, ms. */
 const HELD_MS = 5000;

@@ -1,64 +1,80 @@
-import type { Key } from '../common/ids.js';
+import type { BucketId, Key } from '../common/ids.js';
+import type { StoredRecord } from '../common/operation.js';
 import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
+import { ascending, BLOCK, DELETED, NUMBER_BYTES } from '../protocol/history-block.js';
+import { packed, Packer, Unpacker } from '../protocol/packing.js';
 import { justBefore } from '../protocol/scan-pages.js';
-import { STAMP_BYTES } from '../protocol/stored-value.js';
-import { packed, Unpacker } from './packing.js';
 
 /**
- * An ordered namespace in records of the state store. Its transactions write whole records, so
- * replication, snapshots and checks treat them like all others. After the namespace's prefix:
+ * An ordered namespace in records of the state store, so replication, snapshots and checks treat it
+ * like all others. After the namespace's prefix:
  *
- *   KEY                      copy of the key's newest version, without a large value
- *   00 00 s                  the state: see `SpaceState`
- *   00 00 v KEY REVISION     a version; the newest one of a key comes first
- *   00 00 c REVISION         keys that a transaction changed, with their former versions
- *   00 00 l LEASE            a lease: see `LeaseRow`
- *   00 00 a LEASE KEY        a key that the lease holds
+ *   KEY                  the key's newest version, without a large value
+ *   00 00 d KEY          the deletion of a key that does not exist any more
+ *   00 00 s              the state: see `SpaceState`
+ *   00 00 h REVISION     transactions from this one on: see `protocol/history-block.ts`
+ *   00 00 v REVISION KEY a large value
+ *   00 00 l LEASE        a lease: see `LeaseRow`
+ *   00 00 a LEASE KEY    a key that the lease holds
  */
 export const Row = {
   state: '\0\0s',
-  version: '\0\0v',
-  change: '\0\0c',
+  block: BLOCK,
+  deleted: DELETED,
+  value: '\0\0v',
   lease: '\0\0l',
   held: '\0\0a',
 } as const;
 
-/** The rows of versions come before this name, and the copies of the newest ones after it. */
+/** All other rows come before this name, and those of the keys after it. */
 export const BEFORE_KEYS = '\0\0\xff';
 /** Length of what precedes the rest of a name. */
 const KIND_BYTES = 3;
-const NUMBER_BYTES = 7;
-const NO_BYTES = new Uint8Array(0);
 /** The value of a row that only has a name. */
 export const EMPTY_ROW = packed([]);
-/** Larger values are stored once. */
-const COPIED_BYTES = 1024;
+/** Larger values are stored once, in rows of their own. Others are copied into the history. */
+export const COPIED_BYTES = 1024;
+const packer = new Packer();
+/** Stands for a value that has a row of its own. */
+export const APART = new Uint8Array(0);
 
+/** An ordered namespace on this server. */
+export interface Space {
+  readonly bucket: BucketId;
+  /** Beginning of its stored keys. */
+  readonly prefix: Key;
+}
+
+/** Removes from a record what the store adds to values in namespaces. */
+export type BareOf = (record: StoredRecord) => Uint8Array;
+
+/** The row of the state is written when a block begins, and the block tells what came after it. */
 export interface SpaceState {
+  /** The newest transaction. */
   readonly revision: Revision;
   /** Reads before this revision are refused. */
   readonly compacted: Revision;
-  /** Bytes of the former versions, and of the keys in the rows of changes. */
+  /** Bytes of the transactions and large values that only reads of the history need. */
   readonly historyBytes: number;
-  /** What only reads before this revision need is removed; at most `compacted`. */
+  /** The last transaction that was removed; at most `compacted`. */
   readonly trimmed: Revision;
+  /** First transaction of the newest block; 0: the next transaction begins one. */
+  readonly block: Revision;
+  /** Size of the newest block, which `historyBytes` has, too. */
+  readonly blockBytes: number;
+  /** The latest transaction that deleted a key, or a later one. */
+  readonly deleted: Revision;
 }
 
-export const NO_STATE: SpaceState = { revision: 0, compacted: 0, historyBytes: 0, trimmed: 0 };
-
-/** A key that a transaction changed. */
-export interface ChangedKey {
-  readonly key: Key;
-  /** Its former version; 0 if there was none. */
-  readonly previous: Revision;
-  readonly isDeleted: boolean;
-}
-
-export interface ChangeRow {
-  /** Clock of the log, ms. */
-  readonly atMs: number;
-  readonly keys: readonly ChangedKey[];
-}
+export const NO_STATE: SpaceState = {
+  revision: 0,
+  compacted: 0,
+  historyBytes: 0,
+  trimmed: 0,
+  block: 0,
+  blockBytes: 0,
+  deleted: 0,
+};
 
 export interface LeaseRow {
   readonly ttlMs: number;
@@ -70,9 +86,19 @@ export interface LeaseRow {
   readonly key: Key;
 }
 
-/** Name of the row with the copy of the newest version. A first zero byte becomes 00 01. */
+/** Name of the row of a key. A first zero byte becomes 00 01. */
 export function newestRow(key: Key): string {
   return key.charCodeAt(0) === 0 ? `\0\x01${key.slice(1)}` : key;
+}
+
+/** Name of the row that a key has while it is deleted. `name`: that of its row otherwise. */
+export function deletedRow(name: string): string {
+  return Row.deleted + name;
+}
+
+/** Returns the name of the row that the key of a deleted row would have. */
+export function nameIn(deleted: string): string {
+  return deleted.slice(KIND_BYTES);
 }
 
 /** Returns the key whose newest version the row has. */
@@ -88,66 +114,30 @@ export function beforeNewest(start: Key): string {
   return start === '' ? BEFORE_KEYS : justBefore(newestRow(start));
 }
 
-/** Returns a number as seven characters whose order is that of the numbers. */
-function ascending(number: number): string {
-  let text = '';
-  for (let rest = number, at = 0; at < NUMBER_BYTES; at += 1, rest = Math.floor(rest / 256)) {
-    text = String.fromCharCode(rest % 256) + text;
-  }
-  return text;
-}
-
-function numberIn(text: string): number {
+function numberIn(row: string): number {
   let number = 0;
-  for (let at = 0; at < text.length; at += 1) number = number * 256 + text.charCodeAt(at);
+  for (let at = KIND_BYTES; at < KIND_BYTES + NUMBER_BYTES; at += 1) {
+    number = number * 256 + row.charCodeAt(at);
+  }
   return number;
 }
 
-/**
- * Returns the key with an end that no longer key continues, so that the order stays (as in the
- * tuple layer of FoundationDB): a zero byte becomes 00 ff, and the end is 00 01.
- */
-function ended(key: Key): string {
-  return `${key.replaceAll('\0', '\0\xff')}\0\x01`;
+export function blockRow(first: Revision): string {
+  return Row.block + ascending(first);
 }
 
-/** Name of the row of a version. A lower revision comes later. */
-export function versionRow(key: Key, revision: Revision): string {
-  return Row.version + ended(key) + ascending(Number.MAX_SAFE_INTEGER - revision);
+/** Returns the first transaction of a block. */
+export function firstIn(row: string): Revision {
+  return numberIn(row);
 }
 
-/** Returns the name after which the versions of the keys from `start` on are. */
-export function beforeVersions(start: Key): string {
-  return Row.version + start.replaceAll('\0', '\0\xff');
+export function valueRow(key: Key, revision: Revision): string {
+  return Row.value + ascending(revision) + key;
 }
 
-/** Returns a name after all versions of the key, and before those of later keys. */
-export function afterVersions(key: Key): string {
-  return `${Row.version}${key.replaceAll('\0', '\0\xff')}\0\x02`;
-}
-
-/** Returns the key and revision of a version's row. */
+/** Returns the key and the revision of a large value. */
 export function versionIn(row: string): { readonly key: Key; readonly revision: Revision } {
-  const key = row.slice(KIND_BYTES, -NUMBER_BYTES - 2).replaceAll('\0\xff', '\0');
-  return { key, revision: Number.MAX_SAFE_INTEGER - numberIn(row.slice(-NUMBER_BYTES)) };
-}
-
-/**
- * True if the newest state is never read from the row: other rows tell which transactions were
- * removed, and have copies of newest versions. `at`: where the name begins.
- */
-export function isOnlyHistory(key: Key, at: number, value: Uint8Array | null): boolean {
-  if (key.charCodeAt(at) !== 0 || key.charCodeAt(at + 1) !== 0) return false;
-  if (key.startsWith(Row.change, at)) return true;
-  return key.startsWith(Row.version, at) && (value?.length ?? 0) <= COPIED_BYTES;
-}
-
-export function changeRow(revision: Revision): string {
-  return Row.change + ascending(revision);
-}
-
-export function revisionIn(row: string): Revision {
-  return numberIn(row.slice(KIND_BYTES));
+  return { key: row.slice(KIND_BYTES + NUMBER_BYTES), revision: numberIn(row) };
 }
 
 export function leaseRow(lease: LeaseId): string {
@@ -155,7 +145,7 @@ export function leaseRow(lease: LeaseId): string {
 }
 
 export function leaseIn(row: string): LeaseId {
-  return numberIn(row.slice(KIND_BYTES, KIND_BYTES + NUMBER_BYTES));
+  return numberIn(row);
 }
 
 export function heldRow(lease: LeaseId, key: Key): string {
@@ -167,80 +157,125 @@ export function heldKeyIn(row: string): Key {
 }
 
 export function packLease({ ttlMs, heldBytes, keys, key }: LeaseRow): Uint8Array {
-  return packed([ttlMs, heldBytes, keys], bytesOf(key));
+  return packer.stamp().number(ttlMs).number(heldBytes).number(keys).text(key).take();
 }
 
 export function unpackLease(bytes: Uint8Array): LeaseRow {
   const from = new Unpacker(bytes);
   const [ttlMs, heldBytes, keys] = [from.number(), from.number(), from.number()];
-  return { ttlMs, heldBytes, keys, key: String.fromCharCode(...from.rest()) };
-}
-
-function bytesOf(text: string): Uint8Array {
-  const bytes = new Uint8Array(text.length);
-  for (let at = 0; at < text.length; at += 1) bytes[at] = text.charCodeAt(at);
-  return bytes;
+  return { ttlMs, heldBytes, keys, key: from.text() };
 }
 
 export function packState(state: SpaceState): Uint8Array {
-  const { revision, compacted, historyBytes, trimmed } = state;
-  return packed([revision, compacted, historyBytes, trimmed]);
+  const { revision, compacted, historyBytes, trimmed, block, blockBytes, deleted } = state;
+  return packed([revision, compacted, historyBytes - blockBytes, trimmed, block, deleted]);
 }
 
+/** Returns the state without the transactions of the newest block. */
 export function unpackState(bytes: Uint8Array): SpaceState {
   const from = new Unpacker(bytes);
-  const [revision, compacted] = [from.number(), from.number()];
-  return { revision, compacted, historyBytes: from.number(), trimmed: from.number() };
+  return {
+    revision: from.number(),
+    compacted: from.number(),
+    historyBytes: from.number(),
+    trimmed: from.number(),
+    block: from.number(),
+    blockBytes: 0,
+    deleted: from.number(),
+  };
 }
 
-/** A deletion has `created` 0. */
-export function packVersion(version: KeyVersion): Uint8Array {
+/** A transaction, and the first one of its block. */
+export interface Place {
+  readonly revision: Revision;
+  readonly block: Revision;
+}
+
+/** What leads from a version to former ones. */
+export interface Ancestry extends Place {
+  /** Number of this change of the key, counted from the oldest one that the history had. */
+  readonly changes: number;
+  /** The latest earlier changes whose numbers are multiples of 16, of 256, and so on. */
+  readonly skips: readonly Place[];
+}
+
+const SKIPPED = 16;
+
+/** Returns the ancestry of the version that replaces `former`. */
+export function ancestryAfter(former: Ancestry | null, { revision, block }: Place): Ancestry {
+  if (former === null) return { revision, block, changes: 1, skips: [] };
+  const { changes } = former;
+  const skips = Array.from(former.skips);
+  for (let step = SKIPPED, level = 0; step <= changes && changes % step === 0; step *= SKIPPED) {
+    skips[level] = { revision: former.revision, block: former.block };
+    level += 1;
+  }
+  return { revision, block, changes: changes + 1, skips };
+}
+
+/** Packs the row of a key. The value is left out if it is larger than `COPIED_BYTES`. */
+export function packVersion(into: Packer, version: KeyVersion, ancestry: Ancestry): void {
   const { value, created, modified, writes, lease } = version;
-  return packed([modified, created, writes, lease], value ?? NO_BYTES);
+  const { block, changes, skips } = ancestry;
+  into.stamp().number(modified).number(created).number(writes).number(lease);
+  into.number(modified - block).number(changes);
+  for (const skip of skips)
+    into.number(modified - skip.revision).number(skip.revision - skip.block);
+  if (value === null) return;
+  const isApart = value.length > COPIED_BYTES;
+  into.number(isApart ? value.length : 0);
+  if (!isApart) into.add(value);
 }
 
-/** The value is a part of `bytes`. */
+/**
+ * Returns a version from the row of its key. The value is a part of `bytes`, or `APART`. A deletion
+ * has no value.
+ */
 export function unpackVersion(key: Key, bytes: Uint8Array): KeyVersion {
   const from = new Unpacker(bytes);
   const modified = from.number();
   const created = from.number();
   const writes = from.number();
   const lease = from.number();
-  return { key, value: created === 0 ? null : from.rest(), created, modified, writes, lease };
+  if (created === 0) return { key, value: null, created, modified, writes, lease };
+  from.number();
+  for (let left = 2 * levelsOf(from.number()); left > 0; left -= 1) from.number();
+  const value = from.number() > 0 ? APART : from.rest();
+  return { key, value, created, modified, writes, lease };
 }
 
-/** Packs the copy of a newest version. `row`: the version's own row. */
-export function packNewest({ value, modified }: KeyVersion, row: Uint8Array): Uint8Array {
-  const isCopied = value !== null && value.length <= COPIED_BYTES;
-  return isCopied ? packed([1], row.subarray(STAMP_BYTES)) : packed([0, modified]);
+/** What a write needs to know of the version that it replaces. */
+export interface Former extends Ancestry {
+  /** The row of the key without its stamp. It may be valid only until the next write. */
+  readonly row: Uint8Array;
+  /** 0 if the key was deleted. */
+  readonly created: Revision;
+  readonly writes: number;
+  readonly lease: LeaseId;
+  /** Size of a value that has a row of its own; otherwise 0. */
+  readonly apartBytes: number;
 }
 
-/** Returns the newest version, or only its revision if its value is large. */
-export function unpackNewest(key: Key, bytes: Uint8Array): KeyVersion | Revision {
-  const from = new Unpacker(bytes);
-  return from.number() === 1 ? unpackVersion(key, from.rest()) : from.number();
-}
-
-export function packChange({ atMs, keys }: ChangeRow): Uint8Array {
-  const numbers = [atMs, keys.length];
-  for (const { key, previous, isDeleted } of keys) {
-    numbers.push(key.length, previous, isDeleted ? 1 : 0);
+export function unpackFormer(row: Uint8Array): Former {
+  const from = new Unpacker(row);
+  const revision = from.number();
+  const created = from.number();
+  const writes = from.number();
+  const lease = from.number();
+  const block = revision - from.number();
+  const changes = from.number();
+  const skips: Place[] = [];
+  for (let left = levelsOf(changes); left > 0; left -= 1) {
+    const skipped = revision - from.number();
+    skips.push({ revision: skipped, block: skipped - from.number() });
   }
-  const names = keys.map(({ key }) => key).join('');
-  return packed(numbers, bytesOf(names));
+  const apartBytes = created > 0 ? from.number() : 0;
+  return { row, revision, block, changes, skips, created, writes, lease, apartBytes };
 }
 
-export function unpackChange(bytes: Uint8Array): ChangeRow {
-  const from = new Unpacker(bytes);
-  const atMs = from.number();
-  const parts = Array.from({ length: from.number() }, () => {
-    return { length: from.number(), previous: from.number(), isDeleted: from.number() === 1 };
-  });
-  const names = from.rest();
-  let end = 0;
-  const keys = parts.map(({ length, ...change }): ChangedKey => {
-    end += length;
-    return { key: String.fromCharCode(...names.subarray(end - length, end)), ...change };
-  });
-  return { atMs, keys };
+/** Returns the number of skips of a version. */
+function levelsOf(changes: number): number {
+  let levels = 0;
+  for (let step = SKIPPED; step < changes; step *= SKIPPED) levels += 1;
+  return levels;
 }

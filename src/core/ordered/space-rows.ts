@@ -1,26 +1,38 @@
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { Key, Sequence } from '../common/ids.js';
-import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
+import type { KeyVersion, LeaseId } from '../common/ordered.js';
+import { UntilCommitted } from '../common/until-committed.js';
+import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../protocol/history-block.js';
 import type { StateStore } from '../protocol/outbox.js';
 import { STAMP_BYTES } from '../protocol/stored-value.js';
-import type { BareOf, Space } from './range-reader.js';
+import { placedPart, SPACE_BYTES } from '../view/namespace.js';
 import {
-  isOnlyHistory,
+  APART,
+  type BareOf,
+  blockRow,
+  deletedRow,
+  type Former,
   type LeaseRow,
   leaseRow,
   newestRow,
   NO_STATE,
   Row,
+  type Space,
   type SpaceState,
+  unpackFormer,
   unpackLease,
-  unpackNewest,
   unpackState,
   unpackVersion,
-  versionRow,
+  valueRow,
 } from './rows.js';
 
 interface Uncommitted {
   readonly value: Uint8Array | null;
+  readonly sequence: Sequence;
+}
+
+interface UncommittedState {
+  readonly state: SpaceState;
   readonly sequence: Sequence;
 }
 
@@ -29,40 +41,62 @@ interface Uncommitted {
  * committed one did. Throws DamagedBucket.
  */
 export class SpaceRows {
-  /** Rows that logged transactions change and that are not committed, by stored key. */
-  private readonly uncommitted = new Map<Key, Uncommitted>();
+  /** By stored key. */
+  private readonly uncommitted = new UntilCommitted<Uncommitted>();
+  /** By prefix. Missing ones are read from the store. */
+  private readonly logged = new Map<Key, UncommittedState>();
+  private readonly committedStates = new Map<Key, SpaceState>();
 
   constructor(
     private readonly store: () => StateStore,
     private readonly bareOf: BareOf,
+    private readonly commitPoint: () => Sequence,
   ) {}
 
-  /** Notes a logged transaction. `rows`: as they are stored. */
-  logged({ sequence }: Entry, { prefix }: Space, rows: readonly EntryWrite[]): void {
-    for (const { key, value } of rows) {
-      if (!isOnlyHistory(key, prefix.length, value)) this.uncommitted.set(key, { value, sequence });
+  /** Notes a logged entry. `writes`: those to this namespace, as they are stored. */
+  onLogged({ sequence }: Entry, space: Space, writes: readonly EntryWrite[]): void {
+    const commitPoint = this.commitPoint();
+    const note = (key: Key, value: Uint8Array | null): void => {
+      this.uncommitted.set(key, { value, sequence }, commitPoint);
+    };
+    let state = this.stateOf(space, false);
+    for (const write of writes) {
+      if (isTransaction(write)) visitRows(write, note);
+      else note(write.key, write.value);
+      state = stateAfter(state, write);
+    }
+    this.logged.set(space.prefix, { state, sequence });
+  }
+
+  /** Call when writes to ordered namespaces are in the store, in the order of the log. */
+  onCommitted(writes: readonly EntryWrite[]): void {
+    for (const write of writes) {
+      const prefix = placedPart(write.key);
+      const state = this.committedStates.get(prefix);
+      if (state !== undefined) this.committedStates.set(prefix, stateAfter(state, write));
     }
   }
 
-  onCommitted({ sequence, transaction }: Entry): void {
-    if (this.uncommitted.size === 0) return;
-    for (const { key } of transaction?.writes ?? []) {
-      if (this.uncommitted.get(key)?.sequence === sequence) this.uncommitted.delete(key);
-    }
+  /** Frees the rows of logged entries if all are committed. */
+  tick(): void {
+    this.uncommitted.sweep(this.commitPoint());
   }
 
   clear(): void {
     this.uncommitted.clear();
+    this.logged.clear();
+    this.committedStates.clear();
   }
 
   /** Entry that changes the row and is not committed; 0 if there is none. */
   pendingAt({ prefix }: Space, name: string): Sequence {
-    return this.uncommitted.get(prefix + name)?.sequence ?? 0;
+    return this.uncommitted.get(prefix + name, this.commitPoint())?.sequence ?? 0;
   }
 
-  /** Last logged transaction of the namespace that is not committed; 0 if there is none. */
-  pendingIn(space: Space): Sequence {
-    return this.pendingAt(space, Row.state);
+  /** Last logged entry of the namespace that is not committed; 0 if there is none. */
+  pendingIn({ prefix }: Space): Sequence {
+    const { sequence = 0 } = this.logged.get(prefix) ?? {};
+    return sequence > this.commitPoint() ? sequence : 0;
   }
 
   committed({ bucket, prefix }: Space, name: string): Uint8Array | null {
@@ -71,50 +105,65 @@ export class SpaceRows {
   }
 
   newest(space: Space, name: string): Uint8Array | null {
-    const logged = this.uncommitted.get(space.prefix + name);
+    const logged = this.uncommitted.get(space.prefix + name, this.commitPoint());
     if (logged === undefined) return this.committed(space, name);
     return logged.value?.subarray(STAMP_BYTES) ?? null;
   }
 
   stateOf(space: Space, isCommitted: boolean): SpaceState {
-    const bytes = this.read(space, Row.state, isCommitted);
-    return bytes === null ? NO_STATE : unpackState(bytes);
+    const { prefix } = space;
+    const logged = isCommitted ? undefined : this.logged.get(prefix);
+    if (logged !== undefined && logged.sequence > this.commitPoint()) return logged.state;
+    const known = this.committedStates.get(prefix);
+    if (known !== undefined) return known;
+    const row = this.committed(space, Row.state);
+    const stored = row === null ? NO_STATE : unpackState(row);
+    const block = stored.block === 0 ? null : this.committed(space, blockRow(stored.block));
+    const state = block === null ? stored : withBlock(stored, block);
+    this.committedStates.set(prefix, state);
+    return state;
   }
 
   /** Returns the key's newest version, or undefined if it does not exist. */
   versionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
-    const bytes = this.read(space, newestRow(key), isCommitted);
-    if (bytes === null) return undefined;
-    const newest = unpackNewest(key, bytes);
-    return typeof newest === 'object' ? newest : this.versionAt(space, key, newest, isCommitted);
+    const rowOf = (name: string): Uint8Array | null => this.read(space, name, isCommitted);
+    return versionFrom(key, rowOf(newestRow(key)), rowOf);
   }
 
   /** Like `versionOf`, but the value is only valid until the next write. */
   peek(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
-    const bytes = this.peekAt(space, newestRow(key), isCommitted);
-    if (bytes === null) return undefined;
-    const newest = unpackNewest(key, bytes);
-    if (typeof newest === 'object') return newest;
-    const whole = this.peekAt(space, versionRow(key, newest), isCommitted);
-    return whole === null ? undefined : unpackVersion(key, whole);
+    const rowOf = (name: string): Uint8Array | null => this.peekAt(space, name, isCommitted);
+    return versionFrom(key, rowOf(newestRow(key)), rowOf);
   }
 
+  /** Returns a row without its stamp. It is only valid until the next write. */
   private peekAt({ bucket, prefix }: Space, name: string, isCommitted: boolean): Uint8Array | null {
     const row = prefix + name;
-    const logged = isCommitted ? undefined : this.uncommitted.get(row);
+    const logged = isCommitted ? undefined : this.uncommitted.get(row, this.commitPoint());
     if (logged !== undefined) return logged.value?.subarray(STAMP_BYTES) ?? null;
     const record = this.store().peek(bucket, row);
     return record === undefined ? null : this.bareOf(record);
   }
 
-  versionAt(
-    space: Space,
-    key: Key,
-    revision: Revision,
-    isCommitted: boolean,
-  ): KeyVersion | undefined {
-    const bytes = this.read(space, versionRow(key, revision), isCommitted);
-    return bytes === null ? undefined : unpackVersion(key, bytes);
+  /** Returns what the newest row of a key has. It is only valid until the next write. */
+  formerOf(space: Space, name: string): Former | null {
+    const row = this.peekAt(space, name, false) ?? this.deletionOf(space, name);
+    return row === null ? null : unpackFormer(row);
+  }
+
+  private deletionOf(space: Space, name: string): Uint8Array | null {
+    const { deleted, trimmed } = this.stateOf(space, false);
+    return deleted > trimmed ? this.peekAt(space, deletedRow(name), false) : null;
+  }
+
+  /** Returns the committed row of a key, also if the key is deleted. */
+  rowOf(space: Space, name: string): Uint8Array | null {
+    return this.committed(space, name) ?? this.committed(space, deletedRow(name));
+  }
+
+  /** Returns a committed row without its stamp. It is only valid until the next write. */
+  peekCommitted(space: Space, name: string): Uint8Array | null {
+    return this.peekAt(space, name, true);
   }
 
   /** Returns the lease as the newest logged entry leaves it, or null if it does not exist. */
@@ -126,4 +175,56 @@ export class SpaceRows {
   private read(space: Space, name: string, isCommitted: boolean): Uint8Array | null {
     return isCommitted ? this.committed(space, name) : this.newest(space, name);
   }
+}
+
+/** Returns the state after a write to the namespace. */
+function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
+  const { key, value } = write;
+  if (isTransaction(write)) {
+    const { block, effects } = headOf(write);
+    const { length } = write.value;
+    const { compacted, trimmed } = state;
+    const revision = state.revision + 1;
+    return {
+      revision,
+      compacted,
+      historyBytes: state.historyBytes + length,
+      trimmed,
+      block,
+      blockBytes: length + (block === state.block ? state.blockBytes : 0),
+      deleted: (effects & Effect.Deletes) === 0 ? state.deleted : revision,
+    };
+  }
+  if (value === null || !key.startsWith(Row.state, SPACE_BYTES)) return state;
+  const stored = unpackState(value.subarray(STAMP_BYTES));
+  if (stored.block === 0) return stored;
+  const { revision, blockBytes, deleted } = state;
+  const historyBytes = stored.historyBytes + blockBytes;
+  return { ...stored, revision, historyBytes, blockBytes, deleted };
+}
+
+/** Returns the state after the transactions of the newest block. `block`: without its stamp. */
+function withBlock(stored: SpaceState, block: Uint8Array): SpaceState {
+  const blockBytes = STAMP_BYTES + block.length;
+  const { count, effects } = summaryOf(block);
+  const revision = stored.block - 1 + count;
+  const historyBytes = stored.historyBytes + blockBytes;
+  const deleted = (effects & Effect.Deletes) === 0 ? stored.deleted : revision;
+  return { ...stored, revision, historyBytes, blockBytes, deleted };
+}
+
+/**
+ * Returns the version in the row of a key, with its value. Undefined if it is a deletion, or if the
+ * value was removed from the history. `rowOf` returns a row without its stamp.
+ */
+export function versionFrom(
+  key: Key,
+  row: Uint8Array | null,
+  rowOf: (name: string) => Uint8Array | null,
+): KeyVersion | undefined {
+  const version = row === null ? undefined : unpackVersion(key, row);
+  if (version === undefined || version.value === null) return undefined;
+  if (version.value !== APART) return version;
+  const value = rowOf(valueRow(key, version.modified));
+  return value === null ? undefined : { ...version, value };
 }

@@ -1,8 +1,7 @@
-import type { Key } from '../common/ids.js';
+import type { Former, Space } from './rows.js';
 import type { Operation } from '../common/operation.js';
-import type { Change, KeyVersion, OrderedAnswer } from '../common/ordered.js';
+import type { KeyVersion, OrderedAnswer } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
-import type { Space } from './range-reader.js';
 import type { Reservations } from './reservations.js';
 import type { SpaceRows } from './space-rows.js';
 
@@ -16,23 +15,23 @@ export interface SpaceWriter {
   onFree(space: Space): void;
   /**
    * Logs new versions as the next transaction, and `more` rows. `operation`: null for the server's
-   * own work. `versionOf` returns the newest version of a changed key.
+   * own work. `former`: what the newest row of the only changed key has,
+   * if the caller knows it.
    */
   write(
     operation: Operation | null,
     space: Space,
-    changed: Iterable<KeyVersion>,
+    versions: readonly KeyVersion[],
     answer?: Partial<OrderedAnswer>,
     more?: readonly EntryWrite[],
-    versionOf?: (key: Key) => KeyVersion | undefined,
+    former?: Former | null,
   ): Entry;
-  /** Logs rows; `change`: null if they are no transaction. */
+  /** Logs rows that are no transaction. */
   logRows(
     operation: Operation | null,
     space: Space,
     rows: readonly EntryWrite[],
     answer: OrderedAnswer,
-    change: Change | null,
   ): Entry;
   answer(request: number, space: Space, answer: OrderedAnswer, hasMore?: boolean): void;
 }

@@ -1,49 +1,108 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { sizeOf } from '../common/operation.js';
 import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
+import { Effect, TransactionPacker } from '../protocol/history-block.js';
+import { packed } from '../protocol/packing.js';
 import {
-  type ChangedKey,
-  changeRow,
+  ancestryAfter,
+  COPIED_BYTES,
   EMPTY_ROW,
+  type Former,
   heldRow,
   type LeaseRow,
   leaseRow,
   newestRow,
-  packChange,
   packLease,
-  packNewest,
   packState,
   packVersion,
   Row,
   type SpaceState,
-  versionRow,
+  valueRow,
 } from './rows.js';
+
+/** A block of the history is complete when it has this size. */
+const BLOCK_BYTES = 32 * 1024;
 
 /** The state before a transaction. */
 interface Before {
+  /** Beginning of the namespace's stored keys. */
+  readonly prefix: Key;
   readonly state: SpaceState;
-  readonly versionOf: (key: Key) => KeyVersion | undefined;
+  /** Returns what the newest row of a key has, or null. */
+  readonly formerOf: (name: string) => Former | null;
   readonly leaseOf: (lease: LeaseId) => LeaseRow | null;
 }
 
-/**
- * Returns the rows that a transaction writes. `atMs`: clock of the log. Names are without the
- * prefix of the namespace.
- */
+/** A key that gets another lease; 0: none. */
+interface MovedKey {
+  readonly key: Key;
+  readonly from: LeaseId;
+  readonly to: LeaseId;
+}
+
+const packer = new TransactionPacker();
+
+/** Returns what a transaction logs. `atMs`: clock of the log. */
 export function rowsOf(
-  changed: Iterable<KeyVersion>,
-  { state, versionOf, leaseOf }: Before,
+  versions: readonly KeyVersion[],
+  { prefix, state, formerOf, leaseOf }: Before,
   atMs: number,
 ): EntryWrite[] {
   const revision: Revision = state.revision + 1;
+  // A block with large values may be all that the history is allowed to have.
+  const isLarge = versions.some(({ value }) => (value?.length ?? 0) > COPIED_BYTES);
+  const isFirst = isLarge || state.block === 0 || state.blockBytes >= BLOCK_BYTES;
+  const block = isFirst ? revision : state.block;
+  /** Rows beside those of the keys. */
   const rows: EntryWrite[] = [];
-  const keys: ChangedKey[] = [];
-  /** Leases that hold other keys than before. */
-  const held = new Map<LeaseId, LeaseRow>();
+  const moved: MovedKey[] = [];
   let { historyBytes } = state;
-  const holds = (lease: LeaseId, key: Key, isHeld: boolean): void => {
+  packer.begin(block, atMs, versions.length);
+  for (const version of versions) {
+    const { key, value, lease } = version;
+    const name = newestRow(key);
+    const former = formerOf(name);
+    const row = packer.beginRow(effectsOf(version, former), name, former?.row ?? null);
+    packVersion(row, version, ancestryAfter(former, { revision, block }));
+    packer.endRow();
+    if (value !== null && value.length > COPIED_BYTES) {
+      rows.push({ key: prefix + valueRow(key, revision), value: packed([], value) });
+    }
+    const formerLease = former?.lease ?? 0;
+    if (formerLease !== lease) moved.push({ key, from: formerLease, to: lease });
+    historyBytes += former?.apartBytes ?? 0;
+  }
+  if (moved.length > 0) {
+    for (const { key, value } of leaseRowsOf(moved, leaseOf))
+      rows.push({ key: prefix + key, value });
+  }
+  const value = packer.end();
+  const blockBytes = value.length + (isFirst ? 0 : state.blockBytes);
+  if (isFirst || historyBytes > state.historyBytes) {
+    historyBytes += value.length;
+    const next = packState({ ...state, revision, historyBytes, block, blockBytes });
+    rows.push({ key: prefix + Row.state, value: next });
+  }
+  const key = prefix + newestRow(versions[0]!.key);
+  return [{ key, value }, ...rows];
+}
+
+function effectsOf({ value }: KeyVersion, former: Former | null): number {
+  if (former === null) return value === null ? Effect.Deletes : 0;
+  const isRecreated = value !== null && former.created === 0;
+  return (
+    (value === null ? Effect.Deletes : 0) |
+    (isRecreated ? Effect.Recreates : 0) |
+    (former.apartBytes > 0 ? Effect.ReplacesLarge : 0)
+  );
+}
+
+/** Returns the rows that change because keys get other leases. */
+function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): EntryWrite[] {
+  const rows: EntryWrite[] = [];
+  const held = new Map<LeaseId, LeaseRow>();
+  const note = (lease: LeaseId, key: Key, isHeld: boolean): void => {
     if (lease === 0) return;
     rows.push({ key: heldRow(lease, key), value: isHeld ? EMPTY_ROW : null });
     const row = held.get(lease) ?? leaseOf(lease);
@@ -56,38 +115,21 @@ export function rowsOf(
       key: isHeld && row.keys === 0 ? key : '',
     });
   };
-  for (const version of changed) {
-    const { key, value, lease } = version;
-    const replaced = versionOf(key);
-    const { modified: previous = 0, lease: former = 0 } = replaced ?? {};
-    keys.push({ key, previous, isDeleted: value === null });
-    const row = packVersion(version);
-    rows.push({ key: versionRow(key, revision), value: row });
-    rows.push({ key: newestRow(key), value: value === null ? null : packNewest(version, row) });
-    if (former !== lease) {
-      holds(former, key, false);
-      holds(lease, key, true);
-    }
-    historyBytes += historyBytesOf(key, replaced);
+  for (const { key, from, to } of moved) {
+    note(from, key, false);
+    note(to, key, true);
   }
   for (const [lease, row] of held) rows.push({ key: leaseRow(lease), value: packLease(row) });
-  rows.push({ key: changeRow(revision), value: packChange({ atMs, keys }) });
-  rows.push({ key: Row.state, value: packState({ ...state, revision, historyBytes }) });
   return rows;
-}
-
-/** Returns what a change of a key adds to the history. `replaced`: its former version. */
-export function historyBytesOf(key: Key, replaced: KeyVersion | undefined): number {
-  return key.length + (replaced === undefined ? 0 : sizeOf([replaced]));
 }
 
 /** Counted for each changed key, besides its name and its value. Bounds the number of keys, too. */
 const ROW_BYTES = LIMITS.orderedBytes / LIMITS.orderedKeys;
-/** The rows of a changed key repeat its name this often; one has two bytes for a zero byte. */
-const NAMES = 6;
+/** An entry has the name of a changed key at most this often, without the one of a large value. */
+const NAMES = 2;
 
 /** Returns an upper bound of the bytes that an entry with these changes has. */
-export function loggedBytes(changed: Iterable<KeyVersion>): number {
+export function loggedBytes(changed: Iterable<Pick<KeyVersion, 'key' | 'value'>>): number {
   let bytes = 0;
   for (const { key, value } of changed) {
     bytes += bytesToDelete(key) + (value?.length ?? 0);
@@ -95,6 +137,7 @@ export function loggedBytes(changed: Iterable<KeyVersion>): number {
   return bytes;
 }
 
+/** A former value of up to `COPIED_BYTES` is in the entry, too. */
 function bytesToDelete(key: Key): number {
   return ROW_BYTES + NAMES * key.length;
 }

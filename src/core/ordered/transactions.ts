@@ -1,3 +1,4 @@
+import type { Space } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
@@ -23,7 +24,7 @@ import {
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { sizeOfResults } from './page.js';
-import type { RangeReader, ReadRanges, Space } from './range-reader.js';
+import type { RangeReader, ReadRanges } from './range-reader.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
 
@@ -78,8 +79,8 @@ export class Transactions {
     }
     const entry =
       changed.size > 0
-        ? spaces.write(operation, space, changed.values(), answer, [])
-        : spaces.logRows(operation, space, [], answerAt(base.revision, answer), null);
+        ? spaces.write(operation, space, Array.from(changed.values()), answer)
+        : spaces.logRows(operation, space, [], answerAt(base.revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
   }
 

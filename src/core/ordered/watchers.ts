@@ -1,9 +1,9 @@
+import type { Space } from './rows.js';
 import type { ClientId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type Operation, sizeOf } from '../common/operation.js';
 import { type Change, isInRange, type KeyRange, type Revision } from '../common/ordered.js';
 import { RangeIndex } from './range-index.js';
-import type { Space } from './range-reader.js';
 
 /**
  * Newest transactions of a namespace that are kept for watchers. Older ones are read from the
@@ -33,9 +33,9 @@ export interface Watcher {
 }
 
 /** Returns the part of a transaction that changed keys of the range; null if there is none. */
-export function changeIn({ revision, versions }: Change, range: KeyRange): Change | null {
-  const own = versions.filter(({ key }) => isInRange(key, range));
-  return own.length === 0 ? null : { revision, versions: own };
+export function changeIn(change: Change, range: KeyRange): Change | null {
+  const own = change.versions.filter(({ key }) => isInRange(key, range));
+  return own.length === 0 ? null : { ...change, versions: own };
 }
 
 /** Memory for the positions of watchers between two requests, in bytes. */
@@ -113,9 +113,9 @@ export class Watchers {
 
   /** Notes a committed transaction. Calls `tell` for each watcher of its keys. */
   onCommitted(prefix: Key, change: Change, tell: (watcher: Watcher, change: Change) => void): void {
-    this.keep(prefix, change);
     const watched = this.spaces.get(prefix);
     if (watched === undefined) return;
+    this.keep(prefix, change);
     const waiting = new Set<Watcher>();
     const answered = new Set<Position>();
     for (const { key } of change.versions) {
@@ -185,8 +185,12 @@ export class Watchers {
     this.remember(prefix, { changes: [...added, ...changes], bytes: all });
   }
 
-  /** Returns the transactions after `after` up to `newest`; null if not all of them are kept. */
+  /**
+   * Returns the transactions after `after` up to `newest`; null if not all of them are kept. They
+   * are kept from the first call on, so a namespace without watchers costs nothing.
+   */
   since(prefix: Key, after: Revision, newest: Revision): readonly Change[] | null {
+    this.watchedIn(prefix);
     const { changes = [] } = this.recent.get(prefix) ?? {};
     const [first] = changes;
     if (first === undefined || after + 1 < first.revision) return null;

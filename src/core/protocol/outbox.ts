@@ -180,6 +180,11 @@ export interface StateStore {
    * Copies the record. Returns the version that it replaces; 0: there was none, or a damaged one.
    */
   put(bucket: BucketId, record: StoredRecord): Version;
+  /**
+   * Adds the value to that of the record, if there is one. Does nothing to a record that has this
+   * version or a later one. Throws DamagedBucket, and leaves the damaged record as it is.
+   */
+  append(bucket: BucketId, record: StoredRecord): void;
   remove(bucket: BucketId, key: Key): void;
   /** Deletes every record of the bucket. */
   clear(bucket: BucketId): void;

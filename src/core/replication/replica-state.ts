@@ -13,10 +13,20 @@ import {
   type Version,
 } from '../common/ids.js';
 import { fromDecimal } from '../common/decimal.js';
+import {
+  applyTransaction,
+  isTransaction,
+  type TransactionWrite,
+} from '../protocol/history-block.js';
 import { LogClock } from './log-clock.js';
 import type { Origin, ReplicaMeta } from '../protocol/messages.js';
 import type { StoredRecord } from '../common/operation.js';
-import { PREFETCHED, type RecordCounts, type StateStore } from '../protocol/outbox.js';
+import {
+  DamagedBucket,
+  PREFETCHED,
+  type RecordCounts,
+  type StateStore,
+} from '../protocol/outbox.js';
 import { bare } from '../protocol/stored-value.js';
 import { PreparedEntries } from './prepared-entries.js';
 import { bucketInPool } from '../common/hash.js';
@@ -90,6 +100,8 @@ export class ReplicaState {
   exact = true;
   /** Changed since the last checkpoint. */
   dirty = false;
+  /** A damaged record to which an entry could not be applied, until it is reported. */
+  damage: DamagedBucket | null = null;
 
   /** Version that the last applied set replaced. */
   private replaced: Version = 0;
@@ -263,8 +275,13 @@ export class ReplicaState {
     switch (entry.kind) {
       case EntryKind.Set: {
         const { key, value, version } = entry;
-        const before = store.put(bucket, { key, value: value ?? EMPTY, version });
-        this.replaced = before < version ? before : 0;
+        if (isTransaction(entry)) {
+          this.applyTransaction(entry, version, bucket, store);
+          this.replaced = entry.previous;
+        } else {
+          const before = store.put(bucket, { key, value: value ?? EMPTY, version });
+          this.replaced = before < version ? before : 0;
+        }
         this.recordResult(entry, bucket, true, 0);
         break;
       }
@@ -342,10 +359,26 @@ export class ReplicaState {
     this.recordResult(entry, coordinatorBucket, commit, participants?.length ?? 0);
   }
 
+  private applyTransaction(
+    write: TransactionWrite,
+    version: Version,
+    bucket: BucketId,
+    store: StateStore,
+  ): void {
+    try {
+      applyTransaction(write, version, bucket, store);
+    } catch (error) {
+      if (!(error instanceof DamagedBucket)) throw error;
+      this.damage = error;
+    }
+  }
+
   private applyWrites(writes: readonly EntryWrite[], version: Version, store: StateStore): void {
-    for (const { key, value } of writes) {
+    for (const write of writes) {
+      const { key, value } = write;
       const bucket = this.bucketOf(key);
-      if (value === null) store.remove(bucket, key);
+      if (isTransaction(write)) this.applyTransaction(write, version, bucket, store);
+      else if (value === null) store.remove(bucket, key);
       else store.put(bucket, { key, value, version });
     }
   }

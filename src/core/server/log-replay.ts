@@ -90,6 +90,9 @@ export class LogReplay {
       get: (bucket, key) => store.get(bucket, key),
       peek: (bucket, key) => store.peek(bucket, key),
       put: (bucket, record) => (isVoid(bucket) ? 0 : store.put(bucket, record)),
+      append: (bucket, record) => {
+        if (!isVoid(bucket)) store.append(bucket, record);
+      },
       remove: (bucket, key) => {
         if (!isVoid(bucket)) store.remove(bucket, key);
       },

@@ -114,6 +114,10 @@ export class Replicas {
   /** Call at intervals. `tellCommit`: see `Primary.tick`. `turn`: queued primaries get a tick. */
   tick(tellCommit: boolean, turn: boolean): void {
     this.applyCommitted();
+    for (const { state } of this.byLog.values()) {
+      if (state.damage !== null) this.host.noteDamage(state.damage);
+      state.damage = null;
+    }
     for (const id of this.checking) {
       const replica = this.byLog.get(id);
       if (replica?.check?.tick() === true) this.onVerified(replica);

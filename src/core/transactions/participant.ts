@@ -1,5 +1,5 @@
 import { transactionKey } from '../replication/replica-state.js';
-import { met, unmetVersion } from '../common/condition.js';
+import { met, type Unmet, unmetVersion } from '../common/condition.js';
 import {
   type Entry,
   entryBytes,
@@ -286,17 +286,22 @@ export class Participant {
       const objection = this.objectionTo(write);
       if (objection !== null) return objection;
     }
-    return null;
+    const lease = this.serving.unmetLease(message.writes);
+    return lease === null ? null : this.whenCertain(lease);
   }
 
   private objectionTo(write: ConditionalWrite): { code: Code; detail: string } | null | 'wait' {
     const current = this.serving.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
-    if (current.sequence > 0) {
+    const detail = unmetVersion(current, write.ifVersion);
+    return this.whenCertain({ code: Code.ConditionNotMet, detail, sequence: current.sequence });
+  }
+
+  private whenCertain({ code, detail, sequence }: Unmet): { code: Code; detail: string } | 'wait' {
+    if (sequence > 0) {
       return { code: Code.Conflict, detail: 'a write to one of the keys is under way' };
     }
-    if (!this.primary.holdsLease) return 'wait';
-    return { code: Code.ConditionNotMet, detail: unmetVersion(current, write.ifVersion) };
+    return this.primary.holdsLease ? { code, detail } : 'wait';
   }
 
   private mayWaitFor(holder: string, transaction: string): boolean {

@@ -1,4 +1,4 @@
-import type { Current } from '../common/condition.js';
+import type { Current, Unmet } from '../common/condition.js';
 import type { ClientId, Key, Version } from '../common/ids.js';
 import type { ConditionalWrite, Operation } from '../common/operation.js';
 import type { Entry, EntryKind, EntryWrite, TransactionBody } from '../protocol/entry.js';
@@ -34,6 +34,8 @@ export interface ServedLog extends LogOperations {
   current(key: Key): Current;
   /** True while a reader delays writes to the key. */
   held(key: Key): boolean;
+  /** Returns why the keys cannot get the leases that the writes name, or null. */
+  unmetLease(writes: readonly ConditionalWrite[]): Unmet | null;
   /** Returns what the log stores for the writes. */
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
   /** True when the operation names a lock that its client does not hold any more. */

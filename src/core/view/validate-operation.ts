@@ -224,12 +224,15 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
   }
   if (operation.client === '') return invalid('a setr needs a client id and a request number');
   const keys = new Set<string>();
-  for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
+  for (const { key, value, condition, ifVersion, ttlMs = 0, lease = 0 } of writes) {
     if (condition === ConditionKind.IfHeld) return invalid('a setr depends on one lock at most');
     if (ttlMs !== 0 && ttlMs !== KEPT_TTL) {
       const mayExpire = isNamed(key) && !isOrdered(key) && value !== null;
       const refusal = ttlObjection(mayExpire, ttlMs);
       if (refusal !== null) return refusal;
+    }
+    if (lease !== 0 && (!isOrdered(key) || value === null)) {
+      return invalid('only keys that are set in an ordered namespace can have a lease');
     }
     const problem = keyObjection(key) ?? valueObjection(value) ?? versionObjection(ifVersion);
     if (problem !== null) return problem;

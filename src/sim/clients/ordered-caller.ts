@@ -35,6 +35,8 @@ const NO_BYTES = new Uint8Array(0);
 /** A hashed key that is only written under the lock. */
 const LOCKED_KEY = 'written under the lock';
 
+export type Put = Extract<Step, { type: 'put' }>;
+
 /** Sends requests to the ordered namespace as the client library does: again until answered. */
 export class OrderedCaller {
   private readonly node: number;
@@ -128,8 +130,7 @@ export class OrderedCaller {
   setUnder(
     lock: Key,
     token: Revision,
-    key: Key,
-    value: Uint8Array,
+    { key, value, lease }: Put,
     isCalm: boolean,
     done: (code: Code) => void,
   ): void {
@@ -139,7 +140,7 @@ export class OrderedCaller {
     const writes = [
       { key: keyIn(FIRST_ORDERED, lock), value: null, condition: IfHeld, ifVersion: token },
       { key: LOCKED_KEY, value: toBytes(`${client} ${token}`), condition: None, ifVersion: 0 },
-      { key: keyIn(FIRST_ORDERED, key), value, condition: None, ifVersion: 0 },
+      { key: keyIn(FIRST_ORDERED, key), value, condition: None, ifVersion: 0, lease },
     ];
     const onMore = ({ version }: Result): void => {
       history.locked.wrote({ client, token, version, begunMs });
@@ -154,8 +155,7 @@ export class OrderedCaller {
    * that is deleted with that.
    */
   setBeside(
-    key: Key,
-    value: Uint8Array,
+    { key, value, lease }: Put,
     deleted: Key | null,
     isCalm: boolean,
     done: () => void,
@@ -164,7 +164,7 @@ export class OrderedCaller {
     const writes = [
       { key: `beside ${key}`, value, ...free },
       ...(deleted === null ? [] : [{ key: keyIn(FIRST_ORDERED, deleted), value: null, ...free }]),
-      { key: keyIn(FIRST_ORDERED, key), value, ...free },
+      { key: keyIn(FIRST_ORDERED, key), value, ...free, lease },
     ];
     this.commit(writes, [], isCalm, ignore, done);
   }
@@ -199,10 +199,10 @@ export class OrderedCaller {
     const own = writes.filter(({ key, condition }) => {
       return isOrdered(key) && condition !== ConditionKind.IfHeld;
     });
-    const success = own.map(({ key: stored, value }): Step => {
+    const success = own.map(({ key: stored, value, lease = 0 }): Step => {
       const key = plainKey(stored);
       if (value === null) return { type: 'delete', range: only(key) };
-      return { type: 'put', key, value, lease: 0 };
+      return { type: 'put', key, value, lease };
     });
     const request = { type: 'transact', conditions, success, failure: [] } as const;
     const call = history.begin(this.name, request, clock.now);

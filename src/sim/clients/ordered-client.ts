@@ -15,7 +15,7 @@ import {
 import { toBytes } from '../../checkers/history.js';
 import type { OrderedCall } from '../../checkers/ordered-model.js';
 import type { Prng } from '../../checkers/prng.js';
-import type { OrderedCaller } from './ordered-caller.js';
+import type { OrderedCaller, Put } from './ordered-caller.js';
 
 /** Keys whose order and encoding are easy to get wrong. */
 export const ORDERED_KEYS: readonly Key[] = ['a', 'a\0', 'a\0\xff', 'a\x01', 'b', '\0', '\xff\xff'];
@@ -92,7 +92,7 @@ export class OrderedClient {
 
   /** Reads or writes a single key, as clients of other namespaces do. */
   private useKey(): void {
-    const { caller, index, play, random } = this;
+    const { caller, play, random } = this;
     const key = random.pick(ORDERED_KEYS);
     if (random.chance(0.3)) {
       caller.getLocked(play.isCalm(), () => this.next());
@@ -102,15 +102,15 @@ export class OrderedClient {
       caller.get(key, play.isCalm(), () => this.next());
       return;
     }
-    this.values += 1;
-    const value = toBytes(`${index}.${this.values}`);
+    const put = this.put(key);
+    const { value } = put;
     const draw = random.real();
     const next = (): void => this.next();
     if (draw < 0.1) caller.changeNothing(value, play.isCalm(), next);
     else if (draw < 0.4) {
       const others = [...ORDERED_KEYS, LOCK, LOCK].filter((other) => other !== key);
       const deleted = random.chance(0.5) ? null : random.pick(others);
-      caller.setBeside(key, value, deleted, play.isCalm(), next);
+      caller.setBeside(put, deleted, play.isCalm(), next);
     } else caller.set(key, value, play.isCalm(), () => this.next());
   }
 
@@ -154,8 +154,8 @@ export class OrderedClient {
     const { caller, lease, play, random, token } = this;
     // A client that has lost its lease writes on, as if it did not know.
     if (token > 0 && random.chance(lease > 0 ? 0.5 : 0.9)) {
-      const { key, value } = this.put(random.pick(ORDERED_KEYS));
-      caller.setUnder(LOCK, token, key, value, play.isCalm(), (code) => {
+      const put = this.put(random.pick(ORDERED_KEYS));
+      caller.setUnder(LOCK, token, put, play.isCalm(), (code) => {
         if (code === Code.LockLost) this.token = 0;
         this.next();
       });
@@ -220,7 +220,7 @@ export class OrderedClient {
     return [...(other === key ? [] : [this.put(other)]), ...steps, this.put(key)];
   }
 
-  private put(key: Key): Extract<Step, { type: 'put' }> {
+  private put(key: Key): Put {
     this.values += 1;
     const value = toBytes(`${this.index}.${this.values}`);
     return { type: 'put', key, value, lease: this.random.chance(0.4) ? this.lease : 0 };

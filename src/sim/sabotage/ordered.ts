@@ -2,12 +2,12 @@ import type { Change, OrderedAnswer, Revision } from '../../core/common/ordered.
 import type { Key } from '../../core/common/ids.js';
 import { Serving } from '../../core/operations/serving.js';
 import { ChangeFeed } from '../../core/ordered/change-feed.js';
+import { FormerVersions } from '../../core/ordered/former-versions.js';
 import type { LeaseTimers } from '../../core/ordered/lease-timers.js';
 import { Leases } from '../../core/ordered/leases.js';
 import { OrderedSpaces } from '../../core/ordered/ordered-spaces.js';
 import { OutsideWrites } from '../../core/ordered/outside-writes.js';
-import type { Space } from '../../core/ordered/range-reader.js';
-import { leaseRow, type SpaceState } from '../../core/ordered/rows.js';
+import { leaseRow, type SpaceState, type Space } from '../../core/ordered/rows.js';
 import { SpaceRows } from '../../core/ordered/space-rows.js';
 import { Transactions } from '../../core/ordered/transactions.js';
 import { type Watcher, Watchers } from '../../core/ordered/watchers.js';
@@ -83,6 +83,15 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'O1: a read at an old revision is answered from what is left of the history',
     ordered: CLIENTS,
     install: () => stateWith((state) => ({ ...state, compacted: 0 })),
+  },
+  {
+    name: 'former-version-late',
+    breaks: 'O1: a read at a revision returns what the next transaction left',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(FormerVersions.prototype, 'at', (original, _, [space, key, revision, row]) =>
+        original(space, key, (revision as Revision) + 1, row),
+      ),
   },
   {
     name: 'watch-forgets',

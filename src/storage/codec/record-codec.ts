@@ -11,6 +11,7 @@ import type { BucketId, LogId, Sequence } from '../../core/common/ids.js';
 import type { ReplicaMeta, DedupResult, DedupRow, Origin } from '../../core/protocol/messages.js';
 import type { LogRecord } from '../../core/protocol/outbox.js';
 import type { Place } from '../../core/protocol/server-context.js';
+import type { Namespace } from '../../core/view/namespace.js';
 import type { View, ViewDelta } from '../../core/view/view.js';
 import { EntryRun } from '../../core/protocol/entry-run.js';
 import { WireError } from '../../wire/binary.js';
@@ -26,14 +27,16 @@ import { decodeDelta, decodeView, encodeDelta, encodeView } from '../../wire/con
  * that earlier builds would skip. 2: may contain a commit. 3: a record has a run of entries, as
  * messages have them; before, it had one. 4: logs that buckets share, and rows. 5: the horizon of a
  * causal half, and whether it is whole. 6: buckets are grouped into logs; views as messages have
- * them. 7: logs know from which ones they went on.
+ * them. 7: logs know from which ones they went on. 8: the history of ordered namespaces is in
+ * blocks.
  */
-const FORMAT = 7;
+const FORMAT = 8;
 /** Last number of a result: the bucket in the high half, the participants in the low. */
 const BUCKET_UNIT = 2 ** 16;
 const RUNS = 3;
 const GROUPED = 6;
 const WITH_ORIGINS = 7;
+const IN_BLOCKS = 8;
 const OLDEST_FORMAT = 1;
 const KINDS: ReadonlySet<number> = new Set(Object.values(EntryKind));
 
@@ -199,9 +202,12 @@ export function readRecord(payload: Buffer): LogRecord | null {
       case 'causal':
         return { type, bucket, change: readCausal(input, format) };
       case 'view':
-        return { type, view: decodeView(input.passage()) };
-      case 'viewDelta':
-        return { type, delta: decodeDelta(input.passage()) };
+        return { type, view: readView(input, format) };
+      case 'viewDelta': {
+        const delta = decodeDelta(input.passage());
+        checkNamespaces(delta.namespaces?.values() ?? [], format);
+        return { type, delta };
+      }
     }
   });
 }
@@ -219,8 +225,31 @@ export function decodeStoredView(payload: Buffer): View {
   return decode(payload, (input) => {
     const format = input.u8();
     checkFormat(format);
-    return format < GROUPED ? readFormerView(input) : decodeView(input.passage());
+    if (format < GROUPED) return readFormerView(input);
+    return readView(input, format);
   });
+}
+
+function readView(input: ByteReader, format: number): View {
+  const view = decodeView(input.passage());
+  checkNamespaces(view.namespaces.values(), format);
+  return view;
+}
+
+/** Throws StorageError if there are ordered namespaces in a form that is not read any more. */
+function checkNamespaces(namespaces: Iterable<Namespace>, format: number): void {
+  if (format >= IN_BLOCKS) return;
+  const all = Array.from(namespaces);
+  const ordered = all.filter(({ history, deleted }) => history !== undefined && !deleted);
+  if (ordered.length === 0) return;
+  const names = ordered.map(({ name }) => name).join(', ');
+  throw new StorageError(
+    'UNKNOWN_FORMAT',
+    `An earlier kvs wrote the ordered namespaces of this data directory (${names}), and this one ` +
+      'cannot read them. Nothing was changed. Start all servers with that kvs, and run ' +
+      '`kvs-client backup FILE`. Then start a new cluster with this kvs, and run ' +
+      '`kvs-client restore FILE`.',
+  );
 }
 
 /** Stands for a view that an earlier build logged. It follows no other view. */

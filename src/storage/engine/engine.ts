@@ -183,6 +183,21 @@ export class Engine implements StateStore {
     return this.write(bucket, key, value, version);
   }
 
+  append(bucket: BucketId, { key, value, version }: StoredRecord): void {
+    const { memory } = this;
+    let place = memory.find(bucket, key);
+    if (place === NOWHERE) {
+      // Takes the record into memory.
+      this.peek(bucket, key);
+      place = memory.find(bucket, key);
+    }
+    if (memory.version(place) >= version) return;
+    const before = memory.size(place);
+    // The layer counts the row with the room that it had when it was listed.
+    this.active.bytes += value.length;
+    this.note(bucket, memory.append(place, key, value, version), before);
+  }
+
   remove(bucket: BucketId, key: Key): void {
     this.write(bucket, key, null, 0);
   }

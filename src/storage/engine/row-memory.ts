@@ -44,6 +44,7 @@ const WRITTEN = 1 << 26;
 /** The row has a larger place now, which `STORED` names. */
 const MOVED = 1 << 27;
 
+const NO_BYTES = Buffer.alloc(0);
 /** Size of the smallest segment, in cells. */
 const LEAST_CELLS = 32;
 /** Number of hash tables; a power of two. */
@@ -120,7 +121,8 @@ export class RowMemory {
 
   /**
    * Adds the row of a key that has none. `value`: null if the key has no record. `stored`: size of
-   * its key and value in the engine; null if the key is absent there.
+   * its key and value in the engine; null if the key is absent there. `spareBytes`: room in which
+   * the value may grow.
    */
   add(
     bucket: BucketId,
@@ -128,9 +130,10 @@ export class RowMemory {
     value: Uint8Array | null,
     version: Version,
     stored: number | null,
+    spareBytes = 0,
   ): RowPlace {
     const { length } = key;
-    const place = this.makeRoom(HEADER_BYTES + length + (value?.length ?? 0));
+    const place = this.makeRoom(HEADER_BYTES + length + (value?.length ?? 0) + spareBytes);
     const { words, bytes } = this.segments[place >>> CELL_BITS]!;
     const word = wordOf(place);
     const hash = this.hash.of(key);
@@ -146,10 +149,16 @@ export class RowMemory {
   }
 
   /** Changes a row, which may get another place. Null: the key has no record any more. */
-  change(place: RowPlace, key: Key, value: Uint8Array | null, version: Version): RowPlace {
+  change(
+    place: RowPlace,
+    key: Key,
+    value: Uint8Array | null,
+    version: Version,
+    spareBytes = 0,
+  ): RowPlace {
     const { words } = this.segments[place >>> CELL_BITS]!;
     const word = wordOf(place);
-    const size = HEADER_BYTES + key.length + (value?.length ?? 0);
+    const size = HEADER_BYTES + key.length + (value?.length ?? 0) + spareBytes;
     if (size <= (words[word]! & COUNT) * CELL_BYTES) {
       this.fill(place, value, version);
       return place;
@@ -160,7 +169,8 @@ export class RowMemory {
     words[word]! |= WRITTEN | MOVED;
     words[word + CHANGED] = this.moment;
     const bucket = words[word + OWNER]! >>> 16;
-    const next = this.add(bucket, key, value, version, this.storedSize(place));
+    const stored = this.storedSize(place);
+    const next = this.add(bucket, key, value, version, stored, spareBytes);
     this.tableOf(words[word + HASH]!).remove(words[word + HASH]!, place);
     words[word + STORED] = next;
     // The new place is listed if the former one is.
@@ -168,6 +178,24 @@ export class RowMemory {
     moved[wordOf(next)]! |= isWritten;
     moved[wordOf(next) + CHANGED] = changed;
     return next;
+  }
+
+  /** Adds bytes to the value of a row, which may get another place. */
+  append(place: RowPlace, key: Key, added: Uint8Array, version: Version): RowPlace {
+    const { words, bytes, versions } = this.segments[place >>> CELL_BITS]!;
+    const word = wordOf(place);
+    const length = Math.max(0, words[word + LENGTH]!);
+    const size = HEADER_BYTES + key.length + length + added.length;
+    if (size > (words[word]! & COUNT) * CELL_BYTES) {
+      // Each time twice the room, so that few bytes are copied again.
+      const room = length + 2 * added.length;
+      const larger = this.change(place, key, this.valueBytes(place) ?? NO_BYTES, version, room);
+      return this.append(larger, key, added, version);
+    }
+    bytes.set(added, word * 4 + HEADER_BYTES + key.length + length);
+    words[word + LENGTH] = length + added.length;
+    versions[versionOf(place)] = version;
+    return place;
   }
 
   /** Marks a row as written. Returns true if the next layer does not have it yet. */

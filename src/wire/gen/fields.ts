@@ -261,6 +261,7 @@ export const FIELDS = {
     condition: [4, 'ConditionKind'],
     ifVersion: [5, 'uint64'],
     ttlMs: [6, 'uint64'],
+    lease: [7, 'uint64'],
   },
   Seen: {
     server: [1, 'uint32'],

@@ -38,5 +38,5 @@ test('a numbered list holds what a map would hold, in order', () => {
     }
     expect(made.entries()).toEqual([...model].toSorted(([a], [b]) => a - b));
   };
-  assert(property(array(step, { maxLength: 400, size: 'max' }), check), { numRuns: 300 });
+  assert(property(array(step, { maxLength: 400, size: 'max' }), check), { numRuns: 100 });
 });

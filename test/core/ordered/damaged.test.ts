@@ -1,7 +1,7 @@
 // Damaged records that only the server itself reads (D7).
 import { expect, test } from '@jest/globals';
 
-import { changeRow, leaseRow, versionRow } from '../../../src/core/ordered/rows.js';
+import { blockRow, leaseRow, valueRow } from '../../../src/core/ordered/rows.js';
 import type { Cluster } from '../cluster.js';
 import { ALL, asked, ordered, PREFIX, put, transaction } from './namespace.js';
 
@@ -13,11 +13,11 @@ function alarms(cluster: Cluster): unknown[] {
   return cluster.node(1).alarms.map(({ kind }) => kind);
 }
 
-test.each([changeRow(1), versionRow('a', 1)])('a damaged row of the history is reported', (row) => {
+test('a damaged block of the history is reported', () => {
   const cluster = ordered({ ms: 2000, bytes: 1e9 });
   cluster.run(1, asked(transaction([put('a', '1')])));
   cluster.run(1, asked(transaction([put('a', '2')])));
-  damage(cluster, row);
+  damage(cluster, blockRow(1));
   expect(() => cluster.pass(10_000)).not.toThrow();
   expect(alarms(cluster)).toEqual(['damaged']);
 });
@@ -35,7 +35,7 @@ test('a damaged version that a write replaces, and a watch wants, is reported', 
   cluster.run(1, asked(transaction([put('a', 'x'.repeat(2000))])));
   cluster.submit(1, asked({ type: 'changes', range: ALL, after: 1, waitMs: 1000, previous: true }));
   cluster.submit(1, asked(transaction([put('a', '2')])));
-  damage(cluster, versionRow('a', 1));
+  damage(cluster, valueRow('a', 1));
   expect(() => cluster.settle()).not.toThrow();
   expect(alarms(cluster)).toEqual(['damaged']);
 });

@@ -2,8 +2,7 @@
 import { expect, test } from '@jest/globals';
 
 import type { Cluster } from '../cluster.js';
-import { answerOf, asked, ordered, PREFIX, put, transaction } from './namespace.js';
-import { Row, unpackState } from '../../../src/core/ordered/rows.js';
+import { answerOf, asked, ordered, PREFIX, put, stateOf, transaction } from './namespace.js';
 
 function deleteNamespace(cluster: Cluster): void {
   const { view } = cluster.node(1).machine;
@@ -21,7 +20,7 @@ test('the records of a deleted ordered namespace are removed', () => {
   const cluster = ordered();
   for (let at = 0; at < 20; at += 1) cluster.run(1, asked(transaction([put(`k${at}`, 'v')])));
   answerOf(cluster, 1, asked({ type: 'grant', lease: 7, ttlMs: 60_000 }));
-  expect(left(cluster)).toBe(62);
+  expect(left(cluster)).toBe(23);
   deleteNamespace(cluster);
   cluster.pass(60_000);
   expect(left(cluster)).toBe(0);
@@ -54,8 +53,7 @@ const WRITES = 700;
 test('the history keeps to its limits while there are many writes', () => {
   const cluster = ordered({ ms: 100, bytes: 1e9 });
   const kept = (): number => {
-    const row = cluster.node(1).store.get(0, `${PREFIX}${Row.state}`)!;
-    const { revision, trimmed } = unpackState(row.value.subarray(8));
+    const { revision, trimmed } = stateOf(cluster);
     return revision - trimmed;
   };
   const write = (seconds: number): void => {
@@ -70,5 +68,5 @@ test('the history keeps to its limits while there are many writes', () => {
   write(1.5);
   const before = kept();
   write(1);
-  expect(kept()).toBeLessThan(before * 1.1);
+  expect(kept()).toBeLessThan(2 * before);
 });

@@ -3,11 +3,15 @@ import { Operation, OperationKind, type Result } from '../../../src/core/common/
 import {
   type Comparison,
   Field,
+  type KeyVersion,
   only,
   type OrderedRequest,
   Relation,
   type Step,
 } from '../../../src/core/common/ordered.js';
+import { ancestryAfter, packVersion, type SpaceState } from '../../../src/core/ordered/rows.js';
+import { SpaceRows } from '../../../src/core/ordered/space-rows.js';
+import { Packer } from '../../../src/core/protocol/packing.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import {
   FIRST_ORDERED,
@@ -19,6 +23,15 @@ import {
 import { changesNamespace } from '../../../src/core/view/validate-operation.js';
 import { toBytes } from '../../../src/checkers/history.js';
 import { type Cluster, threeServers } from '../cluster.js';
+
+const PACKER = new Packer();
+
+/** Returns the row of a key without its stamp. */
+export function rowOf(version: KeyVersion): Uint8Array {
+  const { modified: revision } = version;
+  packVersion(PACKER, version, ancestryAfter(null, { revision, block: revision }));
+  return PACKER.take().subarray(8);
+}
 
 export const PREFIX = keyIn(FIRST_ORDERED, '');
 export const ALL = { start: '', end: '' };
@@ -99,4 +112,15 @@ export function answerOf(cluster: Cluster, at: number, operation: Operation): Re
   const request = cluster.submit(at, operation);
   cluster.pass(100);
   return cluster.results.get(request);
+}
+
+/** Returns the committed state of the namespace in the store of server 1. */
+export function stateOf(cluster: Cluster): SpaceState {
+  const { store } = cluster.node(1);
+  const rows = new SpaceRows(
+    () => store,
+    ({ value }) => value.subarray(8),
+    () => 0,
+  );
+  return rows.stateOf({ bucket: 0, prefix: PREFIX }, true);
 }

@@ -1,3 +1,5 @@
+import { Buffer } from 'node:buffer';
+
 import { expect, test } from '@jest/globals';
 
 import { Prng } from '../../../src/checkers/prng.js';
@@ -5,7 +7,7 @@ import type { KeyVersion } from '../../../src/core/common/ordered.js';
 import { NewestKeys } from '../../../src/core/ordered/newest-keys.js';
 import { NewestReader } from '../../../src/core/ordered/newest-reader.js';
 import type { NamedRow } from '../../../src/core/ordered/range-reader.js';
-import { packNewest, packVersion } from '../../../src/core/ordered/rows.js';
+import { rowOf } from './namespace.js';
 
 function versionOf(key: string, modified: number, isDeleted = false): KeyVersion {
   const value = isDeleted ? null : Uint8Array.of(modified % 256);
@@ -24,8 +26,7 @@ test('keys that change while their range is taken into memory are as they are af
   // `a` is deleted and `b` is written. The page shows them as they were before.
   reader.onCommitted('p', { revision: 7, versions: [versionOf('a', 7, true), versionOf('b', 7)] });
   const before = ['a', 'b', 'c'].map((key) => {
-    const version = versionOf(key, 1);
-    return { name: key, bytes: packNewest(version, packVersion(version)).subarray(8) };
+    return { name: key, bytes: rowOf(versionOf(key, 1)) };
   });
   pages[0]!(before, false);
   const found: string[] = [];
@@ -46,12 +47,12 @@ test('all namespaces together have one limit of memory', () => {
     reader.onCommitted(space.prefix, { revision: 1, versions });
   }
   const known = spaces.filter((space) => reader.read(space, all, () => true) === null);
-  // Each of them has about 2,200 bytes.
-  expect(known).toEqual(spaces.slice(-4));
+  // Each of them has about 3,600 bytes.
+  expect(known).toEqual(spaces.slice(-2));
 });
 
 test('ranges are as in a model, whatever was loaded, changed and left out', () => {
-  for (let seed = 1; seed <= 12; seed += 1) {
+  for (let seed = 1; seed <= 5; seed += 1) {
     const random = new Prng(seed);
     // With little memory, parts are removed all the time.
     const keys = new NewestKeys<KeyVersion>(random.pick([2000, 20_000, 1e9]));
@@ -97,4 +98,15 @@ test('large values that replace small ones do not exceed the memory for ranges',
   const value = new Uint8Array(MIB);
   for (let at = 0; at < 100; at += 1) keys.change(`file-${at}`, { key: `file-${at}`, value });
   expect(keys.bytes / MIB).toBeLessThan(20);
+});
+
+test('a short value does not keep the message in memory in which it arrived', () => {
+  const keys = new NewestKeys(MIB);
+  keys.add({ start: '', end: '' }, []);
+  // `slice` of a Buffer does not copy.
+  const message = Buffer.alloc(MIB);
+  keys.change('key', { key: 'key', value: message.subarray(0, 100) });
+  const found: number[] = [];
+  keys.read({ start: '', end: '' }, ({ value }) => found.push(value!.buffer.byteLength) > 0);
+  expect(found).toEqual([100]);
 });

@@ -3,8 +3,9 @@ import { expect, test } from '@jest/globals';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { only } from '../../../src/core/common/ordered.js';
 import { RangeReader } from '../../../src/core/ordered/range-reader.js';
-import { packVersion, versionRow } from '../../../src/core/ordered/rows.js';
+import { unpackVersion } from '../../../src/core/ordered/rows.js';
 import type { Completion, Outbox } from '../../../src/core/protocol/outbox.js';
+import { rowOf } from './namespace.js';
 
 const SPACE = { bucket: 0, prefix: 'space' };
 const KEYS = 5000;
@@ -14,11 +15,7 @@ function reader(): { reader: RangeReader; fetched: number[] } {
   const records = Array.from({ length: KEYS }, (_, at): StoredRecord => {
     const [key, modified] = [String(at).padStart(4, '0'), at + 1];
     const version = { key, value: Buffer.from('x'), created: 1, modified, writes: 1, lease: 0 };
-    return {
-      key: SPACE.prefix + versionRow(key, modified),
-      value: packVersion(version),
-      version: 1,
-    };
+    return { key: SPACE.prefix + key, value: rowOf(version), version: 1 };
   });
   const fetched: number[] = [];
   let complete: (completion: Completion) => void;
@@ -34,8 +31,12 @@ function reader(): { reader: RangeReader; fetched: number[] } {
     complete = onComplete;
     return 1;
   };
+  const at = (_space: unknown, key: string, _revision: number, row: Uint8Array) =>
+    unpackVersion(key, row);
+  const host = { outbox, expect: expected };
+  const rows = { stateOf: () => ({ deleted: 0 }) };
   return {
-    reader: new RangeReader({ outbox, expect: expected }, ({ value }) => value.subarray(8)),
+    reader: new RangeReader(host, ({ value }) => value, rows as never, { at } as never),
     fetched,
   };
 }
@@ -49,5 +50,5 @@ test('a read of one key fetches few rows, and one of all keys large pages', () =
   expect(fetched).toEqual([32]);
   one.read(SPACE, { start: '', end: '' }, KEYS, visit, () => undefined);
   expect(found).toHaveLength(1 + KEYS);
-  expect(Math.max(...fetched)).toBe(1024);
+  expect(Math.max(...fetched)).toBe(256);
 });

@@ -1,34 +1,29 @@
 import { expect, test } from '@jest/globals';
 
+import type { KeyVersion } from '../../../src/core/common/ordered.js';
 import {
-  afterVersions,
+  type Ancestry,
+  ancestryAfter,
+  APART,
   beforeNewest,
-  beforeVersions,
-  changeRow,
+  blockRow,
+  firstIn,
   heldKeyIn,
   heldRow,
   keyOfNewest,
   leaseIn,
   leaseRow,
   newestRow,
-  packChange,
-  packNewest,
   packVersion,
-  revisionIn,
-  unpackChange,
-  unpackNewest,
+  unpackFormer,
   unpackVersion,
+  valueRow,
   versionIn,
-  versionRow,
 } from '../../../src/core/ordered/rows.js';
+import { Packer } from '../../../src/core/protocol/packing.js';
 import { Prng } from '../../../src/checkers/prng.js';
 
 const BYTES = ['\0', '\x01', '\x02', 'a', '\xfe', '\xff'];
-
-/** A stored value without its stamp. */
-function bare(stored: Uint8Array): Uint8Array {
-  return stored.subarray(8);
-}
 
 function keyFrom(random: Prng): string {
   return Array.from({ length: random.whole(1, 4) }, () => random.pick(BYTES)).join('');
@@ -39,22 +34,7 @@ function numberFrom(random: Prng): number {
   return Math.min(Number.MAX_SAFE_INTEGER, Math.max(1, near));
 }
 
-test('rows of versions are in the order of the keys, and the newest one of a key comes first', () => {
-  const random = new Prng(1);
-  for (let round = 0; round < 2000; round += 1) {
-    const [one, other] = [keyFrom(random), keyFrom(random)];
-    const [first, second] = [numberFrom(random), numberFrom(random)];
-    const isBefore = one === other ? first > second : one < other;
-    const isSame = one === other && first === second;
-    expect(versionRow(one, first) < versionRow(other, second)).toBe(isBefore && !isSame);
-    expect(versionIn(versionRow(one, first))).toEqual({ key: one, revision: first });
-    // A scan that begins at a key, or passes over the rest of its versions.
-    expect(beforeVersions(one) < versionRow(other, second)).toBe(other >= one);
-    expect(afterVersions(one) < versionRow(other, second)).toBe(other > one);
-  }
-});
-
-test('rows of newest versions are in the order of the keys, after all other rows', () => {
+test('rows of keys are in the order of the keys, after all other rows', () => {
   const random = new Prng(3);
   for (let round = 0; round < 500; round += 1) {
     const [one, other] = [keyFrom(random), keyFrom(random)];
@@ -62,37 +42,52 @@ test('rows of newest versions are in the order of the keys, after all other rows
     expect(keyOfNewest(newestRow(one))).toBe(one);
     expect(beforeNewest(one) < newestRow(one)).toBe(true);
     expect(beforeNewest('') < newestRow(one)).toBe(true);
-    expect(versionRow(one, 1) < beforeNewest(other)).toBe(true);
+    expect(valueRow(one, 1) < beforeNewest(other)).toBe(true);
   }
 });
 
-test('rows of changes and leases are in the order of their numbers', () => {
+test('rows of blocks, values and leases are in the order of their numbers', () => {
   const random = new Prng(2);
   for (let round = 0; round < 500; round += 1) {
     const [one, other] = [numberFrom(random), numberFrom(random)];
-    expect(changeRow(one) < changeRow(other)).toBe(one < other);
-    expect(revisionIn(changeRow(one))).toBe(one);
+    expect(blockRow(one) < blockRow(other)).toBe(one < other);
+    expect(firstIn(blockRow(one))).toBe(one);
     expect(leaseIn(leaseRow(one))).toBe(one);
     const key = keyFrom(random);
+    expect(versionIn(valueRow(key, one))).toEqual({ key, revision: one });
     expect(heldKeyIn(heldRow(one, key))).toBe(key);
     expect(heldRow(other, '') < heldRow(one, key)).toBe(other <= one);
   }
 });
 
-test('versions and changes are read as they were written', () => {
-  const numbers = { created: 3, modified: 7, writes: 2, lease: 2 ** 48 };
-  for (const value of [new Uint8Array(0), Uint8Array.of(0, 255), new Uint8Array(2000)]) {
-    const version = { key: 'a\0\xff', value, ...numbers };
-    const row = packVersion(version);
-    expect(unpackVersion(version.key, bare(row))).toEqual(version);
-    const newest = unpackNewest(version.key, bare(packNewest(version, row)));
-    expect(newest).toEqual(value.length > 1024 ? 7 : version);
+/** Returns the row of a key without its stamp. */
+function rowOf(version: KeyVersion, ancestry: Ancestry): Uint8Array {
+  const packer = new Packer();
+  packVersion(packer, version, ancestry);
+  return packer.take().subarray(8);
+}
+
+test('versions are read as they were written, whatever came before them', () => {
+  const numbers = { created: 3, writes: 2, lease: 2 ** 48 };
+  let ancestry: Ancestry | null = null;
+  for (let modified = 10; modified < 600; modified += 1) {
+    ancestry = ancestryAfter(ancestry, { revision: modified, block: modified - (modified % 7) });
+    for (const value of [new Uint8Array(0), Uint8Array.of(0, 255), new Uint8Array(2000)]) {
+      const version = { key: 'a\0\xff', value, modified, ...numbers };
+      const row = rowOf(version, ancestry);
+      const isLarge = value.length > 1024;
+      expect(unpackVersion(version.key, row)).toEqual({
+        ...version,
+        value: isLarge ? APART : value,
+      });
+      expect(unpackVersion(version.key, row).value === APART).toBe(isLarge);
+      const apartBytes = isLarge ? value.length : 0;
+      expect(unpackFormer(row)).toEqual({ ...ancestry, ...numbers, row, apartBytes });
+    }
+    const deleted = { key: 'b', value: null, created: 0, modified, writes: 0, lease: 0 };
+    const row = rowOf(deleted, ancestry);
+    expect(unpackVersion('b', row)).toEqual(deleted);
+    const none = { created: 0, writes: 0, lease: 0, apartBytes: 0 };
+    expect(unpackFormer(row)).toEqual({ ...ancestry, ...none, row });
   }
-  const deleted = { key: 'b', value: null, created: 0, modified: 8, writes: 0, lease: 0 };
-  expect(unpackVersion('b', bare(packVersion(deleted)))).toEqual(deleted);
-  const keys = [
-    { key: '\0\xff', previous: 3, isDeleted: false },
-    { key: 'b', previous: 0, isDeleted: true },
-  ];
-  expect(unpackChange(bare(packChange({ atMs: 2 ** 40, keys })))).toEqual({ atMs: 2 ** 40, keys });
 });

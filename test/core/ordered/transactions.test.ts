@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Row, unpackState } from '../../../src/core/ordered/rows.js';
+import { Row } from '../../../src/core/ordered/rows.js';
 import { rowOf, viewOf } from '../views.js';
 import {
   absent,
@@ -13,6 +13,7 @@ import {
   PREFIX,
   put,
   read,
+  stateOf,
   transaction,
 } from './namespace.js';
 
@@ -63,8 +64,7 @@ test('ranges and watches are answered while there are too few replicas for a wri
 
 test('the history has no bytes left when all former versions are removed', () => {
   const cluster = ordered({ ms: 20_000, bytes: 1e9 });
-  const stored = () =>
-    unpackState(cluster.node(1).store.get(0, `${PREFIX}${Row.state}`)!.value.subarray(8));
+  const stored = () => stateOf(cluster);
   for (let round = 0; round < 100; round += 1) {
     const steps = [put('a', 'x'.repeat(round)), put(`b${round % 7}`, String(round))];
     const deletes = round % 5 === 0 ? [{ type: 'delete', range: ALL } as const] : [];
@@ -78,8 +78,9 @@ test('the history has no bytes left when all former versions are removed', () =>
   const { records } = cluster.node(1).store.page(0, PREFIX, 1000);
   const names = records.map(({ key }) => key.slice(PREFIX.length));
   const count = (kind: string) => names.filter((name) => name.startsWith(kind)).length;
-  expect(count(Row.change)).toBe(0);
-  expect(count(Row.version)).toBe(names.filter((name) => !name.startsWith('\0\0')).length);
+  expect(count(Row.block)).toBe(0);
+  // The state and the present keys are left.
+  expect(names).toHaveLength(1 + keysOf(cluster.run(1, asked(read()))).length);
 });
 
 test('a full disk takes deletes, and no values', () => {

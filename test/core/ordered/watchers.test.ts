@@ -84,7 +84,10 @@ test('replaced values that are too large for one answer are left out', () => {
 test('the changes of all namespaces together have one limit of memory', () => {
   const watchers = new Watchers();
   const spaces = Array.from({ length: 40 }, (_, at) => `p${at}`);
-  for (const prefix of spaces) watchers.onCommitted(prefix, changeOf(1, 1024 * 1024), () => {});
+  for (const prefix of spaces) {
+    watchers.since(prefix, 0, 0);
+    watchers.onCommitted(prefix, changeOf(1, 1024 * 1024), () => {});
+  }
   const kept = spaces.filter((prefix) => watchers.since(prefix, 0, 1) !== null);
   // 32 MiB, and each change has a little more than 1 MiB.
   expect(kept).toEqual(spaces.slice(-31));

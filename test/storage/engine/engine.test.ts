@@ -74,14 +74,10 @@ const BUCKETS = [0, 1, 65_535];
 const KEYS = ['a', 'ab', '\0', '\xff', '\xff\xff', 'b\0c'];
 
 type Step =
-  | { readonly do: 'put'; readonly bucket: number; readonly key: string; readonly text: string }
+  | { readonly do: 'put' | 'append'; bucket: number; key: string; text: string }
   | { readonly do: 'remove'; readonly bucket: number; readonly key: string }
   | { readonly do: 'clear' | 'settle' | 'turn' | 'reopen'; readonly bucket: number }
-  | {
-      readonly do: 'ingest';
-      readonly bucket: number;
-      readonly keys: string[];
-    }
+  | { readonly do: 'ingest'; readonly bucket: number; readonly keys: string[] }
   | {
       readonly do: 'scan';
       readonly bucket: number;
@@ -95,7 +91,12 @@ const key = fc.constantFrom(...KEYS);
 const step: fc.Arbitrary<Step> = fc.oneof(
   {
     weight: 6,
-    arbitrary: fc.record({ do: fc.constant('put' as const), bucket, key, text: fc.string() }),
+    arbitrary: fc.record({
+      do: fc.constantFrom('put' as const, 'append' as const),
+      bucket,
+      key,
+      text: fc.string(),
+    }),
   },
   { weight: 3, arbitrary: fc.record({ do: fc.constant('remove' as const), bucket, key }) },
   {
@@ -107,11 +108,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
   {
     weight: 1,
-    arbitrary: fc.record({
-      do: fc.constant('ingest' as const),
-      bucket,
-      keys: fc.uniqueArray(key),
-    }),
+    arbitrary: fc.record({ do: fc.constant('ingest' as const), bucket, keys: fc.uniqueArray(key) }),
   },
   {
     weight: 3,
@@ -144,10 +141,18 @@ async function take(engine: Engine, model: Model, each: Step, version: number): 
   const held = model.of(each.bucket);
   switch (each.do) {
     case 'put': {
-      const made = { key: each.key, value: bytes(each.text), version };
+      const made = record(each.key, each.text, version);
       const replaced = held.get(each.key)?.version ?? 0;
       expect(engine.put(each.bucket, made)).toBe(replaced);
       held.set(each.key, made);
+      break;
+    }
+    case 'append': {
+      const before = held.get(each.key)?.value ?? bytes('');
+      const added = record(each.key, each.text, version);
+      // The second time it is there already.
+      for (let time = 1; time <= 2; time += 1) engine.append(each.bucket, added);
+      held.set(each.key, { ...added, value: Buffer.concat([before, added.value]) });
       break;
     }
     case 'remove':
@@ -196,8 +201,8 @@ describe('the engine', () => {
         const directory = await temporaryDirectory();
         let engine = await open(directory);
         const model = new Model();
-        for (const [version, each] of steps.entries()) {
-          await take(engine, model, each, version);
+        for (const [index, each] of steps.entries()) {
+          await take(engine, model, each, index + 1);
           if (each.do === 'reopen') {
             await engine.close();
             engine = await open(directory);

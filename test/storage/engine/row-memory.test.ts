@@ -15,7 +15,7 @@ const step = fc.oneof(
   {
     weight: 8,
     arbitrary: fc.record({
-      do: fc.constantFrom('write' as const, 'read' as const),
+      do: fc.constantFrom('write' as const, 'append' as const, 'read' as const),
       bucket,
       key,
       // Null: the key has no record.
@@ -86,10 +86,19 @@ describe('rows in memory', () => {
               unwritten.delete(prefix + name);
             }
           } else {
-            const value = valueOf(each.bytes, version);
+            const place = memory.find(each.bucket, each.key);
+            const isAppended = each.do === 'append' && place !== NOWHERE;
+            const added = valueOf(each.bytes, version) ?? new Uint8Array(0);
+            const before = isAppended ? memory.valueBytes(place) : null;
+            const value = isAppended
+              ? Buffer.concat([before ?? new Uint8Array(0), added])
+              : valueOf(each.bytes, version);
             const text = plain(value === null ? undefined : { key: each.key, value, version });
             const known = found(memory, each.bucket, each.key);
-            if (each.do === 'write') {
+            if (isAppended) {
+              memory.list(memory.append(place, each.key, added, version));
+              unwritten.add(prefix + each.key);
+            } else if (each.do === 'write') {
               write(memory, each.bucket, each.key, value, version);
               unwritten.add(prefix + each.key);
             } else if (known !== undefined) continue;

@@ -126,6 +126,8 @@ export interface Write {
    * years: the value ends when the one that it replaces would.
    */
   ttlMs: number;
+  /** In an ordered namespace: the key is deleted when this lease ends. 0: none. */
+  lease: number;
 }
 
 /** All writes of a server to causal namespaces up to that number. */
@@ -372,7 +374,15 @@ export interface GetServerViewResponse {
 }
 
 function createBaseWrite(): Write {
-  return { key: Buffer.alloc(0), value: Buffer.alloc(0), delete: false, condition: 0, ifVersion: 0, ttlMs: 0 };
+  return {
+    key: Buffer.alloc(0),
+    value: Buffer.alloc(0),
+    delete: false,
+    condition: 0,
+    ifVersion: 0,
+    ttlMs: 0,
+    lease: 0,
+  };
 }
 
 export const Write: MessageFns<Write> = {
@@ -394,6 +404,9 @@ export const Write: MessageFns<Write> = {
     }
     if (message.ttlMs !== 0) {
       writer.uint32(48).uint64(message.ttlMs);
+    }
+    if (message.lease !== 0) {
+      writer.uint32(56).uint64(message.lease);
     }
     return writer;
   },
@@ -459,6 +472,14 @@ export const Write: MessageFns<Write> = {
             message.ttlMs = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.lease = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -482,6 +503,7 @@ export const Write: MessageFns<Write> = {
     message.condition = object.condition ?? 0;
     message.ifVersion = object.ifVersion ?? 0;
     message.ttlMs = object.ttlMs ?? 0;
+    message.lease = object.lease ?? 0;
     return message;
   },
 };

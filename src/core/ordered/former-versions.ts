@@ -1,0 +1,122 @@
+import type { Key } from '../common/ids.js';
+import type { KeyVersion, Revision } from '../common/ordered.js';
+import { type ChangedRow, recordsIn } from '../protocol/history-block.js';
+import { DamagedBucket } from '../protocol/outbox.js';
+import { STAMP_BYTES } from '../protocol/stored-value.js';
+import {
+  blockRow,
+  newestRow,
+  type Place,
+  type Space,
+  type SpaceState,
+  unpackFormer,
+} from './rows.js';
+import { type SpaceRows, versionFrom } from './space-rows.js';
+
+/** Memory for the transactions that are kept for the next searches. */
+const KNOWN_BYTES = 16 * 1024 * 1024;
+/** Approximate memory of a change beside its name and its rows. */
+const CHANGE_BYTES = 300;
+
+/**
+ * Finds former versions of keys in the history. Each version names the transaction that made it,
+ * and some earlier ones. So a search reads few blocks, however often the key was changed.
+ */
+export class FormerVersions {
+  /**
+   * Transactions that were read, because a range often has many keys of one. By namespace and
+   * revision, then by name of the row.
+   */
+  private readonly known = new Map<string, ReadonlyMap<string, ChangedRow>>();
+  /** Approximate memory of `known`. */
+  private knownBytes = 0;
+
+  constructor(private readonly rows: SpaceRows) {}
+
+  /**
+   * Returns the key's version as transaction `revision` left it. Undefined if it did not exist, or
+   * if that is not in the history any more. `row`: a committed row of the key, without its stamp.
+   * Throws DamagedBucket.
+   */
+  at(
+    space: Space,
+    key: Key,
+    revision: Revision,
+    row = this.rows.rowOf(space, newestRow(key)),
+  ): KeyVersion | undefined {
+    const name = newestRow(key);
+    let found = row;
+    let later = Infinity;
+    while (found !== null && found.length > 0) {
+      const version = unpackFormer(found);
+      if (version.revision >= later) {
+        const why = `the history of a key is damaged at revision ${later}`;
+        throw new DamagedBucket(space.bucket, why);
+      }
+      later = version.revision;
+      if (version.revision <= revision) return this.versionIn(space, key, found);
+      // The oldest of them is the last one.
+      const skip = version.skips.findLast((one) => one.revision > revision);
+      const change = this.changesOf(space, skip ?? version).get(name);
+      if (change === undefined) return undefined;
+      found = skip === undefined ? change.former : change.row.subarray(STAMP_BYTES);
+    }
+    return undefined;
+  }
+
+  /** Returns the version that a transaction replaced, or undefined. */
+  replacedBy(space: Space, place: Place, key: Key): KeyVersion | undefined {
+    const { former } = this.changesOf(space, place).get(newestRow(key)) ?? {};
+    return former === undefined || former.length === 0
+      ? undefined
+      : this.versionIn(space, key, former);
+  }
+
+  /** Returns the version in a committed row of a key; undefined if it is a deletion. */
+  versionIn(space: Space, key: Key, row: Uint8Array): KeyVersion | undefined {
+    return versionFrom(key, row, (name) => this.rows.committed(space, name));
+  }
+
+  /** Returns the names of the rows of keys that were changed after a state of the namespace. */
+  changedSince(space: Space, { revision, block }: SpaceState): Set<string> {
+    const names = new Set<string>();
+    let next = revision + 1;
+    let first = block === 0 ? next : block;
+    for (;;) {
+      const bytes = this.rows.peekCommitted(space, blockRow(first));
+      if (bytes === null) return names;
+      for (const changes of recordsIn(bytes, next - first)) {
+        for (const { name } of changes) names.add(name);
+        next += 1;
+      }
+      first = next;
+    }
+  }
+
+  /** Frees the transactions that were read. */
+  forget(): void {
+    this.known.clear();
+    this.knownBytes = 0;
+  }
+
+  /** Returns what a transaction changed; nothing if it is not in the history any more. */
+  private changesOf(space: Space, { revision, block }: Place): ReadonlyMap<string, ChangedRow> {
+    const id = `${space.prefix}${revision}`;
+    const known = this.known.get(id);
+    if (known !== undefined) return known;
+    const bytes = this.rows.peekCommitted(space, blockRow(block));
+    const [record = []] = bytes === null ? [] : recordsIn(bytes, revision - block);
+    const changes = new Map(record.map((change) => [change.name, copyOf(change)]));
+    if (this.knownBytes > KNOWN_BYTES) this.forget();
+    this.known.set(id, changes);
+    for (const { name, former, row } of record) {
+      this.knownBytes += CHANGE_BYTES + name.length + former.length + row.length;
+    }
+    return changes;
+  }
+}
+
+/** The block is only valid until the next write. */
+function copyOf({ effects, name, former, row }: ChangedRow): ChangedRow {
+  return { effects, name, former: new Uint8Array(former), row: new Uint8Array(row) };
+}

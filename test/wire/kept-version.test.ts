@@ -1,0 +1,43 @@
+// Versions that stay in memory are encoded once.
+import { expect, test } from '@jest/globals';
+import * as fc from 'fast-check';
+
+import { KeptVersion } from '../../src/core/common/kept-version.js';
+import { answerAt, type KeyVersion } from '../../src/core/common/ordered.js';
+import { writeAnswer } from '../../src/wire/ordered-codec.js';
+import { HotWriter } from '../../src/wire/protobuf-writer.js';
+import { binary, bytes, whole } from './values.js';
+
+const out = new HotWriter();
+
+function encoded(version: KeyVersion): string {
+  const results = [{ versions: [version], count: 1 }];
+  writeAnswer(out, 122, answerAt(1, { results }));
+  return out.take().toString('hex');
+}
+
+const numbers = { created: whole, modified: whole, writes: whole, lease: whole };
+const anyVersion = fc.record({ key: binary, value: fc.option(bytes), ...numbers });
+
+test('a kept version is sent like any other, the first time and later', () => {
+  fc.assert(
+    fc.property(anyVersion, (version) => {
+      const kept = new KeptVersion(version);
+      const wanted = encoded(version);
+      expect([encoded(kept), encoded(kept)]).toEqual([wanted, wanted]);
+      expect(kept).toMatchObject({
+        ...version,
+        value: version.value && new Uint8Array(version.value),
+      });
+    }),
+  );
+});
+
+test('a copy without the value does not have the encoded value', () => {
+  const value = Uint8Array.of(1, 2, 3);
+  const version = { key: 'key', value, created: 1, modified: 2, writes: 3, lease: 4 };
+  const kept = new KeptVersion(version);
+  encoded(kept);
+  const none = new Uint8Array(0);
+  expect(encoded({ ...kept, value: none })).toBe(encoded({ ...version, value: none }));
+});
