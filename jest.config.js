@@ -14,7 +14,7 @@ export default {
         jsc: {
           parser: { syntax: 'typescript' },
           target: 'es2023',
-          transform: { verbatimModuleSyntax: true },
+          transform: { verbatimModuleSyntax: true, useDefineForClassFields: false },
         },
         module: { type: 'es6' },
         sourceMaps: 'inline',

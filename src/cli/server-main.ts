@@ -1,5 +1,6 @@
 import { totalmem } from 'node:os';
 import process from 'node:process';
+import { setFlagsFromString } from 'node:v8';
 
 import { InvalidArgumentError, type OptionValues } from 'commander';
 
@@ -12,6 +13,12 @@ import { parseDuration, parseSize, setting, wholeNumber } from './options.js';
 const MEMORY_BYTES = { least: 64 * 2 ** 20, most: 8 * 2 ** 30 } as const;
 /** Share of the machine's memory that a server uses for records by default. */
 const MEMORY_SHARE = 1 / 8;
+/**
+ * Lets the heap grow to four times its live size between two major collections, which is the most
+ * that V8 chooses itself. V8 counts received buffers as growth, but not in the rate from which it
+ * chooses. A secondary with a heap of 20 MiB then spent a quarter of its time in collections.
+ */
+const HEAP_GROWTH = '--heap-growing-percent=300';
 
 type Settings = Omit<ServerOptions, 'log'>;
 
@@ -119,7 +126,10 @@ export function main(argv: string[]): Promise<number> {
     },
     start: async (settings, log) => {
       const { startServer } = await import('../server/start.js');
-      return startServer({ ...settings, log });
+      const server = await startServer({ ...settings, log });
+      // Set last, because Node.js compiles its own modules anew once a flag has changed.
+      setFlagsFromString(HEAP_GROWTH);
+      return server;
     },
   });
 }
