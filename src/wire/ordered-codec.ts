@@ -7,7 +7,6 @@ import type {
   OrderedAnswer,
   OrderedRequest,
 } from '../core/common/ordered.js';
-import { WireError } from './binary.js';
 import type { HotReader } from './protobuf-reader.js';
 import { HotWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
@@ -36,7 +35,7 @@ const Version = {
 };
 const Result = { versions: 10, count: 16 };
 const Change = { revision: 8, versions: 18, previous: 26 };
-const Answer = { revision: 8, succeeded: 16, results: 26, changes: 34 };
+const Answer = { revision: 8, succeeded: 16, results: 26, changes: 34, buckets: 50 };
 const Request = { read: 10, changes: 26 };
 const Range = { start: 10, end: 18 };
 const Read = { range: 10, revision: 16, limit: 24, reverse: 32, keysOnly: 40, countOnly: 48 };
@@ -46,6 +45,8 @@ const Watch = { range: 10, after: 16, waitMs: 24, previous: 32 };
 const OVERHEAD_BYTES = 64;
 /** Usual size of a version beside its key and value. */
 const VERSION_BYTES = 16;
+/** Largest size of the number of a bucket. */
+const BUCKET_BYTES = 5;
 const NO_BYTES = Buffer.alloc(0);
 const writer = new HotWriter();
 const MOST = {
@@ -55,16 +56,26 @@ const MOST = {
 } as const;
 
 /** True for an answer that `writeAnswer` can write. */
-export function isHotAnswer({ buckets, leases }: OrderedAnswer): boolean {
-  return buckets.length === 0 && leases.length === 0;
+export function isHotAnswer({ leases }: OrderedAnswer): boolean {
+  return leases.length === 0;
 }
 
-export function writeAnswer(out: HotWriter, tag: number, answer: OrderedAnswer): void {
-  const { revision, succeeded, results, changes } = answer;
+/** Returns about the size of an encoded answer. */
+export function guessOfAnswer({ results, changes }: OrderedAnswer): number {
   let guess = VERSION_BYTES;
   for (const { versions } of results) guess += guessOf(versions);
   for (const { versions, previous } of changes)
     guess += guessOf(versions) + guessOf(previous ?? []);
+  return guess;
+}
+
+export function writeAnswer(
+  out: HotWriter,
+  tag: number,
+  answer: OrderedAnswer,
+  guess = guessOfAnswer(answer),
+): void {
+  const { revision, succeeded, results, changes, buckets } = answer;
   out.reserve(OVERHEAD_BYTES);
   const start = out.begin(tag, guess);
   out.number(Answer.revision, revision);
@@ -87,14 +98,14 @@ export function writeAnswer(out: HotWriter, tag: number, answer: OrderedAnswer):
     if (previous !== undefined) writeVersions(out, Change.previous, previous);
     out.end(change, inner);
   }
+  out.reserve(OVERHEAD_BYTES + BUCKET_BYTES * buckets.length);
+  out.packed(Answer.buckets, buckets);
   out.end(start, guess);
 }
 
 function guessOf(versions: readonly KeyVersion[]): number {
   let bytes = 8;
-  for (const { key, value } of versions) {
-    bytes += VERSION_BYTES + 4 + key.length + (value === null ? 0 : value.length);
-  }
+  for (const version of versions) bytes += VERSION_BYTES + 4 + KeptVersion.sizeOf(version);
   return bytes;
 }
 
@@ -152,13 +163,14 @@ export function readAnswer(input: HotReader): OrderedAnswer | null {
     else if (tag === Answer.succeeded) succeeded = input.varint() !== 0;
     else if (tag === Answer.results) {
       input.end = input.lengthEnd();
+      input.share();
       const records: ReceivedRecord[] = [];
       let count = 0;
       while (input.at < input.end) {
         const field = input.varint();
         if (field === Result.versions) {
           const version = readVersion(input);
-          if (!isRecord(version)) return null;
+          if (version === null || !isRecord(version)) return null;
           records.push(version);
         } else if (field === Result.count) count = input.varint();
         else return null;
@@ -173,9 +185,11 @@ export function readAnswer(input: HotReader): OrderedAnswer | null {
       while (input.at < input.end) {
         const field = input.varint();
         if (field === Change.revision) changed = input.varint();
-        else if (field === Change.versions) versions.push(versionOf(readVersion(input)));
-        else if (field === Change.previous) previous.push(versionOf(readVersion(input)));
-        else return null;
+        else if (field === Change.versions || field === Change.previous) {
+          const version = readVersion(input);
+          if (version === null) return null;
+          (field === Change.versions ? versions : previous).push(versionOf(version));
+        } else return null;
       }
       changes.push({ revision: changed, versions, previous });
       input.end = end;
@@ -188,50 +202,18 @@ function isRecord(version: ReceivedVersion): version is ReceivedRecord {
   return version.value !== null;
 }
 
-function readVersion(input: HotReader): ReceivedVersion {
+/** Returns null if the generated code must decode the version, as its fields are out of order. */
+function readVersion(input: HotReader): ReceivedVersion | null {
   const { end } = input;
   input.end = input.lengthEnd();
-  let key: Buffer = NO_BYTES;
-  let value: Buffer = NO_BYTES;
-  let isDeleted = false;
-  let created = 0;
-  let modified = 0;
-  let writes = 0;
-  let lease = 0;
-  while (input.at < input.end) {
-    const tag = input.varint();
-    if (tag > Version.lease) {
-      input.skip(tag);
-      continue;
-    }
-    // The number of the field or the length of its bytes, read at one place that V8 can inline.
-    const number = input.varint();
-    switch (tag) {
-      case Version.key:
-        key = input.copy(number);
-        break;
-      case Version.value:
-        value = input.copy(number);
-        break;
-      case Version.deleted:
-        isDeleted = number !== 0;
-        break;
-      case Version.created:
-        created = number;
-        break;
-      case Version.modified:
-        modified = number;
-        break;
-      case Version.writes:
-        writes = number;
-        break;
-      case Version.lease:
-        lease = number;
-        break;
-      default:
-        throw new WireError(`a version has a field with the wrong tag ${tag}`);
-    }
-  }
+  const key = input.copy(input.numberOf(Version.key));
+  const value = input.copy(input.numberOf(Version.value));
+  const isDeleted = input.numberOf(Version.deleted) !== 0;
+  const created = input.numberOf(Version.created);
+  const modified = input.numberOf(Version.modified);
+  const writes = input.numberOf(Version.writes);
+  const lease = input.numberOf(Version.lease);
+  if (input.at < input.end) return null;
   input.end = end;
   return { key, value: isDeleted ? null : value, created, modified, writes, lease };
 }

@@ -6,6 +6,12 @@ import { CLIENT_ID_BYTES, WireError } from './binary.js';
 const EMPTY = Buffer.alloc(0);
 /** Node.js allocates smaller buffers from a pool. */
 const PIECE_BYTES = 4000;
+/** Makes a Buffer of existing memory as `subarray` does, in half the time of `Buffer.from`. */
+const BufferView = Reflect.get(Buffer, Symbol.species) as new (
+  memory: ArrayBufferLike,
+  offset: number,
+  length: number,
+) => Buffer;
 
 /**
  * Reads protobuf by hand: the counterpart of `HotWriter`. Every read is checked against `end`.
@@ -35,16 +41,40 @@ export class HotReader {
   }
 
   varint(): number {
-    const first = this.byte();
-    if (first < 0x80) return first;
-    let value = first & 0x7f;
-    for (let factor = 128; factor <= LAST_FACTOR; factor *= 128) {
-      const byte = this.byte();
+    const { at } = this;
+    const first = at < this.end ? this.buffer[at]! : 0x80;
+    if (first >= 0x80) return this.longVarint();
+    this.at = at + 1;
+    return first;
+  }
+
+  /** Reads the number or the length of the next field if it has this tag. Otherwise returns 0. */
+  numberOf(tag: number): number {
+    const { at } = this;
+    if (at >= this.end || this.buffer[at] !== tag) return 0;
+    this.at = at + 1;
+    return this.varint();
+  }
+
+  /** Apart from `varint`, so that V8 inlines that one everywhere. */
+  private longVarint(): number {
+    const { buffer, end } = this;
+    let value = 0;
+    for (let { at } = this, shift = 0; shift < 28 && at < end; shift += 7) {
+      const byte = buffer[at++]!;
+      value |= (byte & 0x7f) << shift;
+      if (byte >= 0x80) continue;
+      this.at = at;
+      return value;
+    }
+    this.at += 4;
+    for (let factor = 2 ** 28; factor <= LAST_FACTOR; factor *= 128) {
+      if (this.at >= end) throw new WireError('the message ends too early');
+      const byte = buffer[this.at++]!;
       value += (byte & 0x7f) * factor;
-      if (byte < 0x80) {
-        if (value > Number.MAX_SAFE_INTEGER) break;
-        return value;
-      }
+      if (byte >= 0x80) continue;
+      if (value > Number.MAX_SAFE_INTEGER) break;
+      return value;
     }
     throw new WireError('a number is larger than 2^53 - 1');
   }
@@ -89,7 +119,19 @@ export class HotReader {
     if (length === 0) return EMPTY;
     this.at = end;
     if (start < this.pieceStart || end > this.pieceEnd) this.copyPiece(start, end);
-    return Buffer.from(this.piece, start + this.shift, length);
+    return new BufferView(this.piece, start + this.shift, length);
+  }
+
+  /**
+   * Lets the values up to `end` share the memory of the buffer, if they are at least an eighth of
+   * it. For the many values of one answer, which the receiver keeps or drops together.
+   */
+  share(): void {
+    if (this.lends || (this.end - this.at) * 8 < this.memory.byteLength) return;
+    this.piece = this.memory;
+    this.shift = this.offset;
+    this.pieceStart = this.at;
+    this.pieceEnd = this.end;
   }
 
   /** Copies several consecutive short values at once. They share the memory. */
@@ -136,11 +178,6 @@ export class HotReader {
         throw new WireError(`a field has the unknown wire type ${tag & 7}`);
     }
     if (this.at > this.end) throw new WireError('the message ends too early');
-  }
-
-  private byte(): number {
-    if (this.at >= this.end) throw new WireError('the message ends too early');
-    return this.buffer[this.at++] ?? 0;
   }
 
   private isAt(bytes: Buffer, start: number, end: number): boolean {

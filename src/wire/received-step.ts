@@ -40,6 +40,7 @@ export function recordOf(version: KeyVersion): ReceivedRecord {
   return { key: fromBinary(key), value: asBuffer(value), created, modified, writes, lease };
 }
 
-export function versionOf({ key, ...more }: ReceivedVersion): KeyVersion {
-  return { key: toBinary(key), ...more };
+export function versionOf(received: ReceivedVersion): KeyVersion {
+  const { key, value, created, modified, writes, lease } = received;
+  return { key: toBinary(key), value, created, modified, writes, lease };
 }

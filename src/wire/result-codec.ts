@@ -5,7 +5,7 @@ import type { Lineage, OrderedAnswer } from '../core/common/ordered.js';
 import { decoded } from './binary.js';
 import { codeFromWire, resultFromWire, resultToWire } from './convert-operation.js';
 import * as wire from './gen/kvs/v1/kv.js';
-import { isHotAnswer, readAnswer, writeAnswer } from './ordered-codec.js';
+import { guessOfAnswer, isHotAnswer, readAnswer, writeAnswer } from './ordered-codec.js';
 import { HotReader } from './protobuf-reader.js';
 import type { HotWriter } from './protobuf-writer.js';
 
@@ -30,7 +30,8 @@ export function writeResult(out: HotWriter, result: Result, id: number): void {
     return;
   }
   const value = result.value ?? EMPTY_VALUE;
-  const guess = value.length + 24;
+  const answerBytes = ordered === null ? 0 : guessOfAnswer(ordered);
+  const guess = value.length + answerBytes + 24;
   out.reserve(value.length + OVERHEAD_BYTES);
   const start = out.begin(Tag.results, guess);
   out.number(8, id);
@@ -45,7 +46,7 @@ export function writeResult(out: HotWriter, result: Result, id: number): void {
   if (result.records.length > 0) writeRecords(out, result.records);
   out.boolean(96, result.more);
   out.number(104, result.participants);
-  if (ordered !== null) writeAnswer(out, Tag.ordered, ordered);
+  if (ordered !== null) writeAnswer(out, Tag.ordered, ordered, answerBytes);
   if (result.lineage !== null) {
     const { created, writes, lease } = result.lineage;
     out.farNumber(16, created);

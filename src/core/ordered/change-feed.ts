@@ -1,4 +1,5 @@
 import type { Key } from '../common/ids.js';
+import { KeptVersion } from '../common/kept-version.js';
 import { LIMITS } from '../common/limits.js';
 import { type Operation, sizeOf } from '../common/operation.js';
 import {
@@ -30,11 +31,18 @@ import { changeIn, type Watcher, Watchers } from './watchers.js';
 /** Blocks of the history that are read at once for one watcher. */
 const BLOCKS_AT_ONCE = 8;
 
+/** Memory for replaced versions, and that of one beside keys and values, in bytes. */
+const REPLACED_BYTES = 8 * 1024 * 1024;
+const VERSION_BYTES = 600;
+
 type Rows = readonly NamedRow[] | null;
 
 /** The transactions of the ordered namespaces of a log, for their watchers (W1). */
 export class ChangeFeed {
   private readonly watchers = new Watchers();
+  /** What the versions replaced that were sent lately, so that their watchers share it. */
+  private readonly replaced = new Map<KeyVersion, KeptVersion>();
+  private replacedBytes = 0;
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -49,7 +57,9 @@ export class ChangeFeed {
   }
 
   /** Call when a transaction is committed. */
-  onCommitted(prefix: Key, change: Change): void {
+  onCommitted(prefix: Key, { revision, versions, block = 0 }: Change): void {
+    if (!this.watchers.follows(prefix)) return;
+    const change = { revision, block, versions: versions.map((one) => new KeptVersion(one)) };
     this.watchers.onCommitted(prefix, change, (watcher, own) => {
       const { request, space, operation } = watcher;
       // Another primary may have continued from here.
@@ -59,7 +69,6 @@ export class ChangeFeed {
       }
       try {
         const changes = [this.shownTo(watcher, own)];
-        this.watchers.answered(watcher, own.revision, this.host.now);
         this.spaces.answer(request, space, answerAt(own.revision, { changes }));
       } catch (error) {
         this.host.noteDamage(error);
@@ -73,10 +82,7 @@ export class ChangeFeed {
     for (const watcher of this.watchers.takeDue(this.host.now)) {
       const { request, operation, space, after } = watcher;
       if (!this.log.holdsLease) this.host.route(request, operation);
-      else {
-        this.watchers.answered(watcher, after, this.host.now);
-        this.spaces.answer(request, space, answerAt(after));
-      }
+      else this.spaces.answer(request, space, answerAt(after));
     }
   }
 
@@ -94,8 +100,9 @@ export class ChangeFeed {
     const { revision } = this.spaces.rows.stateOf(space, true);
     const untilMs = this.host.now + waitMs;
     const watcher = { request, operation, space, range, after, untilMs, wantsPrevious: previous };
-    const noted = this.watchers.noted(watcher);
-    if (after === revision) {
+    const noted = after === revision ? [] : this.watchers.noted(watcher);
+    if (noted?.length === 0) {
+      watcher.after = revision;
       this.watchers.add(watcher);
       return;
     }
@@ -171,7 +178,7 @@ export class ChangeFeed {
       const version = unpackVersion(key, bytes);
       return version.value === APART ? (this.former.versionIn(space, key, bytes) ?? []) : version;
     });
-    return { ...place, versions };
+    return { ...place, versions: versions.map((one) => new KeptVersion(one)) };
   }
 
   /**
@@ -183,13 +190,29 @@ export class ChangeFeed {
     const previous: KeyVersion[] = [];
     let bytes = sizeOf(change.versions);
     const { revision, block = 0 } = change;
-    for (const { key } of change.versions) {
-      const version = this.former.replacedBy(space, { revision, block }, key);
+    for (const newer of change.versions) {
+      const version = this.replacedBy(space, { revision, block }, newer);
       if (version === undefined) continue;
       bytes += sizeOf([version]);
       previous.push(bytes > LIMITS.getrBytes ? { ...version, value: null } : version);
     }
     return { ...change, previous };
+  }
+
+  private replacedBy(space: Space, place: Place, newer: KeyVersion): KeyVersion | undefined {
+    const known = this.replaced.get(newer);
+    if (known !== undefined) return known;
+    const found = this.former.replacedBy(space, place, newer.key);
+    if (found === undefined) return undefined;
+    if (this.replacedBytes > REPLACED_BYTES) {
+      this.replaced.clear();
+      this.replacedBytes = 0;
+    }
+    // A copy, because the value may be a part of a block of the history.
+    const kept = new KeptVersion({ ...found, value: found.value && new Uint8Array(found.value) });
+    this.replaced.set(newer, kept);
+    this.replacedBytes += VERSION_BYTES + sizeOf([newer, kept]);
+    return kept;
   }
 
   /**
@@ -214,7 +237,7 @@ export class ChangeFeed {
     }
     const { revision } = this.spaces.rows.stateOf(space, true);
     if (own.length > 0) {
-      if (upTo === revision) this.watchers.answered(watcher, upTo, this.host.now);
+      if (upTo === revision) this.watchers.answered(watcher, upTo);
       this.spaces.answer(request, space, answerAt(upTo, { changes: own }));
     } else if (upTo === revision) this.watchers.add({ ...watcher, after: upTo });
     else if (this.host.now >= watcher.untilMs) this.spaces.answer(request, space, answerAt(upTo));

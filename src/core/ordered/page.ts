@@ -1,3 +1,4 @@
+import { KeptVersion } from '../common/kept-version.js';
 import { LIMITS } from '../common/limits.js';
 import { sizeOf } from '../common/operation.js';
 import type { KeyVersion, ReadOptions, StepResult } from '../common/ordered.js';
@@ -19,7 +20,7 @@ export class Page {
     this.count += 1;
     if (countOnly) return true;
     const shown = keysOnly ? { ...version, value: NO_BYTES } : version;
-    const bytes = this.bytes + shown.key.length + (shown.value?.length ?? 0);
+    const bytes = this.bytes + KeptVersion.sizeOf(shown);
     const isFull = this.versions.length === limit || bytes > LIMITS.getrBytes;
     if (isFull) {
       this.hasMore = true;

@@ -38,14 +38,14 @@ export class RangeIndex<T extends { readonly range: KeyRange }> {
     }
   }
 
-  /** Adds the items whose range has the key to `found`. */
-  find(key: Key, found: Set<T>): void {
-    for (const item of this.single.get(key) ?? []) found.add(item);
+  /** Visits the items whose range has the key. */
+  find(key: Key, visit: (item: T) => void): void {
+    for (const item of this.single.get(key) ?? []) visit(item);
     for (const [length, same] of this.prefixes) {
       if (length > key.length) continue;
-      for (const item of same.get(key.slice(0, length)) ?? []) found.add(item);
+      for (const item of same.get(key.slice(0, length)) ?? []) visit(item);
     }
-    for (const item of this.others) if (isInRange(key, item.range)) found.add(item);
+    for (const item of this.others) if (isInRange(key, item.range)) visit(item);
   }
 }
 

@@ -1,5 +1,5 @@
 import type { Space } from './rows.js';
-import type { ClientId, Key } from '../common/ids.js';
+import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type Operation, sizeOf } from '../common/operation.js';
 import { type Change, isInRange, type KeyRange, type Revision } from '../common/ordered.js';
@@ -15,8 +15,8 @@ const ALL_KEPT_BYTES = 4 * KEPT.bytes;
 
 /** The last transactions of a namespace, or entries of a log, without gaps. */
 interface Recent {
-  readonly changes: Change[];
-  readonly bytes: number;
+  changes: Change[];
+  bytes: number;
 }
 
 /** A request that waits for a change of its keys. */
@@ -35,32 +35,33 @@ export interface Watcher {
 /** Returns the part of a transaction that changed keys of the range; null if there is none. */
 export function changeIn(change: Change, range: KeyRange): Change | null {
   const own = change.versions.filter(({ key }) => isInRange(key, range));
-  return own.length === 0 ? null : { ...change, versions: own };
+  if (own.length === 0) return null;
+  return own.length === change.versions.length ? change : { ...change, versions: own };
 }
 
-/** Memory for the positions of watchers between two requests, in bytes. */
-const POSITIONS_BYTES = 8 * 1024 * 1024;
-const POSITION_BYTES = 500;
-/** A position is kept for this time after an answer, ms. */
+/** With more memory for ranges than this, those without a waiting request are removed, in bytes. */
+const RANGES_BYTES = 32 * 1024 * 1024;
+/** A range is kept for this time after its last request would have ended, ms. */
 const KEPT_MS = 5000;
-/** Most changes that are noted for one position. */
-const MOST_NOTED = 256;
-const NOTED_BYTES = 8;
+/** Most transactions that are noted for one range. */
+const MOST_NOTED = 128;
+/** Memory of a range beside its keys, with all that may be noted. */
+const RANGE_BYTES = 500 + 8 * MOST_NOTED;
 
-/** A watcher that was answered, and is expected to go on from there. */
-interface Position {
-  readonly prefix: Key;
+/** A range that is watched. All its watchers share it, and it stays between their requests. */
+interface WatchedRange {
   readonly range: KeyRange;
-  readonly name: string;
-  readonly untilMs: number;
-  /** Transactions since then that changed its keys; null if they are too many. */
-  changed: Revision[] | null;
+  waiting: Watcher[];
+  /** All transactions after `since` that changed its keys, in order. */
+  readonly changed: Revision[];
+  since: Revision;
+  untilMs: number;
 }
 
-/** The watchers of one namespace. */
+/** The watched ranges of one namespace. */
 interface Watched {
-  readonly waiting: RangeIndex<Watcher>;
-  readonly answered: RangeIndex<Position>;
+  readonly byName: Map<string, WatchedRange>;
+  readonly byKey: RangeIndex<WatchedRange>;
 }
 
 /**
@@ -94,21 +95,27 @@ export function pageOf(
  */
 export class Watchers {
   private readonly spaces = new Map<Key, Watched>();
-  private readonly waiting = new Set<Watcher>();
-  /** By name, the oldest first. */
-  private readonly positions = new Map<string, Position>();
-  private positionsBytes = 0;
+  /** Number of requests that wait. */
+  private waiting = 0;
+  private rangesBytes = 0;
   /** By namespace. The one that was written last is at the end. */
   private readonly recent = new Map<Key, Recent>();
   private recentBytes = 0;
+  private lastWritten: Recent | null = null;
 
   get any(): boolean {
-    return this.waiting.size > 0;
+    return this.waiting > 0;
   }
 
+  /** True once the namespace was watched. From then on `onCommitted` needs its transactions. */
+  follows(prefix: Key): boolean {
+    return this.spaces.has(prefix);
+  }
+
+  /** Lets a watcher wait that has seen the newest transaction. */
   add(watcher: Watcher): void {
-    this.waiting.add(watcher);
-    this.watchedIn(watcher.space.prefix).waiting.add(watcher);
+    this.rangeFor(watcher, watcher.after).waiting.push(watcher);
+    this.waiting += 1;
   }
 
   /** Notes a committed transaction. Calls `tell` for each watcher of its keys. */
@@ -116,53 +123,36 @@ export class Watchers {
     const watched = this.spaces.get(prefix);
     if (watched === undefined) return;
     this.keep(prefix, change);
-    const waiting = new Set<Watcher>();
-    const answered = new Set<Position>();
-    for (const { key } of change.versions) {
-      watched.waiting.find(key, waiting);
-      watched.answered.find(key, answered);
-    }
-    for (const position of answered) {
-      const { changed } = position;
-      if (changed === null) continue;
-      const isFull = changed.length === MOST_NOTED;
-      if (isFull) position.changed = null;
-      else changed.push(change.revision);
-      this.positionsBytes += isFull ? -MOST_NOTED * NOTED_BYTES : NOTED_BYTES;
-    }
-    for (const watcher of waiting) {
-      const own = change.revision > watcher.after ? changeIn(change, watcher.range) : null;
-      if (own === null) continue;
-      this.remove(watcher);
-      tell(watcher, own);
+    const { revision } = change;
+    const found: WatchedRange[] = [];
+    const note = (one: WatchedRange): void => {
+      const { changed } = one;
+      if (revision <= (changed.at(-1) ?? one.since)) return;
+      if (changed.length === MOST_NOTED) one.since = changed.splice(0, MOST_NOTED / 2).at(-1)!;
+      changed.push(revision);
+      if (one.waiting.length > 0) found.push(one);
+    };
+    for (const { key } of change.versions) watched.byKey.find(key, note);
+    for (const one of found) {
+      const own = changeIn(change, one.range)!;
+      for (const watcher of this.take(one, ({ after }) => after < revision)) tell(watcher, own);
     }
   }
 
-  /** Notes that a watcher got everything up to `after`, which is the newest transaction. */
-  answered({ space, range, operation }: Watcher, after: Revision, now: number): void {
-    const { prefix } = space;
-    const name = nameOf(operation.client, prefix, range, after);
-    this.forget(name);
-    const position: Position = { prefix, range, name, untilMs: now + KEPT_MS, changed: [] };
-    this.positions.set(name, position);
-    this.positionsBytes += POSITION_BYTES + name.length;
-    this.watchedIn(prefix).answered.add(position);
-    for (const oldest of this.positions.keys()) {
-      if (this.positionsBytes <= POSITIONS_BYTES) break;
-      this.forget(oldest);
-    }
+  /** Notes the changes for a watcher that got everything up to the newest transaction. */
+  answered(watcher: Watcher, newest: Revision): void {
+    if (this.rangesBytes < RANGES_BYTES) this.rangeFor(watcher, newest);
   }
 
   /**
    * Returns the numbers of the transactions after the watcher's position that changed its keys.
    * Null: they were not noted, and must be searched.
    */
-  noted({ space, range, after, operation }: Watcher): readonly Revision[] | null {
-    const name = nameOf(operation.client, space.prefix, range, after);
-    const position = this.positions.get(name);
-    if (position === undefined) return null;
-    this.forget(name);
-    return position.changed;
+  noted({ space, range, after }: Watcher): readonly Revision[] | null {
+    const watched = this.spaces.get(space.prefix)?.byName.get(nameOf(range));
+    if (watched === undefined || after < watched.since) return null;
+    const { changed } = watched;
+    return changed.slice(changed.findLastIndex((revision) => revision <= after) + 1);
   }
 
   /** Returns a transaction, if it is kept. */
@@ -182,7 +172,7 @@ export class Watchers {
     if (added.at(-1)?.revision !== next - 1) return;
     const all = bytes + added.reduce((sum, { versions }) => sum + sizeOf(versions), 0);
     if (changes.length + added.length > KEPT.changes || all > KEPT.bytes) return;
-    this.remember(prefix, { changes: [...added, ...changes], bytes: all });
+    this.remember(prefix, [...added, ...changes], all);
   }
 
   /**
@@ -200,13 +190,19 @@ export class Watchers {
 
   /** Removes and returns the watchers whose time is over. */
   takeDue(now: number): Watcher[] {
-    for (const [name, { untilMs }] of this.positions) {
-      if (untilMs > now) break;
-      this.forget(name);
+    const due: Watcher[] = [];
+    const isDue = ({ untilMs }: Watcher): boolean => untilMs <= now;
+    for (const { byName, byKey } of this.spaces.values()) {
+      for (const one of byName.values()) {
+        if (one.waiting.some(isDue)) for (const watcher of this.take(one, isDue)) due.push(watcher);
+        const isKept = one.untilMs > now && this.rangesBytes <= RANGES_BYTES;
+        if (isKept || one.waiting.length > 0) continue;
+        byName.delete(nameOf(one.range));
+        byKey.delete(one);
+        this.rangesBytes -= bytesOf(one.range);
+      }
     }
-    const due = Array.from(this.waiting).filter(({ untilMs }) => untilMs <= now);
     for (const watcher of due) {
-      this.remove(watcher);
       // No transaction up to here changed its keys.
       const { revision = 0 } = this.recent.get(watcher.space.prefix)?.changes.at(-1) ?? {};
       watcher.after = Math.max(watcher.after, revision);
@@ -216,12 +212,14 @@ export class Watchers {
 
   /** Removes and returns all watchers, and forgets the transactions. */
   end(): Watcher[] {
-    const all = Array.from(this.waiting);
+    const all = Array.from(this.spaces.values())
+      .flatMap(({ byName }) => Array.from(byName.values()))
+      .flatMap(({ waiting }) => waiting);
     this.recent.clear();
     this.recentBytes = 0;
-    this.positions.clear();
-    this.positionsBytes = 0;
-    this.waiting.clear();
+    this.lastWritten = null;
+    this.rangesBytes = 0;
+    this.waiting = 0;
     this.spaces.clear();
     return all;
   }
@@ -229,24 +227,33 @@ export class Watchers {
   private watchedIn(prefix: Key): Watched {
     let watched = this.spaces.get(prefix);
     if (watched === undefined) {
-      watched = { waiting: new RangeIndex(), answered: new RangeIndex() };
+      watched = { byName: new Map(), byKey: new RangeIndex() };
       this.spaces.set(prefix, watched);
     }
     return watched;
   }
 
-  private remove(watcher: Watcher): void {
-    this.waiting.delete(watcher);
-    this.spaces.get(watcher.space.prefix)?.waiting.delete(watcher);
+  /** Returns the range of a watcher. A new one notes the transactions after `newest`. */
+  private rangeFor({ space, range, untilMs }: Watcher, newest: Revision): WatchedRange {
+    const { byName, byKey } = this.watchedIn(space.prefix);
+    const name = nameOf(range);
+    let watched = byName.get(name);
+    if (watched === undefined) {
+      watched = { range, waiting: [], changed: [], since: newest, untilMs };
+      byName.set(name, watched);
+      byKey.add(watched);
+      this.rangesBytes += bytesOf(range);
+    }
+    watched.untilMs = untilMs + KEPT_MS;
+    return watched;
   }
 
-  private forget(name: string): void {
-    const position = this.positions.get(name);
-    if (position === undefined) return;
-    this.positions.delete(name);
-    const notedBytes = (position.changed?.length ?? 0) * NOTED_BYTES;
-    this.positionsBytes -= POSITION_BYTES + name.length + notedBytes;
-    this.spaces.get(position.prefix)?.answered.delete(position);
+  /** Removes and returns some of the watchers that wait for a range. */
+  private take(watched: WatchedRange, isTaken: (watcher: Watcher) => boolean): Watcher[] {
+    const taken = watched.waiting.filter(isTaken);
+    watched.waiting = watched.waiting.filter((watcher) => !isTaken(watcher));
+    this.waiting -= taken.length;
+    return taken;
   }
 
   /** Removes the older half when there are too many transactions, or when they are too large. */
@@ -263,23 +270,34 @@ export class Watchers {
       }
       left = changes.slice(first);
     }
-    this.remember(prefix, { changes: left, bytes });
+    this.remember(prefix, left, bytes);
   }
 
   /** Forgets the transactions of other namespaces if all of them have too much memory. */
-  private remember(prefix: Key, recent: Recent): void {
-    this.recentBytes += recent.bytes - (this.recent.get(prefix)?.bytes ?? 0);
-    this.recent.delete(prefix);
-    this.recent.set(prefix, recent);
-    for (const [other, { bytes }] of this.recent) {
+  private remember(prefix: Key, changes: Change[], bytes: number): void {
+    const recent = this.recent.get(prefix) ?? { changes, bytes: 0 };
+    this.recentBytes += bytes - recent.bytes;
+    recent.changes = changes;
+    recent.bytes = bytes;
+    if (recent !== this.lastWritten) {
+      this.recent.delete(prefix);
+      this.recent.set(prefix, recent);
+      this.lastWritten = recent;
+    }
+    if (this.recentBytes <= ALL_KEPT_BYTES) return;
+    for (const [other, held] of this.recent) {
       if (this.recentBytes <= ALL_KEPT_BYTES || other === prefix) return;
       this.recent.delete(other);
-      this.recentBytes -= bytes;
+      this.recentBytes -= held.bytes;
     }
   }
 }
 
-/** Identifies a position. A client may have several watches of one range. */
-function nameOf(client: ClientId, prefix: Key, { start, end }: KeyRange, after: Revision): string {
-  return `${client}${prefix}${after} ${start.length} ${start}${end}`;
+function nameOf({ start, end }: KeyRange): string {
+  return `${start.length} ${start}${end}`;
+}
+
+/** The name has the keys a second time. */
+function bytesOf({ start, end }: KeyRange): number {
+  return RANGE_BYTES + 2 * (start.length + end.length);
 }

@@ -253,7 +253,7 @@ const HALF = 32;
 /** This number of answers leaves at once in any case. */
 const MANY = 128;
 /** So do answers of this size, because the client needs time to read them. */
-const LARGE_BYTES = 64 * 1024;
+const LARGE_BYTES = 40 * 1024;
 
 /**
  * The receiving end. A frame is submitted in one pass, and the answers of one turn of the event

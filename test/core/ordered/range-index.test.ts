@@ -29,7 +29,7 @@ test('an index finds the ranges that have a key, whatever their form', () => {
     }
     const key = random.pick(KEYS);
     const found = new Set<{ readonly range: KeyRange }>();
-    index.find(key, found);
+    index.find(key, (item) => found.add(item));
     expect(found).toEqual(new Set(Array.from(all).filter(({ range }) => isInRange(key, range))));
   }
 });
