@@ -18,6 +18,7 @@ import { WindowMap } from '../core/common/window-map.js';
 import type { Recovered } from '../core/server/log-replay.js';
 import { Code } from '../core/common/codes.js';
 import { StorageServer } from '../core/server/storage-server.js';
+import { isOrdered } from '../core/view/namespace.js';
 import { ChangePhase, type View } from '../core/view/view.js';
 import type { ScanPage } from '../storage/engine/scan.js';
 import type { Storage } from '../storage/storage.js';
@@ -183,8 +184,8 @@ export class Driver implements Outbox {
       for (const id of ids) answers.answer(id, refused(Code.Overloaded, why, { epoch, server }));
       return;
     }
-    // Only for reads, because most writes do not read a record first.
-    if (operations.length > 1 && isRead(operations[0]!.kind)) {
+    // Most writes do not read a record first, but those of ordered namespaces do.
+    if (operations.length > 1 && (isRead(operations[0]!.kind) || isOrdered(operations[0]!.key))) {
       this.storage.store.prefetch(operations);
     }
     const isFirst = this.arrived.size === 0;

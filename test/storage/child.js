@@ -50,12 +50,21 @@ async function changeEngine() {
     value: new Uint8Array(random(200)),
     version,
   });
+  const { blockRow } = await import(new URL('../core/ordered/rows.js', built));
+  const { keyIn } = await import(new URL('../core/view/namespace.js', built));
+  const block = (version) => ({
+    key: keyIn(0x8000, blockRow(random(8))),
+    value: new Uint8Array(32_000 + random(2000)),
+    version,
+  });
   for (let round = 1; ; round++) {
     const bucket = random(4);
     const action = random(1000);
     if (action === 0 && random(10) === 0) engine.clear(bucket);
     else if (action < 300) engine.remove(bucket, record(round).key);
     else if (action < 400) engine.append(bucket, record(round));
+    else if (action < 410) engine.put(bucket, block(round));
+    else if (action < 415) engine.remove(bucket, block(round).key);
     else engine.put(bucket, record(round));
     if (action === 1) void engine.ingest(COPIED, [record(round)], true);
     if (random(50) === 0) await engine.settled();

@@ -22,7 +22,7 @@ import type { SpaceWriter } from './space-writer.js';
 /** Interval at which a namespace is looked at that has nothing to remove, ms. */
 const LOOK_MS = 1000;
 /** One entry removes no further block when it removes this number of rows, or of bytes. */
-const ENOUGH = { rows: 4096, bytes: 512 * 1024 } as const;
+const ENOUGH = { rows: 4096, bytes: 1024 * 1024 } as const;
 /** A block is complete when its first transaction has been kept for this part of the time. */
 const PART = 1 / 8;
 

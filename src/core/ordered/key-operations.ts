@@ -11,10 +11,9 @@ import {
 } from '../common/ordered.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { SPACE_BYTES } from '../view/namespace.js';
 import type { FormerVersions } from './former-versions.js';
 import type { OrderedLog } from './ordered-log.js';
-import { type Former, newestRow, type Space } from './rows.js';
+import { type Former, keyWithin, newestRow, type Space } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -34,7 +33,7 @@ export class KeyOperations {
 
   get(request: number, operation: Operation, space: Space): void {
     if (this.log.unleased(request, operation)) return;
-    const version = this.spaces.rows.peek(space, keyOf(operation), true);
+    const version = this.spaces.rows.peek(space, keyWithin(space.prefix, operation.key), true);
     const { Ok } = Code;
     if (version === undefined) {
       this.host.answer(request, this.resultOf(space, Ok, false, 0, 0));
@@ -71,7 +70,7 @@ export class KeyOperations {
       host.parking.add(request, operation, log.id, Code.Unavailable, why, space.prefix);
       return;
     }
-    const key = keyOf(operation);
+    const key = keyWithin(space.prefix, operation.key);
     const { condition, ifVersion } = operation;
     const { revision } = spaces.rows.stateOf(space, false);
     const former = spaces.rows.formerOf(space, newestRow(key));
@@ -116,7 +115,9 @@ export class KeyOperations {
     { previous: revision, committed: hasChanged }: DedupResult,
   ): Result {
     // What the write replaced is unknown if the history does not go back that far.
-    const before = hasChanged ? this.former.at(space, keyOf(operation), revision - 1) : undefined;
+    const before = hasChanged
+      ? this.former.at(space, keyWithin(space.prefix, operation.key), revision - 1)
+      : undefined;
     const { modified: previous = 0 } = before ?? {};
     const isDeleted = operation.kind === OperationKind.Delete && hasChanged;
     return this.resultOf(space, Code.Ok, isDeleted, revision, previous);
@@ -127,7 +128,7 @@ export class KeyOperations {
     const { log, host, spaces } = this;
     const why = `the key's version is ${version}, not ${operation.ifVersion}`;
     const result = this.resultOf(space, Code.ConditionNotMet, false, version, 0, why);
-    const pending = spaces.rows.pendingAt(space, newestRow(keyOf(operation)));
+    const pending = spaces.rows.pendingAt(space, newestRow(keyWithin(space.prefix, operation.key)));
     if (pending > 0) log.awaits(pending, request, operation, result);
     else if (!log.unleased(request, operation)) host.answer(request, result);
   }
@@ -157,10 +158,6 @@ export class KeyOperations {
       0,
     );
   }
-}
-
-function keyOf({ key }: Operation): Key {
-  return key.slice(SPACE_BYTES);
 }
 
 /**

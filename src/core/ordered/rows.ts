@@ -91,6 +91,25 @@ export function newestRow(key: Key): string {
   return key.charCodeAt(0) === 0 ? `\0\x01${key.slice(1)}` : key;
 }
 
+/** The last key that `keyWithin` divided. */
+const divided = { stored: '', prefix: '', key: '' };
+
+/** Returns the user's part of a stored key of the namespace. */
+export function keyWithin(prefix: Key, stored: Key): Key {
+  divided.stored = stored;
+  divided.prefix = prefix;
+  divided.key = stored.slice(prefix.length);
+  return divided.key;
+}
+
+/**
+ * Returns `prefix + name`. For the key of the present request this is the string that arrived,
+ * because V8 copies and hashes a joined string again, and reads it slowly.
+ */
+export function storedKey(prefix: Key, name: string): Key {
+  return name === divided.key && prefix === divided.prefix ? divided.stored : prefix + name;
+}
+
 /** Name of the row that a key has while it is deleted. `name`: that of its row otherwise. */
 export function deletedRow(name: string): string {
   return Row.deleted + name;
@@ -205,6 +224,8 @@ const SKIPPED = 16;
 export function ancestryAfter(former: Ancestry | null, { revision, block }: Place): Ancestry {
   if (former === null) return { revision, block, changes: 1, skips: [] };
   const { changes } = former;
+  if (changes % SKIPPED !== 0)
+    return { revision, block, changes: changes + 1, skips: former.skips };
   const skips = Array.from(former.skips);
   for (let step = SKIPPED, level = 0; step <= changes && changes % step === 0; step *= SKIPPED) {
     skips[level] = { revision: former.revision, block: former.block };

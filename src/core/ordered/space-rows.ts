@@ -19,6 +19,7 @@ import {
   Row,
   type Space,
   type SpaceState,
+  storedKey,
   unpackFormer,
   unpackLease,
   unpackState,
@@ -138,7 +139,7 @@ export class SpaceRows {
 
   /** Returns a row without its stamp. It is only valid until the next write. */
   private peekAt({ bucket, prefix }: Space, name: string, isCommitted: boolean): Uint8Array | null {
-    const row = prefix + name;
+    const row = storedKey(prefix, name);
     const logged = isCommitted ? undefined : this.uncommitted.get(row, this.commitPoint());
     if (logged !== undefined) return logged.value?.subarray(STAMP_BYTES) ?? null;
     const record = this.store().peek(bucket, row);

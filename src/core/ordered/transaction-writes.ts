@@ -2,7 +2,7 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { Effect, TransactionPacker } from '../protocol/history-block.js';
+import { BLOCK_BYTES, Effect, TransactionPacker } from '../protocol/history-block.js';
 import { packed } from '../protocol/packing.js';
 import {
   ancestryAfter,
@@ -18,11 +18,9 @@ import {
   packVersion,
   Row,
   type SpaceState,
+  storedKey,
   valueRow,
 } from './rows.js';
-
-/** A block of the history is complete when it has this size. */
-const BLOCK_BYTES = 32 * 1024;
 
 /** The state before a transaction. */
 interface Before {
@@ -84,7 +82,7 @@ export function rowsOf(
     const next = packState({ ...state, revision, historyBytes, block, blockBytes });
     rows.push({ key: prefix + Row.state, value: next });
   }
-  const key = prefix + newestRow(versions[0]!.key);
+  const key = storedKey(prefix, newestRow(versions[0]!.key));
   return [{ key, value }, ...rows];
 }
 

@@ -22,6 +22,8 @@ import { STAMP_BYTES } from './stored-value.js';
  */
 export const BLOCK = '\0\0h';
 export const DELETED = '\0\0d';
+/** A block is complete when it has this size. */
+export const BLOCK_BYTES = 32 * 1024;
 
 /** What a change of a key does besides writing a value. Flags. */
 export const Effect = { Deletes: 1, Recreates: 2, ReplacesLarge: 4 } as const;
@@ -37,6 +39,12 @@ export function ascending(number: number): string {
     text = String.fromCharCode(rest % 256) + text;
   }
   return text;
+}
+
+/** True for the stored key of a block. */
+export function isBlock(key: Key): boolean {
+  const isNamed = key.length === SPACE_BYTES + BLOCK.length + NUMBER_BYTES;
+  return isNamed && isOrdered(key) && key.startsWith(BLOCK, SPACE_BYTES);
 }
 
 /** A write with the changes of a transaction. */
@@ -158,7 +166,17 @@ export function applyTransaction(
     if (bytes === null) store.remove(bucket, row);
     else store.put(bucket, { key: row, value: bytes, version });
   });
-  store.append(bucket, { key: placedPart(key) + BLOCK + ascending(block), value, version });
+  store.append(bucket, { key: blockKey(placedPart(key), block), value, version });
+}
+
+let lastBlock = { prefix: '', block: 0, key: '' };
+
+/** Returns the stored key of a block. About 100 transactions in a row need the same one. */
+function blockKey(prefix: Key, block: Revision): Key {
+  if (lastBlock.block !== block || lastBlock.prefix !== prefix) {
+    lastBlock = { prefix, block, key: [prefix, BLOCK, ascending(block)].join('') };
+  }
+  return lastBlock.key;
 }
 
 /** A key that a transaction changed. */

@@ -7,6 +7,8 @@ const MOST_BITS = 0x7fffffff;
 const NUMBER_BYTES = 8;
 /** Size of the length of a part. */
 const LENGTH_BYTES = 4;
+/** Short values share memory of this size, because an allocation costs more than packing them. */
+const SHARED_BYTES = 8 * 1024;
 /** Memory that is kept between two uses. */
 const KEPT_BYTES = 64 * 1024;
 
@@ -16,13 +18,15 @@ const KEPT_BYTES = 64 * 1024;
  */
 export class Packer {
   private bytes = new Uint8Array(KEPT_BYTES);
+  private shared = new ArrayBuffer(SHARED_BYTES);
+  private sharedAt = 0;
   /** Number of bytes written. */
   length = 0;
 
   /** Begins a stored value with an empty stamp: it never expires. */
   stamp(): this {
     this.reserve(STAMP_BYTES);
-    this.bytes.fill(0, this.length, this.length + STAMP_BYTES);
+    for (let at = 0; at < STAMP_BYTES; at += 1) this.bytes[this.length + at] = 0;
     this.length += STAMP_BYTES;
     return this;
   }
@@ -84,10 +88,21 @@ export class Packer {
 
   /** Returns a copy of what was written, and begins anew. */
   take(): Uint8Array {
-    const taken = this.bytes.slice(0, this.length);
+    const taken = this.allocate(this.length);
+    taken.set(this.bytes.subarray(0, this.length));
     if (this.bytes.length > KEPT_BYTES) this.bytes = new Uint8Array(KEPT_BYTES);
     this.length = 0;
     return taken;
+  }
+
+  private allocate(length: number): Uint8Array {
+    if (length > SHARED_BYTES / 4) return new Uint8Array(length);
+    if (this.sharedAt + length > SHARED_BYTES) {
+      this.shared = new ArrayBuffer(SHARED_BYTES);
+      this.sharedAt = 0;
+    }
+    this.sharedAt += length;
+    return new Uint8Array(this.shared, this.sharedAt - length, length);
   }
 
   private reserve(bytes: number): void {

@@ -28,6 +28,8 @@ export class VoidRows {
   constructor(
     private readonly database: Database,
     private readonly onFailure: (error: unknown) => void,
+    /** Called when the last row of a bucket is durably deleted. */
+    private readonly onEmptied: (bucket: BucketId) => void = () => undefined,
   ) {}
 
   /** True if the engine's rows of the bucket must be ignored. */
@@ -85,7 +87,9 @@ export class VoidRows {
       batch.put(key, encodeCounts(key, { records: 0, bytes: 0, clearing: false }));
     }
     await batch.write({ sync: true });
-    if (isLast) this.buckets.delete(bucket);
-    else this.buckets.set(bucket, rows.at(-1)!);
+    if (isLast) {
+      this.buckets.delete(bucket);
+      this.onEmptied(bucket);
+    } else this.buckets.set(bucket, rows.at(-1)!);
   }
 }

@@ -16,19 +16,13 @@ import {
   markOpen,
   type StoredCounts,
 } from './open.js';
-import {
-  BUCKETS,
-  decodeRecord,
-  recordBytes,
-  recordKey,
-  rangeAfter,
-  recordVersion,
-} from './rows.js';
-import { digestMerged, type Merging, scanMerged, type ScanPage } from './scan.js';
+import { BUCKETS, recordBytes, recordKey, rangeAfter, recordVersion } from './rows.js';
+import { digestMerged, type Merging, rowsOf, scanMerged, type ScanPage } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { Counts, NO_COUNTS, StoredRows } from './stored-rows.js';
+import { BlockFiles } from './block-files.js';
 import { Checkpoint } from './checkpoint.js';
 import { type NewerRecords, Snapshots } from './snapshots.js';
 import { StorageError, toError } from '../storage-error.js';
@@ -100,7 +94,7 @@ export class Engine implements StateStore {
   private writing = false;
   /** Number of layers that were ever taken to be written. */
   private layersTaken = 0;
-  /** Total bytes of these layers. */
+  /** Total `cost` of these layers. */
   private bytesTaken = 0;
   private waiting: Waiter[] = [];
   /** Counts by bucket. */
@@ -116,13 +110,16 @@ export class Engine implements StateStore {
 
   private constructor(
     private readonly database: Database,
+    private readonly blocks: BlockFiles,
     counts: StoredCounts,
     private readonly memory: RowMemory,
     private readonly ports: EnginePorts,
   ) {
     this.saved = new Checkpoint(database);
-    this.snapshots = new Snapshots(database);
-    this.stored = new StoredRows(database, memory, counts, (error) => this.fail(toError(error)));
+    this.snapshots = new Snapshots(database, blocks);
+    this.stored = new StoredRows(database, blocks, memory, counts, (error) =>
+      this.fail(toError(error)),
+    );
     for (const [bucket, { records, bytes }] of counts) {
       this.current[bucket] = new Counts(records, bytes);
       if (records > 0) memory.lacks(bucket);
@@ -145,7 +142,11 @@ export class Engine implements StateStore {
       writeBufferSize: settings.writeBufferBytes,
     });
     const counts = await markOpen(database, directory);
-    return new Engine(database, counts, new RowMemory(settings.memoryBytes), ports);
+    const blocks = await BlockFiles.open(database).catch(async (error: unknown) => {
+      await database.close();
+      throw error;
+    });
+    return new Engine(database, blocks, counts, new RowMemory(settings.memoryBytes), ports);
   }
 
   /** Approximate memory of the rows that are not in the engine yet. */
@@ -154,11 +155,11 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Approximate size of all rows that were ever added to a layer. A key that is overwritten counts
+   * `Layer.cost` of all rows that were ever added to a layer. A key that is overwritten counts
    * once for each layer.
    */
   get layeredBytes(): number {
-    return this.bytesTaken + this.active.bytes;
+    return this.bytesTaken + this.active.cost;
   }
 
   get(bucket: BucketId, key: Key): StoredRecord | undefined {
@@ -173,7 +174,7 @@ export class Engine implements StateStore {
     if (place !== NOWHERE) return memory.peek(place, key);
     const rowKey = recordKey(bucket, key);
     const row = this.storedRow(bucket, rowKey);
-    const record = row === undefined ? undefined : decodeRecord(rowKey, row);
+    const record = row === undefined ? undefined : this.blocks.decode(rowKey, row);
     const { value = null, version = 0 } = record ?? {};
     memory.add(bucket, key, value, version, record === undefined ? null : sizeOf([record]));
     return record;
@@ -195,6 +196,7 @@ export class Engine implements StateStore {
     const before = memory.size(place);
     // The layer counts the row with the room that it had when it was listed.
     this.active.bytes += value.length;
+    this.active.appendedBytes += value.length;
     this.note(bucket, memory.append(place, key, value, version), before);
   }
 
@@ -322,9 +324,10 @@ export class Engine implements StateStore {
 
   private records(bucket: BucketId, after = '', limit = Infinity, isReverse = false): Merging {
     const { isWhole, records } = this.newer(bucket, after, limit, isReverse);
+    if (isWhole) return { rows: null, newer: records };
     // An iterator reads the engine as of its creation.
-    const rows = isWhole ? null : this.database.iterator(rangeAfter(bucket, after, isReverse));
-    return { rows, newer: records };
+    const iterator = this.database.iterator(rangeAfter(bucket, after, isReverse));
+    return { rows: rowsOf(iterator, this.blocks, this.blocks.hold()), newer: records };
   }
 
   /** Copies up to `limit` records of a bucket after `after` that the engine may lack. */
@@ -403,6 +406,7 @@ export class Engine implements StateStore {
       await flushRows(this.database);
       await markClosed(this.database);
     } finally {
+      await this.blocks.stop();
       await this.database.close();
     }
   }
@@ -432,7 +436,7 @@ export class Engine implements StateStore {
   }
 
   private get urgent(): boolean {
-    if (this.active.bytes >= DRAIN_BYTES) return true;
+    if (this.active.cost >= DRAIN_BYTES) return true;
     if (this.waiting.length === 0 || this.active.empty) return false;
     return this.waiting.some(({ layer }) => layer > this.layersTaken);
   }
@@ -452,7 +456,7 @@ export class Engine implements StateStore {
         this.active = new Layer();
         this.memory.beginLayer();
         this.layersTaken++;
-        this.bytesTaken += this.draining.bytes;
+        this.bytesTaken += this.draining.cost;
         await this.stored.drain(this.draining, () => this.isBehind);
         this.draining = new Layer();
         this.memory.release();

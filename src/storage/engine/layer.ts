@@ -55,6 +55,16 @@ export class Layer {
   readonly buckets = new Map<BucketId, BucketLayer>();
   /** Size of the rows in memory. */
   bytes = 0;
+  /** The part of `bytes` that was appended to rows. */
+  appendedBytes = 0;
+
+  /**
+   * Work of writing the layer, in bytes of small rows. Appended bytes count a quarter, because the
+   * engine's time depends more on the number of rows than on their size.
+   */
+  get cost(): number {
+    return this.bytes - 0.75 * this.appendedBytes;
+  }
 
   get empty(): boolean {
     return this.buckets.size === 0;

@@ -3,6 +3,7 @@ import { randomInt } from 'node:crypto';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
+import { BLOCK_BYTES } from '../../core/protocol/history-block.js';
 import { PREFETCHED } from '../../core/protocol/outbox.js';
 import { KeyHash } from './key-hash.js';
 import { NOWHERE, type RowPlace, PlaceTable } from './place-table.js';
@@ -43,6 +44,9 @@ const USED = 1 << 25;
 const WRITTEN = 1 << 26;
 /** The row has a larger place now, which `STORED` names. */
 const MOVED = 1 << 27;
+
+/** Sizes to which a value grows by `append`. */
+const GROWN_BYTES = [512, 4096, BLOCK_BYTES + 1024];
 
 const NO_BYTES = Buffer.alloc(0);
 /** Size of the smallest segment, in cells. */
@@ -100,6 +104,9 @@ export class RowMemory {
   private needed: readonly { readonly key: Key }[] = [];
   private readonly hashes = new Int32Array(PREFETCHED);
   private next = PREFETCHED;
+  /** The last other key with its hash, because many appends in a row go to one block. */
+  private lastKey: Key | null = null;
+  private lastHash = 0;
   /** Unused result of `prefetch`, because the compiler removes reads without effect. */
   touched = 0;
 
@@ -187,8 +194,7 @@ export class RowMemory {
     const length = Math.max(0, words[word + LENGTH]!);
     const size = HEADER_BYTES + key.length + length + added.length;
     if (size > (words[word]! & COUNT) * CELL_BYTES) {
-      // Each time twice the room, so that few bytes are copied again.
-      const room = length + 2 * added.length;
+      const room = roomFor(length + added.length) - length;
       const larger = this.change(place, key, this.valueBytes(place) ?? NO_BYTES, version, room);
       return this.append(larger, key, added, version);
     }
@@ -337,9 +343,15 @@ export class RowMemory {
   /** Keys are mostly used in the order in which they were prefetched. */
   private hashOf(key: Key): number {
     const { next } = this;
-    if (next >= PREFETCHED || this.needed[next]?.key !== key) return this.hash.of(key);
-    this.next = next + 1;
-    return this.hashes[next]!;
+    if (next < PREFETCHED && this.needed[next]?.key === key) {
+      this.next = next + 1;
+      return this.hashes[next]!;
+    }
+    if (key !== this.lastKey) {
+      this.lastKey = key;
+      this.lastHash = this.hash.of(key);
+    }
+    return this.lastHash;
   }
 
   private tableOf(hash: number): PlaceTable {
@@ -447,6 +459,14 @@ export class RowMemory {
     this.segments.push(segment);
     this.bytes += segment.cells * CELL_BYTES;
   }
+}
+
+/**
+ * Returns the room for a value that grows to `length` bytes. A row moves at most twice until it has
+ * the size of a block of history, because each move copies it and displaces other rows.
+ */
+function roomFor(length: number): number {
+  return GROWN_BYTES.find((bytes) => bytes >= length) ?? Math.ceil(length * 1.25);
 }
 
 /** Index of the first word of a row in its segment. */

@@ -135,19 +135,50 @@ export function keyOf(rowKey: Buffer): Key {
 
 /** Returns the size of a record's key and value from its row; needs no valid checksum. */
 export function recordBytes(rowKey: Buffer, rowValue: Buffer): number {
-  return rowKey.length - RECORD_KEY_HEADER + rowValue.length - RECORD_VALUE_HEADER;
+  const { length } = linkIn(rowKey, rowValue) ?? rowValue;
+  return rowKey.length - RECORD_KEY_HEADER + length - RECORD_VALUE_HEADER;
 }
 
 /** Returns the version of the record; 0 if the row is damaged. */
 export function recordVersion(rowKey: Buffer, row: Buffer): Version {
-  return isIntact(rowKey, row) ? readNumber(row, 4) : 0;
+  return isIntact(rowKey, row) ? Math.abs(readNumber(row, 4)) : 0;
 }
 
+/** Reused, because V8 starts a major collection after some tens of megabytes of new buffers. */
+const encoded = Buffer.allocUnsafeSlow(64 * 1024);
+
+/** Returns a row that is valid until the next call. A chained batch of the engine copies it. */
 export function encodeRecord(rowKey: Buffer, value: Uint8Array, version: Version): Buffer {
-  const row = Buffer.allocUnsafe(RECORD_VALUE_HEADER + value.length);
+  const size = RECORD_VALUE_HEADER + value.length;
+  const row = size <= encoded.length ? encoded.subarray(0, size) : Buffer.allocUnsafe(size);
   row.writeDoubleBE(version, 4);
   row.set(value, RECORD_VALUE_HEADER);
   return sealed(rowKey, row);
+}
+
+/** Place of a row in `BlockFiles`. */
+export interface Link {
+  readonly file: number;
+  readonly offset: number;
+  readonly length: number;
+}
+
+const LINK_BYTES = 28;
+
+/** Returns the row that stands for one in a file. The sign of its version marks it as a link. */
+export function encodeLink(rowKey: Buffer, link: Link, version: Version): Buffer {
+  const row = Buffer.allocUnsafe(LINK_BYTES);
+  row.writeDoubleBE(-version, 4);
+  row.writeDoubleBE(link.file, 12);
+  row.writeUInt32BE(link.offset, 20);
+  row.writeUInt32BE(link.length, 24);
+  return sealed(rowKey, row);
+}
+
+/** Returns null if the row of a record is no link, or damaged. */
+export function linkIn(rowKey: Buffer, row: Buffer): Link | null {
+  if (row.length !== LINK_BYTES || row[4]! < 0x80 || !isIntact(rowKey, row)) return null;
+  return { file: readNumber(row, 12), offset: row.readUInt32BE(20), length: row.readUInt32BE(24) };
 }
 
 /** Throws DamagedBucket. */

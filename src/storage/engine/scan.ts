@@ -3,9 +3,11 @@ import { createHash } from 'node:crypto';
 
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
+import { BLOCK_BYTES } from '../../core/protocol/history-block.js';
 import { DamagedBucket } from '../../core/protocol/outbox.js';
+import type { BlockFiles } from './block-files.js';
 import { Pace } from './pace.js';
-import { decodeRecord, keyOf } from './rows.js';
+import { keyOf } from './rows.js';
 
 /** A page of a bucket's records. `more`: there are records after the last one. */
 export interface ScanPage {
@@ -20,12 +22,29 @@ export interface Merging {
 }
 
 /** The methods of an engine iterator that a scan uses. */
-export interface Rows {
+interface RowIterator {
   nextv(size: number): Promise<[Buffer, Buffer][]>;
   close(): Promise<void>;
 }
 
+export interface Rows extends RowIterator {
+  readonly decode: BlockFiles['decode'];
+}
+
 const ROWS_AT_ONCE = 256;
+
+/** Returns the rows of an iterator. `release` is called when they are closed. */
+export function rowsOf(
+  iterator: RowIterator,
+  { decode }: BlockFiles,
+  release: () => unknown,
+): Rows {
+  const close = async (): Promise<void> => {
+    await iterator.close();
+    await release();
+  };
+  return { nextv: (size) => iterator.nextv(size), decode, close };
+}
 
 /** Merges rows of the engine with newer writes: see `Merging`. */
 export async function scanMerged(
@@ -74,6 +93,7 @@ export async function digestMerged(
         head.writeDoubleBE(version, 8);
         hash.update(head).update(key, 'latin1').update(value);
         found += 1;
+        if (value.length >= BLOCK_BYTES && pace.isOver) await pace.rest();
       }
     }
   } finally {
@@ -94,8 +114,8 @@ async function* merged(
   const rest = new Newer(newer, isReverse);
   for (;;) {
     const page = (await rows?.nextv(rowsAtOnce)) ?? [];
-    if (page.length === 0) break;
-    yield rest.mergedWith(page);
+    if (rows === null || page.length === 0) break;
+    yield rest.mergedWith(page, rows);
   }
   yield rest.left();
 }
@@ -109,7 +129,7 @@ class Newer {
     private readonly isReverse: boolean,
   ) {}
 
-  *mergedWith(page: readonly [Buffer, Buffer][]): Generator<StoredRecord> {
+  *mergedWith(page: readonly [Buffer, Buffer][], { decode }: Rows): Generator<StoredRecord> {
     for (const [rowKey, row] of page) {
       const key = keyOf(rowKey);
       let replaced = false;
@@ -119,7 +139,7 @@ class Newer {
         if (next[1] !== null) yield next[1];
         if (next[0] === key) replaced = true;
       }
-      if (!replaced) yield decodeRecord(rowKey, row);
+      if (!replaced) yield decode(rowKey, row);
     }
   }
 

@@ -1,8 +1,9 @@
 import type { BucketId, Key } from '../../core/common/ids.js';
 import { sizeOf } from '../../core/common/operation.js';
+import type { BlockFiles } from './block-files.js';
 import type { Database } from './open.js';
 import { rangeAfter } from './rows.js';
-import type { Merging, Rows } from './scan.js';
+import { type Merging, rowsOf } from './scan.js';
 
 /** Most snapshots at once, because each may hold the newest writes in memory a second time. */
 const MOST = 4;
@@ -32,6 +33,7 @@ class Snapshot {
   constructor(
     readonly state: State,
     readonly rows: DatabaseSnapshot,
+    private readonly releaseFiles: () => void,
     private readonly onIdle: () => void,
   ) {
     this.touch();
@@ -43,16 +45,12 @@ class Snapshot {
     this.timer = setTimeout(this.onIdle, IDLE_MS).unref();
   }
 
-  /** Returns rows that keep the snapshot open until they are closed. */
-  held(rows: Rows): Rows {
+  /** Keeps the snapshot open until the returned function is called. */
+  hold(): () => Promise<void> {
     this.readers += 1;
-    return {
-      nextv: (size) => rows.nextv(size),
-      close: async () => {
-        await rows.close();
-        this.readers -= 1;
-        await this.closeIfUnused();
-      },
+    return () => {
+      this.readers -= 1;
+      return this.closeIfUnused();
     };
   }
 
@@ -63,7 +61,9 @@ class Snapshot {
   }
 
   private async closeIfUnused(): Promise<void> {
-    if (this.isGivenUp && this.readers === 0) await this.rows.close();
+    if (!this.isGivenUp || this.readers > 0) return;
+    this.releaseFiles();
+    await this.rows.close();
   }
 }
 
@@ -72,7 +72,10 @@ export class Snapshots {
   /** In order of use, the latest last. */
   private readonly kept = new Map<number, Snapshot>();
 
-  constructor(private readonly database: Database) {}
+  constructor(
+    private readonly database: Database,
+    private readonly blocks: BlockFiles,
+  ) {}
 
   has(number: number): boolean {
     return this.kept.has(number);
@@ -84,7 +87,10 @@ export class Snapshots {
       this.release(oldest);
     }
     const onIdle = (): void => this.release(number);
-    this.kept.set(number, new Snapshot(state, this.database.snapshot(), onIdle));
+    this.kept.set(
+      number,
+      new Snapshot(state, this.database.snapshot(), this.blocks.hold(), onIdle),
+    );
   }
 
   /** Returns the records of a bucket after `after`; null if the snapshot is not kept. */
@@ -98,7 +104,7 @@ export class Snapshots {
     const newer = state.records.filter(([key]) => key > after);
     if (state.isWhole) return { rows: null, newer };
     const range = { ...rangeAfter(bucket, after), snapshot: snapshot.rows };
-    return { rows: snapshot.held(this.database.iterator(range)), newer };
+    return { rows: rowsOf(this.database.iterator(range), this.blocks, snapshot.hold()), newer };
   }
 
   private get bytes(): number {

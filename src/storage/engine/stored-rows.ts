@@ -3,14 +3,9 @@ import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import type { RecordCounts } from '../../core/protocol/outbox.js';
 import type { Database, StoredCounts } from './open.js';
 import { ByteWriter } from '../codec/bytes.js';
-import {
-  countsRow,
-  encodeBytes,
-  encodeRecord,
-  LOG_END_KEY,
-  recordKey,
-  recordKeyOf,
-} from './rows.js';
+import { countsRow, encodeBytes, LOG_END_KEY, recordKey, recordKeyOf } from './rows.js';
+import type { BlockFiles } from './block-files.js';
+import { RowBatch } from './row-batch.js';
 import type { Layer } from './layer.js';
 import { VoidRows } from './cleared-buckets.js';
 import { Pace } from './pace.js';
@@ -22,8 +17,6 @@ const BATCH_BYTES = 1024 * 1024;
 /** Rows that are encoded before the clock is read again. */
 const ROWS_AT_ONCE = 64;
 export const NO_COUNTS: RecordCounts = { records: 0, bytes: 0 };
-
-type Batch = ReturnType<Database['batch']>;
 
 /** Counts of a bucket. Changed in place, because every write changes them. */
 export class Counts implements RecordCounts {
@@ -51,11 +44,12 @@ export class StoredRows {
 
   constructor(
     private readonly database: Database,
+    private readonly blocks: BlockFiles,
     private readonly memory: RowMemory,
     counts: StoredCounts,
     onFailure: (error: unknown) => void,
   ) {
-    this.voided = new VoidRows(database, onFailure);
+    this.voided = new VoidRows(database, onFailure, (bucket) => blocks.onEmptied(bucket));
     for (const [bucket, { records, bytes, clearing }] of counts) {
       this.counts.set(bucket, new Counts(records, bytes));
       // The process ended before these rows were deleted.
@@ -87,7 +81,7 @@ export class StoredRows {
   async drain(layer: Layer, isAwaited: () => boolean): Promise<void> {
     const pace = new Pace(isAwaited);
     await this.voidRows(layer);
-    let batch = this.database.batch();
+    let batch = new RowBatch(this.database, this.blocks);
     let bytes = 0;
     let rows = 0;
     for (const [bucket, { rows: places }] of layer.buckets) {
@@ -98,14 +92,14 @@ export class StoredRows {
         bytes += this.put(batch, bucket, counts, place);
         if (++rows % ROWS_AT_ONCE === 0 && pace.isOver) await pace.rest();
         if (bytes < BATCH_BYTES) continue;
-        this.putCounts(batch, bucket, counts);
-        await batch.write({ sync: true });
-        batch = this.database.batch();
+        batch.putCounts(bucket, counts);
+        await batch.write();
+        batch = new RowBatch(this.database, this.blocks);
         bytes = 0;
       }
-      this.putCounts(batch, bucket, counts);
+      batch.putCounts(bucket, counts);
     }
-    await batch.write({ sync: true });
+    await batch.write();
   }
 
   /**
@@ -132,20 +126,19 @@ export class StoredRows {
   }
 
   private async write(bucket: BucketId, records: readonly StoredRecord[]): Promise<void> {
-    const batch = this.database.batch();
+    const batch = new RowBatch(this.database, this.blocks);
     const counts = this.countsOf(bucket);
     for (const record of records) {
       const { key, value, version } = record;
-      const rowKey = recordKey(bucket, key);
-      batch.put(rowKey, encodeRecord(rowKey, value, version));
+      batch.put(recordKey(bucket, key), value, version, 0);
       counts.change(null, sizeOf([record]));
     }
-    this.putCounts(batch, bucket, counts);
-    await batch.write({ sync: true });
+    batch.putCounts(bucket, counts);
+    await batch.write();
   }
 
   /** Adds the present state of a row to the batch. Returns the size of it in bytes. */
-  private put(batch: Batch, bucket: BucketId, counts: Counts, listed: RowPlace): number {
+  private put(batch: RowBatch, bucket: BucketId, counts: Counts, listed: RowPlace): number {
     const { memory } = this;
     const place = memory.placeNow(listed);
     if (place === NOWHERE) return 0;
@@ -156,14 +149,8 @@ export class StoredRows {
     const value = memory.valueBytes(place);
     if (value === null && stored === null) return 0;
     const rowKey = recordKeyOf(bucket, memory.keyBytes(place));
-    if (value === null) batch.del(rowKey);
-    else batch.put(rowKey, encodeRecord(rowKey, value, memory.version(place)));
+    batch.put(rowKey, value, memory.version(place), stored ?? 0);
     return rowKey.length + (size ?? 0);
-  }
-
-  private putCounts(batch: Batch, bucket: BucketId, counts: Counts): void {
-    const { key, value } = countsRow(bucket, counts, false);
-    batch.put(key, value);
   }
 
   private countsOf(bucket: BucketId): Counts {

@@ -5,6 +5,7 @@ import * as fc from 'fast-check';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { Layer } from '../../../src/storage/engine/layer.js';
+import type { BlockFiles } from '../../../src/storage/engine/block-files.js';
 import type { Database } from '../../../src/storage/engine/open.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { keyOf } from '../../../src/storage/engine/rows.js';
@@ -161,7 +162,11 @@ test('the rows of one bucket are encoded in several turns of the event loop', as
   setImmediate(nextTurn);
   const batch = { put: note, del: note, write: () => Promise.resolve() };
   const database = { batch: () => batch } as unknown as Database;
-  const stored = new StoredRows(database, memory, new Map(), noFatal as () => void);
+  const blocks = {
+    write: () => Promise.resolve(),
+    recheck: () => undefined,
+  } as unknown as BlockFiles;
+  const stored = new StoredRows(database, blocks, memory, new Map(), noFatal as () => void);
   await stored.drain(layer, () => true);
   done = true;
   clock.mockRestore();
