@@ -140,7 +140,7 @@ export function textOfOne({ key, value, created, modified, writes, lease }: KeyV
 }
 
 function rangeOf(step: Step): KeyRange {
-  return step.type === 'put' ? { start: step.key, end: `${step.key}\0` } : step.range;
+  return 'key' in step ? { start: step.key, end: `${step.key}\0` } : step.range;
 }
 
 function isMet({ range, field, relation, number, value }: Comparison, state: State): boolean {

@@ -11,13 +11,13 @@ import type {
   ScanOptions,
   SetOptions,
   SetrWrite,
+  Sum,
   Value,
   WriteOptions,
   Written,
 } from '../client/index.js';
 import type { Action, Condition, LeaseId, Revision } from '../client/index.js';
-import { sumOf } from '../client/locked-writes.js';
-import { rangeOf } from '../client/ordered/ordered-namespace.js';
+import { rangeOf } from '../client/ordered/requests.js';
 import { Code } from '../core/common/codes.js';
 import { KvsError } from '../transport/kvs-error.js';
 import { CommandError } from './exit-code.js';
@@ -100,23 +100,9 @@ class OrderedKeys implements Keys {
     return { deleted: (outcome.results[0]?.length ?? 0) > 0, ...this.written(outcome) };
   }
 
-  /** Reads and writes again until no other write came between. */
-  async add(
-    key: Bytes,
-    amount = 1,
-    { ttlIfNewMs }: AddOptions = {},
-  ): Promise<Written & { readonly value: number }> {
-    if (ttlIfNewMs !== undefined) throw refusedOption('--ttl-if-new', 'use a lease');
-    for (;;) {
-      const found = await this.get(key);
-      const sum = sumOf(found?.value ?? null, amount);
-      try {
-        const written = await this.set(key, String(sum), { ifVersion: found?.version ?? 0 });
-        return { ...written, value: sum };
-      } catch (error) {
-        if ((error as Partial<KvsError>).code !== 'CONDITION_NOT_MET') throw error;
-      }
-    }
+  async add(key: Bytes, amount?: number, options?: AddOptions): Promise<Sum> {
+    const { value, revision } = await this.space.add(key, amount, options);
+    return { value, version: revision, ...this.place };
   }
 
   async setr(writes: readonly SetrWrite[]): Promise<Committed & { readonly revision: Revision }> {

@@ -126,7 +126,9 @@ export function fields<T extends object>(kinds: { readonly [F in keyof Required<
     }
     for (const name in given) {
       if (!Object.hasOwn(kinds, name) && Object.hasOwn(given, name)) {
-        return { path: `.${name}`, is: 'is unknown', accepted: names };
+        const problem = { path: `.${name}`, is: 'is unknown', accepted: names };
+        if (!Object.hasOwn(kinds, `${name}Ms`)) return problem;
+        return { ...problem, hint: `write \`${name}Ms\`, with a number of milliseconds` };
       }
     }
     return null;

@@ -26,12 +26,12 @@ import {
   type AskKey,
   type OrderedNamespace,
   progressFor,
-  rangeOf,
   untilAnswered,
   type WriteUnder,
 } from './ordered/ordered-namespace.js';
 import { type AskSpace, OrderedSpaces } from './ordered/ordered-spaces.js';
 import type { Selection } from './ordered/ordered-types.js';
+import { rangeOf } from './ordered/requests.js';
 import { NO_VIEW, type View } from '../core/view/view.js';
 import { credentialsOf } from '../transport/security/credentials.js';
 import { KvsError } from '../transport/kvs-error.js';
@@ -122,8 +122,8 @@ export class KvsClient extends Locks {
     const askKey: AskKey = (kind, key, value, read) => {
       return this.ask(this.operation(kind, key, value, { context: factory.viewContext }), read);
     };
-    const writeUnder: WriteUnder = async (key, value, lease, lock) =>
-      this.transactions.write(key, value, lease, await this.locked.partOf(lock));
+    const writeUnder: WriteUnder = async (key, value, lease, lock, ifVersion) =>
+      this.transactions.write(key, value, lease, await this.locked.partOf(lock), ifVersion);
     this.orderedSpaces =
       orderedSpaces ?? new OrderedSpaces({ ask, askKey, writeUnder }, timeoutMs, views, this.admin);
   }
@@ -195,20 +195,18 @@ export class KvsClient extends Locks {
     check('amount', amount, AMOUNT);
     check('options', options, ADD_OPTIONS);
     const { ttlIfNewMs: ttlMs = 0, under } = options;
-    if (under !== undefined && !this.isOrdered) {
-      return this.locked.add(key, this.keyOf(key), amount, ttlMs, under);
+    if (this.space?.history !== undefined) {
+      const { epoch, bucket, primary: server } = await this.locate(key);
+      const { value, revision } = await this.orderedSpaces.of(this.space).add(key, amount, options);
+      return { value, version: revision, epoch, bucket, server };
     }
+    if (under !== undefined) return this.locked.add(key, this.keyOf(key), amount, ttlMs, under);
     const { Add } = OperationKind;
     const operation = this.operation(Add, this.keyOf(key), toDecimal(amount), { ttlMs });
     const result = await this.ask(operation, asItIs);
     const { version, epoch, bucket } = result;
-    return {
-      value: fromDecimal(result.value) ?? 0,
-      version,
-      epoch,
-      bucket,
-      server: this.at(result),
-    };
+    const value = fromDecimal(result.value) ?? 0;
+    return { value, version, epoch, bucket, server: this.at(result) };
   }
 
   /**

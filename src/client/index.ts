@@ -24,10 +24,12 @@ export { Lock } from './ordered/lock.js';
 export { OrderedNamespace } from './ordered/ordered-namespace.js';
 export type {
   Action,
+  Bounds,
   ChangedValue,
   Condition,
   ListedLease,
   LockOptions,
+  OrderedSum,
   OrderedValue,
   Outcome,
   ReadRangeOptions,

@@ -1,5 +1,5 @@
 import { Code } from '../core/common/codes.js';
-import { DECIMAL_RANGE, fromDecimal, toDecimal } from '../core/common/decimal.js';
+import { sumOf, toDecimal } from '../core/common/decimal.js';
 import type { Key } from '../core/common/ids.js';
 import { type ConditionalWrite, ConditionKind, KEPT_TTL } from '../core/common/operation.js';
 import { KvsError } from '../transport/kvs-error.js';
@@ -45,11 +45,10 @@ export class LockedWrites {
   }
 
   /** Adds to the value that it reads, and begins again if another write came between. */
-  async add(key: Bytes, name: Key, amount: number, ttlMs: number, lock: Lock): Promise<Sum> {
-    const endMs = performance.now() + this.timeoutMs;
-    for (;;) {
+  add(key: Bytes, name: Key, amount: number, ttlMs: number, lock: Lock): Promise<Sum> {
+    return untilUndisturbed(this.timeoutMs, async () => {
       const before = await this.client.get(key);
-      const value = sumOf(before?.value ?? null, amount);
+      const value = checkedSum(before?.value ?? null, amount);
       const condition = before === null ? ConditionKind.IfAbsent : ConditionKind.IfVersion;
       const change = {
         key: name,
@@ -58,24 +57,31 @@ export class LockedWrites {
         ifVersion: before?.version ?? 0,
         ttlMs: before === null ? ttlMs : KEPT_TTL,
       };
-      try {
-        const { version, epoch, bucket, server } = await this.write(key, change, lock);
-        return { value, version, epoch, bucket, server };
-      } catch (error) {
-        const isOther = error instanceof KvsError && error.code === 'CONDITION_NOT_MET';
-        if (!isOther) throw error;
-        if (performance.now() < endMs) continue;
-        throw KvsError.ofCode(Code.Conflict, 'other writes changed the value all the time');
-      }
-    }
+      const { version, epoch, bucket, server } = await this.write(key, change, lock);
+      return { value, version, epoch, bucket, server };
+    });
   }
 }
 
+/** Repeats a read and a conditional write while other writes come between. Throws CONFLICT. */
+export async function untilUndisturbed<T>(
+  timeoutMs: number,
+  attempt: () => Promise<T>,
+): Promise<T> {
+  const endMs = performance.now() + timeoutMs;
+  do {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!(error instanceof KvsError && error.code === 'CONDITION_NOT_MET')) throw error;
+    }
+  } while (performance.now() < endMs);
+  throw KvsError.ofCode(Code.Conflict, 'other writes changed the value all the time');
+}
+
 /** Returns the sum of a value and a number; null counts as 0. Throws CANNOT_ADD. */
-export function sumOf(value: Uint8Array | null, amount: number): number {
-  const before = value === null ? 0 : fromDecimal(value);
-  const sum = (before ?? 0) + amount;
-  if (before !== null && Number.isSafeInteger(sum)) return sum;
-  const why = before === null ? 'the value is not a whole number' : 'the sum is too large';
-  throw KvsError.ofCode(Code.CannotAdd, `${why}; accepted: ${DECIMAL_RANGE}`);
+export function checkedSum(value: Uint8Array | null, amount: number): number {
+  const sum = sumOf(value, amount);
+  if (typeof sum === 'string') throw KvsError.ofCode(Code.CannotAdd, sum);
+  return sum;
 }

@@ -1,5 +1,5 @@
 import { Code } from '../core/common/codes.js';
-import type { Key } from '../core/common/ids.js';
+import type { Key, Version } from '../core/common/ids.js';
 import {
   type ConditionalWrite,
   ConditionKind,
@@ -32,8 +32,10 @@ export class Transactions {
     value: Uint8Array | null,
     lease: LeaseId,
     lock: ConditionalWrite,
+    ifVersion?: Version,
   ): Promise<Committed> {
-    return this.commit([{ key, value, condition: ConditionKind.None, ifVersion: 0, lease }], lock);
+    const condition = ifVersion === undefined ? ConditionKind.None : ConditionKind.IfVersion;
+    return this.commit([{ key, value, condition, ifVersion: ifVersion ?? 0, lease }], lock);
   }
 
   /** `lock`: see `lockOf`. Conflicts with other transactions are retried, with jitter. */

@@ -3,7 +3,7 @@ import type { Lock } from './ordered/lock.js';
 import { defined, HELD, WITHOUT_LOCK } from './ordered/ordered-arguments.js';
 import type { ValueOptions, WriteOptions } from './types.js';
 
-/** For a `setr`. */
+/** For a `setr` or a transaction. */
 export interface LockOption {
   /**
    * Write only while this lock is held; otherwise the error is `LOCK_LOST`. A `delete` also reads

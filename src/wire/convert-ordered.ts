@@ -33,11 +33,19 @@ function stepToWire(step: Step): wire.OrderedStep {
     const put = { key: fromBinary(key), value: asBuffer(value), lease };
     return { step: { $case: 'put', value: put } };
   }
+  if (step.type === 'add') {
+    const { key, amount, ifNew } = step;
+    return { step: { $case: 'add', value: { key: fromBinary(key), amount, ifNew } } };
+  }
   return { step: { $case: step.type, value: rangeToWire(step.range) } };
 }
 
 function stepFromWire({ step }: wire.OrderedStep): Step {
   const { $case: type, value: part } = required(step, 'step');
+  if (type === 'add') {
+    const { key, amount, ifNew } = part;
+    return { type, key: toBinary(key), amount, ...(ifNew && { ifNew }) };
+  }
   if (type !== 'put') return { type, range: rangeFromWire(part) };
   return { type, key: toBinary(part.key), value: part.value, lease: part.lease };
 }
@@ -51,7 +59,7 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
       return { request: { $case: 'read', value } };
     }
     case 'transact': {
-      const { conditions, success, failure } = ordered;
+      const { conditions, success, failure, under } = ordered;
       const value = {
         conditions: conditions.map(({ range, field, relation, value: wanted, number }) => ({
           range: rangeToWire(range),
@@ -62,6 +70,7 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
         })),
         success: success.map(stepToWire),
         failure: failure.map(stepToWire),
+        under: under && { ...under, key: fromBinary(under.key) },
       };
       return { request: { $case: 'transact', value } };
     }
@@ -86,6 +95,8 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
       return { request: { $case: 'compact', value: ordered.revision } };
     case 'leases':
       return { request: { $case: 'leases', value: ordered.after } };
+    case 'timeToLive':
+      return { request: { $case: 'timeToLive', value: ordered.lease } };
   }
 }
 
@@ -97,7 +108,7 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
       return { type: 'read', range: rangeFromWire(range), options: { ...more, isReverse } };
     }
     case 'transact': {
-      const { conditions, success, failure } = asked.value;
+      const { conditions, success, failure, under } = asked.value;
       return {
         type: 'transact',
         conditions: conditions.map(({ range, field, relation, number, value }) => ({
@@ -109,6 +120,7 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
         })),
         success: success.map(stepFromWire),
         failure: failure.map(stepFromWire),
+        ...(under && { under: { ...under, key: toBinary(under.key) } }),
       };
     }
     case 'changes': {
@@ -127,6 +139,8 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
       return { type: 'compact', revision: asked.value };
     case 'leases':
       return { type: 'leases', after: asked.value };
+    case 'timeToLive':
+      return { type: 'timeToLive', lease: asked.value };
   }
 }
 

@@ -26,6 +26,9 @@ const methods = publicMethods(at('client/index.ts'), at('tsconfig.json'))
   .filter(({ owner }) => owner !== 'KvsError')
   .map((method): [string, Method] => [nameOf(method), method]);
 
+/** Methods that send nothing. */
+const LOCAL = new Set(['KvsClient.close', 'Lease.abandon']);
+
 function nameOf({ owner, name }: Method): string {
   return owner === null ? name : `${owner}.${name}`;
 }
@@ -50,6 +53,8 @@ const SAMPLES: Readonly<Record<string, Samples>> = {
   Mode: { right: Mode.Causal, wrong: [null, 'causal', 0, 3, true] },
   Revision: NUMBER,
   LeaseId: NUMBER,
+  'Bounds<Bytes> | Bytes': { right: { not: 'k' }, wrong: [null, 5, {}, ['k']] },
+  'number | Bounds<number>': { right: { less: 1 }, wrong: [...NUMBER.wrong, {}] },
   AbortSignal: { right: undefined, wrong: [null, true, {}, new AbortController()] },
   Lock: { right: undefined, wrong: [null, 'reports', {}] },
   Action: {
@@ -209,7 +214,7 @@ test('right arguments pass the checks', async () => {
   cutOff();
   for (const [name, method] of methods) {
     const failure = String(await failureOf(method, on, rightArguments(method)));
-    const expected = name === 'KvsClient.close' ? /^no failure$/ : / was called$/;
+    const expected = LOCAL.has(name) ? /^no failure$/ : / was called$/;
     expect([name, failure]).toEqual([name, expect.stringMatching(expected)]);
   }
   const { KvsClient: client } = on;
@@ -275,7 +280,7 @@ describe('a write without the condition that its caller meant is refused', () =>
 });
 
 describe('after close every method fails with the same error', () => {
-  const ofClient = methods.filter(([name]) => name !== 'connect' && name !== 'KvsClient.close');
+  const ofClient = methods.filter(([name]) => name !== 'connect' && !LOCAL.has(name));
   test.each(ofClient)('%s', async (_, method) => {
     const on = await subjects();
     on.KvsClient.close();

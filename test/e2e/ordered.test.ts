@@ -9,6 +9,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import {
+  type Condition,
   connect,
   type KvsClient,
   type KvsError,
@@ -68,6 +69,19 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   });
   expect(both).toMatchObject({ succeeded: true, revision: 2 });
   expect(both.results[2]?.[0]?.value.toString()).toBe('2');
+  const conditions: [Condition, boolean][] = [
+    [{ prefix: '', exists: true }, true],
+    [{ prefix: 'a', exists: true }, false],
+    [{ start: 'a', end: 'b', exists: false }, true],
+    [{ prefix: '', modified: { greater: 1, less: 3 } }, true],
+    [{ prefix: '', modified: { greater: 1, less: 2 } }, false],
+    [{ key: 'b', value: { greater: '10' }, lease: 0 }, true],
+    [{ key: 'b', lease: { not: 0 } }, false],
+  ];
+  for (const [condition, holds] of conditions) {
+    const { succeeded } = await config.transact({ if: [condition], do: [] });
+    expect([condition, succeeded]).toEqual([condition, holds]);
+  }
   const unmet = { if: [{ key: 'a', exists: true }], do: [{ delete: 'b' }], else: [{ get: 'b' }] };
   expect(await config.transact(unmet)).toMatchObject({ succeeded: false, revision: 2 });
   expect(await keysOf(config.scan({ at: 1 }))).toEqual(['a']);
@@ -138,7 +152,7 @@ test('every strong write can depend on a lock', async () => {
     expect(deleted).toMatchObject({ deleted: true, previous: version });
     expect(await keys.delete('last', { under: lock })).toMatchObject({ deleted: false });
   }
-  for (const keys of spaces.slice(0, 2)) {
+  for (const keys of spaces) {
     expect(await keys.add('sum', 2, { under: lock })).toMatchObject({ value: 2 });
     expect(await keys.add('sum', 3, { under: lock })).toMatchObject({ value: 5 });
     expect(await codeOf(keys.add('many/0', 2 ** 53 - 1, { under: lock }))).toBe('CANNOT_ADD');
@@ -163,13 +177,32 @@ test('every strong write can depend on a lock', async () => {
   await lease.revoke();
   expect(await config.get('b')).toBeNull();
   expect(await codeOf(config.set('b', '4', leased))).toBe('LEASE_ENDED');
+  expect(await config.timeToLive(lease.id)).toBeNull();
+  const near = await config.lock('near');
+  for (const [key, options] of Object.entries({
+    free: {},
+    near: { under: near },
+    far: { under: lock },
+  })) {
+    const add = () => config.add(key, -1, { ...options, ttlIfNewMs: 60_000 });
+    const sums = await Promise.all([add(), add(), add()]);
+    expect(new Set(sums.map(({ value }) => value))).toEqual(new Set([-1, -2, -3]));
+    const { lease: id } = (await config.get(key))!;
+    expect(await config.timeToLive(id)).toMatchObject({ id, ttlMs: 60_000, keys: 1 });
+  }
+  expect(await codeOf(config.add('a', 2 ** 53 - 1))).toBe('CANNOT_ADD');
+  const either = { if: [{ key: 'a', exists: false }], do: [], else: [{ delete: 'free' }] };
+  expect(await config.transact(either, { under: near })).toMatchObject({ succeeded: false });
+  expect(await codeOf(config.transact(either, { under: lock }))).toBe('INVALID');
+  await near.release();
+  expect(await codeOf(config.transact(either, { under: near }))).toBe('LOCK_LOST');
+  expect(await codeOf(config.add('near', 1, { under: near }))).toBe('LOCK_LOST');
   await lock.release();
   expect(await codeOf(config.set('b', 'late', { under: lock }))).toBe('LOCK_LOST');
   expect(await config.get('b')).toBeNull();
   for (const keys of spaces) {
     expect(await codeOf(keys.set('last', 'late', { under: lock }))).toBe('LOCK_LOST');
-    const sum = keys.isOrdered ? 'INVALID' : 'LOCK_LOST';
-    expect(await codeOf(keys.add('sum', 1, { under: lock }))).toBe(sum);
+    expect(await codeOf(keys.add('sum', 1, { under: lock }))).toBe('LOCK_LOST');
     expect(await codeOf(keys.delete('a', { under: lock }))).toBe('LOCK_LOST');
     expect(await codeOf(keys.setr([{ key: 'a', delete: true }], { under: lock }))).toBe(
       'LOCK_LOST',
@@ -354,6 +387,8 @@ test('a reader may read and watch its keys, and a writer may write them', async 
   const change = reader.watch({ prefix: 'web/' }, { snapshot: true }).next();
   expect((await change).value?.changes).toHaveLength(1);
   const lease = await writer.lease(10_000);
+  expect(await writer.timeToLive(lease.id)).toMatchObject({ ttlMs: 10_000 });
+  const under = await all.lock('job');
   const refused: Record<string, () => Promise<unknown>> = {
     'read another key': () => reader.get('db/password'),
     'read everything': () => reader.scan().next(),
@@ -372,6 +407,10 @@ test('a reader may read and watch its keys, and a writer may write them', async 
       }),
     'list leases': () => reader.leases().next(),
     'list leases as the writer of a part': () => writer.leases().next(),
+    'add as a reader': () => reader.add('web/port'),
+    'add as a writer': () => writer.add('web/port'),
+    'query a lease': () => reader.timeToLive(lease.id),
+    'depend on a lock': () => writer.transact({ do: [] }, { under }),
     'grant a lease': () => reader.lease(1000),
     compact: () => reader.compact(1),
     'write another key': () => writer.set('db/password', ''),

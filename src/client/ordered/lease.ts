@@ -1,3 +1,5 @@
+import { randomInt } from 'node:crypto';
+
 import { LIMITS } from '../../core/common/limits.js';
 import type { LeaseId, LeaseStatus, Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
@@ -65,44 +67,58 @@ export class LeaseTime {
 }
 
 /**
- * Renews the leases of a namespace in the background, with one timer and one request for all of
- * them: it is sent when the first lease is due, and also renews those that are due soon.
+ * Sends a renewal to one namespace, with the identity of one connection. Leases that are missing in
+ * the answer are renewed again later.
+ */
+export type Renewer = (leases: LeaseId[]) => Promise<readonly LeaseStatus[]>;
+
+/**
+ * Renews leases in the background, with one timer for all of them. When the first lease is due,
+ * those that are due soon are renewed, too, with one request for each renewer.
  */
 export class LeaseRenewals {
-  private readonly leases = new Set<LeaseTime>();
+  /** Has no empty set. */
+  private readonly leases = new Map<Renewer, Set<LeaseTime>>();
+  /** Renewers whose leases must not keep the process running. */
+  private readonly closed = new WeakSet<Renewer>();
   private timer: NodeJS.Timeout | undefined;
   /** When the timer ends, by the monotonic clock. */
   private wakesMs = Infinity;
-  /** True if a lease that is left must not keep the process running. */
-  private isClosed = false;
 
-  /** `renew`: leases that are missing in the answer are renewed again later. */
-  constructor(private readonly renew: (leases: LeaseId[]) => Promise<readonly LeaseStatus[]>) {}
-
-  add(lease: LeaseTime): void {
-    this.leases.add(lease);
+  add(renewer: Renewer, lease: LeaseTime): void {
+    this.leases.set(renewer, (this.leases.get(renewer) ?? new Set<LeaseTime>()).add(lease));
     const now = momentNow();
     this.wakeIn(nextMs(lease, now), now);
+    this.holdProcess();
   }
 
-  /** Call when the client is closed. */
-  close(): void {
-    this.isClosed = true;
-    this.timer?.unref();
+  /** Call when the client of the renewer is closed. */
+  close(renewer: Renewer): void {
+    this.closed.add(renewer);
+    this.holdProcess();
   }
 
-  remove(lease: LeaseTime): void {
-    this.leases.delete(lease);
+  remove(renewer: Renewer, lease: LeaseTime): void {
+    const own = this.leases.get(renewer);
+    own?.delete(lease);
+    if (own?.size !== 0) return;
+    this.leases.delete(renewer);
     if (this.leases.size === 0) this.stop();
+    else this.holdProcess();
+  }
+
+  /** Keeps the process running while an open client has a lease, so that it sees the lease end. */
+  private holdProcess(): void {
+    const isNeeded = Array.from(this.leases.keys()).some((one) => !this.closed.has(one));
+    if (isNeeded) this.timer?.ref();
+    else this.timer?.unref();
   }
 
   private wakeIn(delayMs: number, { monotonicMs }: Moment): void {
     if (monotonicMs + delayMs >= this.wakesMs) return;
     this.stop();
     this.wakesMs = monotonicMs + delayMs;
-    // Keeps the process running without a connection, so that it is told when a lease ends.
     this.timer = setTimeout(() => this.wake(), Math.max(1, Math.ceil(delayMs)));
-    if (this.isClosed) this.timer.unref();
   }
 
   private stop(): void {
@@ -113,29 +129,36 @@ export class LeaseRenewals {
   private wake(): void {
     this.wakesMs = Infinity;
     const now = momentNow();
-    for (const lease of this.leases) if (!lease.isHeld(now)) this.leases.delete(lease);
-    const all = Array.from(this.leases);
+    for (const [renewer, own] of this.leases) {
+      for (const lease of own) if (!lease.isHeld(now)) this.remove(renewer, lease);
+    }
+    const all = Array.from(this.leases.values()).flatMap((own) => Array.from(own));
     if (all.some((lease) => dueMs(lease, now) <= 0)) {
-      void this.renewAll(all.filter((lease) => dueMs(lease, now) <= intervalMs(lease) / 2));
+      const isSoon = (lease: LeaseTime): boolean => dueMs(lease, now) <= intervalMs(lease) / 2;
+      // Not awaited, so that a namespace that does not answer delays no other one.
+      for (const [renewer, own] of this.leases) {
+        void this.renewAll(renewer, Array.from(own).filter(isSoon));
+      }
     }
     let delayMs = Infinity;
     for (const lease of all) delayMs = Math.min(delayMs, nextMs(lease, now));
     if (delayMs < Infinity) this.wakeIn(delayMs, now);
+    this.holdProcess();
   }
 
   /** Sends one request after the other, so that the server carries out others in between. */
-  private async renewAll(leases: readonly LeaseTime[]): Promise<void> {
+  private async renewAll(renewer: Renewer, leases: readonly LeaseTime[]): Promise<void> {
     const { monotonicMs } = momentNow();
     for (const lease of leases) lease.sentMs = monotonicMs;
     for (let at = 0; at < leases.length; at += LIMITS.renewedLeases) {
-      await this.send(leases.slice(at, at + LIMITS.renewedLeases));
+      await this.send(renewer, leases.slice(at, at + LIMITS.renewedLeases));
     }
   }
 
-  private async send(leases: readonly LeaseTime[]): Promise<void> {
+  private async send(renewer: Renewer, leases: readonly LeaseTime[]): Promise<void> {
     const sent = momentNow();
     try {
-      const states = await this.renew(leases.map(({ lease }) => lease));
+      const states = await renewer(leases.map(({ lease }) => lease));
       const ttls = new Map(states.map(({ lease, ttlMs }) => [lease, ttlMs]));
       for (const lease of leases) {
         const ttlMs = ttls.get(lease.lease);
@@ -143,7 +166,7 @@ export class LeaseRenewals {
         if (ttlMs > 0) lease.confirm(sent);
         else {
           lease.end();
-          this.remove(lease);
+          this.remove(renewer, lease);
         }
       }
     } catch (error) {
@@ -151,10 +174,17 @@ export class LeaseRenewals {
       if (!isDeleted(error)) return;
       for (const lease of leases) {
         lease.end();
-        this.remove(lease);
+        this.remove(renewer, lease);
       }
     }
   }
+}
+
+/** Renews the leases of all clients of this process. */
+export const PROCESS_RENEWALS = new LeaseRenewals();
+
+export function newLeaseId(): LeaseId {
+  return randomInt(1, 2 ** 48 - 1);
 }
 
 function intervalMs({ ttlMs }: LeaseTime): number {
@@ -175,7 +205,7 @@ function delay(ms: number): number {
   return Math.min(DELAY_MS.most, Math.max(DELAY_MS.least, ms));
 }
 
-/** A lease that is renewed in the background, together with all others of its namespace. */
+/** A lease that is renewed in the background, together with all others of the process. */
 export class Lease {
   constructor(
     private readonly time: LeaseTime,
@@ -200,6 +230,11 @@ export class Lease {
   /** Aborted when the lease may have ended, and when it is revoked. */
   get signal(): AbortSignal {
     return this.time.signal;
+  }
+
+  /** Stops the renewals. The lease ends after its time to live, unless a process resumes it. */
+  abandon(): void {
+    this.time.end();
   }
 
   /** Ends the lease now. Its keys are deleted when this resolves. */

@@ -74,7 +74,7 @@ export class Lock {
   }
 
   /** Holds as long as this process has the lock. The store judges it with each write. */
-  get condition(): Condition {
+  get condition(): Condition & { readonly key: Bytes } {
     return { key: this.key, created: this.token };
   }
 

@@ -14,9 +14,11 @@ import {
   whole,
 } from '../arguments.js';
 import { Lock } from './lock.js';
+import { isBounds } from './requests.js';
 import type { KeyWatchOptions } from '../types.js';
 import type {
   Action,
+  Bounds,
   Condition,
   LockOptions,
   ReadRangeOptions,
@@ -126,20 +128,42 @@ const WAIT = {
 export const SEMAPHORE_OPTIONS = fields<WaitOptions>(WAIT);
 export const LOCK_OPTIONS = fields<LockOptions>({ ...WAIT, holders: optional(HOLDERS) });
 
-const condition = fields<Condition>({
-  key: BYTES,
+/** Accepts what a field must be equal to, or its bounds. */
+function compared(kind: Kind): Kind {
+  const one = optional(kind);
+  const bounds = defined(
+    fields<Bounds<unknown>>({ greater: one, less: one, not: one }),
+    'leave out the bound that does not apply',
+  );
+  return (value) => {
+    if (!isBounds(value)) return one(value);
+    if (Object.keys(value).length > 0) return bounds(value);
+    return { path: '', is: 'compares nothing', accepted: 'greater, less or not' };
+  };
+}
+
+const PLACE = { key: optional(BYTES), ...RANGE };
+const NUMBER = compared(whole(0, MOST));
+const conditionFields = fields<Condition>({
+  ...PLACE,
   exists: IS_SET,
-  value: optional(BYTES),
-  created: COUNT,
-  modified: COUNT,
-  writes: COUNT,
+  value: compared(BYTES),
+  created: NUMBER,
+  modified: NUMBER,
+  writes: NUMBER,
+  lease: NUMBER,
 });
+const condition = either(either(conditionFields, 'prefix', ENDS), 'key', Object.keys(RANGE));
 /** `{ modified: old?.modified }` has an undefined field if the key did not exist. */
 const wholeCondition = defined(condition, 'for a key that must not exist use `exists: false`');
 const CONDITION: Kind = (value) => {
   const problem = wholeCondition(value);
   if (problem !== null) return problem;
-  if (Object.keys(value as Condition).length > 1) return null;
+  const names = Object.keys(value as Condition);
+  if (!names.some((name) => name in PLACE)) {
+    return { path: '.key', is: 'is missing', accepted: 'a key, a prefix, or a start and an end' };
+  }
+  if (!names.every((name) => name in PLACE)) return null;
   return { path: '', is: 'compares nothing', accepted: 'a key with what it must have' };
 };
 

@@ -1,4 +1,3 @@
-import { randomInt } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 
 import { Code } from '../../core/common/codes.js';
@@ -7,32 +6,30 @@ import { LIMITS } from '../../core/common/limits.js';
 import { LOCK_LOST, OperationKind, type Result } from '../../core/common/operation.js';
 import {
   type Change,
-  type Comparison,
-  Field,
   type KeyRange,
   type KeyVersion,
   type LeaseId,
   only,
   type OrderedAnswer,
   type OrderedRequest,
-  Relation,
   type Revision,
-  type Step,
 } from '../../core/common/ordered.js';
-import { justAfter } from '../../core/protocol/scan-pages.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import { toBinary } from '../../wire/binary.js';
 import { type ReceivedRecord, recordsOf } from '../../wire/received-step.js';
-import { BYTES, check, keyFrom, valueFrom } from '../arguments.js';
+import { AMOUNT, BYTES, check, keyFrom, valueFrom } from '../arguments.js';
+import { addAtPrimary, addByCommit, addStep } from './add.js';
 import { valueIn, watchedChange, writtenKey } from './answers.js';
 import {
   ended,
   Lease,
   leaseErrorFrom,
-  LeaseRenewals,
   LeaseTime,
   type Moment,
   momentNow,
+  newLeaseId,
+  PROCESS_RENEWALS,
+  type Renewer,
 } from './lease.js';
 import type { Lock } from './lock.js';
 import { Locks } from './locks.js';
@@ -50,8 +47,8 @@ import {
 } from './ordered-arguments.js';
 import type {
   Action,
-  Condition,
   ListedLease,
+  OrderedSum,
   OrderedValue,
   Outcome,
   ReadRangeOptions,
@@ -61,8 +58,10 @@ import type {
   WatchOptions,
   WrittenKey,
 } from './ordered-types.js';
+import { heldIn, rangeOf, requestOf } from './requests.js';
 import { Paged } from '../paged.js';
 import type { Bytes } from '../types.js';
+import { ADD_OPTIONS, type AddOptions, type LockOption, SETR_OPTIONS } from '../write-options.js';
 
 /** Carries out a request to the namespace. */
 export type AskOrdered = (
@@ -79,13 +78,14 @@ export type AskKey = <T>(
 
 /**
  * Writes a key of the namespace while the client has a lock of another one. `value`: null deletes
- * the key. `lease`: 0 for none.
+ * the key. `lease`: 0 for none. `ifVersion`: only if this revision wrote the key; 0: if absent.
  */
 export type WriteUnder = (
   key: Key,
   value: Uint8Array | null,
   lease: LeaseId,
   lock: Lock,
+  ifVersion?: Revision,
 ) => Promise<unknown>;
 
 /** Sends a request, perhaps several times. */
@@ -107,22 +107,22 @@ const PROGRESS_MS = 2000;
 export class OrderedNamespace extends Locks {
   private readonly ask: AskOrdered;
   private readonly progressMs: number;
-  private readonly renewals = new LeaseRenewals(async (leases) => {
+  private readonly renewer: Renewer = async (leases) => {
     return (await this.ask({ type: 'renew', leases })).leases;
-  });
+  };
 
   /** `timeoutMs`: longest time that `send` waits. */
   constructor(
     send: AskOrdered,
     private readonly askKey: AskKey,
-    timeoutMs: number,
+    private readonly timeoutMs: number,
     readonly name = '',
     private readonly writeUnder: WriteUnder = () => Promise.resolve(),
     /** Gets a function to call when the client is closed. */
     whenClosed: (call: () => void) => void = () => undefined,
   ) {
     super();
-    whenClosed(() => this.renewals.close());
+    whenClosed(() => PROCESS_RENEWALS.close(this.renewer));
     this.ask = async (request) => {
       try {
         return await send(request);
@@ -179,16 +179,32 @@ export class OrderedNamespace extends Locks {
     return this.write({ delete: key }, under);
   }
 
-  /** Carries out `do` if all conditions hold, else `else`, in one step. */
-  async transact(transaction: Transaction): Promise<Outcome> {
+  /**
+   * Adds a whole number to the decimal value of a key, and returns the sum. A key that does not
+   * exist counts as 0, and with `ttlIfNewMs` it gets a lease that is not renewed. An existing key
+   * keeps its lease. `under`: as for `set`. Throws `CANNOT_ADD` if the value is no whole number.
+   */
+  async add(key: Bytes, amount = 1, options: AddOptions = NOTHING): Promise<OrderedSum> {
+    const name = keyFrom(key);
+    check('amount', amount, AMOUNT);
+    check('options', options, ADD_OPTIONS);
+    const { ttlIfNewMs = 0, under } = options;
+    const step = addStep(name, amount, ttlIfNewMs);
+    if (!this.isFar(under)) return addAtPrimary(this.ask, step, under && heldIn(this.name, under));
+    return addByCommit(this.ask, step, this.timeoutMs, (value, lease, ifVersion) =>
+      this.writeUnder(name, value, lease, under, ifVersion),
+    );
+  }
+
+  /**
+   * Carries out `do` if all conditions hold, else `else`, in one step. `under`: a lock of this
+   * namespace. If it is lost, neither branch runs and the error is `LOCK_LOST`.
+   */
+  async transact(transaction: Transaction, options: LockOption = NOTHING): Promise<Outcome> {
     check('transaction', transaction, TRANSACTION);
-    const { if: conditions = [], do: steps, else: others = [] } = transaction;
-    const { succeeded, revision, results } = await this.ask({
-      type: 'transact',
-      conditions: conditions.flatMap(comparisonsOf),
-      success: steps.map(stepOf),
-      failure: others.map(stepOf),
-    });
+    if (options !== NOTHING) check('options', options, SETR_OPTIONS);
+    const under = options.under && heldIn(this.name, options.under);
+    const { succeeded, revision, results } = await this.ask(requestOf(transaction, under));
     return { succeeded, revision, results: results.map(recordsOf) };
   }
 
@@ -250,7 +266,7 @@ export class OrderedNamespace extends Locks {
   /** Grants a lease and renews it in the background. Keys with its id are deleted when it ends. */
   async lease(ttlMs: number): Promise<Lease> {
     check('ttlMs', ttlMs, LEASE_MS);
-    const id = randomInt(1, 2 ** 48 - 1);
+    const id = newLeaseId();
     const sent = momentNow();
     const { revision } = await this.ask({ type: 'grant', lease: id, ttlMs });
     return this.leaseOf(id, ttlMs, sent, revision);
@@ -264,6 +280,14 @@ export class OrderedNamespace extends Locks {
     const { ttlMs = 0 } = leases[0] ?? {};
     if (ttlMs === 0) throw ended(`lease ${id} has ended, and the keys that it held are deleted`);
     return this.leaseOf(id, ttlMs, sent);
+  }
+
+  /** Returns the state of a lease without renewing it; null if it has ended. */
+  async timeToLive(id: LeaseId): Promise<ListedLease | null> {
+    check('id', id, LEASE);
+    const { leases } = await this.ask({ type: 'timeToLive', lease: id });
+    const { ttlMs = 0, remainingMs = 0, keys = 0 } = leases[0] ?? {};
+    return ttlMs === 0 ? null : { id, ttlMs, remainingMs, keys };
   }
 
   /** Yields all leases of the namespace. Needs the permission to write every key. */
@@ -372,9 +396,9 @@ export class OrderedNamespace extends Locks {
 
   private leaseOf(id: LeaseId, ttlMs: number, sent: Moment, granted?: Revision): Lease {
     const time = new LeaseTime(id, ttlMs, sent);
-    this.renewals.add(time);
+    PROCESS_RENEWALS.add(this.renewer, time);
     const end = async (): Promise<void> => {
-      this.renewals.remove(time);
+      PROCESS_RENEWALS.remove(this.renewer, time);
       await this.ask({ type: 'revoke', lease: id });
     };
     return new Lease(time, end, granted);
@@ -432,40 +456,4 @@ function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): 
 
 function lockLost(): KvsError {
   return KvsError.ofCode(Code.LockLost, LOCK_LOST);
-}
-
-/** Returns the range of a selection of keys. */
-export function rangeOf({ prefix, start = '', end = '' }: Selection): KeyRange {
-  if (prefix === undefined) return { start: keyFrom(start), end: keyFrom(end) };
-  const first = keyFrom(prefix);
-  return { start: first, end: justAfter(first) };
-}
-
-function comparisonsOf(condition: Condition): Comparison[] {
-  const range = only(keyFrom(condition.key));
-  const { exists, value, created, modified, writes } = condition;
-  const none = new Uint8Array(0);
-  const numbered = (
-    field: Field,
-    number: number,
-    relation: Relation = Relation.Equal,
-  ): Comparison => ({ range, field, relation, number, value: none });
-  return [
-    ...(exists === undefined
-      ? []
-      : [numbered(Field.Created, 0, exists ? Relation.Greater : Relation.Equal)]),
-    ...(value === undefined ? [] : [{ ...numbered(Field.Value, 0), value: valueFrom(value) }]),
-    ...(created === undefined ? [] : [numbered(Field.Created, created)]),
-    ...(modified === undefined ? [] : [numbered(Field.Modified, modified)]),
-    ...(writes === undefined ? [] : [numbered(Field.Writes, writes)]),
-  ];
-}
-
-function stepOf(action: Action): Step {
-  if ('get' in action) return { type: 'read', range: only(keyFrom(action.get)) };
-  if ('read' in action) return { type: 'read', range: rangeOf(action.read) };
-  if ('delete' in action) return { type: 'delete', range: only(keyFrom(action.delete)) };
-  if ('deleteAll' in action) return { type: 'delete', range: rangeOf(action.deleteAll) };
-  const { set, value, lease = 0 } = action;
-  return { type: 'put', key: keyFrom(set), value: valueFrom(value), lease };
 }

@@ -53,14 +53,27 @@ export interface LockOptions extends WaitOptions {
   readonly holders?: number;
 }
 
-/** A condition on a key. An absent key has the numbers 0. */
-export interface Condition {
-  readonly key: Bytes;
+/** What a field must be greater than, less than, or different from. All given ones must hold. */
+export interface Bounds<T> {
+  readonly greater?: T;
+  readonly less?: T;
+  readonly not?: T;
+}
+
+/**
+ * A condition on a `key`, or on every key of a selection. An absent key and an empty selection have
+ * the numbers 0, and no comparison of their value holds.
+ */
+export interface Condition extends Selection {
+  readonly key?: Bytes;
+  /** For a selection: whether it has any key. */
   readonly exists?: boolean;
-  readonly value?: Bytes;
-  readonly created?: Revision;
-  readonly modified?: Revision;
-  readonly writes?: number;
+  /** Compared byte by byte. */
+  readonly value?: Bytes | Bounds<Bytes>;
+  readonly created?: Revision | Bounds<Revision>;
+  readonly modified?: Revision | Bounds<Revision>;
+  readonly writes?: number | Bounds<number>;
+  readonly lease?: LeaseId | Bounds<LeaseId>;
 }
 
 /** One step of a transaction. */
@@ -90,6 +103,11 @@ export interface WrittenKey {
   readonly revision: Revision;
   /** The transaction that wrote the replaced value; 0 if the key did not exist. */
   readonly previous: Revision;
+}
+
+/** The result of an `add`. */
+export interface OrderedSum extends WrittenKey {
+  readonly value: number;
 }
 
 /**

@@ -20,3 +20,12 @@ export function fromDecimal(text: Uint8Array | null): number | null {
   const number = Number(digits);
   return DECIMAL.test(digits) && Number.isSafeInteger(number) ? number : null;
 }
+
+/** Returns the sum of a value and a number, or why there is none. Null counts as 0. */
+export function sumOf(value: Uint8Array | null, amount: number): number | string {
+  const before = value === null ? 0 : fromDecimal(value);
+  const sum = (before ?? 0) + amount;
+  if (before !== null && Number.isSafeInteger(sum)) return sum;
+  const why = before === null ? 'the value is not a whole number' : 'the sum is too large';
+  return `${why}; accepted: ${DECIMAL_RANGE}`;
+}

@@ -1,3 +1,4 @@
+import { toDecimal } from './decimal.js';
 import type { BucketId, Epoch, Key, LogId, Ordinal, Sequence } from './ids.js';
 
 /**
@@ -56,6 +57,17 @@ export interface Comparison {
   readonly value: Uint8Array;
 }
 
+export interface LeaseGrant {
+  readonly lease: LeaseId;
+  readonly ttlMs: number;
+}
+
+/** A lock is held as long as its key has this create revision. */
+export interface HeldLock {
+  readonly key: Key;
+  readonly created: Revision;
+}
+
 /** One part of a transaction. */
 export type Step =
   | { readonly type: 'read'; readonly range: KeyRange }
@@ -64,6 +76,14 @@ export type Step =
       readonly key: Key;
       readonly value: Uint8Array;
       readonly lease: LeaseId;
+    }
+  /** Changes nothing if `sumOf` has no sum. The client sees that in the result. */
+  | {
+      readonly type: 'add';
+      readonly key: Key;
+      readonly amount: number;
+      /** Granted for the key if the step creates it. An existing key keeps its lease. */
+      readonly ifNew?: LeaseGrant;
     }
   | { readonly type: 'delete'; readonly range: KeyRange };
 
@@ -85,6 +105,8 @@ export type OrderedRequest =
       readonly conditions: readonly Comparison[];
       readonly success: readonly Step[];
       readonly failure: readonly Step[];
+      /** If this lock is lost, the transaction is refused and neither branch runs. */
+      readonly under?: HeldLock;
     }
   /** Returns the transactions after a revision that changed keys of the range; waits for one. */
   | {
@@ -103,6 +125,8 @@ export type OrderedRequest =
   | { readonly type: 'revoke'; readonly lease: LeaseId }
   /** Lists the leases with higher numbers than `after`. */
   | { readonly type: 'leases'; readonly after: LeaseId }
+  /** Returns the state of a lease, without renewing it. */
+  | { readonly type: 'timeToLive'; readonly lease: LeaseId }
   /** Drops the history before a revision. */
   | { readonly type: 'compact'; readonly revision: Revision }
   | Follow;
@@ -150,9 +174,9 @@ export interface LeaseStatus {
   readonly lease: LeaseId;
   /** Time to live, ms; 0: the lease has ended. */
   readonly ttlMs: number;
-  /** Only in a list of leases: the time that is left, by the clock of the primary. */
+  /** Only for `leases` and `timeToLive`: the time that is left, by the clock of the primary. */
   readonly remainingMs?: number;
-  /** Only in a list of leases: the number of keys that the lease holds. */
+  /** Only for `leases` and `timeToLive`: the number of keys that the lease holds. */
   readonly keys?: number;
 }
 
@@ -186,6 +210,11 @@ export function only(key: Key): KeyRange {
   return { start: key, end: `${key}\0` };
 }
 
+/** Returns the keys that a step reads or writes. */
+export function rangeOfStep(step: Step): KeyRange {
+  return 'key' in step ? only(step.key) : step.range;
+}
+
 /** Returns the key if the range has only this one, else null. */
 export function onlyKeyOf({ start, end }: KeyRange): Key | null {
   return end.length === start.length + 1 && end.endsWith('\0') && end.startsWith(start)
@@ -196,5 +225,19 @@ export function onlyKeyOf({ start, end }: KeyRange): Key | null {
 /** Returns the values that a request may add to the namespace. */
 export function putsOf(request: OrderedRequest): { readonly value: Uint8Array | null }[] {
   if (request.type !== 'transact') return [];
-  return [...request.success, ...request.failure].filter((step) => step.type === 'put');
+  return writesIn([...request.success, ...request.failure]);
+}
+
+/** Returns the keys that the steps give a value. For an add, the amount stands for the value. */
+export function writesIn(
+  steps: readonly Step[],
+): { readonly key: Key; readonly value: Uint8Array }[] {
+  return steps
+    .filter((step) => 'key' in step)
+    .map((step) => (step.type === 'put' ? step : { key: step.key, value: toDecimal(step.amount) }));
+}
+
+/** Reason for users why a write that names the lease is refused. */
+export function hasEnded(lease: LeaseId): string {
+  return `lease ${lease} has ended, and the keys that it held are deleted`;
 }

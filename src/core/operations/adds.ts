@@ -1,7 +1,7 @@
 import type { Expiry } from './expiry.js';
 import type { PreparedKey } from './uncommitted-keys.js';
 import { Code } from '../common/codes.js';
-import { DECIMAL_RANGE, fromDecimal, toDecimal } from '../common/decimal.js';
+import { fromDecimal, sumOf, toDecimal } from '../common/decimal.js';
 import type { Key } from '../common/ids.js';
 import {
   type ConditionalWrite,
@@ -48,11 +48,9 @@ export class Adds {
     const newest = this.newest(key);
     // The entry replaces an expired value, so no delete needs to be logged first.
     const record = newest !== undefined && !serving.expiry.isDue(newest) ? newest : null;
-    const before = record === null ? 0 : fromDecimal(bare(record));
-    const sum = (before ?? 0) + (fromDecimal(operation.value) ?? 0);
-    if (before === null || !Number.isSafeInteger(sum)) {
-      const why = before === null ? 'the value is not a whole number' : 'the sum is too large';
-      serving.refuseFor(request, operation, Code.CannotAdd, `${why}; accepted: ${DECIMAL_RANGE}`);
+    const sum = sumOf(record && bare(record), fromDecimal(operation.value) ?? 0);
+    if (typeof sum === 'string') {
+      serving.refuseFor(request, operation, Code.CannotAdd, sum);
       return;
     }
     const text = toDecimal(sum);

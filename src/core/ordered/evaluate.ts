@@ -1,3 +1,4 @@
+import { sumOf, toDecimal } from '../common/decimal.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { sizeOf } from '../common/operation.js';
@@ -7,9 +8,11 @@ import {
   isInRange,
   type KeyRange,
   type KeyVersion,
+  type LeaseGrant,
   type LeaseId,
   only,
   type OrderedRequest,
+  rangeOfStep,
   Relation,
   type Revision,
   type Step,
@@ -27,6 +30,8 @@ export interface Evaluation {
   readonly results: readonly StepResult[];
   /** New versions, one for each changed key. */
   readonly changed: ReadonlyMap<Key, KeyVersion>;
+  /** The leases of the keys that adds create. */
+  readonly grants: readonly LeaseGrant[];
 }
 
 /** A range that a transaction may read. */
@@ -41,9 +46,7 @@ function isValue({ field }: Comparison): boolean {
 
 /** Returns the ranges that the transaction may read, in any case. Those that are bare come last. */
 export function rangesOf({ conditions, success, failure }: Transaction): NeededRange[] {
-  const steps = [...success, ...failure].flatMap((step) =>
-    step.type === 'put' ? [{ start: step.key, end: `${step.key}\0` }] : [step.range],
-  );
+  const steps = [...success, ...failure].map(rangeOfStep);
   const bare = conditions.filter((one) => !isValue(one));
   return [
     ...steps,
@@ -69,6 +72,7 @@ export function evaluate(
 ): Evaluation {
   const succeeded = conditions.every((condition) => holds(condition, judged(condition.range)));
   const changed = new Map<Key, KeyVersion>();
+  const grants: LeaseGrant[] = [];
   /** Deleted keys that a step before had written. */
   const ownDeleted = new Set<Key>();
   const now = (range: KeyRange): KeyVersion[] => {
@@ -79,8 +83,17 @@ export function evaluate(
     return all.toSorted((left, right) => (left.key < right.key ? -1 : 1));
   };
   const carryOut = (step: Step): StepResult => {
-    const range = step.type === 'put' ? { start: step.key, end: `${step.key}\0` } : step.range;
-    const versions = now(range);
+    const versions = now(rangeOfStep(step));
+    if (step.type === 'add') {
+      const { key, amount, ifNew } = step;
+      const [before] = versions;
+      const sum = sumOf(before?.value ?? null, amount);
+      const { lease = 0 } = before ?? ifNew ?? {};
+      if (before === undefined && ifNew !== undefined) grants.push(ifNew);
+      if (typeof sum === 'number') {
+        changed.set(key, nextVersion(before, key, toDecimal(sum), lease, revision));
+      }
+    }
     if (step.type === 'put') {
       const { key, value, lease } = step;
       changed.set(key, nextVersion(versions[0], key, value, lease, revision));
@@ -107,7 +120,7 @@ export function evaluate(
     const isDeleted = changed.get(key)?.value === null;
     if (isDeleted && present(only(key)).length === 0) changed.delete(key);
   }
-  return { succeeded, results, changed };
+  return { succeeded, results, changed, grants };
 }
 
 function nextVersion(

@@ -2,7 +2,15 @@ import { Code } from '../common/codes.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
-import { answerAt, type KeyVersion, type LeaseId, type LeaseStatus } from '../common/ordered.js';
+import {
+  answerAt,
+  hasEnded,
+  type KeyVersion,
+  type LeaseGrant,
+  type LeaseId,
+  type LeaseStatus,
+} from '../common/ordered.js';
+import type { Entry } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from './ordered-log.js';
@@ -21,11 +29,6 @@ import type { SpaceWriter } from './space-writer.js';
 
 /** Leases that end one after the other while writes wait. */
 const ENDED_AT_ONCE = 64;
-
-/** Reason for users why a write that names the lease is refused. */
-export function hasEnded(lease: LeaseId): string {
-  return `lease ${lease} has ended, and the keys that it held are deleted`;
-}
 
 /** The leases of one namespace at the primary. */
 interface Table {
@@ -59,6 +62,13 @@ export class Leases {
     return !isRevoked && this.spaces.rows.newest(space, leaseRow(lease)) !== null;
   }
 
+  /** True if the lease is revoked or over, and its end is not committed yet. */
+  isEnding(space: Space, lease: LeaseId): boolean {
+    return (
+      !this.isThere(space, lease) && this.spaces.rows.committed(space, leaseRow(lease)) !== null
+    );
+  }
+
   /** Creates a lease, or renews it if it is there already. */
   grant(request: number, operation: Operation, space: Space, lease: LeaseId, ttlMs: number): void {
     const { rows } = this.spaces;
@@ -71,13 +81,27 @@ export class Leases {
       this.awaitEnd(request, operation, space, lease);
       return;
     }
+    const entry = this.create(operation, space, { lease, ttlMs });
+    this.log.awaits(entry.sequence, request, operation, 'written');
+  }
+
+  /**
+   * Grants a lease for the transaction that is logged next. It exists already if an earlier primary
+   * failed between the two entries; then its time begins anew.
+   */
+  provide(space: Space, grant: LeaseGrant): void {
+    const row = this.spaces.rows.leaseOf(space, grant.lease);
+    if (row === null) this.create(null, space, grant);
+    else this.start(space, grant.lease, row.ttlMs);
+  }
+
+  private create(operation: Operation | null, space: Space, { lease, ttlMs }: LeaseGrant): Entry {
     this.start(space, lease, ttlMs);
-    const { revision } = rows.stateOf(space, false);
+    const { revision } = this.spaces.rows.stateOf(space, false);
     const value = packLease({ ttlMs, heldBytes: 0, keys: 0, key: '' });
     const written = [{ key: leaseRow(lease), value }];
     const answer = answerAt(revision, { leases: [{ lease, ttlMs }] });
-    const entry = this.spaces.logRows(operation, space, written, answer);
-    this.log.awaits(entry.sequence, request, operation, 'written');
+    return this.spaces.logRows(operation, space, written, answer);
   }
 
   /**
@@ -115,9 +139,29 @@ export class Leases {
     return { lease, ttlMs };
   }
 
+  /** Answers with the state of a lease, without renewing it. Waits while it is being ended. */
+  timeToLive(request: number, operation: Operation, space: Space, lease: LeaseId): void {
+    if (this.isEnding(space, lease)) {
+      this.awaitEnd(request, operation, space, lease);
+      return;
+    }
+    const leases = [this.statusOf(space, lease) ?? { lease, ttlMs: 0 }];
+    const { revision } = this.spaces.rows.stateOf(space, true);
+    this.spaces.answer(request, space, answerAt(revision, { leases }));
+  }
+
+  /** Returns null unless the lease is committed and not being ended. */
+  private statusOf(space: Space, lease: LeaseId): LeaseStatus | null {
+    const row = this.spaces.rows.committed(space, leaseRow(lease));
+    if (row === null || !this.isThere(space, lease)) return null;
+    const { now } = this.host;
+    const { ttlMs, keys } = unpackLease(row);
+    const { endMs = now + ttlMs } = this.tableOf(space).timers.get(lease) ?? {};
+    return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
+  }
+
   /** Lists the leases with higher numbers than `after`, without those that are being ended. */
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
-    const { timers } = this.tableOf(space);
     this.reader.page(space, leaseRow(after), (rows, hasMore) => {
       const { host, log } = this;
       if (rows === null) {
@@ -129,15 +173,8 @@ export class Leases {
         return;
       }
       const own = rows.filter(({ name }) => name.startsWith(Row.lease));
-      const leases = own.flatMap(({ name }): LeaseStatus[] => {
-        const lease = leaseIn(name);
-        // The lease may have changed since the page was read.
-        const row = this.spaces.rows.committed(space, name);
-        if (row === null || !this.isThere(space, lease)) return [];
-        const { ttlMs, keys } = unpackLease(row);
-        const { endMs = host.now + ttlMs } = timers.get(lease) ?? {};
-        return [{ lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - host.now)), keys }];
-      });
+      // A lease may have changed since the page was read.
+      const leases = own.flatMap(({ name }) => this.statusOf(space, leaseIn(name)) ?? []);
       const last = own.at(-1);
       const isLast = !hasMore || last === undefined || own.length < rows.length;
       if (leases.length === 0 && !isLast) {

@@ -139,6 +139,10 @@ export class OrderedSpaces implements SpaceWriter {
         if (this.log.unleased(request, operation)) return;
         this.leases.list(request, operation, space, ordered.after);
         break;
+      case 'timeToLive':
+        if (this.log.unleased(request, operation)) return;
+        this.leases.timeToLive(request, operation, space, ordered.lease);
+        break;
       case 'compact':
         this.compact(request, operation, space, ordered.revision);
         break;

@@ -3,7 +3,7 @@ import { Code } from '../common/codes.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { ConditionalWrite } from '../common/operation.js';
-import type { Change, KeyVersion, LeaseId } from '../common/ordered.js';
+import { type Change, hasEnded, type KeyVersion, type LeaseId } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import {
   changesIn,
@@ -14,7 +14,6 @@ import {
 import { STAMP_BYTES } from '../protocol/stored-value.js';
 import { isOrdered, placedPart, plainKey } from '../view/namespace.js';
 import { versionAfter } from './key-operations.js';
-import { hasEnded } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import {
   APART,

@@ -1,9 +1,10 @@
-import type { Space } from './rows.js';
+import { newestRow, type Space } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
-import type { Operation } from '../common/operation.js';
+import { LOCK_LOST, type Operation } from '../common/operation.js';
 import {
   answerAt,
+  type HeldLock,
   type KeyRange,
   type KeyVersion,
   onlyKeyOf,
@@ -67,6 +68,11 @@ export class Transactions {
       this.host.parking.add(request, operation, log.id, Code.Unavailable, why, space.prefix);
       return;
     }
+    const { under } = transaction;
+    if (under !== undefined && this.isLost(request, operation, space, under)) {
+      spaces.release(space, request);
+      return;
+    }
     const base = this.baseOf(request, operation, space, transaction, isWrite);
     if (base === null) return;
     const evaluation = evaluate(transaction, base.present, base.revision + 1, base.compared);
@@ -77,6 +83,7 @@ export class Transactions {
       spaces.answer(request, space, answerAt(base.revision, answer));
       return;
     }
+    for (const grant of evaluation.grants) this.leases.provide(space, grant);
     const entry =
       changed.size > 0
         ? spaces.write(operation, space, Array.from(changed.values()), answer)
@@ -115,6 +122,21 @@ export class Transactions {
     });
   }
 
+  /**
+   * Returns true if the lock is lost, and refuses the transaction once that is committed. The
+   * refusal needs no entry, because a late copy of the request finds the lock lost, too (D4).
+   */
+  private isLost(request: number, operation: Operation, space: Space, lock: HeldLock): boolean {
+    const { host, log, spaces } = this;
+    if (spaces.rows.peek(space, lock.key, false)?.created === lock.created) return false;
+    const pending = spaces.rows.pendingAt(space, newestRow(lock.key));
+    if (pending > 0) log.awaits(pending, request, operation, 'again');
+    else if (!log.unleased(request, operation)) {
+      host.refuse(request, log.id, Code.LockLost, LOCK_LOST);
+    }
+    return true;
+  }
+
   /** Leaves out the replaced and deleted values that the client may not read. */
   private withoutSecrets(
     { identity, key: prefix }: Operation,
@@ -133,15 +155,16 @@ export class Transactions {
     operation: Operation,
     space: Space,
     { success, failure }: Transaction,
-    { succeeded, results, changed }: Evaluation,
+    { succeeded, results, changed, grants }: Evaluation,
   ): boolean {
     const bytes = loggedBytes(changed.values());
     let why = sizeOfResults(results) > LIMITS.getrBytes ? 'reads more than 3 MiB' : '';
     if (bytes > LIMITS.orderedBytes) why = `changes more than ${LIMITS.orderedKeys} keys or 3 MiB`;
     for (const step of succeeded ? success : failure) {
-      const lease = step.type === 'put' ? step.lease : 0;
+      const grant = step.type === 'add' ? grants.find((one) => one === step.ifNew) : undefined;
+      const lease = step.type === 'put' ? step.lease : (grant?.lease ?? 0);
       if (lease === 0) continue;
-      if (!this.leases.isThere(space, lease)) {
+      if (grant ? this.leases.isEnding(space, lease) : !this.leases.isThere(space, lease)) {
         this.leases.refuse(request, operation, space, lease);
         return true;
       }

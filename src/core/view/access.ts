@@ -1,7 +1,13 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { isScan, type Operation, OperationKind } from '../common/operation.js';
-import { type KeyRange, only, onlyKeyOf, type OrderedRequest } from '../common/ordered.js';
+import {
+  type KeyRange,
+  only,
+  onlyKeyOf,
+  type OrderedRequest,
+  rangeOfStep,
+} from '../common/ordered.js';
 import { isNamed, type Namespace, namespaceOf, plainKey, SPACE_BYTES } from './namespace.js';
 
 /** The numbers are those of `AccessRight` on the wire. Neither right includes the other. */
@@ -149,13 +155,16 @@ function forbiddenRange(
     case 'changes':
       return isFree(Right.Read, ordered.range) ? null : space + ordered.range.start;
     case 'transact': {
-      const { conditions, success, failure } = ordered;
+      const { conditions, success, failure, under } = ordered;
+      if (under !== undefined && !isFree(Right.Read, only(under.key))) return space + under.key;
       const read = conditions.find(({ range }) => !isFree(Right.Read, range));
       if (read !== undefined) return space + read.range.start;
       for (const step of [...success, ...failure]) {
-        const range = step.type === 'put' ? only(step.key) : step.range;
+        const range = rangeOfStep(step);
         const right = step.type === 'read' ? Right.Read : Right.Write;
         if (!isFree(right, range)) return space + range.start;
+        // The answer shows the value.
+        if (step.type === 'add' && !isFree(Right.Read, range)) return space + range.start;
       }
       return null;
     }
@@ -166,6 +175,7 @@ function forbiddenRange(
     // The number of a lease is its secret.
     case 'grant':
     case 'renew':
+    case 'timeToLive':
     case 'revoke': {
       const namespace = namespaceOf(space);
       const isWriter = grants.some(

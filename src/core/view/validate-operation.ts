@@ -11,7 +11,7 @@ import {
   sizeOf,
 } from '../common/operation.js';
 import { isNamed, isOrdered, plainKey, SPACE_BYTES } from './namespace.js';
-import { type OrderedRequest, type Step } from '../common/ordered.js';
+import { type OrderedRequest, type Step, writesIn } from '../common/ordered.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import type { View } from './view.js';
@@ -151,7 +151,7 @@ export function changesNamespace(ordered: OrderedRequest): boolean {
 }
 
 function stepsObjection(steps: readonly Step[]): { code: Code; detail: string } | null {
-  const puts = steps.filter((step) => step.type === 'put');
+  const puts = writesIn(steps);
   const keys = new Set<string>();
   for (const { key, value } of puts) {
     const problem = keyObjection(key) ?? valueObjection(value);

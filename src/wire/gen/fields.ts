@@ -181,10 +181,16 @@ export const FIELDS = {
     value: [2, 'bytes'],
     lease: [3, 'uint64'],
   },
+  OrderedAdd: {
+    key: [1, 'bytes'],
+    amount: [2, 'sint64'],
+    ifNew: [3, 'LeaseGrant'],
+  },
   OrderedStep: {
     read: [1, 'KeyRange'],
     put: [2, 'OrderedPut'],
     delete: [3, 'KeyRange'],
+    add: [4, 'OrderedAdd'],
   },
   OrderedRead: {
     range: [1, 'KeyRange'],
@@ -194,10 +200,15 @@ export const FIELDS = {
     keysOnly: [5, 'bool'],
     countOnly: [6, 'bool'],
   },
+  HeldLock: {
+    key: [1, 'bytes'],
+    created: [2, 'uint64'],
+  },
   OrderedTransaction: {
     conditions: [1, 'Comparison', 'repeated'],
     success: [2, 'OrderedStep', 'repeated'],
     failure: [3, 'OrderedStep', 'repeated'],
+    under: [4, 'HeldLock'],
   },
   OrderedWatch: {
     range: [1, 'KeyRange'],
@@ -230,6 +241,7 @@ export const FIELDS = {
     compact: [7, 'uint64'],
     leases: [8, 'uint64'],
     follow: [9, 'HashedWatch'],
+    timeToLive: [10, 'uint64'],
   },
   StepResult: {
     versions: [1, 'KeyVersion', 'repeated'],

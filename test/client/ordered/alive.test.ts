@@ -18,3 +18,20 @@ test('a lease keeps the process running until its end is told', async () => {
   await lease.revoke();
   expect(timers()).toBe(before);
 });
+
+test('all clients share one timer, which keeps the process running until the last is closed', async () => {
+  const ask = () => Promise.resolve({ ...answerAt(1), hasMore: false });
+  const never = () => new Promise<never>(() => undefined);
+  const closes: (() => void)[] = [];
+  const spaces = ['a', 'b'].map(
+    (name) => new OrderedNamespace(ask, never, 5000, name, never, (close) => closes.push(close)),
+  );
+  const before = timers();
+  const leases = await Promise.all(spaces.map((space) => space.lease(60_000)));
+  for (const close of closes) {
+    expect(timers()).toBe(before + 1);
+    close();
+  }
+  expect(timers()).toBe(before);
+  for (const lease of leases) await lease.revoke();
+});

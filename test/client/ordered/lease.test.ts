@@ -19,13 +19,15 @@ const answers: Renew = (leases) =>
 const isAway = (): Promise<never> => Promise.reject(KvsError.ofCode(Code.Unavailable, 'away'));
 
 /** Returns a function that begins leases which are renewed together. */
-function leasesWith(renew: Renew): (id?: LeaseId, ttlMs?: number) => Lease {
-  const renewals = new LeaseRenewals(renew);
+function leasesWith(
+  renew: Renew,
+  renewals = new LeaseRenewals(),
+): (id?: LeaseId, ttlMs?: number) => Lease {
   return (id = 1, ttlMs = TTL_MS) => {
     const time = new LeaseTime(id, ttlMs, momentNow());
-    renewals.add(time);
+    renewals.add(renew, time);
     return new Lease(time, () => {
-      renewals.remove(time);
+      renewals.remove(renew, time);
       return Promise.resolve();
     });
   };
@@ -146,4 +148,19 @@ test('without a server, `await using` ends without an error', async () => {
   const lease = new Lease(new LeaseTime(1, TTL_MS, momentNow()), isAway);
   await lease[Symbol.asyncDispose]();
   expect(lease.held).toBe(false);
+});
+
+test('a namespace that does not answer does not delay the renewals of another one', async () => {
+  const renewals = new LeaseRenewals();
+  const silent = leasesWith(() => new Promise(() => undefined), renewals)();
+  const other = leasesWith(answers, renewals)();
+  await jest.advanceTimersByTimeAsync(2 * TTL_MS);
+  expect([silent.held, other.held]).toEqual([false, true]);
+});
+
+test('an abandoned lease is not renewed', async () => {
+  const renew = jest.fn(answers);
+  leasesWith(renew)().abandon();
+  await jest.advanceTimersByTimeAsync(TTL_MS);
+  expect(renew).not.toHaveBeenCalled();
 });

@@ -108,3 +108,20 @@ test('a replaced value that was too large for the answer is read from the histor
   expect(value?.changes[1]).not.toHaveProperty('previous');
   expect(requests.at(-1)).toMatchObject({ type: 'read', options: { revision: 8 } });
 });
+
+test.each<object>([
+  { exists: true },
+  { prefix: 'a' },
+  { key: 'a', prefix: 'a', exists: true },
+  { key: 'a', writes: {} },
+  { key: 'a', writes: { less: undefined } },
+  { key: 'a', value: { less: 1 } },
+])('the condition %j is refused', async (condition) => {
+  const outcome = answering().space.transact({ if: [condition], do: [] });
+  await expect(outcome).rejects.toMatchObject({ code: 'INVALID' });
+});
+
+test('the error for a duration without its unit names the option', async () => {
+  const sum = answering().space.add('n', 1, { ttlIfNew: 1000 } as object);
+  await expect(sum).rejects.toMatchObject({ hint: expect.stringContaining('`ttlIfNewMs`') });
+});

@@ -107,3 +107,13 @@ test('a list has the time that is left and the number of keys', () => {
   ]);
   expect(list(2)).toEqual([[300, true, 5]]);
 });
+
+test('a query of the time to live does not renew the lease', () => {
+  const cluster = ordered();
+  const query = () => cluster.run(1, asked({ type: 'timeToLive', lease: LEASE }))?.ordered?.leases;
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 1000 }));
+  cluster.pass(600);
+  expect(query()).toEqual([{ lease: LEASE, ttlMs: 1000, remainingMs: 400, keys: 0 }]);
+  cluster.pass(600);
+  expect(query()).toEqual([{ lease: LEASE, ttlMs: 0 }]);
+});

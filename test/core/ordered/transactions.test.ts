@@ -91,3 +91,32 @@ test('a full disk takes deletes, and no values', () => {
   const deleted = answerOf(cluster, 1, asked(transaction([{ type: 'delete', range: ALL }])));
   expect(deleted?.code).toBe(Code.Ok);
 });
+
+test('under a lost lock neither branch runs, and the refusal waits until the loss is committed', () => {
+  const cluster = ordered();
+  cluster.run(1, asked(transaction([put('lock', '')])));
+  const request = {
+    type: 'transact',
+    conditions: [absent('a')],
+    success: [put('a', '1')],
+    failure: [put('b', '1')],
+    under: { key: 'lock', created: 1 },
+  } as const;
+  const early = asked(request);
+  expect(cluster.run(1, early)?.ordered?.succeeded).toBe(true);
+  cluster.lost = ({ message }) => message.type === 'prepare';
+  cluster.submit(
+    1,
+    asked(transaction([{ type: 'delete', range: { start: 'lock', end: 'lock\0' } }])),
+  );
+  const late = cluster.submit(1, asked(request));
+  cluster.pass(200);
+  expect(cluster.results.get(late)).toBeUndefined();
+  cluster.lost = () => false;
+  cluster.pass(3000);
+  expect(cluster.results.get(late)?.code).toBe(Code.LockLost);
+  expect(answerOf(cluster, 1, early)?.ordered?.succeeded).toBe(true);
+  cluster.run(1, asked(transaction([put('lock', 'of another holder')])));
+  expect(cluster.run(1, asked(request))?.code).toBe(Code.LockLost);
+  expect(keysOf(cluster.run(1, asked(read())))).toEqual(['a', 'lock']);
+});

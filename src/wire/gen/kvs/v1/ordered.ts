@@ -69,11 +69,24 @@ export interface OrderedPut {
   lease: number;
 }
 
+/**
+ * Adds to a value that is decimal text; an absent key counts as 0. The result of the step is the
+ * version before it. The step changes nothing if that value or the sum is not a whole number from
+ * -(2^53 - 1) to 2^53 - 1.
+ */
+export interface OrderedAdd {
+  key: Buffer;
+  amount: number;
+  /** If the step creates the key, this lease is granted and holds it. An existing key keeps its lease. */
+  ifNew: LeaseGrant | undefined;
+}
+
 export interface OrderedStep {
   step:
     | { $case: "read"; value: KeyRange }
     | { $case: "put"; value: OrderedPut }
     | { $case: "delete"; value: KeyRange }
+    | { $case: "add"; value: OrderedAdd }
     | undefined;
 }
 
@@ -89,11 +102,19 @@ export interface OrderedRead {
   countOnly: boolean;
 }
 
+/** A lock is held as long as its key has this create revision. */
+export interface HeldLock {
+  key: Buffer;
+  created: number;
+}
+
 /** Carries out `success` if all conditions hold, else `failure`, in one step. */
 export interface OrderedTransaction {
   conditions: Comparison[];
   success: OrderedStep[];
   failure: OrderedStep[];
+  /** If this lock of the namespace is lost, the transaction is refused and neither branch runs. */
+  under: HeldLock | undefined;
 }
 
 /** The transactions after a revision that changed keys of the range. Waits for the first one. */
@@ -152,6 +173,9 @@ export interface OrderedRequest {
     /** Lists the leases with higher numbers than this one. */
     { $case: "leases"; value: number }
     | { $case: "follow"; value: HashedWatch }
+    | //
+    /** Returns the state of this lease, without renewing it. */
+    { $case: "timeToLive"; value: number }
     | undefined;
 }
 
@@ -175,7 +199,7 @@ export interface LeaseStatus {
   lease: number;
   /** Time to live; 0: the lease has ended. */
   ttlMs: number;
-  /** Only in a list of leases: the time that is left, and the number of keys that the lease holds. */
+  /** Only for `leases` and `time_to_live`: the time that is left, and the number of keys that the lease holds. */
   remainingMs: number;
   keys: number;
 }
@@ -574,6 +598,87 @@ export const OrderedPut: MessageFns<OrderedPut> = {
   },
 };
 
+function createBaseOrderedAdd(): OrderedAdd {
+  return { key: Buffer.alloc(0), amount: 0, ifNew: undefined };
+}
+
+export const OrderedAdd: MessageFns<OrderedAdd> = {
+  encode(message: OrderedAdd, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key.length !== 0) {
+      writer.uint32(10).bytes(message.key);
+    }
+    if (message.amount !== 0) {
+      writer.uint32(16).sint64(message.amount);
+    }
+    if (message.ifNew !== undefined) {
+      LeaseGrant.encode(message.ifNew, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): OrderedAdd {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseOrderedAdd();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.amount = longToNumber(reader.sint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.ifNew = LeaseGrant.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<OrderedAdd>): OrderedAdd {
+    return OrderedAdd.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<OrderedAdd>): OrderedAdd {
+    const message = createBaseOrderedAdd();
+    message.key = object.key ?? Buffer.alloc(0);
+    message.amount = object.amount ?? 0;
+    message.ifNew = (object.ifNew !== undefined && object.ifNew !== null)
+      ? LeaseGrant.fromPartial(object.ifNew)
+      : undefined;
+    return message;
+  },
+};
+
 function createBaseOrderedStep(): OrderedStep {
   return { step: undefined };
 }
@@ -589,6 +694,9 @@ export const OrderedStep: MessageFns<OrderedStep> = {
         break;
       case "delete":
         KeyRange.encode(message.step.value, writer.uint32(26).fork()).join();
+        break;
+      case "add":
+        OrderedAdd.encode(message.step.value, writer.uint32(34).fork()).join();
         break;
     }
     return writer;
@@ -631,6 +739,14 @@ export const OrderedStep: MessageFns<OrderedStep> = {
             message.step = { $case: "delete", value: KeyRange.decode(reader, reader.uint32()) };
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.step = { $case: "add", value: OrderedAdd.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -664,6 +780,12 @@ export const OrderedStep: MessageFns<OrderedStep> = {
       case "delete": {
         if (object.step?.value !== undefined && object.step?.value !== null) {
           message.step = { $case: "delete", value: KeyRange.fromPartial(object.step.value) };
+        }
+        break;
+      }
+      case "add": {
+        if (object.step?.value !== undefined && object.step?.value !== null) {
+          message.step = { $case: "add", value: OrderedAdd.fromPartial(object.step.value) };
         }
         break;
       }
@@ -789,8 +911,75 @@ export const OrderedRead: MessageFns<OrderedRead> = {
   },
 };
 
+function createBaseHeldLock(): HeldLock {
+  return { key: Buffer.alloc(0), created: 0 };
+}
+
+export const HeldLock: MessageFns<HeldLock> = {
+  encode(message: HeldLock, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key.length !== 0) {
+      writer.uint32(10).bytes(message.key);
+    }
+    if (message.created !== 0) {
+      writer.uint32(16).uint64(message.created);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): HeldLock {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseHeldLock();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.created = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<HeldLock>): HeldLock {
+    return HeldLock.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HeldLock>): HeldLock {
+    const message = createBaseHeldLock();
+    message.key = object.key ?? Buffer.alloc(0);
+    message.created = object.created ?? 0;
+    return message;
+  },
+};
+
 function createBaseOrderedTransaction(): OrderedTransaction {
-  return { conditions: [], success: [], failure: [] };
+  return { conditions: [], success: [], failure: [], under: undefined };
 }
 
 export const OrderedTransaction: MessageFns<OrderedTransaction> = {
@@ -803,6 +992,9 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     }
     for (const v of message.failure) {
       OrderedStep.encode(v!, writer.uint32(26).fork()).join();
+    }
+    if (message.under !== undefined) {
+      HeldLock.encode(message.under, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -844,6 +1036,14 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
             message.failure.push(OrderedStep.decode(reader, reader.uint32()));
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.under = HeldLock.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -864,6 +1064,9 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     message.conditions = object.conditions?.map((e) => Comparison.fromPartial(e)) || [];
     message.success = object.success?.map((e) => OrderedStep.fromPartial(e)) || [];
     message.failure = object.failure?.map((e) => OrderedStep.fromPartial(e)) || [];
+    message.under = (object.under !== undefined && object.under !== null)
+      ? HeldLock.fromPartial(object.under)
+      : undefined;
     return message;
   },
 };
@@ -1248,6 +1451,9 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
       case "follow":
         HashedWatch.encode(message.request.value, writer.uint32(74).fork()).join();
         break;
+      case "timeToLive":
+        writer.uint32(80).uint64(message.request.value);
+        break;
     }
     return writer;
   },
@@ -1337,6 +1543,14 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
             message.request = { $case: "follow", value: HashedWatch.decode(reader, reader.uint32()) };
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.request = { $case: "timeToLive", value: longToNumber(reader.uint64()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1406,6 +1620,12 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
       case "follow": {
         if (object.request?.value !== undefined && object.request?.value !== null) {
           message.request = { $case: "follow", value: HashedWatch.fromPartial(object.request.value) };
+        }
+        break;
+      }
+      case "timeToLive": {
+        if (object.request?.value !== undefined && object.request?.value !== null) {
+          message.request = { $case: "timeToLive", value: object.request.value };
         }
         break;
       }

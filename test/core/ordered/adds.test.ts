@@ -1,0 +1,69 @@
+// Counters of ordered namespaces.
+import { expect, test } from '@jest/globals';
+
+import { toText } from '../../../src/checkers/history.js';
+import type { Operation } from '../../../src/core/common/operation.js';
+import type { Cluster } from '../cluster.js';
+import { rowOf, viewOf } from '../views.js';
+import { answerOf, asked, ordered, put, read, transaction } from './namespace.js';
+
+function add(lease: number): Operation {
+  return asked(transaction([{ type: 'add', key: 'n', amount: 2, ifNew: { lease, ttlMs: 3000 } }]));
+}
+
+/** Returns the value and the lease of the counter. */
+function counter(cluster: Cluster, at = 1): unknown[] {
+  const [found] = answerOf(cluster, at, asked(read()))!.ordered!.results[0]!.versions;
+  return found === undefined ? [] : [toText(found.value), found.lease];
+}
+
+test('the first of concurrent adds sets the expiry, and later ones do not move it', () => {
+  const cluster = ordered();
+  for (const lease of [1, 2, 3]) cluster.submit(1, add(lease));
+  cluster.pass(2500);
+  cluster.run(1, add(4));
+  expect(counter(cluster)).toEqual(['8', 1]);
+  const listed = answerOf(cluster, 1, asked({ type: 'leases', after: 0 }));
+  expect(listed?.ordered?.leases).toMatchObject([{ lease: 1, keys: 1 }]);
+  cluster.pass(600);
+  expect(counter(cluster)).toEqual([]);
+  cluster.run(1, add(5));
+  expect(counter(cluster)).toEqual(['2', 5]);
+});
+
+test('after a fail-over, retries get their first answers and the counter still expires', () => {
+  const cluster = ordered();
+  const adds = [add(1), add(2)];
+  const answers = adds.map((one) => answerOf(cluster, 1, one)?.ordered);
+  const { namespaces } = cluster.node(1).machine.view;
+  cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
+  cluster.pass(1000);
+  expect(adds.map((one) => answerOf(cluster, 2, one)?.ordered)).toEqual(answers);
+  expect(counter(cluster, 2)).toEqual(['4', 1]);
+  cluster.pass(3500);
+  expect(counter(cluster, 2)).toEqual([]);
+});
+
+test('an add does not give its key a lease that is being ended', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: 1, ttlMs: 60_000 }));
+  cluster.submit(1, asked({ type: 'revoke', lease: 1 }));
+  answerOf(cluster, 1, add(1));
+  expect(counter(cluster)).toEqual(['2', 1]);
+  cluster.pass(3500);
+  expect(counter(cluster)).toEqual([]);
+});
+
+test.each(['text', String(2 ** 53 - 1)])(
+  'an add to %s and its late copy change nothing',
+  (value) => {
+    const cluster = ordered();
+    cluster.run(1, asked(transaction([put('n', value)])));
+    const late = add(1);
+    cluster.run(1, late);
+    expect(counter(cluster)).toEqual([value, 0]);
+    cluster.run(1, asked(transaction([put('n', '1')])));
+    answerOf(cluster, 1, late);
+    expect(counter(cluster)).toEqual(['1', 0]);
+  },
+);
