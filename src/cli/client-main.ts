@@ -11,6 +11,7 @@ import { addCertCommands } from './commands/cert.js';
 import { addClusterCommands } from './commands/cluster.js';
 import { addKeyCommands } from './commands/keys.js';
 import { addOrderedCommands } from './commands/ordered.js';
+import { addTransactionCommand } from './commands/txn.js';
 import { addWatchCommand } from './commands/watch.js';
 import { addRebalanceCommands } from './commands/rebalance.js';
 import { addNamespaceCommands } from './commands/namespaces.js';
@@ -95,6 +96,7 @@ export function addCommands(program: Command, surroundings: Surroundings): Sessi
   addKeyCommands(program, session);
   addBulkCommands(program, session);
   addWatchCommand(program, session);
+  addTransactionCommand(program, session);
   addOrderedCommands(program, session);
   addBackupCommands(program, session);
   addClusterCommands(program, session);

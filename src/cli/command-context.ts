@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream';
 
 import type { Command } from 'commander';
 
-import type { Bytes, ClientOptions, KvsClient } from '../client/index.js';
+import type { Bytes, ClientOptions, KvsClient, OrderedNamespace } from '../client/index.js';
 import type { Trial } from '../client/trial.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
@@ -121,6 +121,16 @@ export class Session {
     await this.withClient(async (client) => {
       await use(namespace === undefined ? client : await client.namespace(namespace));
     });
+  }
+
+  /** Passes on the ordered namespace of `--namespace`. */
+  async withOrdered(use: (space: OrderedNamespace) => Promise<void>): Promise<void> {
+    const { namespace } = this;
+    if (namespace === undefined) {
+      const hint = 'name it with --namespace or KVS_NAMESPACE';
+      throw CommandError.usage('this command needs an ordered namespace', hint);
+    }
+    await this.withClient(async (client) => use(await client.ordered(namespace)));
   }
 
   /** Returns a value argument, or all of standard input for `-`. */

@@ -46,6 +46,11 @@ export function wholeNumber(least: number, most: number): (text: string) => numb
   };
 }
 
+/** Collects the values of an option that may be repeated. */
+export function gather(text: string, before: string[] | undefined): string[] {
+  return [...(before ?? []), text];
+}
+
 /** Parses a number that `add` adds. */
 export function parseAmount(text: string): number {
   const number = /^-?\d+$/.test(text) ? Number(text) : Number.NaN;

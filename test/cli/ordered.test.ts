@@ -1,7 +1,8 @@
 // Commands on ordered namespaces: what they send, print and run.
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import type { KvsClient, Lock, OrderedNamespace, View } from '../../src/client/index.js';
+import { ended } from '../../src/client/ordered/lease.js';
 import type { Surroundings } from '../../src/cli/command-context.js';
 import { type Fakes, kvsClient, type Told } from './support.js';
 
@@ -13,6 +14,11 @@ const HOST = {
   created: 3,
   modified: 3,
 };
+
+/** Returns a method that records its calls. */
+function resolving(result?: unknown) {
+  return jest.fn<(...call: unknown[]) => Promise<unknown>>(() => Promise.resolve(result));
+}
 
 type Fake = { readonly [Name in keyof OrderedNamespace]?: unknown };
 
@@ -241,5 +247,141 @@ test('lease list', async () => {
   const told = await inConfig(['lease', 'list'], { leases });
   expect(told.stdout).toBe('  ID  TTL  REMAINING  KEYS\n4711  10s  8s            2\n');
   const json = await inConfig(['lease', 'list', '-o', 'json'], { leases });
-  expect(linesOf(json)).toEqual([{ id: '4711', ttl_ms: 10_000, remaining_ms: 7500, keys: 2 }]);
+  expect(linesOf(json)).toEqual([
+    { id: '4711', ttl: 10, ttl_ms: 10_000, remaining: 7.5, remaining_ms: 7500, keys: 2 },
+  ]);
+});
+
+describe('one lease', () => {
+  const leaseWith = (signal = new AbortController().signal) => {
+    return { id: 7, ttlMs: 10_000, signal, revoke: resolving(), abandon: jest.fn() };
+  };
+
+  test('grant does not go on renewing it', async () => {
+    const lease = leaseWith();
+    const told = await inConfig(['lease', 'grant', '10s'], { lease: resolving(lease) });
+    expect(told.stdout).toBe('7\n');
+    expect(lease.abandon).toHaveBeenCalled();
+  });
+
+  test('revoke', async () => {
+    const lease = leaseWith();
+    const resumeLease = resolving(lease);
+    const told = await inConfig(['lease', 'revoke', '7'], { resumeLease });
+    expect(told).toMatchObject({ code: 0, stdout: 'lease 7 revoked\n' });
+    expect(resumeLease).toHaveBeenCalledWith(7);
+    expect(lease.revoke).toHaveBeenCalled();
+  });
+
+  test('keep-alive renews it until Ctrl-C, and does not revoke it', async () => {
+    const lease = leaseWith();
+    const interrupt = new AbortController();
+    setImmediate(() => interrupt.abort());
+    const space = { resumeLease: resolving(lease) };
+    const told = await inConfig(['lease', 'keep-alive', '7'], space, {
+      interrupted: interrupt.signal,
+    });
+    expect(told).toMatchObject({ code: 130, stdout: 'lease 7 is renewed for 10s at a time\n' });
+    expect(lease.abandon).toHaveBeenCalled();
+    expect(lease.revoke).not.toHaveBeenCalled();
+  });
+
+  test('keep-alive fails when it ends', async () => {
+    const resumeLease = resolving(leaseWith(AbortSignal.abort(ended())));
+    expect((await inConfig(['lease', 'keep-alive', '7'], { resumeLease })).code).toBe(4);
+  });
+
+  test('ttl', async () => {
+    const argv = ['lease', 'ttl', '7', '-o', 'json'];
+    const timeToLive = resolving({ id: 7, ttlMs: 2000, remainingMs: 500, keys: 1 });
+    expect(linesOf(await inConfig(argv, { timeToLive }))).toMatchObject([
+      { ttl: 2, remaining: 0.5 },
+    ]);
+    expect((await inConfig(argv, { timeToLive: resolving(null) })).code).toBe(4);
+  });
+});
+
+test.each([
+  ['add n 2 --ttl-if-new 1s', 'add', ['n', 2, { ttlIfNewMs: 1000 }]],
+  ['compact 5', 'compact', [5]],
+  ['lock a --holders 3 make', 'lock', ['a', { holders: 3 }]],
+  ['elect a me --ttl 1s make', 'campaign', ['a', 'me', { ttlMs: 1000 }]],
+])('%s calls %s', async (line, name, call) => {
+  const method = resolving({ held: true, [Symbol.asyncDispose]: resolving() });
+  expect((await inConfig(line.split(' '), { [name]: method })).code).toBe(0);
+  expect(method.mock.calls).toMatchObject([call]);
+});
+
+describe('elect', () => {
+  test.each([
+    ['Ctrl-C', new AbortController().signal, AbortSignal.abort(), 130],
+    ['the end of its lease', AbortSignal.abort(), new AbortController().signal, 6],
+  ])('the winner resigns after %s', async (_, signal, interrupted, code) => {
+    const resign = resolving();
+    const campaign = resolving({ signal, [Symbol.asyncDispose]: resign });
+    const told = await inConfig(['elect', 'a', 'me'], { campaign }, { interrupted });
+    expect(told).toMatchObject({ code, stdout: 'me\n' });
+    expect(resign).toHaveBeenCalled();
+  });
+
+  test('--listen prints each winner', async () => {
+    const told = await inConfig(['elect', '-l', 'a'], { observe: () => [PORT, null, HOST] });
+    expect(told.stdout).toBe('81\n\nh\n');
+    expect((await inConfig(['elect', 'a'], {})).code).toBe(2);
+  });
+});
+
+describe('txn', () => {
+  test('it reads and prints as etcdctl does', async () => {
+    const transact = resolving({ succeeded: true, revision: 4, results: [[], [HOST], [PORT]] });
+    const stdin = `mod("a") > "0"
+value("a", "b") != "x y"
+create("w/") = 0 --prefix
+
+put a "--prefix" --lease=7
+del w/ --prefix
+get a z
+
+get 'a b'
+
+`;
+    const told = await inConfig(['txn'], { transact }, { stdin });
+    expect(told).toMatchObject({ code: 0, stdout: 'SUCCESS\n\nOK\n\n1\n\nport\n81\n' });
+    expect(transact).toHaveBeenCalledWith({
+      if: [
+        { key: 'a', modified: { greater: 0 } },
+        { start: 'a', end: 'b', value: { not: 'x y' } },
+        { prefix: 'w/', created: 0 },
+      ],
+      do: [
+        { set: 'a', value: '--prefix', lease: 7 },
+        { deleteAll: { prefix: 'w/' } },
+        { read: { start: 'a', end: 'z' } },
+      ],
+      else: [{ get: 'a b' }],
+    });
+  });
+
+  test.each([
+    ['get a', 4],
+    ['del a', 0],
+  ])('after --else %s the exit code is %d', async (step, code) => {
+    const transact = resolving({ succeeded: false, revision: 4, results: [[PORT]] });
+    const told = await inConfig(['txn', '--else', step, '-o', 'json'], { transact });
+    expect(told.code).toBe(code);
+    expect(linesOf(told)).toMatchObject([{ succeeded: false, results: [[{ version: '2' }]] }]);
+  });
+
+  test.each([
+    '',
+    'mod("a") >= 1',
+    'value("a") >=1',
+    'mod("a") = x',
+    '\nput a',
+    '\nput a "b',
+    '\ndel a --prefx',
+    '\n\n\nget a',
+  ])('%j is refused before connecting', async (stdin) => {
+    expect(await inConfig(['txn'], {}, { stdin })).toMatchObject({ code: 2, targets: [] });
+  });
 });

@@ -24,11 +24,11 @@ function commandsIn(page: string): string[] {
   );
 }
 
-test.each(['README.md', 'docs/namespaces.md', 'docs/ordered.md'])(
+test.each(['README.md', 'docs/namespaces.md and docs/command-line.md', 'docs/ordered.md'])(
   'the commands in %s work',
-  async (page) => {
+  async (pages) => {
     const cluster = await startCluster(3);
-    const commands = commandsIn(page);
+    const commands = pages.split(' and ').flatMap(commandsIn);
     expect(commands.length).toBeGreaterThan(5);
     const client = `kvs-client() { "${process.execPath}" "${join(root, 'bin/kvs-client.js')}" "$@"; }`;
     const script = [client, 'set -e', ...commands].join('\n');

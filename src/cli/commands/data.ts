@@ -5,7 +5,7 @@ import { withKeys } from './namespaces.js';
 import { CommandError, Exit, type Failure, failureOf } from '../exit-code.js';
 import { atRevision } from './keys.js';
 import { refuseUnlessOrdered, revisionField } from '../ordered-keys.js';
-import { parseAmount, parseDuration, parseVersion, wholeNumber } from '../options.js';
+import { gather, parseAmount, parseDuration, parseVersion, wholeNumber } from '../options.js';
 import { bytesField, plural, printable } from '../output.js';
 import type { Session } from '../command-context.js';
 
@@ -139,10 +139,6 @@ function ifVersion(): Option {
   )
     .argParser(parseVersion)
     .conflicts('session');
-}
-
-function gather(text: string, before: string[] | undefined): string[] {
-  return [...(before ?? []), text];
 }
 
 function keysFrom(session: Session, keys: readonly string[]): Bytes[] {

@@ -1,46 +1,100 @@
+import { once } from 'node:events';
+
 import { type Command, Option } from 'commander';
 
-import type { KvsClient, Lease, OrderedNamespace, OrderedValue } from '../../client/index.js';
+import type {
+  KvsClient,
+  Lease,
+  ListedLease,
+  Lock,
+  LockOptions,
+  OrderedValue,
+} from '../../client/index.js';
+import { ended } from '../../client/ordered/lease.js';
 import { lockNameIn, LOCKS } from '../../client/ordered/lock.js';
 import { LOCK_SPACE } from '../../client/ordered/ordered-spaces.js';
+import { hasEnded } from '../../core/common/ordered.js';
 import type { Session } from '../command-context.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { unlessEnded } from '../run-program.js';
 import { bytesField, count, durationText, printable, table } from '../output.js';
 
-const parseLease = wholeNumber(1, Number.MAX_SAFE_INTEGER);
+const parsePositive = wholeNumber(1, Number.MAX_SAFE_INTEGER);
 
 interface LockCommandOptions {
   /** In ms. */
   readonly ttl?: number;
   /** In ms. */
   readonly wait?: number;
+  readonly holders?: number;
+  readonly listen?: boolean;
 }
 
-/** Adds `lock` and `lease`, which need an ordered namespace. */
+/** Waits for a lock, or until `ends` is aborted. */
+type Take = (client: KvsClient, ends: AbortSignal) => Promise<Lock>;
+
+/** Adds `lock`, `elect`, `lease` and `compact`, which need an ordered namespace. */
 export function addOrderedCommands(program: Command, session: Session): void {
   addLockCommands(program, session);
+  addElectCommand(program, session);
   addLeaseCommands(program, session);
+  program
+    .command('compact')
+    .alias('compaction')
+    .description('drop the history of an ordered namespace before a revision')
+    .argument('<revision>', 'the oldest one that can still be read', parsePositive)
+    .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config compact 1200')
+    .action((revision: number) =>
+      session.withOrdered(async (space) => {
+        await space.compact(revision);
+        const text = `the history before revision ${revision} is dropped`;
+        await session.output.result({ revision: String(revision), compacted: true }, text);
+      }),
+    );
+}
+
+function addElectCommand(program: Command, session: Session): void {
+  withWaitOptions(program.command('elect'))
+    .description('win an election and hold it until Ctrl-C, or observe its winners')
+    .argument('<name>')
+    .argument('[value]', 'what observers see, such as an address')
+    .argument('[command...]', 'after --: run this as `lock` does, and resign when it ends')
+    .addOption(
+      new Option(
+        '-l, --listen',
+        'print the value of each winner, or an empty line for none',
+      ).conflicts(['ttl', 'wait']),
+    )
+    .addHelpText(
+      'after',
+      '\nExample:\n  $ kvs-client elect scheduler 10.0.0.7\n' +
+        '  $ kvs-client elect --listen scheduler',
+    )
+    .action(
+      (name: string, value: string | undefined, command: string[], options: LockCommandOptions) => {
+        if ((value === undefined) !== (options.listen === true)) {
+          throw CommandError.usage('elect takes either a value or --listen', 'give one of the two');
+        }
+        if (value === undefined) return observe(session, name);
+        const take: Take = (client, ends) =>
+          client.campaign(name, value, lockOptions(session, options, ends));
+        return command.length > 0
+          ? runWithLock(session, command, take)
+          : lead(session, name, value, take);
+      },
+    );
 }
 
 function addLockCommands(program: Command, session: Session): void {
-  const lock = program
-    .command('lock')
+  const lock = withWaitOptions(program.command('lock'))
     .description('run a command while holding a lock, and exit with its code')
     .argument('<name>')
     .argument('<command...>', 'the command, after --; KVS_LOCK_TOKEN has the fencing token')
-    .addOption(
-      new Option(
-        '--ttl <duration>',
-        'time after which the lock of a machine that vanished ends; default: 10s',
-      ).argParser(parseDuration),
-    )
-    .addOption(
-      new Option(
-        '--wait <duration>',
-        'longest wait for the lock; 0: only if it is free. Default: no limit',
-      ).argParser((text) => (/^0(?:ms|s|m|h|d)?$/.test(text) ? 0 : parseDuration(text))),
+    .option(
+      '--holders <number>',
+      'make it a semaphore: this many commands run at once. All must name the same number',
+      parsePositive,
     )
     .addHelpText(
       'after',
@@ -49,7 +103,9 @@ function addLockCommands(program: Command, session: Session): void {
         '`locks`, which an administrator creates with the first lock.',
     )
     .action((name: string, command: string[], options: LockCommandOptions) =>
-      runWithLock(session, name, command, options),
+      runWithLock(session, command, (client, ends) =>
+        client.lock(name, lockOptions(session, options, ends)),
+      ),
     );
   lock
     .command('list')
@@ -68,60 +124,118 @@ function addLeaseCommands(program: Command, session: Session): void {
     .argument('<duration>', 'time after which it ends, such as 30s', parseDuration)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease grant 30s')
     .action((ttlMs: number) =>
-      withOrdered(session, async (space) => tellLease(session, await space.lease(ttlMs))),
+      session.withOrdered(async (space) => tellLease(session, await space.lease(ttlMs))),
     );
   lease
     .command('list')
     .description('list the leases, with the time that is left and the number of keys')
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease list')
-    .action(() => listLeases(session));
+    .action(() => session.withOrdered((space) => listLeases(session, space.leases())));
+  lease
+    .command('ttl')
+    .alias('timetolive')
+    .description('show the time that is left of a lease, without renewing it')
+    .argument('<lease>', 'its number', parsePositive)
+    .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease ttl 4711')
+    .action((id: number) =>
+      session.withOrdered(async (space) => {
+        const found = await space.timeToLive(id);
+        if (found === null) throw ended(hasEnded(id));
+        await listLeases(session, [found]);
+      }),
+    );
   lease
     .command('keep-alive')
     .description('renew a lease until Ctrl-C')
-    .argument('<lease>', 'its number', parseLease)
+    .argument('<lease>', 'its number', parsePositive)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease keep-alive 4711')
     .action((id: number) => keepAlive(session, id));
   lease
     .command('revoke')
     .description('end a lease now, and delete its keys')
-    .argument('<lease>', 'its number', parseLease)
+    .argument('<lease>', 'its number', parsePositive)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease revoke 4711')
     .action((id: number) =>
-      withOrdered(session, async (space) => {
+      session.withOrdered(async (space) => {
         await (await space.resumeLease(id)).revoke();
         await session.output.result({ id: String(id), revoked: true }, `lease ${id} revoked`);
       }),
     );
 }
 
-/** Passes on the ordered namespace of `--namespace`. */
-async function withOrdered(
-  session: Session,
-  use: (space: OrderedNamespace) => Promise<void>,
-): Promise<void> {
-  const { namespace } = session;
-  if (namespace === undefined) {
-    const hint = 'name it with --namespace or KVS_NAMESPACE';
-    throw CommandError.usage('this command needs an ordered namespace', hint);
-  }
-  await session.withClient(async (client) => use(await client.ordered(namespace)));
+/** Adds the options of commands that wait for a lock. */
+function withWaitOptions(command: Command): Command {
+  return command
+    .addOption(
+      new Option(
+        '--ttl <duration>',
+        'time after which the lock of a machine that vanished ends; default: 10s',
+      ).argParser(parseDuration),
+    )
+    .addOption(
+      new Option(
+        '--wait <duration>',
+        'longest wait for the lock; 0: only if it is free. Default: no limit',
+      ).argParser((text) => (/^0(?:ms|s|m|h|d)?$/.test(text) ? 0 : parseDuration(text))),
+    );
+}
+
+function lockOptions(
+  { surroundings }: Session,
+  { ttl, wait, holders }: LockCommandOptions,
+  ends: AbortSignal,
+): LockOptions {
+  return {
+    signal: AbortSignal.any([surroundings.interrupted, ends]),
+    ...(ttl !== undefined && { ttlMs: ttl }),
+    ...(wait !== undefined && { waitMs: wait }),
+    ...(holders !== undefined && { holders }),
+  };
+}
+
+/** Wins an election, and resigns on Ctrl-C, SIGTERM or SIGHUP. */
+async function lead(session: Session, name: string, value: string, take: Take): Promise<void> {
+  await session.withSpace((client) =>
+    unlessEnded(async (ends) => {
+      const lock = await take(client, ends);
+      const resigns = AbortSignal.any([session.surroundings.interrupted, ends]);
+      try {
+        await session.output.result(
+          { name, holder: value, token: String(lock.token) },
+          printable(value),
+        );
+        await anyAborted(lock.signal, resigns);
+        if (resigns.aborted) return;
+        const what = 'the lease has ended, and another process may have won the election';
+        throw new CommandError('LOCK_LOST', what, 'run the command again', Exit.Unknown);
+      } finally {
+        await lock[Symbol.asyncDispose]();
+      }
+    }),
+  );
+}
+
+async function observe(session: Session, name: string): Promise<void> {
+  const { output, surroundings } = session;
+  await session.withSpace(async (client) => {
+    for await (const first of client.observe(name, { signal: surroundings.interrupted })) {
+      if (first === null) await output.result({ name, holder: null, token: null }, '');
+      else {
+        const fields = { name, ...bytesField('holder', first.value), token: String(first.created) };
+        await output.result(fields, printable(first.value));
+      }
+    }
+  });
 }
 
 async function runWithLock(
   session: Session,
-  name: string,
   command: readonly string[],
-  { ttl, wait }: LockCommandOptions,
+  take: Take,
 ): Promise<void> {
-  const { interrupted: signal, runProgram } = session.surroundings;
+  const { runProgram } = session.surroundings;
   await session.withSpace(async (client) => {
-    const lock = await unlessEnded((ends) =>
-      client.lock(name, {
-        signal: AbortSignal.any([signal, ends]),
-        ...(ttl !== undefined && { ttlMs: ttl }),
-        ...(wait !== undefined && { waitMs: wait }),
-      }),
-    );
+    const lock = await unlessEnded((ends) => take(client, ends));
     // The lock is needed until the command has ended, also after Ctrl-C.
     session.endsItself = true;
     try {
@@ -172,40 +286,47 @@ async function listLocks(session: Session): Promise<void> {
   });
 }
 
-async function tellLease(session: Session, { id, ttlMs }: Lease): Promise<void> {
-  await session.output.result({ id: String(id), ttl_ms: ttlMs }, String(id));
+/** `ttl` is in seconds, as in etcdctl. */
+function leaseFields({ id, ttlMs }: Lease | ListedLease): Record<string, unknown> {
+  return { id: String(id), ttl: ttlMs / 1000, ttl_ms: ttlMs };
 }
 
-async function listLeases(session: Session): Promise<void> {
-  await withOrdered(session, async (space) => {
-    const { output } = session;
-    const rows: string[][] = [];
-    for await (const { id, ttlMs, remainingMs, keys } of space.leases()) {
-      const fields = { id: String(id), ttl_ms: ttlMs, remaining_ms: remainingMs, keys };
-      if (output.json) await output.result(fields, '');
-      else {
-        const left = durationText(Math.ceil(remainingMs / 1000) * 1000);
-        rows.push([String(id), durationText(ttlMs), left, count(keys)]);
-      }
+async function tellLease(session: Session, lease: Lease): Promise<void> {
+  // In `shell` the connection outlives the command, and would go on renewing the lease.
+  lease.abandon();
+  await session.output.result(leaseFields(lease), String(lease.id));
+}
+
+async function listLeases(
+  { output }: Session,
+  leases: AsyncIterable<ListedLease> | readonly ListedLease[],
+): Promise<void> {
+  const rows: string[][] = [];
+  for await (const lease of leases) {
+    const { id, ttlMs, remainingMs, keys } = lease;
+    const state = { remaining: remainingMs / 1000, remaining_ms: remainingMs, keys };
+    if (output.json) await output.result({ ...leaseFields(lease), ...state }, '');
+    else {
+      const left = durationText(Math.ceil(remainingMs / 1000) * 1000);
+      rows.push([String(id), durationText(ttlMs), left, count(keys)]);
     }
-    if (!output.json) await output.result({}, table(['ID', 'TTL', 'REMAINING', 'KEYS'], rows));
-  });
+  }
+  if (!output.json) await output.result({}, table(['ID', 'TTL', 'REMAINING', 'KEYS'], rows));
 }
 
 async function keepAlive(session: Session, id: number): Promise<void> {
   const { interrupted } = session.surroundings;
-  await withOrdered(session, async (space) => {
+  await session.withOrdered(async (space) => {
     const lease = await space.resumeLease(id);
     const text = `lease ${id} is renewed for ${durationText(lease.ttlMs)} at a time`;
-    await session.output.result({ id: String(id), ttl_ms: lease.ttlMs }, text);
-    const ends = AbortSignal.any([lease.signal, interrupted]);
-    // The timers of a lease do not keep a process alive.
-    const alive = setInterval(() => undefined, 60_000);
-    await new Promise((resolve) => {
-      if (ends.aborted) resolve(null);
-      ends.addEventListener('abort', resolve);
-    });
-    clearInterval(alive);
+    await session.output.result(leaseFields(lease), text);
+    await anyAborted(lease.signal, interrupted);
     if (!interrupted.aborted) throw lease.signal.reason;
+    lease.abandon();
   });
+}
+
+async function anyAborted(...signals: AbortSignal[]): Promise<void> {
+  const any = AbortSignal.any(signals);
+  if (!any.aborted) await once(any, 'abort');
 }

@@ -14,7 +14,7 @@ import type {
   ViewChangeStatus,
 } from '../../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit } from '../exit-code.js';
-import { parseSize, wholeNumber } from '../options.js';
+import { gather, parseSize, wholeNumber } from '../options.js';
 import { count, plural, size, table } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../command-context.js';
@@ -83,10 +83,6 @@ function addSteeringCommands(program: Command, session: Session): void {
     .argument('<size>', 'such as 16MiB', parseSize)
     .addHelpText('after', '\nExample:\n  $ kvs-client rebalance rate 16MiB')
     .action((rateBytes: number) => steer(session, { rateBytes }));
-}
-
-function gather(text: string, before: string[] | undefined): string[] {
-  return [...(before ?? []), text];
 }
 
 async function steer(
