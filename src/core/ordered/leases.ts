@@ -95,6 +95,11 @@ export class Leases {
     else this.start(space, grant.lease, row.ttlMs);
   }
 
+  /** Ends leases that are due, because adds can create more of them than the ticks end. */
+  keepPace(space: Space): void {
+    this.host.guarded(() => this.endSmall(space, this.tableOf(space)));
+  }
+
   private create(operation: Operation | null, space: Space, { lease, ttlMs }: LeaseGrant): Entry {
     this.start(space, lease, ttlMs);
     const { revision } = this.spaces.rows.stateOf(space, false);

@@ -89,6 +89,7 @@ export class Transactions {
         ? spaces.write(operation, space, Array.from(changed.values()), answer)
         : spaces.logRows(operation, space, [], answerAt(base.revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
+    if (evaluation.grants.length > 0) this.leases.keepPace(space);
   }
 
   /** Answers a retry of a logged transaction: what it read is still in the history (D4). */

@@ -5,10 +5,10 @@ import { toText } from '../../../src/checkers/history.js';
 import type { Operation } from '../../../src/core/common/operation.js';
 import type { Cluster } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
-import { answerOf, asked, ordered, put, read, transaction } from './namespace.js';
+import { answerOf, asked, keysOf, ordered, put, read, transaction } from './namespace.js';
 
-function add(lease: number): Operation {
-  return asked(transaction([{ type: 'add', key: 'n', amount: 2, ifNew: { lease, ttlMs: 3000 } }]));
+function add(lease: number, key = 'n'): Operation {
+  return asked(transaction([{ type: 'add', key, amount: 2, ifNew: { lease, ttlMs: 3000 } }]));
 }
 
 /** Returns the value and the lease of the counter. */
@@ -67,3 +67,14 @@ test.each(['text', String(2 ** 53 - 1)])(
     expect(counter(cluster)).toEqual(['1', 0]);
   },
 );
+
+test('new counters end expired ones, so that these do not pile up between ticks', () => {
+  const cluster = ordered();
+  const count = (): number => keysOf(cluster.run(1, asked(read()))).length;
+  for (let lease = 1; lease <= 400; lease += 1) cluster.run(1, add(lease, `k${lease}`));
+  cluster.pass(2950);
+  while (count() === 400) cluster.pass(10);
+  expect(count()).toBeGreaterThan(100);
+  for (let lease = 401; lease <= 410; lease += 1) cluster.run(1, add(lease, `k${lease}`));
+  expect(count()).toBe(10);
+});
