@@ -85,6 +85,7 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
     prefix: fromBinary(operation.prefix),
     identity: operation.identity,
     reverse: operation.isReverse,
+    keysOnly: operation.keysOnly,
     ...(operation.context === null ? {} : { context: contextToWire(operation.context) }),
     ...(operation.ordered === null ? {} : { ordered: orderedToWire(operation.ordered) }),
   };
@@ -134,6 +135,7 @@ export function operationFromWire(
     identity ?? operation.identity,
     operation.ordered === undefined ? null : orderedFromWire(operation.ordered),
     operation.reverse,
+    operation.keysOnly,
   );
 }
 

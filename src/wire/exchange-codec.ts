@@ -65,7 +65,7 @@ export function writeOperation(
   const { key, kind, writes, identity } = operation;
   const { ordered } = operation;
   const isHot = ordered === null || ordered.type === 'read' || ordered.type === 'changes';
-  const isRare = operation.snapshot > 0 || operation.prefix !== '' || !isHot;
+  const isRare = operation.snapshot > 0 || operation.prefix !== '' || operation.keysOnly || !isHot;
   const isPlain = operation.reads === null && operation.stamp === null && !operation.isReverse;
   const hasEnds = writes?.some(({ ttlMs = 0, lease = 0 }) => ttlMs + lease > 0) ?? false;
   if (!isPlain || isRare || hasEnds || !isBrief(operation.context)) {

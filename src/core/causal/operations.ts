@@ -116,7 +116,7 @@ export class CausalOperations {
     const excess = this.clock.objectionTo(context);
     if (excess !== null) host.refuse(request, bucket, Code.Invalid, excess);
     else if (isWrite(operation)) this.writes.take(request, operation, this.buckets.bucket(bucket));
-    else this.reads.submit(request, operation, bucket, row);
+    else this.reads.submit(request, operation, bucket);
   }
 
   /** Call with each tick. Retries what waited, once the time of the servers is known. */

@@ -3,12 +3,14 @@ import type { CausalBucket } from './bucket.js';
 import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
+import { readMerged, type Scanned } from '../protocol/merged-page.js';
 import { DamagedBucket } from '../protocol/outbox.js';
 import { causalHalf, fromStored, isLive, isLost } from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import {
+  isScan,
   type Operation,
   OperationKind,
   type RecordRead,
@@ -24,6 +26,7 @@ import {
   nextStep,
   partWithin,
   SCAN_BYTES,
+  scanned,
   type ScanStep,
   walk,
 } from '../protocol/scan-pages.js';
@@ -73,14 +76,16 @@ export class CausalReads {
     private readonly callbacks: Callbacks,
   ) {}
 
-  submit(request: number, operation: Operation, bucket: BucketId, row: LogRow): void {
+  submit(request: number, operation: Operation, bucket: BucketId): void {
     const untilMs = this.host.now + operation.timeoutMs;
-    this.serve({ request, operation, untilMs }, bucket, row);
+    this.serve({ request, operation, untilMs }, bucket);
   }
 
   /** Answers the read, keeps it until the missing writes arrive, or forwards it. */
-  private serve(read: Waiting, id: BucketId, row: LogRow): void {
+  private serve(read: Waiting, bucket: BucketId): void {
     const { request, operation } = read;
+    const id = operation.kind === OperationKind.ScanLog ? this.awaitedBy(operation) : bucket;
+    const row = this.host.view.rows[id]!;
     const isHere = this.callbacks.serves(id, row);
     if (isHere && this.tryRead(request, operation, id, row)) return;
     // Only replicas get marks. A server out of the in-sync set might wait for too long.
@@ -93,14 +98,23 @@ export class CausalReads {
     list.push(read);
   }
 
+  /** Returns a bucket of the scanned log that cannot be read here yet, or else the named one. */
+  private awaitedBy({ bucket, context }: Operation): BucketId {
+    const row = this.host.view.rows[bucket]!;
+    const isAwaited = (id: BucketId): boolean =>
+      !this.callbacks.serves(id, row) ||
+      this.missing(this.callbacks.bucket(id), row, context ?? NO_CONTEXT) !== null;
+    return row.buckets.find(isAwaited) ?? bucket;
+  }
+
   private tryRead(request: number, operation: Operation, id: BucketId, row: LogRow): boolean {
     const context = operation.context ?? NO_CONTEXT;
     const bucket = this.callbacks.bucket(id);
     if (this.missing(bucket, row, context) !== null && !this.isSuperseded(operation, bucket)) {
       return false;
     }
-    if (operation.kind === OperationKind.Scan) {
-      this.scan(request, operation, id, firstStep(operation, this.host.now), context);
+    if (isScan(operation.kind)) {
+      this.scan(request, operation, row, firstStep(operation, this.host.now), context);
     } else if (operation.kind === OperationKind.Count) this.count(request, operation, id, context);
     else this.get(request, operation, bucket, context);
     return true;
@@ -136,14 +150,23 @@ export class CausalReads {
   private scan(
     request: number,
     operation: Operation,
-    id: BucketId,
+    row: LogRow,
     step: ScanStep,
     context: Context,
   ): void {
     const { host } = this;
-    const token = host.expect((completion) => {
+    const { bucket: id, isReverse } = operation;
+    const isOfLog = operation.kind === OperationKind.ScanLog;
+    const buckets = isOfLog ? row.buckets : [id];
+    const log: number = isOfLog ? row.log : 0;
+    const onRead = (completion: Scanned): void => {
       if (completion.type === 'damaged') host.onDamaged(request, operation, id);
       if (completion.type !== 'scanned') return;
+      // A bucket that has left this server meanwhile may have been read as empty.
+      if (!buckets.every((one) => this.callbacks.serves(one, host.view.rows[one]!))) {
+        host.route(request, operation);
+        return;
+      }
       const time = this.clock.timeFor(context);
       const { records: found, isLast } = partWithin(completion.records, operation);
       const records: RecordRead[] = [];
@@ -161,26 +184,26 @@ export class CausalReads {
         if (!isLive(record, time)) continue;
         const { key, value, clock: version, expires } = record;
         const ttlMs = expires === 0 ? 0 : Math.ceil((expires - time) / STEPS);
-        records.push(ttlMs > 0 ? { key, value, version, ttlMs } : { key, value, version });
+        records.push(scanned({ key, value, version }, ttlMs, operation));
       }
       const more = isCut || (completion.more && !isLast);
       const last = completion.records.at(-1);
       // The next page begins after the last returned record, so a page must not be empty.
       if (more && records.length === 0 && last !== undefined) {
         if (host.now < step.untilMs) {
-          this.scan(request, operation, id, nextStep(step, last.key), next);
+          this.scan(request, operation, row, nextStep(step, last.key), next);
         } else host.refuse(request, id, Code.Unavailable, LATE_SCAN);
         return;
       }
       this.callbacks.answer(
         request,
         id,
-        { found: true, value: null, version: 0, records, more },
+        { found: true, value: null, version: log, records, more },
         next,
       );
-    });
-    const { isReverse } = operation;
-    host.outbox.scan(token, causalHalf(id), step.after, step.records, SCAN_BYTES, 0, isReverse);
+    };
+    const page = { after: step.after, records: step.records, bytes: SCAN_BYTES, isReverse };
+    readMerged(host, buckets.map(causalHalf), page, onRead);
   }
 
   private count(request: number, operation: Operation, id: BucketId, context: Context): void {
@@ -249,7 +272,7 @@ export class CausalReads {
       const { request, operation } = read;
       // The permission may have been revoked while the read waited.
       const why = operation.identity === '' ? null : accessObjection(operation, this.host.view);
-      if (why === null) this.serve(read, id, row);
+      if (why === null) this.serve(read, id);
       else this.host.refuse(request, id, Code.NotAllowed, why);
     }
   }

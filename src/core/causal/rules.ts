@@ -5,9 +5,8 @@ import type { View } from '../view/view.js';
 
 /** Returns why a causal namespace refuses the operation, or null. */
 export function objectionTo({ kind, condition }: Operation): string | null {
-  const { SetR, GetR, ConfirmedGet, Add, Follow, ScanLog } = OperationKind;
+  const { SetR, GetR, ConfirmedGet, Add, Follow } = OperationKind;
   if (kind === Follow) return 'a causal namespace cannot be watched';
-  if (kind === ScanLog) return 'a causal namespace is scanned bucket by bucket';
   if (kind === SetR || kind === GetR || kind === ConfirmedGet || kind === Add) {
     return 'a causal namespace takes get, set and delete: nothing orders its writes in time';
   }

@@ -135,6 +135,8 @@ export class Operation {
      * `prefix`.
      */
     readonly isReverse = false,
+    /** The scan returns its records with empty values. */
+    readonly keysOnly = false,
   ) {}
 }
 
@@ -170,6 +172,7 @@ export function readdressed(
     operation.identity,
     operation.ordered,
     operation.isReverse,
+    operation.keysOnly,
   );
 }
 

@@ -6,7 +6,6 @@ import {
   isScan,
   type Operation,
   OperationKind,
-  type RecordRead,
   Result,
   type StoredRecord,
 } from '../common/operation.js';
@@ -22,6 +21,7 @@ import {
   nextStep,
   partWithin,
   SCAN_BYTES,
+  scanned,
   type ScanStep,
   walk,
 } from '../protocol/scan-pages.js';
@@ -138,7 +138,8 @@ export class Scans {
     step = firstStep(operation, this.host.now),
   ): void {
     const { host, primary } = this;
-    const { bucket, kind, snapshot } = operation;
+    const { bucket, kind, snapshot, isReverse } = operation;
+    const { after, records } = step;
     const onRead = (completion: Completion): void => {
       if (completion.type === 'damaged') host.onDamaged(request, operation, primary.state.id);
       else if (completion.type === 'released') {
@@ -150,7 +151,7 @@ export class Scans {
     };
     if (kind === OperationKind.ScanLog) {
       let isLater = false;
-      this.pages.page(step.after, step.records, SCAN_BYTES, (page) => {
+      this.pages.page({ after, records, bytes: SCAN_BYTES, isReverse }, (page) => {
         // A page may have one of two transactions that depend on each other only if none is open.
         if (isLater && primary.state.intents.size > 0) host.route(request, operation);
         else onRead(page);
@@ -158,15 +159,7 @@ export class Scans {
       isLater = true;
       return;
     }
-    host.outbox.scan(
-      host.expect(onRead),
-      bucket,
-      step.after,
-      step.records,
-      SCAN_BYTES,
-      snapshot,
-      operation.isReverse,
-    );
+    host.outbox.scan(host.expect(onRead), bucket, after, records, SCAN_BYTES, snapshot, isReverse);
   }
 
   /**
@@ -187,10 +180,9 @@ export class Scans {
     const { records: read, isLast } = partWithin(end < 0 ? page : page.slice(0, end), operation);
     const due = read.filter((record) => expiry.isDue(record));
     const left = due.length === 0 ? read : read.filter((record) => !due.includes(record));
-    const records = left.slice(0, limit).map((record): RecordRead => {
-      const ttlMs = expiry.ttlOf(record);
-      return ttlMs > 0 ? { ...unstamped(record), ttlMs } : unstamped(record);
-    });
+    const records = left
+      .slice(0, limit)
+      .map((record) => scanned(unstamped(record), expiry.ttlOf(record), operation));
     const more = left.length > limit || (isMore && end < 0 && !isLast);
     const last = page.at(-1);
     // The client reads on after the last record that it gets. A snapshot keeps expired records.

@@ -2,10 +2,11 @@ import { isNamed, RESERVED } from '../view/namespace.js';
 import type { ServerContext } from './server-context.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { Operation, StoredRecord } from '../common/operation.js';
+import type { Operation, RecordRead, StoredRecord } from '../common/operation.js';
 
 /** A page of a scan ends with the record that reaches this size. */
 export const SCAN_BYTES = 512 * 1024;
+const NO_VALUE = new Uint8Array(0);
 const PAGE_RECORDS = 2048;
 const PAGE_BYTES = 1024 * 1024;
 
@@ -65,6 +66,12 @@ export function partWithin(
   const last = page.at(-1)?.key ?? prefix;
   const isLast = isReverse ? last <= prefix : last > prefix && !last.startsWith(prefix);
   return { records, isLast };
+}
+
+/** Returns a record as a scan answers with it. `ttlMs`: 0 if it does not expire. */
+export function scanned(record: StoredRecord, ttlMs: number, { keysOnly }: Operation): RecordRead {
+  const sent = keysOnly ? { key: record.key, value: NO_VALUE, version: record.version } : record;
+  return ttlMs > 0 ? { ...sent, ttlMs } : sent;
 }
 
 /**

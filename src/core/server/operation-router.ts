@@ -1,6 +1,6 @@
 import type { CausalServer } from '../causal/causal-server.js';
 import { Code } from '../common/codes.js';
-import type { LogId } from '../common/ids.js';
+import type { BucketId, LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { isOfBucket, type Operation, OperationKind } from '../common/operation.js';
 import type { ChangeHistory } from '../operations/change-history.js';
@@ -34,7 +34,7 @@ export class OperationRouter {
   route(request: number, operation: Operation): void {
     const { host } = this;
     host.throttle.delay.hasClients = true;
-    const { causal, multiReads, history, primaryOf, scrub } = this.parts;
+    const { causal, multiReads, history, primaryOf } = this.parts;
     const problem = objection(operation, host.view);
     if (problem !== null) {
       host.refuse(request, NO_LOG, problem.code, problem.detail);
@@ -71,9 +71,17 @@ export class OperationRouter {
     const primary = primaryOf(log);
     if (!primary) this.pass(request, operation, row);
     // After one damaged record, others may have vanished, so absence proves nothing.
-    else if (scrub.isDamaged(bucket) && row.replicas.length > 1) {
+    else if (this.isDamaged(kind, bucket, row) && row.replicas.length > 1) {
       host.onDamaged(request, operation, log);
     } else primary.serving.submit(request, operation, bucket);
+  }
+
+  /** True if a bucket that the operation reads is damaged on this server. */
+  private isDamaged(kind: OperationKind, bucket: BucketId, row: LogRow): boolean {
+    const { scrub } = this.parts;
+    if (kind !== OperationKind.ScanLog) return scrub.isDamaged(bucket);
+    for (const one of row.buckets) if (scrub.isDamaged(one)) return true;
+    return false;
   }
 
   /** Forwards to the primary, unless it is down or the operation has reached the hop limit. */

@@ -78,8 +78,8 @@ export function objection(
       if (operation.isReverse && operation.snapshot > 0) {
         return invalid('a snapshot is not read in reverse');
       }
-      if (kind === OperationKind.ScanLog && (operation.isReverse || operation.snapshot > 0)) {
-        return invalid('a scan of a whole log reads forward, and only the newest values');
+      if (kind === OperationKind.ScanLog && operation.snapshot > 0) {
+        return invalid('a scan of a whole log reads only the newest values');
       }
       return null;
   }

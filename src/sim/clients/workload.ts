@@ -49,13 +49,14 @@ function scan(random: Prng, [bucket, all]: readonly [BucketId, readonly Key[]]):
   return { ...get(after, OperationKind.Scan), bucket, isReverse, reads: { keys, holdMs: 0 } };
 }
 
-/** Scans a page of all buckets that share the log of one, at one instant. */
+/** Scans a page of all buckets that share the log of one, at one instant, in either direction. */
 function scanLog(random: Prng, buckets: Playground['buckets']): Wish {
   const all = buckets.flatMap(([, keys]) => keys);
   const [bucket] = random.pick(buckets);
   const after = random.chance(0.5) ? '' : random.pick(all);
-  const keys = all.filter((key) => key > after);
-  return { ...get(after, OperationKind.ScanLog), bucket, reads: { keys, holdMs: 0 } };
+  const isReverse = bucket % 3 === 1;
+  const keys = all.filter((key) => (isReverse ? after === '' || key < after : key > after));
+  return { ...get(after, OperationKind.ScanLog), bucket, isReverse, reads: { keys, holdMs: 0 } };
 }
 
 export function set(

@@ -298,6 +298,7 @@ export const FIELDS = {
     identity: [63, 'string'],
     ordered: [64, 'OrderedRequest'],
     reverse: [65, 'bool'],
+    keysOnly: [66, 'bool'],
   },
   ExchangeRequest: {
     client: [1, 'bytes'],

@@ -43,11 +43,12 @@ export class Carts {
   constructor(
     readonly servers: readonly Ordinal[],
     newcomers: readonly Ordinal[] = [],
+    view = viewOfCarts(1, servers, servers, [...servers, ...newcomers]),
   ) {
     this.cluster = new Cluster([...servers, ...newcomers]);
     this.cluster.isCut = (from, to) => from !== to && (this.apart.has(from) || this.apart.has(to));
     this.cluster.lost = ({ from, to }) => this.cluster.isCut(from, to);
-    this.cluster.adopt(viewOfCarts(1, servers, servers, [...servers, ...newcomers]));
+    this.cluster.adopt(view);
     this.cluster.pass(1100);
   }
 

@@ -8,10 +8,10 @@ import {
   type Result,
 } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { Carts, Session } from '../causal/carts.js';
+import { Carts, Session, viewOfCarts } from '../causal/carts.js';
 import { Cluster, type Node } from '../cluster.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
-import { LOG, viewOfTwo } from '../views.js';
+import { LOG, rowOf, viewOf, viewOfTwo, withBuckets } from '../views.js';
 
 const SNAPSHOT = 77;
 
@@ -144,7 +144,7 @@ describe('a scan for one record reads few pages', () => {
   test('and is refused when its client has stopped waiting', () => {
     const carts = new Carts([1]);
     const anna = new Session(carts, 'anna');
-    for (const key of ['k', 'l', 'm']) {
+    for (const key of 'klmnopqrst') {
       anna.set(1, key, key);
       anna.delete(1, key);
     }
@@ -154,5 +154,44 @@ describe('a scan for one record reads few pages', () => {
       timeoutMs: 0,
     });
     expect(carts.cluster.run(1, one)).toMatchObject({ code: Code.Unavailable });
+  });
+});
+
+describe('a scan of a log', () => {
+  const BUCKETS = [0, 1, 2, 3];
+  const view = {
+    ...viewOf(1, withBuckets(rowOf(1, [1, 2]), BUCKETS), [1, 2]),
+    namespaces: viewOfCarts(1, [1]).namespaces,
+  };
+  const scanLog = (parts: Partial<Operation>): Operation =>
+    Object.assign(operation(OperationKind.ScanLog, 0, 100, 0), parts);
+
+  test('reads backwards, and sees later writes without reading the buckets again', () => {
+    const { cluster } = new Carts([1, 2], [], view);
+    for (const key of ['a', 'a\0', 'ab', 'b', 'c', 'd']) cluster.run(1, cluster.set(key, key));
+    const back = scanLog({ isReverse: true, key: 'd' });
+    expect(valuesOf(cluster.run(1, back))).toEqual(['c', 'b', 'ab', 'a\0', 'a']);
+    const pages = pagesOf(cluster.node(1));
+    cluster.run(1, cluster.set('bb', 'new'));
+    expect(valuesOf(cluster.run(1, back))).toEqual(['c', 'new', 'b', 'ab', 'a\0', 'a']);
+    expect(pages()).toBe(0);
+  });
+
+  test('in a causal namespace waits for what the session has seen in any bucket', () => {
+    const carts = new Carts([1, 2], [], view);
+    const { cluster } = carts;
+    const anna = new Session(carts, 'anna');
+    const keys = Array.from('abcdefghijklmnop');
+    cluster.lost = ({ message }) => 'bucket' in message && message.bucket === 2;
+    for (const key of keys) anna.set(1, key, key);
+    const key = keyIn(1, '');
+    const requests = BUCKETS.map((bucket) =>
+      cluster.submit(2, scanLog({ bucket, key, prefix: key, context: anna.context })),
+    );
+    cluster.pass(300);
+    expect(requests.filter((request) => cluster.results.has(request))).toEqual([]);
+    cluster.lost = () => false;
+    cluster.pass(3000);
+    for (const request of requests) expect(valuesOf(cluster.results.get(request))).toEqual(keys);
   });
 });

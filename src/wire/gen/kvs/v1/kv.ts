@@ -211,6 +211,8 @@ export interface Operation {
     | undefined;
   /** The scan reads backwards: the records before `key`, or from the end if `key` is not after `prefix`. */
   reverse: boolean;
+  /** The scan returns its records with empty values. */
+  keysOnly: boolean;
 }
 
 export interface ExchangeRequest {
@@ -692,6 +694,7 @@ function createBaseOperation(): Operation {
     identity: "",
     ordered: undefined,
     reverse: false,
+    keysOnly: false,
   };
 }
 
@@ -768,6 +771,9 @@ export const Operation: MessageFns<Operation> = {
     }
     if (message.reverse !== false) {
       writer.uint32(520).bool(message.reverse);
+    }
+    if (message.keysOnly !== false) {
+      writer.uint32(528).bool(message.keysOnly);
     }
     return writer;
   },
@@ -977,6 +983,14 @@ export const Operation: MessageFns<Operation> = {
             message.reverse = reader.bool();
             continue;
           }
+          case 66: {
+            if (tag !== 528) {
+              break;
+            }
+
+            message.keysOnly = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1022,6 +1036,7 @@ export const Operation: MessageFns<Operation> = {
       ? OrderedRequest.fromPartial(object.ordered)
       : undefined;
     message.reverse = object.reverse ?? false;
+    message.keysOnly = object.keysOnly ?? false;
     return message;
   },
 };
