@@ -8,7 +8,6 @@ import type {
   OrderedValue,
   Outcome,
   RecordRead,
-  ScanOptions,
   SetOptions,
   SetrWrite,
   Value,
@@ -17,7 +16,6 @@ import type {
 } from '../client/index.js';
 import type { Action, Condition, LeaseId, Revision } from '../client/index.js';
 import { sumOf } from '../client/locked-writes.js';
-import { rangeOf } from '../client/ordered/ordered-namespace.js';
 import { Code } from '../core/common/codes.js';
 import { KvsError } from '../transport/kvs-error.js';
 import { CommandError } from './exit-code.js';
@@ -43,7 +41,6 @@ interface WithLease {
 export interface Keys extends Pick<KvsClient, 'add' | 'delete' | 'setr' | 'getr' | 'count'> {
   get(key: Bytes, options?: InHistory & { readonly confirm?: boolean }): Promise<Value | null>;
   set(key: Bytes, value: Bytes, options?: SetOptions & WithLease): Promise<Written>;
-  scan(prefix: Bytes, options?: ScanOptions & InHistory): Records;
   export(prefix: Bytes): Records;
 }
 
@@ -130,23 +127,8 @@ class OrderedKeys implements Keys {
     return results.map(([found]) => (found === undefined ? null : recordOf(found)));
   }
 
-  async *scan(prefix: Bytes, options: ScanOptions & InHistory = {}): Records {
-    const { after, ...more } = options;
-    const range = rangeOf({ prefix });
-    let start = Buffer.from(range.start, 'latin1');
-    let end = Buffer.from(range.end, 'latin1');
-    if (after !== undefined && options.reverse === true) {
-      const last = Buffer.from(after);
-      if (end.length === 0 || last.compare(end) < 0) end = last;
-    } else if (after !== undefined) {
-      const next = Buffer.concat([Buffer.from(after), Buffer.of(0)]);
-      if (next.compare(start) > 0) start = next;
-    }
-    for await (const found of this.space.scan({ start, end, ...more })) yield recordOf(found);
-  }
-
-  export(prefix: Bytes): Records {
-    return this.scan(prefix);
+  async *export(prefix: Bytes): Records {
+    for await (const found of this.space.scan({ prefix })) yield recordOf(found);
   }
 
   count(): Promise<number> {

@@ -1,15 +1,14 @@
 import { randomInt } from 'node:crypto';
 
 import type { BucketId, Key, Version } from '../core/common/ids.js';
-import { isNamed, keyIn, Mode, plainKey } from '../core/view/namespace.js';
+import { isNamed, keyIn, plainKey } from '../core/view/namespace.js';
 import { OperationKind, type RecordRead, type Result } from '../core/common/operation.js';
 import { bucketOf } from '../core/view/key-location.js';
-import { LIMITS } from '../core/common/limits.js';
+import type { OrderedRequest } from '../core/common/ordered.js';
 import { justBefore } from '../core/protocol/scan-pages.js';
 import type { View } from '../core/view/view.js';
 import { asBuffer } from '../wire/binary.js';
 import { LogSnapshot } from './log-snapshot.js';
-import { orderedScan } from './ordered-scan.js';
 
 /** Fields of a bucket operation in addition to its kind and key. */
 export interface BucketParts {
@@ -21,6 +20,8 @@ export interface BucketParts {
   readonly prefix?: Key;
   /** The scan reads backwards: see `Operation`. */
   readonly isReverse?: boolean;
+  readonly keysOnly?: boolean;
+  readonly ordered?: OrderedRequest;
 }
 
 export interface ExportedRecord {
@@ -43,19 +44,14 @@ interface Page {
 
 const AT_ONCE = 8;
 
-/** The buckets of a log have another one now. */
-class Regrouped extends Error {
-  override readonly name = 'Regrouped';
-}
-
 /** Reads whole buckets, for the keys of one namespace. Keys have their stored form. */
 export class BucketReads {
   constructor(
     /** Number of the namespace; 0: keys without one. */
-    private readonly namespace: number,
-    private readonly view: () => Promise<View>,
-    private readonly ask: (kind: OperationKind, key: Key, parts: BucketParts) => Promise<Result>,
-    private readonly addressOf: (result: Result) => string,
+    readonly namespace: number,
+    readonly view: () => Promise<View>,
+    readonly ask: (kind: OperationKind, key: Key, parts: BucketParts) => Promise<Result>,
+    readonly addressOf: (result: Result) => string,
   ) {}
 
   /** Yields records whose key starts with `prefix`, in no particular order. */
@@ -75,69 +71,6 @@ export class BucketReads {
       if (last !== null) read(bucket, last);
       else for (const next of buckets.splice(0, 1)) read(next, before);
       yield* records;
-    }
-  }
-
-  /**
-   * Yields records whose key starts with `prefix` and comes after `after`, in key order. In reverse
-   * they come before `after`, if that is a key.
-   */
-  async *scan(
-    prefix: Key,
-    after: Key,
-    limit: number,
-    isReverse: boolean,
-  ): AsyncGenerator<readonly ExportedRecord[]> {
-    const before = this.before(prefix);
-    let from = isReverse || after > before ? after : before;
-    if (isReverse && plainKey(after) !== '' && after <= prefix) return;
-    let left = limit;
-    const view = await this.view();
-    const isCausal = view.namespaces.get(this.namespace)?.mode === Mode.Causal;
-    // The buckets of a log are read together, unless they get another log meanwhile.
-    for (const isByLog of isReverse || isCausal ? [false] : [true, false]) {
-      try {
-        for await (const page of this.pages(view, isByLog, prefix, from, left, isReverse)) {
-          const records = page.slice(0, left);
-          left -= records.length;
-          from = keyIn(this.namespace, records.at(-1)?.key.toString('latin1') ?? plainKey(from));
-          yield records;
-          if (left === 0) return;
-        }
-        return;
-      } catch (error) {
-        if (!(error instanceof Regrouped)) throw error;
-      }
-    }
-  }
-
-  /** `isByLog`: read all buckets of a log at once. Throws `Regrouped` if they have another one. */
-  private async *pages(
-    view: View,
-    isByLog: boolean,
-    prefix: Key,
-    from: Key,
-    limit: number,
-    isReverse: boolean,
-  ): AsyncGenerator<readonly ExportedRecord[]> {
-    const kind = isByLog ? OperationKind.ScanLog : OperationKind.Scan;
-    const buckets = await this.buckets();
-    const firsts = new Map(buckets.toReversed().map((one) => [view.rows[one]?.log ?? 0, one]));
-    const servers = new Map<RecordRead, string>();
-    const read = async (bucket: BucketId, last: Key, most: number): Promise<Result> => {
-      const result = await this.ask(kind, last, { bucket, limit: most, prefix, isReverse });
-      const log: number | undefined = view.rows[bucket]?.log;
-      if (isByLog && result.version !== log) throw new Regrouped();
-      for (const record of result.records) servers.set(record, this.addressOf(result));
-      return result;
-    };
-    const sources = isByLog ? Array.from(firsts.values()) : buckets;
-    const settings = { most: LIMITS.scanRecords, isReverse, read };
-    for await (const page of orderedScan(sources, from, limit, settings)) {
-      const own = page.filter(({ key }) => key.startsWith(prefix));
-      yield own.map((record) => exported(record, servers.get(record) ?? ''));
-      for (const record of page) servers.delete(record);
-      if (page.some(({ key }) => !key.startsWith(prefix) && key > prefix !== isReverse)) return;
     }
   }
 
@@ -184,7 +117,7 @@ export class BucketReads {
   }
 
   /** Returns the buckets that may have keys of the namespace. */
-  private async buckets(): Promise<BucketId[]> {
+  async buckets(): Promise<BucketId[]> {
     const view = await this.view();
     const first = bucketOf(keyIn(this.namespace, ''), view);
     const { bucketCount } = view.parameters;
@@ -212,7 +145,10 @@ export class BucketReads {
   }
 }
 
-function exported({ key, value, version, ttlMs = 0 }: RecordRead, server: string): ExportedRecord {
+export function exported(
+  { key, value, version, ttlMs = 0 }: RecordRead,
+  server: string,
+): ExportedRecord {
   return {
     key: Buffer.from(plainKey(key), 'latin1'),
     value: asBuffer(value),

@@ -7,6 +7,7 @@ import type {
   KeyWatchOptions,
   Location,
   RecordRead,
+  Scan,
   ScanOptions,
   SetrWrite,
   Sum,
@@ -31,7 +32,7 @@ import {
   type WriteUnder,
 } from './ordered/ordered-namespace.js';
 import { type AskSpace, OrderedSpaces } from './ordered/ordered-spaces.js';
-import type { Selection } from './ordered/ordered-types.js';
+import type { ReadRangeOptions, Selection } from './ordered/ordered-types.js';
 import { NO_VIEW, type View } from '../core/view/view.js';
 import { credentialsOf } from '../transport/security/credentials.js';
 import { KvsError } from '../transport/kvs-error.js';
@@ -48,7 +49,6 @@ import {
   KEYS,
   LISTENER,
   NAME,
-  SCAN_OPTIONS,
   SETR_WRITES,
   SNAPSHOT,
   TEXT,
@@ -64,8 +64,9 @@ import { LockedWrites } from './locked-writes.js';
 import type { LogSnapshot } from './log-snapshot.js';
 import { Numbering } from './numbering.js';
 import { OperationFactory } from './operation-factory.js';
-import { Paged } from './paged.js';
+import { Paged } from './scan/paged.js';
 import { type Outcome, Router } from './router.js';
+import { pagesOf, scanOptionsOf } from './scan/open-scan.js';
 import { Transactions } from './transactions.js';
 import { ViewSource } from './views.js';
 import {
@@ -281,12 +282,14 @@ export class KvsClient extends Locks {
   }
 
   /**
-   * Yields records whose key starts with `prefix`, in key order or in reverse: only keys after
-   * `after`, and at most `limit` records. Each record is current when it is read, so together they
-   * are no snapshot.
+   * Yields the selected records in key order or in reverse. An ordered namespace is read at one
+   * revision. In others each record is current when it is read, so together they are no snapshot.
    */
-  scan(prefix: Bytes = '', options: ScanOptions = NOTHING): AsyncGenerator<ExportedRecord> {
-    return new Paged(this.pages(prefix, options));
+  scan(options?: ReadRangeOptions): Scan<ExportedRecord>;
+  /** Yields the records whose key starts with `prefix`. */
+  scan(prefix?: Bytes, options?: ScanOptions): Scan<ExportedRecord>;
+  scan(first?: Bytes | ReadRangeOptions, second?: ScanOptions): Scan<ExportedRecord> {
+    return new Paged(() => pagesOf(this.reads, scanOptionsOf(first, second), this.timeoutMs));
   }
 
   /**
@@ -376,15 +379,6 @@ export class KvsClient extends Locks {
     this.router.close();
     this.orderedSpaces.close();
     this.views.close();
-  }
-
-  private async *pages(
-    prefix: Bytes,
-    options: ScanOptions,
-  ): AsyncGenerator<readonly ExportedRecord[]> {
-    check('options', options, SCAN_OPTIONS);
-    const { after = '', limit = Number.MAX_SAFE_INTEGER, reverse = false } = options;
-    yield* this.reads.scan(this.keyOf(prefix, 'prefix'), this.keyOf(after), limit, reverse);
   }
 
   /** `send`: sends each request, perhaps several times. */

@@ -10,6 +10,7 @@ export {
   type Location,
   type SetrWrite,
   type RecordRead,
+  type Scan,
   type ScanOptions,
   type Sum,
   type Value,

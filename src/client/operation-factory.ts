@@ -28,6 +28,7 @@ interface OperationParts {
   readonly limit?: number;
   readonly prefix?: Key;
   readonly isReverse?: boolean;
+  readonly keysOnly?: boolean;
   readonly ordered?: OrderedRequest;
 }
 
@@ -78,6 +79,7 @@ export class OperationFactory {
       '',
       options.ordered ?? null,
       options.isReverse ?? false,
+      options.keysOnly ?? false,
     );
   }
 

@@ -101,6 +101,18 @@ export interface Committed {
   readonly epoch: number;
 }
 
+/** The records of a scan. */
+export interface Scan<T> extends AsyncGenerator<T, undefined> {
+  /**
+   * As the option `cursor`, continues after the last record that was yielded, also in another
+   * process. Null when the scan has found the end of its range. It is computed from the `key` of
+   * that record, so read it before you change those bytes.
+   */
+  readonly cursor: string | null;
+  /** Revision that the scan reads, once `next` has resolved; 0 unless the namespace is ordered. */
+  readonly revision: number;
+}
+
 export interface ScanOptions {
   /** Only keys after this one; with `reverse` only keys before it. */
   readonly after?: Bytes;

@@ -9,7 +9,7 @@ import {
 } from '../../src/chaos/ordered/digest.js';
 import { judge } from '../../src/chaos/ordered/judge.js';
 import type { Written } from '../../src/chaos/ordered/writer.js';
-import type { OrderedNamespace, OrderedValue, WatchedChange } from '../../src/client/index.js';
+import type { OrderedValue, WatchedChange } from '../../src/client/index.js';
 
 function valueOf(key: string, value: string, modified: number): OrderedValue {
   const numbers = { created: modified, modified, writes: 1, lease: 0 };
@@ -40,7 +40,7 @@ function judged(
   history: readonly WatchedChange[],
   present: readonly OrderedValue[],
 ): ReturnType<typeof judge> {
-  const space: Pick<OrderedNamespace, 'watch' | 'scan'> = {
+  const space = {
     async *watch() {
       yield* history;
     },

@@ -3,28 +3,15 @@ import { execFileSync } from 'node:child_process';
 
 import { describe, expect, test } from '@jest/globals';
 
-import type { ScanOptions } from '../../src/client/index.js';
+import { scanning } from '../client/scanning.js';
 import { kvsClient, WRITTEN } from './support.js';
 
-const RECORDS = ['a', 'b', 'c', 'd'].map((key) => ({
-  key: Buffer.from(key),
-  value: Buffer.from(`value ${key}`),
-  version: 7,
-  ttlMs: 0,
-  server: '',
-}));
-
-/** Serves `scan` as the library does. */
-const client = {
-  async *scan(_prefix: unknown, { after = '', limit = 100 }: ScanOptions = {}) {
-    const later = RECORDS.filter(({ key }) => key.toString() > Buffer.from(after).toString());
-    yield* later.slice(0, limit);
-  },
-};
+const { client, requests } = scanning(['a', 'b', 'c', 'd']);
 
 test('scan stops at its limit, and goes on from the cursor', async () => {
   const first = await kvsClient(['scan', '--limit', '3', '--keys-only'], { client });
   expect(first.stdout).toBe('a\nb\nc\n');
+  expect(requests).toMatchObject([{ keysOnly: true }]);
   const cursor = /--cursor (\S+)/.exec(first.stderr)?.[1] ?? '';
   const rest = await kvsClient(['scan', '--limit', '3', '--cursor', cursor], { client });
   expect(rest).toMatchObject({ stdout: 'd value d 7\n', stderr: '' });

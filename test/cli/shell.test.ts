@@ -19,7 +19,7 @@ const client = {
     written.push(call);
     return Promise.resolve(WRITTEN);
   },
-  async *scan(prefix: unknown) {
+  async *scan({ prefix }: { prefix: unknown }) {
     const keys = ['navaid/a b', 'other'].filter((key) => key.startsWith(String(prefix)));
     for (const key of keys) yield { ...WRITTEN, key: Buffer.from(key), value: Buffer.from('x') };
   },

@@ -173,10 +173,12 @@ async function failureOf(method: Method, on: Subjects, args: readonly unknown[])
   try {
     returned = (subject as Record<string, (...some: unknown[]) => unknown>)[name]?.(...args);
   } catch (error) {
-    return /^(Promise|AsyncGenerator)</.test(returns) ? `throws ${String(error)}` : error;
+    return /^(Promise|AsyncGenerator|Scan)</.test(returns) ? `throws ${String(error)}` : error;
   }
   try {
-    await (returns.startsWith('AsyncGenerator<') ? (returned as AsyncGenerator).next() : returned);
+    await (/^(AsyncGenerator|Scan)</.test(returns)
+      ? (returned as AsyncGenerator).next()
+      : returned);
   } catch (error) {
     return error;
   }
@@ -193,6 +195,8 @@ describe('wrong arguments are refused first: see `check` in src/client/arguments
       for (const [path, value] of wrongFor(type, isOptional)) {
         // What is added may be negative.
         if (name === 'amount' && value === -1) continue;
+        // Text is the prefix in the other form of this method.
+        if (nameOf(method) === 'KvsClient.scan' && index === 0 && value === 'k') continue;
         const failure = await failureOf(method, on, rights.with(index, value));
         const { code, outcome, message = '' } = failure as Partial<library.KvsError>;
         const isNamed = message.startsWith(`${name}${path} `) && message.includes('; accepted: ');

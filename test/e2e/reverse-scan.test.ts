@@ -1,7 +1,13 @@
-// Scans from the last key to the first one, in namespaces of every kind.
+// Scans in both directions, of ranges and with cursors, in namespaces of every kind.
 import { expect, jest, test } from '@jest/globals';
 
-import { type KvsClient, Mode, type ScanOptions } from '../../src/client/index.js';
+import {
+  type KvsClient,
+  Mode,
+  type OrderedNamespace,
+  type ReadRangeOptions,
+  type ScanOptions,
+} from '../../src/client/index.js';
 import { clientOf, startCluster } from './support.js';
 
 jest.setTimeout(180_000);
@@ -50,11 +56,37 @@ async function expectReverse(scan: Scan, kind: string): Promise<void> {
   }
 }
 
+/** Reads ranges without values, in parts that cursors connect. */
+async function expectRanges(space: Pick<KvsClient, 'scan'> | OrderedNamespace): Promise<void> {
+  const ranges = [
+    ['', ''],
+    ['a/', 'a0'],
+    ['a0', 'm/2'],
+    ['m/98', '\xff\xff\x01'],
+    ['n', 'b'],
+  ] as const;
+  for (const [start, end] of ranges) {
+    const all = KEYS.filter((key) => key >= start && (end === '' || key < end)).toSorted();
+    const range = { start: Buffer.from(start, 'latin1'), end: Buffer.from(end, 'latin1') };
+    for (const reverse of [false, true]) {
+      const keys: string[] = [];
+      for (let cursor: string | null = ''; cursor !== null;) {
+        const limit = 1 + Math.floor(all.length / 3);
+        const options: ReadRangeOptions = { ...range, reverse, cursor, limit, keysOnly: true };
+        const scan = space.scan(options);
+        for await (const { key, value } of scan) keys.push(`${key.toString('latin1')}${value}`);
+        ({ cursor } = scan);
+      }
+      expect(keys).toEqual(reverse ? all.toReversed() : all);
+    }
+  }
+}
+
 async function fill(client: KvsClient): Promise<void> {
   await Promise.all(KEYS.map((key) => client.set(Buffer.from(key, 'latin1'), 'v')));
 }
 
-test('a reverse scan returns what a scan returns, from the last key to the first one', async () => {
+test('scans return the same keys in every kind of namespace', async () => {
   const cluster = await startCluster(3);
   const kvs = await clientOf(cluster);
   await kvs.admin.createNamespace('strong', Mode.Strong);
@@ -67,6 +99,7 @@ test('a reverse scan returns what a scan returns, from the last key to the first
   for (const client of Object.values(spaces)) await fill(client);
   for (const [kind, client] of Object.entries(spaces)) {
     await expectReverse((prefix, options) => client.scan(prefix, options), kind);
+    await expectRanges(client);
   }
   await kvs.admin.createNamespace('config', Mode.Strong, { history: HISTORY });
   const config = await kvs.ordered('config');
@@ -74,14 +107,17 @@ test('a reverse scan returns what a scan returns, from the last key to the first
   for (const at of parts) {
     const some = KEYS.slice(at, at + 256);
     await config.transact({
-      do: some.map((key) => ({ set: Buffer.from(key, 'latin1'), value: '' })),
+      do: some.map((key) => ({ set: Buffer.from(key, 'latin1'), value: 'v' })),
     });
   }
-  const scan: Scan = (prefix, { after, ...options }) => {
-    if (after === undefined) return config.scan({ prefix, ...options });
-    return config.scan({ start: prefix, end: after, ...options });
-  };
-  await expectReverse(scan, 'ordered');
+  const ordered = await kvs.namespace('config');
+  await expectReverse((prefix, options) => ordered.scan(prefix, options), 'ordered');
+  await expectRanges(ordered);
+  await expectRanges(config);
+  const former = ordered.scan({ at: 1, start: 'm/245', limit: 2 });
+  expect((await former.next()).value).toMatchObject({ value: Buffer.from('v'), version: 1 });
+  expect((await former.next()).value?.key.toString()).toBe('m/25');
+  expect(former.revision).toBe(1);
 
   for (const space of [[], ['--namespace', 'config']]) {
     const options = ['--reverse', '--limit', '2', '--keys-only', '-o', 'json'];
@@ -90,6 +126,8 @@ test('a reverse scan returns what a scan returns, from the last key to the first
     const [one, two, last] = lines.map((line) => JSON.parse(line) as Record<string, string>);
     expect([one?.['key'], two?.['key']]).toEqual(['m/999', 'm/998']);
     const cursor = ['--cursor', last?.['cursor'] ?? ''];
+    // The cursor of an ordered namespace has the revision.
+    if (space.length > 0) await config.delete('m/997');
     const second = await cluster.client([...space, 'scan', 'm/99', ...options, ...cursor]);
     expect(second.stdout.toString()).toContain('"m/997"');
   }

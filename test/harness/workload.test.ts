@@ -201,7 +201,7 @@ function memory() {
         return { ...WRITTEN, txid: '', participants: 1 };
       }),
     delete: (key: string) => turn('delete', () => ({ deleted: values.delete(key), ...WRITTEN })),
-    async *export(prefix: string) {
+    async *scan({ prefix }: { prefix: string }) {
       await turn('export', () => undefined);
       for (const [key, { value }] of values) {
         if (key.startsWith(prefix)) yield { key: Buffer.from(key), value, version: 1, server: '' };

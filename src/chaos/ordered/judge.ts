@@ -1,4 +1,9 @@
-import type { OrderedNamespace, WatchedChange } from '../../client/index.js';
+import type {
+  OrderedNamespace,
+  OrderedValue,
+  ReadRangeOptions,
+  WatchedChange,
+} from '../../client/index.js';
 import {
   acknowledgement,
   advanced,
@@ -26,7 +31,9 @@ export interface Verdict {
  * broken.
  */
 export async function judge(
-  space: Pick<OrderedNamespace, 'watch' | 'scan'>,
+  space: Pick<OrderedNamespace, 'watch'> & {
+    scan(options: ReadRangeOptions): AsyncIterable<OrderedValue>;
+  },
   upTo: number,
   written: readonly Written[],
 ): Promise<Verdict> {

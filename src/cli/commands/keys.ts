@@ -2,10 +2,11 @@ import type { Command } from 'commander';
 import { Option } from 'commander';
 
 import type { Bytes } from '../../client/index.js';
+import { CURSOR } from '../../client/scan/position.js';
 import { completionScript, shellOf } from '../completion.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, wholeNumber } from '../options.js';
-import { refuseUnlessOrdered, revisionField } from '../ordered-keys.js';
+import { refuseUnlessOrdered } from '../ordered-keys.js';
 import { bytesField, durationText, printable } from '../output.js';
 import type { Session } from '../command-context.js';
 
@@ -31,7 +32,12 @@ export function addKeyCommands(program: Command, session: Session): void {
         wholeNumber(1, 2 ** 40),
       ),
     )
-    .addOption(new Option('--cursor <cursor>', 'continue where a scan with --limit stopped'))
+    .addOption(
+      new Option(
+        '--cursor <cursor>',
+        'continue where a scan with --limit stopped; in an ordered namespace at its revision',
+      ),
+    )
     .addOption(new Option('--keys-only', 'print the keys without their values'))
     .addOption(new Option('--reverse', 'begin with the last key'))
     .addOption(atRevision())
@@ -68,26 +74,27 @@ export function atRevision(): Option {
 
 async function scan(session: Session, prefix: Bytes, options: ScanCommandOptions): Promise<void> {
   const { output, surroundings } = session;
-  const { limit, cursor, keysOnly = false, reverse = false, at } = options;
-  if (cursor !== undefined && Buffer.from(cursor, 'base64url').toString('base64url') !== cursor) {
+  const { limit, cursor = '', keysOnly = false, reverse = false, at } = options;
+  if (cursor !== '' && !CURSOR.test(cursor)) {
     throw CommandError.usage('the cursor is not one that `scan` printed', 'copy it as a whole');
   }
-  await session.withKeys(async (client) => {
-    refuseUnlessOrdered(client, '--at', at);
-    const after = {
-      ...(cursor !== undefined && { after: Buffer.from(cursor, 'base64url') }),
+  await session.withSpace(async (client) => {
+    if (!client.isOrdered) refuseUnlessOrdered(client, '--at', at);
+    const found = client.scan({
+      prefix,
+      cursor,
+      keysOnly,
+      reverse,
       ...(at !== undefined && { at }),
-      ...(reverse && { reverse }),
-    };
-    // One more than requested, to find out whether there are more.
-    const most = limit === undefined ? {} : { limit: limit + 1 };
-    let last: Uint8Array = Buffer.alloc(0);
+      // One more than requested, to find out whether there are more.
+      ...(limit !== undefined && { limit: limit + 1 }),
+    });
+    let next: string | null = null;
     let records = 0;
-    for await (const record of client.scan(prefix, { ...after, ...most })) {
-      const { key, value, version, ttlMs } = record;
+    for await (const { key, value, version, ttlMs } of found) {
       if (surroundings.interrupted.aborted) break;
-      if (records === limit) {
-        await tellCursor(session, last);
+      if (next !== null) {
+        await tellCursor(session, next);
         break;
       }
       const told = keysOnly ? {} : bytesField('value', value);
@@ -96,19 +103,18 @@ async function scan(session: Session, prefix: Bytes, options: ScanCommandOptions
           ...bytesField('key', key),
           ...told,
           version: String(version),
-          ...revisionField(record),
+          ...(client.isOrdered && { revision: String(version) }),
           ...(ttlMs > 0 && { ttl_ms: ttlMs }),
         },
         keysOnly ? session.keyText(key) : `${session.keyText(key)} ${printable(value)} ${version}`,
       );
-      last = key;
       records += 1;
+      if (records === limit) next = found.cursor;
     }
   });
 }
 
-async function tellCursor({ output }: Session, last: Uint8Array): Promise<void> {
-  const cursor = Buffer.from(last).toString('base64url');
+async function tellCursor({ output }: Session, cursor: string): Promise<void> {
   if (output.json) await output.result({ cursor }, '');
   else output.note(`there are more: add --cursor ${cursor}`);
 }

@@ -100,7 +100,7 @@ async function namesFor(
     const place = namespace === undefined ? client : await client.namespace(namespace);
     const keys: string[] = [];
     const [prefix = ''] = wordsOf(word);
-    for await (const { key } of place.scan(prefix, { limit: KEYS })) {
+    for await (const { key } of place.scan({ prefix, limit: KEYS, keysOnly: true })) {
       const text = Buffer.from(key).toString();
       if (!/\p{Cc}|\uFFFD/u.test(text)) keys.push(escaped(text));
     }

@@ -65,6 +65,7 @@ export const READ_RANGE_OPTIONS = either(
     limit: COUNT,
     reverse: IS_SET,
     keysOnly: IS_SET,
+    cursor: optional(TEXT),
   }),
   'prefix',
   ENDS,

@@ -3,7 +3,6 @@ import { setMaxListeners } from 'node:events';
 
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
-import { LIMITS } from '../../core/common/limits.js';
 import { LOCK_LOST, OperationKind, type Result } from '../../core/common/operation.js';
 import {
   type Change,
@@ -21,8 +20,7 @@ import {
 } from '../../core/common/ordered.js';
 import { justAfter } from '../../core/protocol/scan-pages.js';
 import { KvsError } from '../../transport/kvs-error.js';
-import { toBinary } from '../../wire/binary.js';
-import { type ReceivedRecord, recordsOf } from '../../wire/received-step.js';
+import { recordsOf } from '../../wire/received-step.js';
 import { BYTES, check, keyFrom, valueFrom } from '../arguments.js';
 import { valueIn, watchedChange, writtenKey } from './answers.js';
 import {
@@ -61,8 +59,10 @@ import type {
   WatchOptions,
   WrittenKey,
 } from './ordered-types.js';
-import { Paged } from '../paged.js';
-import type { Bytes } from '../types.js';
+import { OrderedPages } from '../scan/ordered-pages.js';
+import { Paged } from '../scan/paged.js';
+import { ScanPosition } from '../scan/position.js';
+import type { Bytes, Scan } from '../types.js';
 
 /** Carries out a request to the namespace. */
 export type AskOrdered = (
@@ -113,7 +113,7 @@ export class OrderedNamespace extends Locks {
 
   /** `timeoutMs`: longest time that `send` waits. */
   constructor(
-    send: AskOrdered,
+    private readonly send: AskOrdered,
     private readonly askKey: AskKey,
     timeoutMs: number,
     readonly name = '',
@@ -193,8 +193,8 @@ export class OrderedNamespace extends Locks {
   }
 
   /** Yields keys in order, all as one transaction left them. */
-  scan(options: ReadRangeOptions = {}): AsyncGenerator<OrderedValue> {
-    return new Paged(this.pagesOfValues(options));
+  scan(options: ReadRangeOptions = NOTHING): Scan<OrderedValue> {
+    return new Paged(() => this.pages(options));
   }
 
   async count(selection: Selection = {}): Promise<number> {
@@ -226,9 +226,11 @@ export class OrderedNamespace extends Locks {
     try {
       let { after } = options;
       if (snapshot) {
-        for await (const { records, revision } of this.pages(selection, insist)) {
-          yield { revision, changes: records };
-          after = revision;
+        const pages = this.pages(selection);
+        while (pages.position.hasMore) {
+          const changes = await insist(() => pages.fetch());
+          after = pages.position.revision;
+          yield { revision: pages.position.isDone ? after : 0, changes };
         }
       }
       after ??= await insist(() => this.newest(range));
@@ -318,37 +320,9 @@ export class OrderedNamespace extends Locks {
     return lock !== undefined && lock.namespace !== this.name;
   }
 
-  private async *pagesOfValues(options: ReadRangeOptions): AsyncGenerator<readonly OrderedValue[]> {
+  private pages(options: ReadRangeOptions): OrderedPages {
     check('options', options, READ_RANGE_OPTIONS);
-    for await (const { records } of this.pages(options)) yield records;
-  }
-
-  /** Yields pages of keys as one transaction left them. `revision`: 0 before the last page. */
-  private async *pages(
-    options: ReadRangeOptions,
-    send: Send = (request) => request(),
-  ): AsyncGenerator<{ readonly records: readonly ReceivedRecord[]; readonly revision: Revision }> {
-    const { reverse = false, keysOnly = false } = options;
-    let left = options.limit ?? Number.MAX_SAFE_INTEGER;
-    let range = rangeOf(options);
-    let at = options.at ?? 0;
-    while (left > 0) {
-      const limit = Math.min(left, LIMITS.scanRecords);
-      const from = { range, at };
-      const { results, revision, hasMore } = await send(() =>
-        this.read(from.range, { at: from.at, limit, reverse, keysOnly }),
-      );
-      const records = results[0] === undefined ? [] : recordsOf(results[0]);
-      const last = records.at(-1);
-      const isLast = !hasMore || last === undefined;
-      // Converted first, because callers may change the bytes that they get.
-      const key = isLast ? '' : toBinary(last.key);
-      yield { records, revision: isLast ? revision : 0 };
-      if (isLast) return;
-      left -= records.length;
-      at = revision;
-      range = reverse ? { ...range, end: key } : { ...range, start: `${key}\0` };
-    }
+    return new OrderedPages(this.send, new ScanPosition(rangeOf(options), options, true));
   }
 
   /** Reads the replaced values that were too large for the answer to a watch. */
@@ -385,13 +359,12 @@ export class OrderedNamespace extends Locks {
     options: {
       readonly at?: Revision;
       readonly limit?: number;
-      readonly reverse?: boolean;
       readonly keysOnly?: boolean;
       readonly countOnly?: boolean;
     },
   ): ReturnType<AskOrdered> {
-    const { at = 0, limit = 1, reverse = false, keysOnly = false, countOnly = false } = options;
-    const asked = { revision: at, limit, isReverse: reverse, keysOnly, countOnly };
+    const { at = 0, limit = 1, keysOnly = false, countOnly = false } = options;
+    const asked = { revision: at, limit, isReverse: false, keysOnly, countOnly };
     return this.ask({ type: 'read', range, options: asked });
   }
 }

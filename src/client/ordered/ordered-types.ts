@@ -24,9 +24,12 @@ export interface Selection {
 export interface ReadRangeOptions extends Selection {
   readonly reverse?: boolean;
   readonly limit?: number;
+  /** The servers send no values: each `value` is empty. */
   readonly keysOnly?: boolean;
-  /** As this transaction left the keys; default: the newest one. */
+  /** In an ordered namespace: as this transaction left the keys; default: the newest one. */
   readonly at?: Revision;
+  /** The `cursor` of a scan with the same selection and direction; '': from the beginning. */
+  readonly cursor?: string;
 }
 
 /** A lease as its primary sees it. */

@@ -6,7 +6,7 @@ import { type Distribution, Latest, type Random } from './distribution.js';
 import { distributionOf, Kind, type Mix } from './mix.js';
 
 /** The store under load: the library's client or a replacement. */
-export type Store = Pick<KvsClient, 'get' | 'set' | 'setr' | 'delete' | 'export'>;
+export type Store = Pick<KvsClient, 'get' | 'set' | 'setr' | 'delete' | 'scan'>;
 
 export interface WorkloadOptions {
   readonly mix: Mix;
@@ -159,9 +159,8 @@ export class Workload {
 
   /** Scans the keys that differ from `key` only in the last two digits, in order. */
   private async scan(store: Store, key: string): Promise<void> {
-    const found: Uint8Array[] = [];
-    for await (const record of store.export(key.slice(0, -SCAN_DIGITS))) found.push(record.key);
-    found.sort(Buffer.compare);
+    const records = store.scan({ prefix: key.slice(0, -SCAN_DIGITS), limit: 10 ** SCAN_DIGITS });
+    for await (const record of records) void record;
   }
 }
 

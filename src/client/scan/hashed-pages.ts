@@ -1,0 +1,133 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+
+import { Code } from '../../core/common/codes.js';
+import type { BucketId, Key, LogId } from '../../core/common/ids.js';
+import { LIMITS } from '../../core/common/limits.js';
+import { OperationKind, type RecordRead } from '../../core/common/operation.js';
+import { justBefore } from '../../core/protocol/scan-pages.js';
+import { logOf } from '../../core/view/log-layout.js';
+import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';
+import { KvsError } from '../../transport/kvs-error.js';
+import { type BucketReads, exported, type ExportedRecord } from '../bucket-reads.js';
+import type { Pages } from './paged.js';
+import type { ScanPosition } from './position.js';
+
+const LEAST_PAGE = 16;
+/** Pause before the next attempt while client and server have different logs in their views. */
+const REGROUP_MS = 25;
+
+/** The records of one log, which its server has merged. */
+interface Stream {
+  readonly log: LogId;
+  /** Any bucket of the log. */
+  readonly bucket: BucketId;
+  /** Stored key after which the next page begins; null at the end. */
+  after: Key | null;
+  /** Received records, the next one last. */
+  records: RecordRead[];
+  server: string;
+}
+
+/**
+ * The pages of a scan of hashed keys. Merges one stream for each log into one order. All buckets
+ * that the same servers hold share a log.
+ */
+export class HashedPages implements Pages<ExportedRecord> {
+  private streams: readonly Stream[] | null = null;
+
+  constructor(
+    private readonly reads: BucketReads,
+    readonly position: ScanPosition,
+    /** Beginning of all keys of the range. The client needs the permission to read it. */
+    private readonly prefix: Key,
+    private readonly timeoutMs: number,
+  ) {}
+
+  async fetch(): Promise<readonly ExportedRecord[]> {
+    const { start, end } = this.position.range;
+    if (end !== '' && start >= end) return this.merge([]);
+    const untilMs = performance.now() + this.timeoutMs;
+    do {
+      const streams = (this.streams ??= await this.open());
+      const filled = await Promise.all(streams.map((one) => this.fill(one, streams.length)));
+      if (!filled.includes(false)) return this.merge(streams);
+      // An answer from a newer view makes the client fetch that view.
+      this.streams = null;
+      await sleep(REGROUP_MS);
+    } while (performance.now() < untilMs);
+    const why = 'the scan did not end in time, because the servers are regrouping their buckets';
+    throw KvsError.ofCode(Code.Unavailable, why, 'continue with the cursor of the scan');
+  }
+
+  /** Returns a stream for each log of the present view, from the position of the scan on. */
+  private async open(): Promise<Stream[]> {
+    const { reads } = this;
+    const buckets = await reads.buckets();
+    const view = await reads.view();
+    const logs = new Map(buckets.map((bucket) => [logOf(bucket, view), bucket]));
+    const after = keyIn(reads.namespace, this.firstAfter());
+    return Array.from(logs, ([log, bucket]) => ({ log, bucket, after, records: [], server: '' }));
+  }
+
+  /** Returns a key shortly before the range in the order of the scan; '' is before all keys. */
+  private firstAfter(): Key {
+    const { range, isReverse } = this.position;
+    if (!isReverse) return justBefore(range.start).slice(0, LIMITS.keyBytes);
+    return this.reads.namespace === 0 && range.end >= RESERVED ? '' : range.end;
+  }
+
+  /** Reads until the stream has a record or ends. Returns false if its bucket has another log. */
+  private async fill(stream: Stream, streamCount: number): Promise<boolean> {
+    const { reads } = this;
+    const { range, left, isReverse, keysOnly } = this.position;
+    const { start, end } = storedRange(keyIn(reads.namespace, ''), range);
+    // Of several logs, some have more of the next records than others.
+    const share = Math.min(left, Math.ceil((2 * left) / streamCount));
+    const limit = Math.min(LIMITS.scanRecords, Math.max(LEAST_PAGE, share));
+    const prefix = keyIn(reads.namespace, this.prefix);
+    const parts = { bucket: stream.bucket, limit, prefix, isReverse, keysOnly };
+    while (stream.records.length === 0 && stream.after !== null) {
+      const result = await reads.ask(OperationKind.ScanLog, stream.after, parts);
+      const log: number = result.version;
+      if (log !== stream.log) return false;
+      const last = result.records.at(-1)?.key;
+      const isBeyond = last !== undefined && (isReverse ? last < start : last >= end);
+      stream.after = result.more && !isBeyond ? (last ?? stream.after) : null;
+      stream.records = result.records.filter(({ key }) => key >= start && key < end).toReversed();
+      stream.server = reads.addressOf(result);
+    }
+    return true;
+  }
+
+  /** Takes records in order until a stream needs its next page. */
+  private merge(streams: readonly Stream[]): ExportedRecord[] {
+    const { position } = this;
+    const page: ExportedRecord[] = [];
+    let last: RecordRead | undefined;
+    while (page.length < position.left) {
+      const stream = nearestOf(streams, position.isReverse);
+      if (stream === undefined) break;
+      last = stream.records.pop()!;
+      page.push(exported(last, stream.server));
+      if (stream.records.length === 0 && stream.after !== null) break;
+    }
+    if (last !== undefined) position.pass(plainKey(last.key));
+    position.left -= page.length;
+    position.hasMore = streams.some(({ records, after }) => records.length > 0 || after !== null);
+    return page;
+  }
+}
+
+/** Returns the stream with the next record, if there is one. */
+function nearestOf(streams: readonly Stream[], isReverse: boolean): Stream | undefined {
+  let nearest: Stream | undefined;
+  let nearestKey = '';
+  for (const stream of streams) {
+    const key = stream.records.at(-1)?.key;
+    if (key !== undefined && (nearest === undefined || key < nearestKey !== isReverse)) {
+      nearest = stream;
+      nearestKey = key;
+    }
+  }
+  return nearest;
+}

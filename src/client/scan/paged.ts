@@ -1,0 +1,91 @@
+import type { Revision } from '../../core/common/ordered.js';
+import type { ScanPosition } from './position.js';
+import type { Scan } from '../types.js';
+
+/** The pages of one scan. */
+export interface Pages<T> {
+  readonly position: ScanPosition;
+  /** Fetches the next page, which may be empty, and advances the position. */
+  fetch(): Promise<readonly T[]>;
+}
+
+const NO_PAGE: readonly never[] = [];
+
+/**
+ * Yields the elements of pages one by one. An async generator would do the same, but costs several
+ * turns of the queue of promises for each element.
+ */
+export class Paged<T extends { readonly key: Buffer }> implements Scan<T> {
+  private pages: Pages<T> | null = null;
+  /** The last page that had elements. */
+  private page: readonly T[] = NO_PAGE;
+  private at = 0;
+  /** True if no element of the range comes after `page`. */
+  private isLastPage = false;
+  private isEnded = false;
+  /** The first element of the next page, if that is on its way. */
+  private coming: Promise<IteratorResult<T, undefined>> | null = null;
+
+  /** `open` is called on first use, so that `next` rejects if an argument is wrong. */
+  constructor(private readonly open: () => Pages<T>) {}
+
+  get cursor(): string | null {
+    if (this.isLastPage && this.at === this.page.length) return null;
+    this.pages ??= this.open();
+    return this.pages.position.cursorAfter(this.page[this.at - 1]?.key);
+  }
+
+  get revision(): Revision {
+    return this.pages?.position.revision ?? 0;
+  }
+
+  next(): Promise<IteratorResult<T, undefined>> {
+    if (this.isEnded) return this.return();
+    if (this.at < this.page.length) return Promise.resolve(this.take());
+    // Callers that do not await each element share the page.
+    if (this.coming !== null) return this.coming.then(() => this.next());
+    try {
+      this.pages ??= this.open();
+    } catch (error) {
+      return this.throw(error);
+    }
+    if (this.pages.position.isDone) return this.return();
+    this.coming = this.turn(this.pages);
+    return this.coming;
+  }
+
+  return(): Promise<IteratorResult<T, undefined>> {
+    this.isEnded = true;
+    return Promise.resolve({ value: undefined, done: true });
+  }
+
+  throw(error: unknown): Promise<IteratorResult<T, undefined>> {
+    this.isEnded = true;
+    return Promise.reject(error);
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return();
+  }
+
+  private take(): IteratorResult<T, undefined> {
+    const value = this.page[this.at]!;
+    this.at += 1;
+    return { value, done: false };
+  }
+
+  /** Fetches the next page. If that fails, `coming` stays, so later calls fail in the same way. */
+  private async turn(pages: Pages<T>): Promise<IteratorResult<T, undefined>> {
+    const page = await pages.fetch();
+    this.coming = null;
+    this.isLastPage = !pages.position.hasMore;
+    if (page.length === 0) return this.next();
+    this.page = page;
+    this.at = 0;
+    return this.take();
+  }
+}

@@ -1,0 +1,77 @@
+import { Code } from '../../core/common/codes.js';
+import type { Key } from '../../core/common/ids.js';
+import type { KeyRange, Revision } from '../../core/common/ordered.js';
+import { KvsError } from '../../transport/kvs-error.js';
+import type { ReadRangeOptions } from '../ordered/ordered-types.js';
+
+/** Forward or reverse, the last key in base64url, and the revision, which is 0 for hashed keys. */
+export const CURSOR = /^([fr])\.([\w-]+)\.(\d{1,15})$/;
+
+/** What a scan still has to read, in a namespace of any kind. */
+export class ScanPosition {
+  readonly isReverse: boolean;
+  readonly keysOnly: boolean;
+  /** 0 for hashed keys, and while the server has not chosen it. */
+  revision: Revision;
+  /** Number of records that the limit still allows. */
+  left: number;
+  /** False when the range is known to have no more records. */
+  hasMore = true;
+  private readonly firstCursor: string;
+
+  /** Throws INVALID if the cursor or `at` does not fit the scan. */
+  constructor(
+    public range: KeyRange,
+    options: ReadRangeOptions,
+    isOrdered: boolean,
+  ) {
+    this.isReverse = options.reverse ?? false;
+    this.keysOnly = options.keysOnly ?? false;
+    this.revision = options.at ?? 0;
+    this.left = options.limit ?? Number.MAX_SAFE_INTEGER;
+    this.firstCursor = options.cursor ?? '';
+    if (this.revision > 0 && !isOrdered) {
+      const why = 'options.at needs an ordered namespace, because others keep no history';
+      throw KvsError.ofCode(Code.Invalid, why, 'leave it out to read the present records');
+    }
+    if (this.firstCursor !== '') this.resume(isOrdered);
+  }
+
+  get isDone(): boolean {
+    return this.left === 0 || !this.hasMore;
+  }
+
+  /** Removes a key from the range, with all that come before it in the order of the scan. */
+  pass(key: Key): void {
+    const { start, end } = this.range;
+    if (this.isReverse) {
+      if (end === '' || key < end) this.range = { start, end: key };
+    } else if (key >= start) this.range = { start: `${key}\0`, end };
+  }
+
+  /** Returns the cursor after a key; without a key, the one that the scan began with. */
+  cursorAfter(key: Buffer | undefined): string {
+    if (key === undefined) return this.firstCursor;
+    return `${this.isReverse ? 'r' : 'f'}.${key.toString('base64url')}.${this.revision}`;
+  }
+
+  private resume(isOrdered: boolean): void {
+    const [, direction, key, digits] = CURSOR.exec(this.firstCursor) ?? [];
+    const revision = Number(digits);
+    if (key === undefined) throw wrongCursor('is not one that a scan returned');
+    if ((direction === 'r') !== this.isReverse) {
+      throw wrongCursor('belongs to a scan in the other direction');
+    }
+    if (revision > 0 !== isOrdered) throw wrongCursor('belongs to another namespace');
+    if (this.revision > 0 && this.revision !== revision) {
+      throw wrongCursor(`belongs to a scan at revision ${revision}, not ${this.revision}`);
+    }
+    this.revision = revision;
+    this.pass(Buffer.from(key, 'base64url').toString('latin1'));
+  }
+}
+
+function wrongCursor(problem: string): KvsError {
+  const hint = 'pass the whole cursor with the options of its scan, or begin without it';
+  return KvsError.ofCode(Code.Invalid, `the cursor ${problem}`, hint);
+}

@@ -1,0 +1,64 @@
+// Scans of hashed keys: their requests, their cursors, and logs that change under them.
+import { expect, test } from '@jest/globals';
+
+import { grouped, scanning } from './scanning.js';
+
+const KEYS = Array.from('abcdefghijklmnopqrstuvwxyz');
+
+async function keysOf(scan: AsyncIterable<{ readonly key: Buffer }>): Promise<string[]> {
+  const keys: string[] = [];
+  for await (const { key } of scan) keys.push(key.toString());
+  return keys;
+}
+
+test.each([false, true])('a scan sends one request for each log (reverse: %s)', async (reverse) => {
+  const { client, requests } = scanning(KEYS, grouped(1, [0, 1], [2, 3]));
+  expect(await keysOf(client.scan({ start: 'k', end: 'm', reverse }))).toHaveLength(2);
+  expect(requests).toHaveLength(2);
+});
+
+test.each([false, true])(
+  'a scan goes on when logs divide and join (reverse: %s)',
+  async (reverse) => {
+    const { client, views } = scanning(KEYS);
+    const keys: string[] = [];
+    for await (const { key } of client.scan({ reverse })) {
+      keys.push(key.toString());
+      if (keys.length === 2) views.servers = grouped(2, [0, 1], [2, 3]);
+      if (keys.length === 7) views.servers = grouped(3, [0, 1, 2, 3]);
+    }
+    expect(keys).toEqual(reverse ? KEYS.toReversed() : KEYS);
+  },
+);
+
+test('a scan fails if the logs stay different, and its cursor continues it', async () => {
+  const { client, views } = scanning(KEYS, grouped(2, [0, 1]), 1);
+  const scan = client.scan();
+  await scan.next();
+  views.servers = grouped(1, [0], [1]);
+  await expect(keysOf(scan)).rejects.toMatchObject({ code: 'UNAVAILABLE' });
+  views.servers = views.client;
+  expect(await keysOf(client.scan({ cursor: scan.cursor! }))).toEqual(KEYS.slice(4));
+});
+
+test('the cursor is after the last record that was yielded, and null at the end', async () => {
+  const { client } = scanning(KEYS);
+  const scan = client.scan();
+  expect(scan.cursor).toBe('');
+  const some = await Promise.all(Array.from({ length: 6 }, () => scan.next()));
+  expect(some.map(({ value }) => value?.key.toString())).toEqual(KEYS.slice(0, 6));
+  await scan.return(undefined);
+  const rest = client.scan({ cursor: scan.cursor! });
+  expect(await keysOf(rest)).toEqual(KEYS.slice(6));
+  expect(rest.cursor).toBeNull();
+});
+
+test.each([
+  [{ at: 3 }, 'needs an ordered namespace'],
+  [{ cursor: 'YQ' }, 'not one that a scan returned'],
+  [{ cursor: 'r.YQ.0' }, 'other direction'],
+  [{ cursor: 'f.YQ.5' }, 'another namespace'],
+])('%j is refused', async (options, why) => {
+  const refusal = { code: 'INVALID', message: expect.stringContaining(why) };
+  await expect(scanning(KEYS).client.scan(options).next()).rejects.toMatchObject(refusal);
+});
