@@ -84,6 +84,15 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
       return { request: { $case: 'revoke', value: ordered.lease } };
     case 'compact':
       return { request: { $case: 'compact', value: ordered.revision } };
+    case 'restore': {
+      const { backup, oldest, isLast: last } = ordered;
+      const keys = ordered.keys.map(versionToWire);
+      const changes = ordered.changes.map(({ revision, versions }) => {
+        return { revision, versions: versions.map(versionToWire), previous: [] };
+      });
+      const value = { backup, oldest, keys, changes, leases: [...ordered.leases], last };
+      return { request: { $case: 'restore', value } };
+    }
     case 'leases':
       return { request: { $case: 'leases', value: ordered.after } };
   }
@@ -125,6 +134,14 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
       return { type: 'revoke', lease: asked.value };
     case 'compact':
       return { type: 'compact', revision: asked.value };
+    case 'restore': {
+      const { backup, oldest, leases, last: isLast } = asked.value;
+      const keys = asked.value.keys.map(versionFromWire);
+      const changes = asked.value.changes.map(({ revision, versions }) => {
+        return { revision, versions: versions.map(versionFromWire) };
+      });
+      return { type: 'restore', backup, oldest, keys, changes, leases, isLast };
+    }
     case 'leases':
       return { type: 'leases', after: asked.value };
   }

@@ -230,6 +230,9 @@ describe('namespace create', () => {
     const history = { ms: 7_200_000, bytes: 2 ** 30 };
     expect(asked).toEqual([['config', 1, { ttlMs: 0, replicas: 0, history }]]);
     expect((await kvsClient([...create, '--history', '2h'], { client })).code).toBe(2);
+    await kvsClient([...create, '--ordered', '--history-size', '64KiB'], { client });
+    expect(asked[1]).toMatchObject(['config', 1, { history: { ms: 3_600_000, bytes: 65_536 } }]);
+    expect((await kvsClient([...create, '--history-size', '1MiB'], { client })).code).toBe(2);
   });
 });
 

@@ -389,7 +389,7 @@ test('a reader may read and watch its keys, and a writer may write them', async 
   expect(results).toMatchObject([[{ modified: 1, value: Buffer.alloc(0) }]]);
 });
 
-test('a backup has the present keys, without those of leases', async () => {
+test('a backup and an export have the history', async () => {
   const { cluster, config } = await start();
   const lease = await config.lease(60_000);
   await config.set('service', 'up', { lease: lease.id });
@@ -402,13 +402,26 @@ test('a backup has the present keys, without those of leases', async () => {
     ],
   });
   await config.delete('gone');
+  await config.compact(2);
+  const exporting = ['--namespace', 'config', 'export', '--history', '-o', 'json'];
+  const { stdout } = await cluster.client(exporting);
+  const lines = stdout.trimEnd().split('\n');
+  const a = { key: 'a', value: 'new', previous: 'old', created: '2', writes: '2' };
+  expect(lines.map((line) => JSON.parse(line) as unknown)).toMatchObject([
+    { kind: 'change', revision: '3', changes: [a, {}, {}] },
+    { kind: 'change', revision: '4', changes: [{ type: 'delete', key: 'gone' }] },
+    { kind: 'unchanged', revision: '1', changes: [{ key: 'service', lease: String(lease.id) }] },
+  ]);
   const file = join(temporaryDirectory(), 'all.kvs');
   expect(await cluster.client(['backup', file])).toMatchObject({ code: 0 });
   await lease.revoke();
 
   const other = await startCluster(1);
   expect(await other.client(['restore', file])).toMatchObject({ code: 0 });
+  expect(await other.client(exporting)).toMatchObject({ code: 0, stdout });
   const restored = await (await clientOf(other)).ordered('config');
+  await (await restored.resumeLease(lease.id)).revoke();
+  expect(await restored.revision()).toBe(5);
   const found: string[] = [];
   for await (const { key, value } of restored.scan()) found.push(`${key} ${value}`);
   expect(found).toEqual(['a new', 'a\0 z']);

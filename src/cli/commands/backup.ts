@@ -105,7 +105,8 @@ async function restore(
       const startMs = performance.now();
       const progress = new Progress(surroundings.stderr, 'restore:');
       const total = count(contents.records);
-      const told = (): string => `${count(run.records + run.kept)} of ${total} records`;
+      const told = (): string =>
+        `${count(run.records + run.kept)} of ${total} records${historyText(run)}`;
       const onRecord = (): void => progress.update(told);
       const run = new restoring.Restore(
         client,
@@ -115,6 +116,7 @@ async function restore(
         surroundings.interrupted,
       );
       await run.prepare(contents.namespaces);
+      for (const note of run.notes) session.output.note(note);
       await tellRestore(session, run, file, startMs, progress);
     });
   } finally {
@@ -138,6 +140,10 @@ async function refuseUnlessEmpty(client: KvsClient): Promise<void> {
   );
 }
 
+function historyText({ transactions }: Restore): string {
+  return transactions > 0 ? `, a history of ${plural(transactions, 'transaction')}` : '';
+}
+
 async function tellRestore(
   session: Session,
   run: Restore,
@@ -159,11 +165,12 @@ async function tellRestore(
   } finally {
     progress.end();
   }
-  const { records, bytes, kept, expired } = run;
+  const { records, bytes, kept, expired, transactions } = run;
   const seconds = secondsSince(startMs);
   await output.result(
-    { records, bytes, seconds, kept, expired },
-    `wrote ${plural(records, 'record')}, ${size(bytes)} in ${seconds.toFixed(1)} s; ` +
+    { records, bytes, seconds, kept, expired, transactions },
+    `wrote ${plural(records, 'record')}, ${size(bytes)}${historyText(run)} ` +
+      `in ${seconds.toFixed(1)} s; ` +
       `${count(kept)} were there already, ${count(expired)} had expired`,
   );
 }

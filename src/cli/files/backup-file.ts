@@ -20,6 +20,10 @@ const CHUNK_BYTES = 1024 * 1024;
 
 export interface Placed {
   readonly block: BackupBlock;
+  /** The block as it is encoded, without its length and checksum. */
+  readonly bytes: Buffer;
+  /** Position of its length. */
+  readonly start: number;
   /** Position of the first byte after the block. */
   readonly end: number;
 }
@@ -65,10 +69,10 @@ export class BackupWriter {
   }
 }
 
-/** Yields the blocks of a file, in order. Throws BadBackup. */
-export async function* blocksOf(file: FileHandle): AsyncGenerator<Placed> {
+/** Yields the blocks of a file from the position `start` on, in order. Throws BadBackup. */
+export async function* blocksOf(file: FileHandle, start = 0): AsyncGenerator<Placed> {
   let rest: Buffer = Buffer.alloc(0);
-  let at = 0;
+  let at = start;
   for (;;) {
     const chunk = Buffer.allocUnsafe(CHUNK_BYTES);
     const { bytesRead } = await file.read(chunk, 0, CHUNK_BYTES, at + rest.length);
@@ -82,7 +86,7 @@ export async function* blocksOf(file: FileHandle): AsyncGenerator<Placed> {
       const bytes = rest.subarray(HEAD_BYTES, end);
       if (crc32(bytes) !== rest.readUInt32LE(4)) throw damaged(at);
       at += end;
-      yield { block: decoded(bytes, at - end), end: at };
+      yield { block: decoded(bytes, at - end), bytes, start: at - end, end: at };
       rest = rest.subarray(end);
     }
   }

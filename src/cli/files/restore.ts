@@ -1,15 +1,7 @@
+import { createHash } from 'node:crypto';
 import type { FileHandle } from 'node:fs/promises';
 
-import { type KvsClient, KvsError, Mode } from '../../client/index.js';
-import type { KeyVersion } from '../../core/common/ordered.js';
-import {
-  APART,
-  BEFORE_KEYS,
-  keyOfNewest,
-  unpackVersion,
-  valueRow,
-  versionIn,
-} from '../../core/ordered/rows.js';
+import { type KvsClient, KvsError, Mode, type OrderedNamespace } from '../../client/index.js';
 import { FIRST_ORDERED } from '../../core/view/namespace.js';
 import type { BackupHeader, BackupNamespace, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
 import { BadBackup, blocksOf, FORMAT, FORMER_FORMAT, UNFINISHED } from './backup-file.js';
@@ -17,6 +9,8 @@ import { CommandError, Exit } from '../exit-code.js';
 import { durationText } from '../output.js';
 import { type Keys, keysIn } from '../ordered-keys.js';
 import { FormerRows } from './former-rows.js';
+import { firstPartOf, partsOf } from './restore-parts.js';
+import { SavedSpace } from './saved-space.js';
 import { WritePool } from './write-pool.js';
 
 /** How to treat records that already exist in the cluster. */
@@ -25,8 +19,10 @@ export type Existing = 'keep' | 'replace';
 export interface Contents {
   readonly namespaces: readonly BackupNamespace[];
   readonly records: number;
-  /** Rows with large values that are present in ordered namespaces: see `core/ordered/rows.ts`. */
-  readonly large: ReadonlySet<string>;
+  /** Identifies the backup, so that no restore continues that of another one. */
+  readonly id: number;
+  /** The ordered namespaces that have rows, by number. */
+  readonly ordered: ReadonlyMap<number, SavedSpace>;
   /** Set if an earlier version of kvs wrote the file. */
   readonly former: FormerRows | null;
 }
@@ -34,10 +30,11 @@ export interface Contents {
 /** Reads the whole file and resolves to a summary. Throws BadBackup. */
 export async function verify(file: FileHandle): Promise<Contents> {
   let header: BackupHeader | undefined;
-  const large = new Set<string>();
+  const ordered = new Map<number, SavedSpace>();
   let records = 0;
   let last = 0;
-  for await (const { block, end } of blocksOf(file)) {
+  for await (const placed of blocksOf(file)) {
+    const { block, end } = placed;
     header ??= block.header;
     if (header === undefined) throw notOne('this is not a backup of kvs');
     const isFormer = header.format === FORMER_FORMAT;
@@ -46,16 +43,17 @@ export async function verify(file: FileHandle): Promise<Contents> {
     }
     for (const record of block.page?.records ?? []) {
       records += 1;
-      const isRow = record.namespace >= FIRST_ORDERED && !isFormer;
-      const version = isRow ? versionOf(record) : null;
-      if (version?.value !== APART) continue;
-      large.add(record.namespace + valueRow(version.key, version.modified));
+      const { namespace } = record;
+      if (namespace < FIRST_ORDERED || isFormer) continue;
+      if (!ordered.has(namespace)) ordered.set(namespace, new SavedSpace(file, namespace));
+      ordered.get(namespace)!.note(record, placed);
     }
     last = end;
     if (block.end === undefined) continue;
     const { namespaces } = block.end;
     if (block.end.records === records) {
-      return { namespaces, records, large, former: isFormer ? new FormerRows() : null };
+      const former = isFormer ? new FormerRows() : null;
+      return { namespaces, records, id: idOf(header), ordered, former };
     }
     throw notOne(`the backup has ${records} records instead of ${block.end.records}`);
   }
@@ -76,16 +74,14 @@ interface Space {
   readonly isOrdered: boolean;
 }
 
-/** Returns the name of a row of an ordered namespace. */
-function nameOf({ key }: BackupRecord): string {
-  return Buffer.from(key).toString('latin1');
+/** An ordered namespace that is restored with its history. */
+interface History {
+  readonly saved: SavedSpace;
+  readonly target: OrderedNamespace;
 }
 
-/** Returns the present version of a key. Null for other rows, and for keys that have a lease. */
-function versionOf(row: BackupRecord): KeyVersion | null {
-  const name = nameOf(row);
-  const version = name < BEFORE_KEYS ? null : unpackVersion(keyOfNewest(name), row.value);
-  return version === null || version.value === null || version.lease > 0 ? null : version;
+function idOf({ clusterId, createdMs }: BackupHeader): number {
+  return 1 + createHash('sha256').update(`${clusterId} ${createdMs}`).digest().readUIntBE(0, 6);
 }
 
 /** Writes the records of a backup into a cluster. */
@@ -98,6 +94,11 @@ export class Restore {
   kept = 0;
   /** Number of records that had expired. */
   expired = 0;
+  /** Number of transactions in the restored histories. */
+  transactions = 0;
+  /** For the user: which ordered namespaces do not get their history, and why. */
+  readonly notes: string[] = [];
+  private readonly histories: History[] = [];
   private failure: unknown = null;
   private readonly writes = new WritePool();
   private readonly spaces = new Map<number, Space>();
@@ -142,12 +143,14 @@ export class Restore {
         await this.client.admin.createNamespace(name, mode, { ttlMs, replicas, ...kept });
       }
       const isOrdered = history !== undefined;
+      if (isOrdered && (await this.beginHistory(number, name))) continue;
       this.spaces.set(number, { client: await keysIn(this.client, name), isCausal, isOrdered });
     }
   }
 
   /** Resolves to false if it was interrupted. Rejects with the first failure. */
   async run(file: FileHandle): Promise<boolean> {
+    for (const history of this.histories) await this.writeHistory(history);
     for await (const { block } of blocksOf(file)) {
       if (block.end !== undefined || this.interrupted.aborted || this.failure !== null) break;
       const passedMs = Math.max(0, Date.now() - (block.page?.readMs ?? 0));
@@ -158,24 +161,55 @@ export class Restore {
     return !this.interrupted.aborted;
   }
 
-  /** Returns the record in a row of an ordered namespace, or null if the row has no present one. */
-  private recordIn(row: BackupRecord): BackupRecord | null {
-    const { former, large } = this.contents;
-    if (former !== null) return former.recordIn(row);
-    const name = nameOf(row);
-    if (large.has(row.namespace + name)) {
-      return { ...row, key: Buffer.from(versionIn(name).key, 'latin1') };
+  /** Closes an ordered namespace for its history. Returns false if its keys are written instead. */
+  private async beginHistory(number: number, name: string): Promise<boolean> {
+    const { ordered, former } = this.contents;
+    const saved = ordered.get(number);
+    if (saved === undefined && former === null) return true;
+    if (saved?.isHalfRestored === true) {
+      this.notes.push(`namespace ${name} is left out: it was being restored during the backup`);
+      return true;
     }
-    const version = versionOf(row);
-    if (version === null || version.value === APART) return null;
-    return { ...row, key: Buffer.from(version.key, 'latin1'), value: Buffer.from(version.value!) };
+    const why = saved ? await this.close(saved, name) : 'an earlier version wrote the backup';
+    if (why === null) return true;
+    this.notes.push(`namespace ${name} gets only present keys, as new writes: ${why}`);
+    return false;
+  }
+
+  /** Returns why the namespace cannot get its history, or null. */
+  private async close(saved: SavedSpace, name: string): Promise<string | null> {
+    if (!saved.isWhole) return 'a part of its history is missing in the backup';
+    const target = await this.client.ordered(name);
+    try {
+      if (!(await target.restore(firstPartOf(saved, this.contents.id)))) {
+        return 'it has revisions already, and only a new namespace can get those of the backup';
+      }
+    } catch (error) {
+      if (error instanceof KvsError && error.code === 'NOT_ALLOWED') return error.message;
+      throw error;
+    }
+    this.histories.push({ saved, target });
+    return null;
+  }
+
+  private async writeHistory({ saved, target }: History): Promise<void> {
+    for await (const part of partsOf(saved, this.contents.id)) {
+      if (this.interrupted.aborted) return;
+      // Another restore of this backup has finished the namespace.
+      if (!(await target.restore(part))) break;
+      this.transactions += part.changes.length;
+      this.onRecord();
+    }
+    this.records += saved.keys;
+    this.bytes += saved.bytes;
   }
 
   private async start(stored: BackupRecord, passedMs: number): Promise<void> {
     const space = this.spaces.get(stored.namespace);
-    // The namespace was deleted during the backup.
+    // The namespace was deleted during the backup, or is restored with its history.
     if (space === undefined) return;
-    const record = space.isOrdered ? this.recordIn(stored) : stored;
+    const rows = this.contents.former ?? this.contents.ordered.get(stored.namespace);
+    const record = space.isOrdered ? await rows!.recordIn(stored) : stored;
     if (record === null) return;
     const { namespace, key, value, ttlMs } = record;
     if (ttlMs > 0 && ttlMs <= passedMs) {

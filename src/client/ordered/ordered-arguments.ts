@@ -1,9 +1,10 @@
 import { LIMITS } from '../../core/common/limits.js';
-import type { LeaseId, Revision } from '../../core/common/ordered.js';
+import type { LeaseId, RestorePart, Revision } from '../../core/common/ordered.js';
 import {
   BYTES,
   COUNT,
   fields,
+  FLAG,
   IS_SET,
   type Kind,
   listOf,
@@ -172,3 +173,23 @@ export const TRANSACTION = defined(
   'to write without conditions, leave the field out',
   ['if'],
 );
+
+const NUMBER = whole(0, MOST);
+const VERSIONS = listOf(
+  fields({
+    key: TEXT,
+    value: (value: unknown) => (value === null ? null : BYTES(value)),
+    created: REVISION,
+    modified: REVISION,
+    writes: NUMBER,
+    lease: NUMBER,
+  }),
+);
+export const RESTORE_PART = fields<RestorePart>({
+  backup: whole(1, MOST),
+  oldest: REVISION,
+  keys: VERSIONS,
+  changes: listOf(fields({ revision: REVISION, versions: VERSIONS })),
+  leases: listOf(fields({ lease: LEASE, ttlMs: LEASE_MS })),
+  isLast: FLAG,
+});

@@ -16,6 +16,7 @@ import {
   type OrderedAnswer,
   type OrderedRequest,
   Relation,
+  type RestorePart,
   type Revision,
   type Step,
 } from '../../core/common/ordered.js';
@@ -43,6 +44,7 @@ import {
   READ_OPTIONS,
   READ_RANGE_OPTIONS,
   REMOVE_KEY_OPTIONS,
+  RESTORE_PART,
   REVISION,
   SELECTION,
   TRANSACTION,
@@ -282,6 +284,15 @@ export class OrderedNamespace extends Locks {
   async compact(revision: Revision): Promise<void> {
     check('revision', revision, REVISION);
     await this.ask({ type: 'compact', revision });
+  }
+
+  /**
+   * Sends a part of a backup, as `kvs-client restore` does. Resolves to false, and changes nothing,
+   * if the namespace has transactions of its own. Only for administrators.
+   */
+  async restore(part: RestorePart): Promise<boolean> {
+    check('part', part, RESTORE_PART);
+    return (await this.ask({ ...part, type: 'restore' })).succeeded;
   }
 
   protected lockSpace(): Promise<this> {

@@ -19,6 +19,8 @@ export const LIMITS = {
   renewedLeases: 1024,
   /** All rows that a transaction writes, in one message between servers. */
   orderedBytes: 12 * 1024 * 1024,
+  /** Keys, transactions or leases in one part of a backup. */
+  restoredItems: 1024,
   hops: 4,
   timeoutMs: 60_000,
   replicas: 16,

@@ -105,7 +105,27 @@ export type OrderedRequest =
   | { readonly type: 'leases'; readonly after: LeaseId }
   /** Drops the history before a revision. */
   | { readonly type: 'compact'; readonly revision: Revision }
+  | ({ readonly type: 'restore' } & RestorePart)
   | Follow;
+
+/** A part of a backup: see `OrderedRestore` in `ordered.proto`. */
+export interface RestorePart {
+  /** Identifies the backup; not 0. */
+  readonly backup: number;
+  /** The oldest revision that can be read. */
+  readonly oldest: Revision;
+  /** Keys as that revision left them. */
+  readonly keys: readonly KeyVersion[];
+  /** Later transactions, without gaps. */
+  readonly changes: readonly Change[];
+  readonly leases: readonly LeaseStatus[];
+  readonly isLast: boolean;
+}
+
+/** Returns all versions of keys that a part of a backup has. */
+export function versionsOf({ keys, changes }: RestorePart): KeyVersion[] {
+  return [...keys, ...changes.flatMap(({ versions }) => versions)];
+}
 
 /**
  * Returns the next changes of hashed keys in the log of a bucket after a position; waits for one.
@@ -195,6 +215,7 @@ export function onlyKeyOf({ start, end }: KeyRange): Key | null {
 
 /** Returns the values that a request may add to the namespace. */
 export function putsOf(request: OrderedRequest): { readonly value: Uint8Array | null }[] {
+  if (request.type === 'restore') return versionsOf(request);
   if (request.type !== 'transact') return [];
   return [...request.success, ...request.failure].filter((step) => step.type === 'put');
 }

@@ -55,13 +55,13 @@ export class Commits {
     if (named.some(({ key }) => serving.blocked(request, operation, key))) return;
     if (serving.awaitsReader(request, operation, asked)) return;
     serving.endWhatIsDue(asked.map(({ key }) => key));
-    const lease = serving.unmetLease(asked);
-    if (lease?.code === Code.TooLarge) {
-      this.host.refuse(request, state.id, lease.code, lease.detail);
+    const ordered = serving.unmetOrdered(asked);
+    if (ordered?.code === Code.TooLarge) {
+      this.host.refuse(request, state.id, ordered.code, ordered.detail);
       return;
     }
     // The end of a lease is committed before the refusal, because it was logged before.
-    const unmet = unmetIn(asked, (key) => serving.current(key)) || (lease?.detail ?? '');
+    const unmet = unmetIn(asked, (key) => serving.current(key)) || (ordered?.detail ?? '');
     const detail = serving.hasLost(operation) ? LOCK_LOST : unmet;
     const commit = detail === '';
     const writes = commit ? serving.stored(asked) : [];

@@ -376,8 +376,8 @@ export class Serving {
     if (operation.client !== '') this.pending.add(entry);
   }
 
-  unmetLease(writes: readonly ConditionalWrite[]): Unmet | null {
-    return this.ordered.outside.unmetLease(writes, this.bucketOf);
+  unmetOrdered(writes: readonly ConditionalWrite[]): Unmet | null {
+    return this.ordered.outside.unmet(writes, this.bucketOf);
   }
 
   /** Returns what the log stores for the writes of a transaction. */

@@ -194,6 +194,11 @@ export class Leases {
     if (table !== undefined && table.ending !== null) this.endNext(table.space, table);
   }
 
+  /** Stops the timers of a namespace. Its next use begins each time to live anew. */
+  suspend({ prefix }: Space): void {
+    this.tables.delete(prefix);
+  }
+
   end(): void {
     this.tables.clear();
     this.awaited.clear();

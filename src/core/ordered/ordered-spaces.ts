@@ -28,12 +28,13 @@ import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
 import { KeyOperations } from './key-operations.js';
 import { Leases } from './leases.js';
-import type { OrderedLog } from './ordered-log.js';
+import type { KeptSpace, OrderedLog } from './ordered-log.js';
 import { NewestReader } from './newest-reader.js';
 import { OutsideWrites } from './outside-writes.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
 import { Reservations } from './reservations.js';
+import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import type { BareOf, Former, LeaseRow, Space } from './rows.js';
@@ -70,6 +71,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly feed: ChangeFeed;
   private readonly leases: Leases;
   private readonly history: HistoryTrimmer;
+  private readonly restores: Restores;
 
   constructor(
     private readonly log: OrderedLog,
@@ -91,7 +93,13 @@ export class OrderedSpaces implements SpaceWriter {
     this.transactions = new Transactions(this, log, host, this.reader, this.leases);
     this.keys = new KeyOperations(this, log, host, this.former);
     this.reads = new RangeReads(this, log, host, this.reader, this.newest, this.former);
+    this.restores = new Restores(this, log, host, (space) => {
+      this.leases.suspend(space);
+      // Routes the waiting watchers anew, which refuses those of this namespace.
+      this.feed.end();
+    });
     this.outside = new OutsideWrites(this, log, {
+      isClosed: (space) => this.restores.isUnderWay(space),
       onChange: (prefix, change) => this.onChange(prefix, change),
       goOn: (prefix) => this.goOn(prefix),
     });
@@ -100,6 +108,10 @@ export class OrderedSpaces implements SpaceWriter {
   submit(request: number, operation: Operation, bucket: number): void {
     const { kind, ordered } = operation;
     const space = spaceOf(operation, bucket);
+    if (this.restores.isUnderWay(space) && !passesRestore(ordered)) {
+      this.host.refuse(request, this.log.id, Code.Unavailable, BEING_RESTORED);
+      return;
+    }
     if (kind === OperationKind.Get) this.keys.get(request, operation, space);
     else if (ordered === null) this.keys.write(request, operation, space);
     else this.carryOut(request, operation, space, ordered);
@@ -141,6 +153,9 @@ export class OrderedSpaces implements SpaceWriter {
         break;
       case 'compact':
         this.compact(request, operation, space, ordered.revision);
+        break;
+      case 'restore':
+        this.restores.submit(request, operation, space, ordered);
         break;
       case 'follow':
         this.host.refuse(request, this.log.id, Code.Invalid, 'the namespace is ordered');
@@ -198,13 +213,19 @@ export class OrderedSpaces implements SpaceWriter {
     this.rows.tick();
     this.former.forget();
     if (!this.log.mayAct) return;
-    this.host.guarded(() => this.leases.tick(this.log.spaces));
-    this.host.guarded(() => this.history.tick(this.log.spaces));
+    this.host.guarded(() => this.leases.tick(this.open));
+    this.host.guarded(() => this.history.tick(this.open));
+  }
+
+  /** The namespaces that are not being restored. */
+  private get open(): readonly KeptSpace[] {
+    return this.log.spaces.filter((space) => !this.restores.isUnderWay(space));
   }
 
   end(): void {
     this.feed.end();
     this.leases.end();
+    this.restores.end();
     this.rows.clear();
     this.former.forget();
     this.newest.end();
@@ -215,6 +236,7 @@ export class OrderedSpaces implements SpaceWriter {
   /** True while the newest logged state has the key of the lock: see `lockOf`. */
   isHeld({ key, ifVersion: created }: ConditionalWrite, bucket: number): boolean {
     const space = { bucket, prefix: key.slice(0, SPACE_BYTES) };
+    if (this.restores.isUnderWay(space)) return false;
     return this.rows.versionOf(space, key.slice(SPACE_BYTES), false)?.created === created;
   }
 
@@ -340,6 +362,11 @@ export class OrderedSpaces implements SpaceWriter {
 export function isForOrdered({ key, kind }: Operation): boolean {
   // The key of a scan is only where it begins. That of a `setr` may be the lock that it needs.
   return isOrdered(key) && !isOfBucket(kind) && kind !== OperationKind.SetR;
+}
+
+/** Counts are answered during a restore, because the list of all namespaces has them. */
+function passesRestore(ordered: OrderedRequest | null): boolean {
+  return ordered?.type === 'restore' || (ordered?.type === 'read' && ordered.options.countOnly);
 }
 
 function spaceOf({ key }: Operation, bucket: number): Space {

@@ -28,10 +28,13 @@ import {
   unpackVersion,
   valueRow,
 } from './rows.js';
+import { BEING_RESTORED } from './restores.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes, rowsOf } from './transaction-writes.js';
 
 interface Ports {
+  /** True while the namespace is being restored. */
+  isClosed(space: Space): boolean;
   /** Notes a committed transaction. */
   onChange(prefix: Key, change: Change): void;
   /** Call when all namespaces of an entry have their changes. */
@@ -65,12 +68,28 @@ export class OutsideWrites {
     return { exists: version !== undefined, version: version?.modified ?? 0, sequence };
   }
 
+  /** Returns why the ordered namespaces do not take the writes, or null. */
+  unmet(writes: readonly ConditionalWrite[], bucketOf: (key: Key) => BucketId): Unmet | null {
+    for (const { key } of writes) {
+      if (
+        isOrdered(key) &&
+        this.ports.isClosed({ bucket: bucketOf(key), prefix: placedPart(key) })
+      ) {
+        return { code: Code.ConditionNotMet, detail: BEING_RESTORED, sequence: 0 };
+      }
+    }
+    return this.unmetLease(writes, bucketOf);
+  }
+
   /**
    * Returns why the keys cannot get the leases that the writes name, or null. A lease that exists
    * in the newest logged state does not end before the transaction takes effect, because that is
    * the next entry, or the namespace is locked until then.
    */
-  unmetLease(writes: readonly ConditionalWrite[], bucketOf: (key: Key) => BucketId): Unmet | null {
+  private unmetLease(
+    writes: readonly ConditionalWrite[],
+    bucketOf: (key: Key) => BucketId,
+  ): Unmet | null {
     const { rows } = this.spaces;
     const leased = writes.filter(({ lease = 0 }) => lease > 0);
     if (leased.length === 0) return null;
@@ -130,7 +149,9 @@ export class OutsideWrites {
     const prefixes = prefixesOf(writes);
     this.spaces.rows.onCommitted(writes);
     for (const write of writes) {
-      if (isTransaction(write)) this.ports.onChange(placedPart(write.key), changeIn(write, writes));
+      // Block 0 has restored keys: see `oldestRowsOf`.
+      if (!isTransaction(write) || headOf(write).block === 0) continue;
+      this.ports.onChange(placedPart(write.key), changeIn(write, writes));
     }
     for (const prefix of prefixes) this.ports.goOn(prefix);
   }

@@ -40,7 +40,8 @@ export class RangeReads {
     const revision = options.revision === 0 ? state.revision : options.revision;
     if (!this.isReadable(request, operation, space, revision)) return;
     const key = onlyKeyOf(range);
-    const isNewest = revision === state.revision;
+    // A new namespace is not taken into memory, because a restore adds keys without transactions.
+    const isNewest = revision === state.revision && revision > 0;
     const page = new Page(options);
     if (key !== null) {
       const version = this.former.at(space, key, revision);

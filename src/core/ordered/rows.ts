@@ -16,6 +16,7 @@ import { justBefore } from '../protocol/scan-pages.js';
  *   00 00 v REVISION KEY a large value
  *   00 00 l LEASE        a lease: see `LeaseRow`
  *   00 00 a LEASE KEY    a key that the lease holds
+ *   00 00 r              the backup that is being restored: see `Restores`
  */
 export const Row = {
   state: '\0\0s',
@@ -24,6 +25,7 @@ export const Row = {
   value: '\0\0v',
   lease: '\0\0l',
   held: '\0\0a',
+  restore: '\0\0r',
 } as const;
 
 /** All other rows come before this name, and those of the keys after it. */
@@ -85,6 +87,9 @@ export interface LeaseRow {
   /** Its only key; '' if it has several or none, or if this is unknown. */
   readonly key: Key;
 }
+
+/** Stands for a lease that only restored keys name. Its row is removed with its last key. */
+export const ENDED_LEASE: LeaseRow = { ttlMs: 0, heldBytes: 0, keys: 0, key: '' };
 
 /** Name of the row of a key. A first zero byte becomes 00 01. */
 export function newestRow(key: Key): string {

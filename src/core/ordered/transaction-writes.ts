@@ -6,8 +6,10 @@ import { Effect, TransactionPacker } from '../protocol/history-block.js';
 import { packed } from '../protocol/packing.js';
 import {
   ancestryAfter,
+  blockRow,
   COPIED_BYTES,
   EMPTY_ROW,
+  ENDED_LEASE,
   type Former,
   heldRow,
   type LeaseRow,
@@ -88,6 +90,36 @@ export function rowsOf(
   return [{ key, value }, ...rows];
 }
 
+/**
+ * Returns the rows, without the prefix, of restored keys that are older than the history. Only the
+ * record of a transaction can write keys. So they are logged as one of block 0, and the same entry
+ * removes that block and keeps the state.
+ */
+export function oldestRowsOf(
+  versions: readonly KeyVersion[],
+  state: SpaceState,
+  leaseOf: Before['leaseOf'],
+): EntryWrite[] {
+  const moved = versions.map(({ key, lease }) => ({ key, from: 0, to: lease }));
+  const rows = leaseRowsOf(moved, leaseOf);
+  packer.begin(0, 0, versions.length);
+  for (const version of versions) {
+    const { key, value, modified: revision } = version;
+    const row = packer.beginRow(0, newestRow(key), null);
+    packVersion(row, version, ancestryAfter(null, { revision, block: revision }));
+    packer.endRow();
+    if (value !== null && value.length > COPIED_BYTES) {
+      rows.push({ key: valueRow(key, revision), value: packed([], value) });
+    }
+  }
+  return [
+    { key: newestRow(versions[0]!.key), value: packer.end() },
+    ...rows,
+    { key: blockRow(0), value: null },
+    { key: Row.state, value: packState(state) },
+  ];
+}
+
 function effectsOf({ value }: KeyVersion, former: Former | null): number {
   if (former === null) return value === null ? Effect.Deletes : 0;
   const isRecreated = value !== null && former.created === 0;
@@ -105,7 +137,7 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
   const note = (lease: LeaseId, key: Key, isHeld: boolean): void => {
     if (lease === 0) return;
     rows.push({ key: heldRow(lease, key), value: isHeld ? EMPTY_ROW : null });
-    const row = held.get(lease) ?? leaseOf(lease);
+    const row = held.get(lease) ?? leaseOf(lease) ?? (isHeld ? ENDED_LEASE : null);
     if (row === null) return;
     const sign = isHeld ? 1 : -1;
     held.set(lease, {
@@ -119,7 +151,10 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
     note(from, key, false);
     note(to, key, true);
   }
-  for (const [lease, row] of held) rows.push({ key: leaseRow(lease), value: packLease(row) });
+  for (const [lease, row] of held) {
+    const isOver = row.ttlMs === 0 && row.keys === 0;
+    rows.push({ key: leaseRow(lease), value: isOver ? null : packLease(row) });
+  }
   return rows;
 }
 

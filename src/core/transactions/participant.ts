@@ -286,8 +286,8 @@ export class Participant {
       const objection = this.objectionTo(write);
       if (objection !== null) return objection;
     }
-    const lease = this.serving.unmetLease(message.writes);
-    return lease === null ? null : this.whenCertain(lease);
+    const unmet = this.serving.unmetOrdered(message.writes);
+    return unmet === null ? null : this.whenCertain(unmet);
   }
 
   private objectionTo(write: ConditionalWrite): { code: Code; detail: string } | null | 'wait' {

@@ -34,8 +34,8 @@ export interface ServedLog extends LogOperations {
   current(key: Key): Current;
   /** True while a reader delays writes to the key. */
   held(key: Key): boolean;
-  /** Returns why the keys cannot get the leases that the writes name, or null. */
-  unmetLease(writes: readonly ConditionalWrite[]): Unmet | null;
+  /** Returns why ordered namespaces do not take the writes, or null. */
+  unmetOrdered(writes: readonly ConditionalWrite[]): Unmet | null;
   /** Returns what the log stores for the writes. */
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
   /** True when the operation names a lock that its client does not hold any more. */

@@ -71,6 +71,9 @@ export function accessObjection(
   if (forbidden === null) return null;
   const { Add, Count, Delete, Keep, Set, SetR } = OperationKind;
   if (kind === Keep) return `only an administrator may keep snapshots, and ${identity} is none`;
+  if (operation.ordered?.type === 'restore') {
+    return `only an administrator may restore a history, and ${identity} is none`;
+  }
   const isWrite = kind === Set || kind === Delete || kind === SetR;
   const writes = isWrite || kind === OperationKind.OrderedWrite;
   // A write may depend on what it reads.
@@ -173,6 +176,7 @@ function forbiddenRange(
       );
       return isWriter ? null : space;
     }
+    case 'restore':
     case 'follow':
     case undefined:
       return space;

@@ -11,7 +11,12 @@ import {
   sizeOf,
 } from '../common/operation.js';
 import { isNamed, isOrdered, plainKey, SPACE_BYTES } from './namespace.js';
-import { type OrderedRequest, type Step } from '../common/ordered.js';
+import {
+  type KeyVersion,
+  type OrderedRequest,
+  type RestorePart,
+  type Step,
+} from '../common/ordered.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import type { View } from './view.js';
@@ -127,6 +132,7 @@ function orderedObjection({
   ) {
     return invalid('the request is of another kind than its operation');
   }
+  if (ordered.type === 'restore') return restoreObjection(ordered);
   if (ordered.type !== 'transact') return null;
   if (kind === OperationKind.OrderedWrite && client === '') {
     return invalid('a transaction needs a client id and a request number');
@@ -146,6 +152,7 @@ export function kindOf(ordered: OrderedRequest): OperationKind {
 /** True when the request may write to the log under its number. */
 export function changesNamespace(ordered: OrderedRequest): boolean {
   if (ordered.type === 'grant' || ordered.type === 'compact') return true;
+  if (ordered.type === 'restore') return true;
   if (ordered.type !== 'transact') return false;
   return [...ordered.success, ...ordered.failure].some(({ type }) => type !== 'read');
 }
@@ -162,6 +169,32 @@ function stepsObjection(steps: readonly Step[]): { code: Code; detail: string } 
   const bytes = sizeOf(puts);
   if (bytes <= LIMITS.setrBytes) return null;
   return tooLarge(`the transaction has ${bytes} bytes; the limit is ${LIMITS.setrBytes} (3 MiB)`);
+}
+
+function restoreObjection(part: RestorePart): { code: Code; detail: string } | null {
+  const { oldest, keys, changes, leases, isLast } = part;
+  if (isLast && keys.length + changes.length + leases.length > 0) {
+    return invalid('the last part of a backup has no keys, changes or leases');
+  }
+  if (!arePossible(keys) || keys.some((one) => one.value === null || one.modified > oldest)) {
+    return invalid(`the backup has keys that revision ${oldest} cannot have left`);
+  }
+  for (const { revision, versions } of changes) {
+    const isOwn = versions.length > 0 && versions.every(({ modified }) => modified === revision);
+    if (isOwn && arePossible(versions)) continue;
+    return invalid(`the backup has changes that transaction ${revision} cannot have made`);
+  }
+  return null;
+}
+
+/** True if the versions are of different keys, and transactions can have made them. */
+function arePossible(versions: readonly KeyVersion[]): boolean {
+  if (new Set(versions.map(({ key }) => key)).size < versions.length) return false;
+  return versions.every(({ key, value, created, modified, writes, lease }) => {
+    if (key === '') return false;
+    if (value === null) return created + writes + lease === 0;
+    return created > 0 && created <= modified && writes > 0;
+  });
 }
 
 /** Why a key is refused, or null. */

@@ -220,6 +220,14 @@ export const FIELDS = {
   LeaseRenewal: {
     leases: [1, 'uint64', 'repeated'],
   },
+  OrderedRestore: {
+    backup: [1, 'uint64'],
+    oldest: [2, 'uint64'],
+    keys: [3, 'KeyVersion', 'repeated'],
+    changes: [4, 'OrderedChange', 'repeated'],
+    leases: [5, 'LeaseGrant', 'repeated'],
+    last: [6, 'bool'],
+  },
   OrderedRequest: {
     read: [1, 'OrderedRead'],
     transact: [2, 'OrderedTransaction'],
@@ -230,6 +238,7 @@ export const FIELDS = {
     compact: [7, 'uint64'],
     leases: [8, 'uint64'],
     follow: [9, 'HashedWatch'],
+    restore: [12, 'OrderedRestore'],
   },
   StepResult: {
     versions: [1, 'KeyVersion', 'repeated'],

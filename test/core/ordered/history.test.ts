@@ -1,8 +1,20 @@
 // What is removed from ordered namespaces, and how fast.
 import { expect, test } from '@jest/globals';
 
+import { Code } from '../../../src/core/common/codes.js';
 import type { Cluster } from '../cluster.js';
-import { answerOf, asked, ordered, PREFIX, put, stateOf, transaction } from './namespace.js';
+import {
+  ALL,
+  answerOf,
+  asked,
+  keysOf,
+  ordered,
+  PREFIX,
+  put,
+  read,
+  stateOf,
+  transaction,
+} from './namespace.js';
 
 function deleteNamespace(cluster: Cluster): void {
   const { view } = cluster.node(1).machine;
@@ -69,4 +81,23 @@ test('the history keeps to its limits while there are many writes', () => {
   const before = kept();
   write(1);
   expect(kept()).toBeLessThan(2 * before);
+});
+
+test.each([500, 5000])('a history of values of %i bytes keeps to its size', (valueBytes) => {
+  const bytes = 100_000;
+  const cluster = ordered({ ms: 1e12, bytes });
+  cluster.run(1, asked(transaction([put('first', '1')])));
+  for (let at = 0; at < 300; at += 1) {
+    cluster.submit(1, asked(transaction([put('a', 'x'.repeat(valueBytes))])));
+  }
+  cluster.pass(1200);
+  for (const { store } of cluster.nodes.values()) {
+    const { records } = store.page(0, PREFIX, Infinity);
+    const stored = records.reduce((sum, { value }) => sum + value.length, 0);
+    expect(stored).toBeGreaterThan(bytes / 2);
+    expect(stored).toBeLessThan(bytes + 2 * valueBytes);
+  }
+  const { compacted } = stateOf(cluster);
+  expect(keysOf(cluster.run(1, asked(read(ALL, compacted))))).toEqual(['a', 'first']);
+  expect(cluster.run(1, asked(read(ALL, compacted - 1)))?.code).toBe(Code.Compacted);
 });

@@ -6,7 +6,10 @@ import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
 import { waitFor } from '../../../src/harness/local-cluster.js';
+import { Mode } from '../../../src/client/index.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
+import { blockRow } from '../../../src/core/ordered/rows.js';
+import { FIRST_ORDERED, keyIn, USUAL_HISTORY } from '../../../src/core/view/namespace.js';
 import { encodeRecord, recordKey } from '../../../src/storage/engine/rows.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
@@ -38,25 +41,35 @@ test('damaged and lost rows are copied again from another replica; other differe
   await cluster.settled(3);
   const client = await clientOf(cluster);
   for (const key of keys) await client.set(key, `value of ${key}`);
-  const [, victim] = cluster.servers;
+  await client.admin.createNamespace('config', Mode.Strong, { history: USUAL_HISTORY });
+  const config = await client.ordered('config');
+  // The large value begins a second block. So only the scrub of a secondary reads the first one.
+  for (const value of ['former value', 'x'.repeat(2000)]) await config.set('a', value);
+  const { bucket, primary } = await (await client.namespace('config')).locate('a');
+  const block = recordKey(bucket, keyIn(FIRST_ORDERED, blockRow(1)));
+  const victim = cluster.servers.find((server) => server.listen !== primary);
   if (victim === undefined) throw new Error('there is no second server');
   const { listen } = victim;
   expect(await victim.stop()).toBe(0);
 
   const [hurt = '', lost = '', forged = ''] = keys;
+  const history = await withRows(victim.directory, (rows) => rows.get(block));
+  expect(history?.toString('latin1')).toMatch('former value');
   await withRows(victim.directory, async (rows) => {
-    const row = (await rows.get(rowOf(hurt))) ?? Buffer.alloc(0);
-    row[row.length - 1] = (row.at(-1) ?? 0) ^ 1;
-    await rows.put(rowOf(hurt), row);
+    for (const name of [rowOf(hurt), block]) {
+      const row = (await rows.get(name)) ?? Buffer.alloc(0);
+      row[row.length - 1] = (row.at(-1) ?? 0) ^ 1;
+      await rows.put(name, row);
+    }
     await rows.del(rowOf(lost));
   });
   victim.spawn(['--listen', listen]);
   await victim.ready();
 
-  await waitFor('both repairs', 60_000, () => {
+  await waitFor('the three repairs', 60_000, () => {
     const log = readFileSync(join(victim.directory, 'log'), 'utf8');
     const told = log.match(/copied again from another replica/g);
-    return (told?.length ?? 0) >= 2;
+    return (told?.length ?? 0) >= 3;
   });
 
   // A copy of the log would replace a forged record, too. So it is forged after the repairs, when
@@ -85,6 +98,7 @@ test('damaged and lost rows are copied again from another replica; other differe
 
   expect(await victim.stop()).toBe(0);
   await withRows(victim.directory, async (rows) => {
+    expect(await rows.get(block)).toEqual(history);
     for (const key of [hurt, lost]) {
       expect((await rows.get(rowOf(key)))?.toString('latin1')).toMatch(`value of ${key}`);
     }

@@ -135,6 +135,27 @@ export interface LeaseRenewal {
   leases: number[];
 }
 
+/**
+ * A part of a backup, for a namespace without transactions. Only for administrators. The first part
+ * closes the namespace to other requests, and the last one opens it. Send all keys, then all changes,
+ * then the leases. What the namespace has already is skipped, so a restore can be repeated. If the
+ * namespace has transactions of its own, nothing is changed and the answer has not `succeeded`.
+ */
+export interface OrderedRestore {
+  /** Identifies the backup. */
+  backup: number;
+  /** The oldest revision that can be read. */
+  oldest: number;
+  /** Keys as that revision left them. */
+  keys: KeyVersion[];
+  /** Later transactions, without gaps. */
+  changes: OrderedChange[];
+  /** Leases that no part names end when the namespace is opened. */
+  leases: LeaseGrant[];
+  /** The last part has no keys, changes or leases. */
+  last: boolean;
+}
+
 export interface OrderedRequest {
   request:
     | { $case: "read"; value: OrderedRead }
@@ -152,6 +173,7 @@ export interface OrderedRequest {
     /** Lists the leases with higher numbers than this one. */
     { $case: "leases"; value: number }
     | { $case: "follow"; value: HashedWatch }
+    | { $case: "restore"; value: OrderedRestore }
     | undefined;
 }
 
@@ -1214,6 +1236,121 @@ export const LeaseRenewal: MessageFns<LeaseRenewal> = {
   },
 };
 
+function createBaseOrderedRestore(): OrderedRestore {
+  return { backup: 0, oldest: 0, keys: [], changes: [], leases: [], last: false };
+}
+
+export const OrderedRestore: MessageFns<OrderedRestore> = {
+  encode(message: OrderedRestore, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.backup !== 0) {
+      writer.uint32(8).uint64(message.backup);
+    }
+    if (message.oldest !== 0) {
+      writer.uint32(16).uint64(message.oldest);
+    }
+    for (const v of message.keys) {
+      KeyVersion.encode(v!, writer.uint32(26).fork()).join();
+    }
+    for (const v of message.changes) {
+      OrderedChange.encode(v!, writer.uint32(34).fork()).join();
+    }
+    for (const v of message.leases) {
+      LeaseGrant.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.last !== false) {
+      writer.uint32(48).bool(message.last);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): OrderedRestore {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseOrderedRestore();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.backup = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.oldest = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.keys.push(KeyVersion.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.changes.push(OrderedChange.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.leases.push(LeaseGrant.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.last = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<OrderedRestore>): OrderedRestore {
+    return OrderedRestore.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<OrderedRestore>): OrderedRestore {
+    const message = createBaseOrderedRestore();
+    message.backup = object.backup ?? 0;
+    message.oldest = object.oldest ?? 0;
+    message.keys = object.keys?.map((e) => KeyVersion.fromPartial(e)) || [];
+    message.changes = object.changes?.map((e) => OrderedChange.fromPartial(e)) || [];
+    message.leases = object.leases?.map((e) => LeaseGrant.fromPartial(e)) || [];
+    message.last = object.last ?? false;
+    return message;
+  },
+};
+
 function createBaseOrderedRequest(): OrderedRequest {
   return { request: undefined };
 }
@@ -1247,6 +1384,9 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
         break;
       case "follow":
         HashedWatch.encode(message.request.value, writer.uint32(74).fork()).join();
+        break;
+      case "restore":
+        OrderedRestore.encode(message.request.value, writer.uint32(98).fork()).join();
         break;
     }
     return writer;
@@ -1337,6 +1477,14 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
             message.request = { $case: "follow", value: HashedWatch.decode(reader, reader.uint32()) };
             continue;
           }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.request = { $case: "restore", value: OrderedRestore.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1406,6 +1554,12 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
       case "follow": {
         if (object.request?.value !== undefined && object.request?.value !== null) {
           message.request = { $case: "follow", value: HashedWatch.fromPartial(object.request.value) };
+        }
+        break;
+      }
+      case "restore": {
+        if (object.request?.value !== undefined && object.request?.value !== null) {
+          message.request = { $case: "restore", value: OrderedRestore.fromPartial(object.request.value) };
         }
         break;
       }

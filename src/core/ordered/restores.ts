@@ -1,0 +1,165 @@
+import { Code } from '../common/codes.js';
+import type { Key } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
+import type { Operation } from '../common/operation.js';
+import {
+  answerAt,
+  type KeyVersion,
+  type LeaseId,
+  type RestorePart,
+  versionsOf,
+} from '../common/ordered.js';
+import type { EntryWrite } from '../protocol/entry.js';
+import { packed, Unpacker } from '../protocol/packing.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import type { OrderedLog } from './ordered-log.js';
+import {
+  ENDED_LEASE,
+  leaseRow,
+  newestRow,
+  NO_STATE,
+  packLease,
+  packState,
+  Row,
+  type Space,
+} from './rows.js';
+import type { SpaceWriter } from './space-writer.js';
+import { loggedBytes, oldestRowsOf } from './transaction-writes.js';
+
+/** Reason for users why a request is refused during a restore. */
+export const BEING_RESTORED =
+  'the namespace is being restored; if `kvs-client restore` was interrupted, ' +
+  'run it again with --existing keep';
+
+const OTHER_BACKUP =
+  'the namespace has a part of another backup: finish that restore, or delete the namespace';
+
+/**
+ * Fills new ordered namespaces from backups, with their revisions (decision 0042). The primary
+ * builds all rows itself, so no request can store a malformed one. Until the last part, the
+ * namespace is closed to clients, its leases do not end, and its history is not trimmed.
+ */
+export class Restores {
+  /** The backup that each namespace is being filled from; 0: none. Read from the store once. */
+  private readonly backups = new Map<Key, number>();
+
+  constructor(
+    private readonly spaces: SpaceWriter,
+    private readonly log: OrderedLog,
+    private readonly host: ReplicationContext,
+    /** Called when a namespace was closed. */
+    private readonly onBegun: (space: Space) => void,
+  ) {}
+
+  isUnderWay(space: Space): boolean {
+    return this.backupOf(space) > 0;
+  }
+
+  /** Logs what the namespace lacks of a part. The answer has not `succeeded` if it is in use. */
+  submit(request: number, operation: Operation, space: Space, part: RestorePart): void {
+    const { host, log, spaces } = this;
+    if (!log.admitWrite(request, operation) || log.unleased(request, operation)) return;
+    const { revision } = spaces.rows.stateOf(space, true);
+    if (revision > 0 && !this.isUnderWay(space)) {
+      spaces.answer(request, space, answerAt(revision, { succeeded: false }));
+      return;
+    }
+    // All parts are committed before the last one lets clients read.
+    const pending = spaces.rows.pendingIn(space);
+    if (pending > 0) {
+      log.awaits(pending, request, operation, 'again');
+      return;
+    }
+    if (loggedBytes(versionsOf(part)) > LIMITS.orderedBytes) {
+      const why = `a part of a backup has at most ${LIMITS.orderedKeys} keys, and fewer large ones`;
+      host.refuse(request, log.id, Code.TooLarge, why);
+      return;
+    }
+    if (!this.isUnderWay(space)) this.begin(space, part);
+    const isOurs = this.backupOf(space) === part.backup;
+    const why = isOurs ? (this.addKeys(space, part) ?? this.addChanges(space, part)) : OTHER_BACKUP;
+    if (why === null) this.conclude(request, operation, space, part);
+    else host.refuse(request, log.id, Code.Invalid, why);
+  }
+
+  end(): void {
+    this.backups.clear();
+  }
+
+  private backupOf(space: Space): number {
+    let backup = this.backups.get(space.prefix);
+    if (backup === undefined) {
+      const row = this.spaces.rows.newest(space, Row.restore);
+      backup = row === null ? 0 : new Unpacker(row).number();
+      this.backups.set(space.prefix, backup);
+    }
+    return backup;
+  }
+
+  private begin(space: Space, { backup, oldest }: RestorePart): void {
+    const state = { ...NO_STATE, revision: oldest, compacted: oldest, trimmed: oldest };
+    const written = [
+      { key: Row.restore, value: packed([backup]) },
+      { key: Row.state, value: packState(state) },
+    ];
+    this.spaces.logRows(null, space, written, answerAt(oldest));
+    this.backups.set(space.prefix, backup);
+    this.onBegun(space);
+  }
+
+  /** Logs the missing keys of the oldest revision. Returns why they are refused, or null. */
+  private addKeys(space: Space, { keys, oldest }: RestorePart): string | null {
+    const { rows } = this.spaces;
+    const state = rows.stateOf(space, false);
+    if (state.compacted !== oldest) return OTHER_BACKUP;
+    // An earlier attempt has sent all keys before its first transaction.
+    if (state.revision > oldest) return null;
+    const missing = keys.filter(({ key }) => rows.formerOf(space, newestRow(key)) === null);
+    const why = this.overfullLease(space, missing);
+    if (missing.length === 0 || why !== null) return why;
+    const written = oldestRowsOf(missing, state, (lease) => rows.leaseOf(space, lease));
+    this.spaces.logRows(null, space, written, answerAt(oldest));
+    return null;
+  }
+
+  /** Logs the missing transactions. Returns why one of them is refused, or null. */
+  private addChanges(space: Space, { changes }: RestorePart): string | null {
+    for (const { revision, versions } of changes) {
+      const next = this.spaces.rows.stateOf(space, false).revision + 1;
+      if (revision < next) continue;
+      if (revision > next) return `transaction ${next} of the backup must come before ${revision}`;
+      const why = this.overfullLease(space, versions);
+      if (why !== null) return why;
+      this.spaces.write(null, space, versions);
+    }
+    return null;
+  }
+
+  /** Logs the leases of a part, or the end of the restore, with the request. */
+  private conclude(request: number, operation: Operation, space: Space, part: RestorePart): void {
+    const { rows } = this.spaces;
+    const written = part.leases.map(({ lease, ttlMs }): EntryWrite => {
+      const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
+      return { key: leaseRow(lease), value: packLease({ ...held, ttlMs }) };
+    });
+    if (part.isLast) written.push({ key: Row.restore, value: null });
+    const answer = answerAt(rows.stateOf(space, false).revision);
+    const entry = this.spaces.logRows(operation, space, written, answer);
+    if (part.isLast) this.backups.set(space.prefix, 0);
+    this.log.awaits(entry.sequence, request, operation, 'written');
+  }
+
+  /** Returns a reason if a lease would hold more keys than one entry can delete, or null. */
+  private overfullLease(space: Space, versions: readonly KeyVersion[]): string | null {
+    const { rows } = this.spaces;
+    const held = new Map<LeaseId, number>();
+    for (const { key, lease } of versions) {
+      if (lease === 0 || rows.formerOf(space, newestRow(key))?.lease === lease) continue;
+      const before = held.get(lease) ?? rows.leaseOf(space, lease)?.heldBytes ?? 0;
+      const bytes = before + loggedBytes([{ key, value: null }]);
+      if (bytes > LIMITS.orderedBytes) return `the backup gives lease ${lease} too many keys`;
+      held.set(lease, bytes);
+    }
+    return null;
+  }
+}

@@ -1,0 +1,118 @@
+// What the primary accepts of a backup, and from which clients.
+import { expect, test } from '@jest/globals';
+import * as fc from 'fast-check';
+
+import { Code } from '../../../src/core/common/codes.js';
+import type { Operation } from '../../../src/core/common/operation.js';
+import type { KeyVersion, RestorePart } from '../../../src/core/common/ordered.js';
+import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { BEING_RESTORED } from '../../../src/core/ordered/restores.js';
+import { mayCarryOut, Right } from '../../../src/core/view/access.js';
+import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
+import { rowOf, viewOf } from '../views.js';
+import { ALL, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
+
+const KEY = { key: 'a', value: Uint8Array.of(1), created: 2, modified: 3, writes: 2, lease: 0 };
+
+function part(more: Partial<RestorePart> = {}): Operation {
+  const empty = { backup: 1, oldest: 5, keys: [], changes: [], leases: [], isLast: false };
+  return asked({ type: 'restore', ...empty, ...more });
+}
+
+test('a half restored namespace is closed, also at the next primary', () => {
+  const cluster = ordered();
+  const watch = { type: 'changes', range: ALL, after: 0, waitMs: 1000, previous: false } as const;
+  const waiting = cluster.submit(1, asked(watch));
+  cluster.run(1, part({ keys: [KEY] }));
+  expect(cluster.results.get(waiting)?.detail).toBe(BEING_RESTORED);
+  const { namespaces } = cluster.node(1).machine.view;
+  cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
+  cluster.pass(1000);
+  const key = `${PREFIX}a`;
+  const setr = cluster.setr([{ key, value: KEY.value, condition: 0, ifVersion: 0 }]);
+  for (const operation of [
+    asked(read()),
+    asked(watch),
+    cluster.get(key),
+    cluster.set(key, ''),
+    setr,
+  ]) {
+    Object.assign(operation, { context: NO_CONTEXT, client: 'test-client-0002' });
+    expect(cluster.run(2, operation)?.detail).toBe(BEING_RESTORED);
+  }
+  expect(cluster.run(2, part({ backup: 2 }))?.detail).toContain('another backup');
+  cluster.run(2, part({ isLast: true }));
+  expect(cluster.run(2, asked(transaction([put('b', '')])))?.ordered?.revision).toBe(6);
+  expect(keysOf(cluster.run(2, asked(read())))).toEqual(['a', 'b']);
+});
+
+test('a namespace with a transaction is not changed, even before that is committed', () => {
+  const cluster = ordered();
+  cluster.submit(1, asked(transaction([put('b', '')])));
+  expect(cluster.run(1, part({ keys: [KEY] }))?.ordered?.succeeded).toBe(false);
+  expect(keysOf(cluster.run(1, asked(read())))).toEqual(['b']);
+});
+
+test('all rights for a namespace do not allow to restore it', () => {
+  const grants = Object.values(Right).map((right) => ({
+    namespace: FIRST_ORDERED,
+    prefix: '',
+    right,
+  }));
+  for (const isAdmin of [false, true]) {
+    const user = { name: 'ann', isAdmin, grants, tokenHash: '', tokenExpiresMs: 0 };
+    expect(mayCarryOut(new Map([['ann', user]]), 'ann', part())).toBe(isAdmin);
+  }
+});
+
+test.each<Partial<RestorePart>>([
+  { keys: [KEY, KEY] },
+  { keys: [{ ...KEY, key: '' }] },
+  { keys: [{ ...KEY, created: 0 }] },
+  { keys: [{ ...KEY, modified: 6 }] },
+  { keys: [KEY], isLast: true },
+  { changes: [{ revision: 6, versions: [] }] },
+  { changes: [{ revision: 6, versions: [KEY] }] },
+  { changes: [{ revision: 7, versions: [{ ...KEY, modified: 7 }] }] },
+])('impossible part %# is refused', (more) => {
+  expect(ordered().run(1, part(more))?.code).toBe(Code.Invalid);
+});
+
+test('a lease gets no more keys than one entry can delete', () => {
+  const cluster = ordered();
+  const details = [1, 2].map((round) => {
+    const names = Array.from({ length: 700 }, (_, at) => `${round} ${at}`.padEnd(4096));
+    return cluster.run(1, part({ keys: names.map((key) => ({ ...KEY, key, lease: 7 })) }))?.detail;
+  });
+  expect(details).toEqual(['', 'the backup gives lease 7 too many keys']);
+});
+
+test('invented histories leave a namespace that works, and no key of an unknown lease', () => {
+  const drawn = fc.record({
+    key: fc.constantFrom('a', '\0', '\0\0s', '\0\0r'),
+    value: fc.constantFrom(null, KEY.value, new Uint8Array(2000)),
+    lease: fc.nat(2),
+  });
+  const transactions = fc.array(
+    fc.uniqueArray(drawn, { minLength: 1, selector: ({ key }) => key }),
+  );
+  const property = fc.property(transactions, (all) => {
+    const [first, ...changes] = all.map((some, at) => {
+      const versions = some.map((one): KeyVersion => {
+        const none = one.value === null && { created: 0, writes: 0, lease: 0 };
+        return { ...KEY, ...one, ...none, modified: 5 + at };
+      });
+      return { revision: 5 + at, versions };
+    });
+    const keys = first?.versions.filter(({ value }) => value !== null) ?? [];
+    const cluster = ordered({ ms: 100, bytes: 1e9 });
+    expect(cluster.run(1, part({ keys, changes }))?.code).toBe(Code.Ok);
+    cluster.run(1, part({ isLast: true }));
+    expect(keysOf(cluster.run(1, asked(read(ALL, 5))))).toHaveLength(keys.length);
+    cluster.pass(1200);
+    const { versions } = cluster.run(1, asked(read()))!.ordered!.results[0]!;
+    expect(versions.filter(({ lease }) => lease > 0)).toEqual([]);
+    expect(cluster.node(1).alarms).toEqual([]);
+  });
+  fc.assert(property, { numRuns: 20 });
+});
