@@ -405,7 +405,7 @@ test('a backup and an export have the history', async () => {
   await config.compact(2);
   const exporting = ['--namespace', 'config', 'export', '--history', '-o', 'json'];
   const { stdout } = await cluster.client(exporting);
-  const lines = stdout.trimEnd().split('\n');
+  const lines = String(stdout).trimEnd().split('\n');
   const a = { key: 'a', value: 'new', previous: 'old', created: '2', writes: '2' };
   expect(lines.map((line) => JSON.parse(line) as unknown)).toMatchObject([
     { kind: 'change', revision: '3', changes: [a, {}, {}] },
