@@ -9,6 +9,7 @@ import type {
 } from '../core/common/ordered.js';
 import { answerAt, isInRange } from '../core/common/ordered.js';
 import { toText, type Violation } from './history.js';
+import { LockQueue } from './lock-queue.js';
 import { LockedWrites } from './locked-writes.js';
 import { OrderedLeases } from './ordered-leases.js';
 import {
@@ -55,6 +56,7 @@ export class OrderedHistory {
   readonly leases: OrderedLeases;
   /** Writes of a hashed key under the lock of this namespace. */
   readonly locked = new LockedWrites();
+  readonly queue = new LockQueue((what) => this.violated('L1', what));
   readonly calls: OrderedCall[] = [];
   /** Number of answers that watchers got. */
   watches = 0;
@@ -198,6 +200,7 @@ export class OrderedHistory {
         gets = gets.filter(({ floor }) => floor > revision);
         continue;
       }
+      this.queue.judge(revision, state);
       const present = state;
       gets = gets.filter((one) => one.floor > revision || !isAsRead(one, present));
       for (const call of answers.get(revision) ?? []) {

@@ -2,12 +2,16 @@ import { OrderedHistory } from '../../checkers/ordered.js';
 import type { Prng } from '../../checkers/prng.js';
 import { FIRST_ORDERED, type HistoryLimits, Mode } from '../../core/view/namespace.js';
 import type { World } from '../world.js';
+import { LockContender } from './lock-contender.js';
 import { OrderedCaller } from './ordered-caller.js';
 import { ORDERED_KEYS, OrderedClient, type OrderedPlay } from './ordered-client.js';
 import { OrderedWatcher } from './ordered-watcher.js';
 
 const EVERYTHING: HistoryLimits = { ms: 1e12, bytes: 1e12 };
 const WATCHERS = 2;
+const CONTENDERS = 3;
+/** Distance between the numbers of the leases of two contenders. */
+const LEASES = 1e9;
 
 /** The clients of an ordered namespace in one run, and what they saw. */
 export class OrderedClients {
@@ -41,6 +45,11 @@ export class OrderedClients {
       const own = random.fork(`watcher ${index}`);
       const start = own.pick(ORDERED_KEYS);
       this.watch(own, { start, end: own.pick([`${start}\0`, `${start}\xff`]) }, play.isOver);
+    }
+    const holders = random.pick([1, 1, 1, 2]);
+    for (let index = 1; index <= CONTENDERS; index += 1) {
+      const own = random.fork(`contender ${index}`);
+      this.all.push(new LockContender(this.caller(own), index * LEASES, holders, own, play));
     }
   }
 

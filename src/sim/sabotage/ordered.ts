@@ -1,19 +1,36 @@
-import type { Change, OrderedAnswer, Revision } from '../../core/common/ordered.js';
+import {
+  answerAt,
+  type Change,
+  type OrderedAnswer,
+  type Revision,
+} from '../../core/common/ordered.js';
 import type { Key } from '../../core/common/ids.js';
 import { Serving } from '../../core/operations/serving.js';
 import { ChangeFeed } from '../../core/ordered/change-feed.js';
 import { FormerVersions } from '../../core/ordered/former-versions.js';
+import { HistoryTrimmer } from '../../core/ordered/history-trimmer.js';
 import type { LeaseTimers } from '../../core/ordered/lease-timers.js';
 import { Leases } from '../../core/ordered/leases.js';
 import { OrderedSpaces } from '../../core/ordered/ordered-spaces.js';
 import { OutsideWrites } from '../../core/ordered/outside-writes.js';
-import { leaseRow, type SpaceState, type Space } from '../../core/ordered/rows.js';
+import {
+  ENDED_LEASE,
+  leaseRow,
+  packLease,
+  unpackFormer,
+  type SpaceState,
+  type Space,
+} from '../../core/ordered/rows.js';
 import { SpaceRows } from '../../core/ordered/space-rows.js';
 import { Transactions } from '../../core/ordered/transactions.js';
 import { type Watcher, Watchers } from '../../core/ordered/watchers.js';
+import type { EntryWrite } from '../../core/protocol/entry.js';
+import { recordsIn } from '../../core/protocol/history-block.js';
 import type { DedupResult } from '../../core/protocol/messages.js';
+import { STAMP_BYTES } from '../../core/protocol/stored-value.js';
 import { KeyLocks } from '../../core/transactions/key-locks.js';
 import { isOrdered } from '../../core/view/namespace.js';
+import { LockContender } from '../clients/lock-contender.js';
 import { replace, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
@@ -25,7 +42,7 @@ interface HasRows {
 }
 
 interface HasSpaces {
-  readonly spaces: HasRows;
+  readonly spaces: OrderedSpaces;
 }
 
 interface HasTimers {
@@ -36,6 +53,47 @@ function stateWith(change: (state: SpaceState) => SpaceState): () => void {
   return wrap(SpaceRows.prototype, 'stateOf', (original, _, args) =>
     change(original(...args) as SpaceState),
   );
+}
+
+/** Ends an answer to a watch after the first key of a transaction. The next one has the others. */
+function tearTransactions(): () => void {
+  const torn = new Set<Revision>();
+  return wrap(OrderedSpaces.prototype, 'answer', (original, _, [request, space, whole, more]) => {
+    const [first] = (whole as OrderedAnswer).changes;
+    if (first === undefined || first.versions.length < 2)
+      return original(request, space, whole, more);
+    const { revision, versions } = first;
+    const isRest = torn.delete(revision);
+    if (!isRest) torn.add(revision);
+    const changes = [{ ...first, versions: isRest ? versions.slice(1) : versions.slice(0, 1) }];
+    return original(request, space, answerAt(isRest ? revision : revision - 1, { changes }), more);
+  });
+}
+
+/** Lets each new primary log the leases again that the former one has ended. */
+function reviveLeases(): () => void {
+  const ended: EntryWrite[] = [];
+  const primaries = new WeakSet<HasSpaces>();
+  const undoFinish = wrap<HasSpaces>(Leases.prototype, 'finish', (original, self, args) => {
+    const [space, , lease] = args as [Space, unknown, number];
+    const { ttlMs = 0 } = self.spaces.rows.leaseOf(space, lease) ?? {};
+    ended.push({ key: leaseRow(lease), value: packLease({ ...ENDED_LEASE, ttlMs }) });
+    return original(...args);
+  });
+  const undoTick = wrap<HasSpaces>(Leases.prototype, 'tick', (original, self, [all]) => {
+    const [space] = all as Space[];
+    if (space !== undefined && !primaries.has(self)) {
+      primaries.add(self);
+      const { spaces } = self;
+      const gone = ended.splice(0).filter(({ key }) => spaces.rows.newest(space, key) === null);
+      spaces.logRows(null, space, gone, answerAt(spaces.rows.stateOf(space, false).revision));
+    }
+    return original(all);
+  });
+  return () => {
+    undoTick();
+    undoFinish();
+  };
 }
 
 /** Sabotages of ordered namespaces. */
@@ -94,6 +152,27 @@ export const ORDERED: readonly Sabotage[] = [
       ),
   },
   {
+    name: 'visible-version-compacted',
+    breaks: 'O1: compaction also removes the old versions that no transaction has replaced',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<HasSpaces>(HistoryTrimmer.prototype, 'endOf', (original, self, args) => {
+        const [space, block, removed] = args as [Space, Uint8Array, EntryWrite[]];
+        for (const { name, row } of Array.from(recordsIn(block)).flat()) {
+          const { revision } = unpackFormer(row.subarray(STAMP_BYTES));
+          const isVisible = self.spaces.rows.formerOf(space, name)?.revision === revision;
+          if (isVisible) removed.push({ key: name, value: null });
+        }
+        return original(...args);
+      }),
+  },
+  {
+    name: 'transaction-torn',
+    breaks: 'W1: a watcher gets the keys of one transaction in two messages',
+    ordered: CLIENTS,
+    install: tearTransactions,
+  },
+  {
     name: 'watch-forgets',
     breaks: 'W1: a change between two requests of a watcher is not noted',
     ordered: CLIENTS,
@@ -138,6 +217,19 @@ export const ORDERED: readonly Sabotage[] = [
           return original(space, lease, isOld ? 0 : ttlMs);
         },
       ),
+  },
+  {
+    name: 'lease-restarted',
+    breaks: 'L1: a lease that had ended lives again at a new primary',
+    ordered: CLIENTS,
+    install: reviveLeases,
+  },
+  {
+    name: 'queue-jumped',
+    breaks: 'L1: a waiter takes the lock when one key before it is gone, although others are left',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<{ hold(): void }>(LockContender.prototype, 'onGone', (_, self) => self.hold()),
   },
   {
     name: 'lease-not-renewed',
