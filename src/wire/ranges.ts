@@ -17,6 +17,7 @@ import {
   type Whole,
   whole,
 } from './range-kinds.js';
+import { RESTORE } from './ranges-restore.js';
 
 /**
  * The range of every field of every request. `check.ts` enforces them before a message is decoded,
@@ -67,8 +68,6 @@ const NUMBER = whole(0, Number.MAX_SAFE_INTEGER);
 /** A time in ms. */
 const TIME: Real = { kind: 'real', least: 0, most: Number.MAX_SAFE_INTEGER };
 const LEASE = whole(1, Number.MAX_SAFE_INTEGER);
-/** A revision or a count from a backup. It stays exact when the namespace counts on. */
-const RESTORED = whole(0, 2 ** 52 - 1);
 const SIGNED: Signed = { kind: 'signed', most: Number.MAX_SAFE_INTEGER };
 const SMALL = whole(0, 2 ** 32 - 1);
 const WAIT = whole(0, LIMITS.timeoutMs);
@@ -254,22 +253,6 @@ const OPERATIONS = {
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
   LeaseGrant: { lease: LEASE, ttlMs: whole(1, LIMITS.ttlMs) },
   LeaseRenewal: { leases: many(LIMITS.renewedLeases, LEASE, Code.TooLarge) },
-  KeyVersion: {
-    key: KEY,
-    value: VALUE,
-    created: RESTORED,
-    modified: RESTORED,
-    writes: RESTORED,
-    lease: NUMBER,
-  },
-  OrderedChange: { revision: RESTORED, versions: many(LIMITS.orderedKeys), previous: many(0) },
-  OrderedRestore: {
-    backup: whole(1, Number.MAX_SAFE_INTEGER),
-    oldest: RESTORED,
-    keys: many(LIMITS.restoredItems),
-    changes: many(LIMITS.restoredItems),
-    leases: many(LIMITS.restoredItems),
-  },
   OrderedRequest: { revoke: NUMBER, compact: NUMBER, leases: NUMBER },
   ExchangeRequest: { client: CLIENT, resolvedBelow: NUMBER, operations: many(LIMITS.frameCount) },
   GetRequest: { key: KEY },
@@ -279,6 +262,7 @@ const OPERATIONS = {
   SetRRequest: { writes: WRITES, ...NUMBERED },
   GetRRequest: { keys: KEYS },
   GetServerViewRequest: {},
+  ...RESTORE,
 } as const satisfies Partial<Ranges>;
 
 /** Records or bytes of one server, at most a pebibyte, so the sum over all servers is exact. */

@@ -43,6 +43,8 @@ const SAMPLES: Readonly<Record<string, Samples>> = {
     wrong: [null, 5, true, ['k'], {}, new Uint16Array([1, 300]), new ArrayBuffer(1), 'half \ud83d'],
   },
   string: { right: 'carts', wrong: [null, 5, true, ['carts'], Buffer.from('carts')] },
+  // Only in parts of a backup, where null is a deletion.
+  'Uint8Array<ArrayBufferLike>': { right: Uint8Array.of(1), wrong: ['k', 5, {}] },
   number: NUMBER,
   BucketId: NUMBER,
   Version: NUMBER,

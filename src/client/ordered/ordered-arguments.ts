@@ -1,3 +1,5 @@
+import { types } from 'node:util';
+
 import { LIMITS } from '../../core/common/limits.js';
 import type { LeaseId, RestorePart, Revision } from '../../core/common/ordered.js';
 import {
@@ -178,7 +180,8 @@ const NUMBER = whole(0, MOST);
 const VERSIONS = listOf(
   fields({
     key: TEXT,
-    value: (value: unknown) => (value === null ? null : BYTES(value)),
+    value: (value: unknown) =>
+      value === null || types.isUint8Array(value) ? null : refused(value, 'a Uint8Array or null'),
     created: REVISION,
     modified: REVISION,
     writes: NUMBER,

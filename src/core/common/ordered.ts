@@ -117,8 +117,11 @@ export interface RestorePart {
   /** Keys as that revision left them. */
   readonly keys: readonly KeyVersion[];
   /** Later transactions, without gaps. */
-  readonly changes: readonly Change[];
-  readonly leases: readonly LeaseStatus[];
+  readonly changes: readonly {
+    readonly revision: Revision;
+    readonly versions: readonly KeyVersion[];
+  }[];
+  readonly leases: readonly { readonly lease: LeaseId; readonly ttlMs: number }[];
   readonly isLast: boolean;
 }
 
