@@ -65,6 +65,7 @@ const NO_OBJECT = [null, 'k', 5, true, [], new Map(), Promise.resolve({}), () =>
 /** Objects that need more than the fields that are not optional. */
 const OBJECTS: Readonly<Record<string, object>> = {
   ClientOptions: { leader: '127.0.0.1:1', timeoutMs: 1 },
+  RestorePart: { backup: 1, oldest: 0, keys: [], changes: [], leases: [], isLast: true },
   SetrWrite: { key: 'k', value: 'v' },
   Condition: { key: 'k', exists: true },
 };
