@@ -17,6 +17,7 @@ import {
   type Whole,
   whole,
 } from './range-kinds.js';
+import { RESTORE } from './ranges-restore.js';
 
 /**
  * The range of every field of every request. `check.ts` enforces them before a message is decoded,
@@ -263,6 +264,7 @@ const OPERATIONS = {
   SetRRequest: { writes: WRITES, ...NUMBERED },
   GetRRequest: { keys: KEYS },
   GetServerViewRequest: {},
+  ...RESTORE,
 } as const satisfies Partial<Ranges>;
 
 /** Records or bytes of one server, at most a pebibyte, so the sum over all servers is exact. */

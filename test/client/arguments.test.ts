@@ -46,6 +46,8 @@ const SAMPLES: Readonly<Record<string, Samples>> = {
     wrong: [null, 5, true, ['k'], {}, new Uint16Array([1, 300]), new ArrayBuffer(1), 'half \ud83d'],
   },
   string: { right: 'carts', wrong: [null, 5, true, ['carts'], Buffer.from('carts')] },
+  // Only in parts of a backup, where null is a deletion.
+  'Uint8Array<ArrayBufferLike>': { right: Uint8Array.of(1), wrong: ['k', 5, {}] },
   number: NUMBER,
   BucketId: NUMBER,
   Version: NUMBER,
@@ -68,6 +70,7 @@ const NO_OBJECT = [null, 'k', 5, true, [], new Map(), Promise.resolve({}), () =>
 /** Objects that need more than the fields that are not optional. */
 const OBJECTS: Readonly<Record<string, object>> = {
   ClientOptions: { leader: '127.0.0.1:1', timeoutMs: 1 },
+  RestorePart: { backup: 1, oldest: 0, keys: [], changes: [], leases: [], isLast: true },
   SetrWrite: { key: 'k', value: 'v' },
   Condition: { key: 'k', exists: true },
 };

@@ -1,9 +1,12 @@
+import { types } from 'node:util';
+
 import { LIMITS } from '../../core/common/limits.js';
-import type { LeaseId, Revision } from '../../core/common/ordered.js';
+import type { LeaseId, RestorePart, Revision } from '../../core/common/ordered.js';
 import {
   BYTES,
   COUNT,
   fields,
+  FLAG,
   IS_SET,
   type Kind,
   listOf,
@@ -197,3 +200,24 @@ export const TRANSACTION = defined(
   'to write without conditions, leave the field out',
   ['if'],
 );
+
+const NUMBER = whole(0, MOST);
+const VERSIONS = listOf(
+  fields({
+    key: TEXT,
+    value: (value: unknown) =>
+      value === null || types.isUint8Array(value) ? null : refused(value, 'a Uint8Array or null'),
+    created: REVISION,
+    modified: REVISION,
+    writes: NUMBER,
+    lease: NUMBER,
+  }),
+);
+export const RESTORE_PART = fields<RestorePart>({
+  backup: whole(1, MOST),
+  oldest: REVISION,
+  keys: VERSIONS,
+  changes: listOf(fields({ revision: REVISION, versions: VERSIONS })),
+  leases: listOf(fields({ lease: LEASE, ttlMs: LEASE_MS })),
+  isLast: FLAG,
+});

@@ -11,6 +11,7 @@ import {
   only,
   type OrderedAnswer,
   type OrderedRequest,
+  type RestorePart,
   type Revision,
 } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
@@ -38,6 +39,7 @@ import {
   READ_OPTIONS,
   READ_RANGE_OPTIONS,
   REMOVE_KEY_OPTIONS,
+  RESTORE_PART,
   REVISION,
   SELECTION,
   TRANSACTION,
@@ -308,6 +310,15 @@ export class OrderedNamespace extends Locks {
   async compact(revision: Revision): Promise<void> {
     check('revision', revision, REVISION);
     await this.ask({ type: 'compact', revision });
+  }
+
+  /**
+   * Sends a part of a backup, as `kvs-client restore` does. Resolves to false, and changes nothing,
+   * if the namespace has transactions of its own. Only for administrators.
+   */
+  async restore(part: RestorePart): Promise<boolean> {
+    check('part', part, RESTORE_PART);
+    return (await this.ask({ ...part, type: 'restore' })).succeeded;
   }
 
   protected lockSpace(): Promise<this> {

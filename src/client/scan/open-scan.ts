@@ -8,7 +8,7 @@ import { BYTES, check, keyFrom, optional, SCAN_OPTIONS } from '../arguments.js';
 import type { BucketReads, ExportedRecord } from '../bucket-reads.js';
 import { HashedPages } from './hashed-pages.js';
 import { READ_RANGE_OPTIONS } from '../ordered/ordered-arguments.js';
-import { rangeOf } from '../ordered/ordered-namespace.js';
+import { rangeOf } from '../ordered/requests.js';
 import { OrderedPages } from './ordered-pages.js';
 import type { ReadRangeOptions } from '../ordered/ordered-types.js';
 import type { Pages } from './paged.js';

@@ -129,7 +129,30 @@ export type OrderedRequest =
   | { readonly type: 'timeToLive'; readonly lease: LeaseId }
   /** Drops the history before a revision. */
   | { readonly type: 'compact'; readonly revision: Revision }
+  | ({ readonly type: 'restore' } & RestorePart)
   | Follow;
+
+/** A part of a backup: see `OrderedRestore` in `ordered.proto`. */
+export interface RestorePart {
+  /** Identifies the backup; not 0. */
+  readonly backup: number;
+  /** The oldest revision that can be read. */
+  readonly oldest: Revision;
+  /** Keys as that revision left them. */
+  readonly keys: readonly KeyVersion[];
+  /** Later transactions, without gaps. */
+  readonly changes: readonly {
+    readonly revision: Revision;
+    readonly versions: readonly KeyVersion[];
+  }[];
+  readonly leases: readonly { readonly lease: LeaseId; readonly ttlMs: number }[];
+  readonly isLast: boolean;
+}
+
+/** Returns all versions of keys that a part of a backup has. */
+export function versionsOf({ keys, changes }: RestorePart): KeyVersion[] {
+  return [...keys, ...changes.flatMap(({ versions }) => versions)];
+}
 
 /**
  * Returns the next changes of hashed keys in the log of a bucket after a position; waits for one.
@@ -224,6 +247,7 @@ export function onlyKeyOf({ start, end }: KeyRange): Key | null {
 
 /** Returns the values that a request may add to the namespace. */
 export function putsOf(request: OrderedRequest): { readonly value: Uint8Array | null }[] {
+  if (request.type === 'restore') return versionsOf(request);
   if (request.type !== 'transact') return [];
   return writesIn([...request.success, ...request.failure]);
 }
