@@ -85,7 +85,7 @@ export function makeProgram(name: string, description: string): Command {
     .version(packageVersion(), '--version', 'print the version')
     .helpOption('-h, --help', 'print this help')
     .exitOverride()
-    .configureHelp({ showGlobalOptions: true });
+    .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30 });
   return program.configureOutput({ outputError: () => undefined });
 }
 

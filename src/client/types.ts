@@ -111,6 +111,8 @@ export interface Scan<T> extends AsyncGenerator<T, undefined> {
   readonly cursor: string | null;
   /** Revision that the scan reads, once `next` has resolved; 0 unless the namespace is ordered. */
   readonly revision: number;
+  /** Returns all elements that are left. Faster than `for await`, which awaits each of them. */
+  toArray(): Promise<T[]>;
 }
 
 export interface ScanOptions {

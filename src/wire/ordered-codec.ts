@@ -1,11 +1,13 @@
 import { Buffer } from 'node:buffer';
 
+import { type KeptRun, RunsResult } from '../core/common/kept-run.js';
 import { KeptVersion } from '../core/common/kept-version.js';
 import type {
   KeyRange,
   KeyVersion,
   OrderedAnswer,
   OrderedRequest,
+  StepResult,
 } from '../core/common/ordered.js';
 import type { HotReader } from './protobuf-reader.js';
 import { HotWriter } from './protobuf-writer.js';
@@ -63,7 +65,7 @@ export function isHotAnswer({ leases }: OrderedAnswer): boolean {
 /** Returns about the size of an encoded answer. */
 export function guessOfAnswer({ results, changes }: OrderedAnswer): number {
   let guess = VERSION_BYTES;
-  for (const { versions } of results) guess += guessOf(versions);
+  for (const step of results) guess += guessOfStep(step);
   for (const { versions, previous } of changes)
     guess += guessOf(versions) + guessOf(previous ?? []);
   return guess;
@@ -80,13 +82,14 @@ export function writeAnswer(
   const start = out.begin(tag, guess);
   out.number(Answer.revision, revision);
   out.boolean(Answer.succeeded, succeeded);
-  for (const { versions, count } of results) {
-    const inner = guessOf(versions);
+  for (const step of results) {
+    const inner = guessOfStep(step);
     out.reserve(OVERHEAD_BYTES);
     const result = out.begin(Answer.results, inner);
-    writeVersions(out, Result.versions, versions);
+    if (step instanceof RunsResult) writeRuns(out, step);
+    else writeVersions(out, Result.versions, step.versions);
     out.reserve(OVERHEAD_BYTES);
-    out.number(Result.count, count);
+    out.number(Result.count, step.count);
     out.end(result, inner);
   }
   for (const { revision: changed, versions, previous } of changes) {
@@ -103,9 +106,40 @@ export function writeAnswer(
   out.end(start, guess);
 }
 
+function guessOfStep(step: StepResult): number {
+  if (!(step instanceof RunsResult)) return guessOf(step.versions);
+  return step.parts.reduce((sum, { run, from, to }) => {
+    const { starts } = encodingOf(run);
+    return sum + starts[to]! - starts[from]!;
+  }, 0);
+}
+
+function writeRuns(out: HotWriter, { parts }: RunsResult): void {
+  for (const { run, from, to } of parts) {
+    const { bytes, starts } = encodingOf(run);
+    const part = bytes.subarray(starts[from], starts[to]);
+    out.reserve(part.length);
+    out.raw(part);
+  }
+}
+
+function encodingOf(run: KeptRun): NonNullable<KeptRun['encoded']> {
+  if (run.encoded !== null) return run.encoded;
+  const starts = [0];
+  for (const version of run.versions) {
+    writeAnew(writer, Result.versions, version);
+    starts.push(writer.at);
+  }
+  // In memory of its own, because short buffers share theirs.
+  run.encoded = { bytes: new Uint8Array(writer.take()), starts };
+  return run.encoded;
+}
+
 function guessOf(versions: readonly KeyVersion[]): number {
   let bytes = 8;
-  for (const version of versions) bytes += VERSION_BYTES + 4 + KeptVersion.sizeOf(version);
+  for (const { key, value } of versions) {
+    bytes += VERSION_BYTES + 4 + key.length + (value === null ? 0 : value.length);
+  }
   return bytes;
 }
 
@@ -115,14 +149,16 @@ function writeVersions(out: HotWriter, tag: number, versions: readonly KeyVersio
       const encoded = version.encoded ?? encode(version);
       out.reserve(encoded.length + OVERHEAD_BYTES);
       out.message(tag, encoded);
-      continue;
-    }
-    const guess = version.key.length + (version.value?.length ?? 0) + VERSION_BYTES;
-    out.reserve(guess + OVERHEAD_BYTES);
-    const start = out.begin(tag, guess);
-    writeVersion(out, version);
-    out.end(start, guess);
+    } else writeAnew(out, tag, version);
   }
+}
+
+function writeAnew(out: HotWriter, tag: number, version: KeyVersion): void {
+  const guess = version.key.length + (version.value?.length ?? 0) + VERSION_BYTES;
+  out.reserve(guess + OVERHEAD_BYTES);
+  const start = out.begin(tag, guess);
+  writeVersion(out, version);
+  out.end(start, guess);
 }
 
 /** Returns where the value ends. */

@@ -1,5 +1,7 @@
 import { Buffer } from 'node:buffer';
 
+import { SHORT } from './binary.js';
+
 const NO_MEMORY: Buffer = Buffer.alloc(0);
 /** Returned memory, shared by all writers of the process. */
 const spares: Buffer[] = [];
@@ -182,8 +184,6 @@ const START_BYTES = 16 * 1024;
 const KEEP_BYTES = 256 * 1024;
 /** Most spare buffers of the process. */
 const SPARES = 64;
-/** For shorter strings a loop is faster than the call into the runtime. */
-const SHORT = 32;
 
 function memoryOf(size: number): Buffer {
   return Buffer.allocUnsafeSlow(HEADROOM + size).subarray(HEADROOM);

@@ -2,6 +2,7 @@
 import { expect, test } from '@jest/globals';
 import * as fc from 'fast-check';
 
+import { KeptRun, RunsResult } from '../../src/core/common/kept-run.js';
 import { KeptVersion } from '../../src/core/common/kept-version.js';
 import { answerAt, type KeyVersion } from '../../src/core/common/ordered.js';
 import { writeAnswer } from '../../src/wire/ordered-codec.js';
@@ -29,6 +30,25 @@ test('a kept version is sent like any other, the first time and later', () => {
         ...version,
         value: version.value && new Uint8Array(version.value),
       });
+    }),
+  );
+});
+
+test('parts of a run are sent like their versions', () => {
+  const some = fc.array(anyVersion, { minLength: 6, maxLength: 6 });
+  fc.assert(
+    fc.property(some, fc.nat(3), fc.nat(3), (all, from, length) => {
+      const run = new KeptRun(all);
+      const runs = new RunsResult([
+        { run, from, to: from + length },
+        { run, from: 0, to: 1 },
+      ]);
+      const plain = { versions: [...all.slice(from, from + length), all[0]!], count: length + 1 };
+      const [found, wanted] = [runs, plain].map((step) => {
+        writeAnswer(out, 122, answerAt(1, { results: [step] }));
+        return out.take().toString('hex');
+      });
+      expect(found).toBe(wanted);
     }),
   );
 });

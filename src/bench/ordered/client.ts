@@ -16,6 +16,8 @@ export type Task =
       readonly records: number;
       readonly length: number;
       readonly inFlight: number;
+      /** True: `toArray()`; false: `for await`. */
+      readonly asArray: boolean;
       readonly forMs: number;
     }
   /** Watches each prefix on its own after a revision. */
@@ -92,7 +94,8 @@ async function fill(from: number, to: number): Promise<void> {
   });
 }
 
-async function scan({ records, length, inFlight, forMs }: Task & { do: 'scan' }): Promise<Rate> {
+async function scan(task: Task & { do: 'scan' }): Promise<Rate> {
+  const { records, length, inFlight, asArray, forMs } = task;
   const latencies = new Latencies();
   const beganMs = performance.now();
   await inLoops(inFlight, async () => {
@@ -100,8 +103,9 @@ async function scan({ records, length, inFlight, forMs }: Task & { do: 'scan' })
     if (startMs - beganMs > forMs) return false;
     const start = keyOf(Math.floor(Math.random() * Math.max(1, records - length)));
     let found = 0;
-    for await (const { key } of space.scan({ start, limit: length }))
-      found += Math.sign(key.length);
+    const all = space.scan({ start, limit: length });
+    if (asArray) for (const { key } of await all.toArray()) found += Math.sign(key.length);
+    else for await (const { key } of all) found += Math.sign(key.length);
     if (found < Math.min(length, records)) throw new Error(`a scan found ${found} records`);
     latencies.add(performance.now() - startMs);
     return true;

@@ -19,7 +19,7 @@ const RECORDS = 10_000;
 const ORDERED = 'ordered';
 const HASHED = 'hashed';
 const IN_FLIGHT = [64, 1000];
-const SCAN = { length: 100, inFlight: 16 } as const;
+const SCAN = { length: 100, inFlight: 64 } as const;
 /** Time before the changes that count, in which JavaScript is compiled. */
 const WARM_MS = 3000;
 /** Events may be this much later than the last write. */
@@ -121,14 +121,17 @@ async function measureScans(context: Context): Promise<void> {
   const { seconds, add } = context;
   const client = await clientOf(context);
   await client.ask({ do: 'fill', from: 0, to: RECORDS });
-  const point = { do: 'scan', records: RECORDS, ...SCAN } as const;
-  await client.ask({ ...point, forMs: WARM_MS });
-  const { perSecond, ...delays } = await client.ask<Rate>({ ...point, forMs: seconds * 1000 });
-  add({
-    what: `scans of ${SCAN.length} records by one client (goal: 20,000 a second)`,
-    result: `${rounded(perSecond)} a second`,
-    figures: `${rounded(perSecond * SCAN.length)} records a second, ${delaysText(delays)}`,
-  });
+  for (const asArray of [false, true]) {
+    const form = asArray ? '`toArray()`' : '`for await`';
+    const point = { do: 'scan', records: RECORDS, asArray, ...SCAN } as const;
+    await client.ask({ ...point, forMs: WARM_MS });
+    const { perSecond, ...delays } = await client.ask<Rate>({ ...point, forMs: seconds * 1000 });
+    add({
+      what: `scans of ${SCAN.length} records by one client, ${SCAN.inFlight} in flight, ${form} (goal: 20,000 a second)`,
+      result: `${rounded(perSecond)} a second`,
+      figures: `${rounded(perSecond * SCAN.length)} records a second, ${delaysText(delays)}`,
+    });
+  }
   await client.kill();
 }
 

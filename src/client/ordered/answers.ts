@@ -1,7 +1,7 @@
 import type { Key } from '../../core/common/ids.js';
 import type { Result } from '../../core/common/operation.js';
 import type { Change } from '../../core/common/ordered.js';
-import { asBuffer } from '../../wire/binary.js';
+import { asBuffer, fromBinary } from '../../wire/binary.js';
 import { recordOf } from '../../wire/received-step.js';
 import type { ChangedValue, OrderedValue, WatchedChange, WrittenKey } from './ordered-types.js';
 
@@ -10,7 +10,7 @@ export function valueIn(result: Result, name: Key): OrderedValue | null {
   const { found, value, version: modified, lineage } = result;
   if (!found || lineage === null) return null;
   const { created, writes, lease } = lineage;
-  const key = Buffer.from(name, 'latin1');
+  const key = fromBinary(name);
   return { key, value: asBuffer(value), created, modified, writes, lease };
 }
 

@@ -201,7 +201,7 @@ export const TRANSACTION = defined(
   ['if'],
 );
 
-const NUMBER = whole(0, MOST);
+const STORED_NUMBER = whole(0, MOST);
 const VERSIONS = listOf(
   fields({
     key: TEXT,
@@ -209,8 +209,8 @@ const VERSIONS = listOf(
       value === null || types.isUint8Array(value) ? null : refused(value, 'a Uint8Array or null'),
     created: REVISION,
     modified: REVISION,
-    writes: NUMBER,
-    lease: NUMBER,
+    writes: STORED_NUMBER,
+    lease: STORED_NUMBER,
   }),
 );
 export const RESTORE_PART = fields<RestorePart>({

@@ -136,17 +136,19 @@ export class OrderedNamespace extends Locks {
   }
 
   /** Returns null if the key does not exist. */
-  async get(
-    key: Bytes,
-    options: { readonly at?: Revision } = NOTHING,
-  ): Promise<OrderedValue | null> {
-    const name = keyFrom(key);
-    if (options === NOTHING) {
-      return this.askKey(OperationKind.Get, name, null, (result) => valueIn(result, name));
+  get(key: Bytes, options: { readonly at?: Revision } = NOTHING): Promise<OrderedValue | null> {
+    // Not async, because a second promise would cost a fifth of the whole read.
+    try {
+      const name = keyFrom(key);
+      if (options === NOTHING) {
+        return this.askKey(OperationKind.Get, name, null, (result) => valueIn(result, name));
+      }
+      check('options', options, READ_OPTIONS);
+      const read = this.read(only(name), { at: options.at ?? 0, limit: 1 });
+      return read.then(({ results }) => results.flatMap(recordsOf)[0] ?? null);
+    } catch (error) {
+      return Promise.reject(error);
     }
-    check('options', options, READ_OPTIONS);
-    const { results } = await this.read(only(name), { at: options.at ?? 0, limit: 1 });
-    return results.flatMap(recordsOf)[0] ?? null;
   }
 
   /**

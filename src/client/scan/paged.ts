@@ -54,6 +54,15 @@ export class Paged<T extends { readonly key: Buffer }> implements Scan<T> {
     return this.coming;
   }
 
+  async toArray(): Promise<T[]> {
+    const all: T[] = [];
+    for (let first = await this.next(); first.done !== true; first = await this.next()) {
+      all.push(first.value);
+      for (; this.at < this.page.length; this.at += 1) all.push(this.page[this.at]!);
+    }
+    return all;
+  }
+
   return(): Promise<IteratorResult<T, undefined>> {
     this.isEnded = true;
     return Promise.resolve({ value: undefined, done: true });

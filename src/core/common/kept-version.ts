@@ -1,7 +1,7 @@
 import type { Key } from './ids.js';
 import type { KeyVersion, LeaseId, Revision } from './ordered.js';
 
-/** A version that stays in memory for many reads. It is encoded once. */
+/** A version that stays in memory for watchers. It is encoded once. */
 export class KeptVersion implements KeyVersion {
   readonly key: Key;
   value: Uint8Array | null;
@@ -9,8 +9,7 @@ export class KeptVersion implements KeyVersion {
   readonly modified: Revision;
   readonly writes: number;
   readonly lease: LeaseId;
-  /** Private, so that a copy with another value does not have them. */
-  readonly #size: number;
+  /** Private, so that a copy with another value does not have it. */
   #encoded: Uint8Array | null = null;
 
   constructor({ key, value, created, modified, writes, lease }: KeyVersion) {
@@ -20,13 +19,6 @@ export class KeptVersion implements KeyVersion {
     this.modified = modified;
     this.writes = writes;
     this.lease = lease;
-    this.#size = key.length + (value?.length ?? 0);
-  }
-
-  /** Returns the bytes of key and value. Those of a kept version are not loaded for that. */
-  static sizeOf(version: KeyVersion): number {
-    if (version instanceof KeptVersion) return version.#size;
-    return version.key.length + (version.value?.length ?? 0);
   }
 
   /** Encoding on the wire; opaque here. Null until `encodeAs`. */

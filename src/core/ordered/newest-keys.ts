@@ -1,4 +1,6 @@
 import type { Key } from '../common/ids.js';
+import { KeptRun, type RunPart } from '../common/kept-run.js';
+import { LIMITS } from '../common/limits.js';
 import type { KeyRange } from '../common/ordered.js';
 
 /** A part is divided when it has more keys. */
@@ -22,6 +24,16 @@ interface Part<T> {
   bytes: number;
   /** Grows with each use of any part. */
   used: number;
+  /** Number of versions that `runs` was asked for since the last change. */
+  asked: number;
+  /** Made when as many were asked for as the part has, so that encoding all of them pays. */
+  run: KeptRun<T> | null;
+}
+
+/** Versions of a range. `hasMore`: the limit has ended them. */
+export interface Runs<T> {
+  readonly parts: readonly RunPart<T>[];
+  readonly hasMore: boolean;
 }
 
 /** Returns false to end a read. */
@@ -38,11 +50,8 @@ export class NewestKeys<T extends Keyed> {
   bytes = 0;
   private uses = 0;
 
-  constructor(
-    private readonly limitBytes: number,
-    /** Makes the object that stays here. */
-    private readonly toKeep: (version: T) => T = (version) => version,
-  ) {}
+  /** The encodings of `runs` take up to `limitBytes` again. */
+  constructor(private readonly limitBytes: number) {}
 
   /**
    * Visits the versions of a range in key order until `visit` returns false. Returns null, or the
@@ -66,6 +75,36 @@ export class NewestKeys<T extends Keyed> {
     }
   }
 
+  /**
+   * Returns up to `limit` versions of a range. Returns null if `read` must be used, because some
+   * are missing, were changed lately, or may be too large for one answer.
+   */
+  runs({ start, end }: KeyRange, limit: number): Runs<T> | null {
+    const parts: RunPart<T>[] = [];
+    let [next, left, bytes] = [start, limit, 0];
+    for (let at = this.partAt(start); ; at += 1) {
+      const part = this.parts[at];
+      if (part === undefined || part.start > next) return null;
+      bytes += part.bytes;
+      if (bytes > LIMITS.getrBytes) return null;
+      part.used = ++this.uses;
+      const { versions } = part;
+      const from = next === part.start ? 0 : placeOf(versions, next);
+      const last = end === '' ? versions.length : placeOf(versions, end);
+      const to = Math.min(last, from + left);
+      if (to > from) {
+        if (part.run === null) part.asked += to - from;
+        if (part.asked <= versions.length) return null;
+        part.run ??= new KeptRun(versions.slice());
+        parts.push({ run: part.run, from, to });
+        left -= to - from;
+      }
+      const hasMore = to < last;
+      if (hasMore || part.end === '' || (end !== '' && part.end >= end)) return { parts, hasMore };
+      next = part.end;
+    }
+  }
+
   /** Adds all versions of a range, in key order, up to the next one that is here already. */
   add({ start, end }: KeyRange, versions: readonly T[]): void {
     const at = this.partAt(start);
@@ -75,7 +114,7 @@ export class NewestKeys<T extends Keyed> {
     const to = isFree ? end : next.start;
     const own = to === '' ? versions : versions.slice(0, placeOf(versions, to));
     this.uses += 1;
-    const part = { ...partOf(start, to, own.map(this.toKeep)), used: this.uses };
+    const part = { ...partOf(start, to, own.slice()), used: this.uses };
     this.parts.splice(at, 0, part);
     this.bytes += part.bytes;
     this.evict();
@@ -92,9 +131,11 @@ export class NewestKeys<T extends Keyed> {
     const isThere = former?.key === key;
     const before = isThere ? bytesOf(former) : 0;
     // A copy, because a short value may be a part of a larger block of memory.
-    const kept = version === null ? [] : [this.toKeep({ ...version, value: copyOf(version) })];
+    const kept = version === null ? [] : [{ ...version, value: copyOf(version) }];
     versions.splice(place, Number(isThere), ...kept);
     const grown = (version === null ? 0 : bytesOf(version)) - before;
+    part.asked = 0;
+    part.run = null;
     part.bytes += grown;
     this.bytes += grown;
     const isLarge = versions.length > 1 && part.bytes > this.limitBytes / 4;
@@ -146,7 +187,7 @@ function copyOf({ value }: Keyed): Uint8Array | null {
 
 function partOf<T extends Keyed>(start: Key, end: Key, versions: T[]): Part<T> {
   const bytes = versions.reduce((sum, version) => sum + bytesOf(version), OBJECT_BYTES);
-  return { start, end, versions, bytes, used: 0 };
+  return { start, end, versions, bytes, used: 0, asked: 0, run: null };
 }
 
 function bytesOf({ key, value }: Keyed): number {

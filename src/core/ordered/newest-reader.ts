@@ -1,7 +1,6 @@
 import type { Key } from '../common/ids.js';
-import { KeptVersion } from '../common/kept-version.js';
 import type { Change, KeyRange, KeyVersion } from '../common/ordered.js';
-import { NewestKeys, type Visit } from './newest-keys.js';
+import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
 import type { RangeReader } from './range-reader.js';
 import { APART, beforeNewest, keyOfNewest, unpackVersion, type Space } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
@@ -33,6 +32,11 @@ export class NewestReader {
   read({ prefix }: Space, range: KeyRange, visit: Visit<KeyVersion>): Key | null {
     const keys = this.known.get(prefix);
     return keys === undefined ? range.start : keys.read(range, visit);
+  }
+
+  /** See `NewestKeys.runs`. */
+  runs({ prefix }: Space, range: KeyRange, limit: number): Runs<KeyVersion> | null {
+    return this.known.get(prefix)?.runs(range, limit) ?? null;
   }
 
   /**
@@ -95,9 +99,7 @@ export class NewestReader {
   }
 
   private keysOf({ prefix }: Space): NewestKeys<KeyVersion> {
-    const keys =
-      this.known.get(prefix) ??
-      new NewestKeys<KeyVersion>(this.limitBytes, (version) => new KeptVersion(version));
+    const keys = this.known.get(prefix) ?? new NewestKeys<KeyVersion>(this.limitBytes);
     this.known.delete(prefix);
     this.known.set(prefix, keys);
     return keys;

@@ -1,4 +1,3 @@
-import { KeptVersion } from '../common/kept-version.js';
 import { LIMITS } from '../common/limits.js';
 import { sizeOf } from '../common/operation.js';
 import type { KeyVersion, ReadOptions, StepResult } from '../common/ordered.js';
@@ -20,7 +19,7 @@ export class Page {
     this.count += 1;
     if (countOnly) return true;
     const shown = keysOnly ? { ...version, value: NO_BYTES } : version;
-    const bytes = this.bytes + KeptVersion.sizeOf(shown);
+    const bytes = this.bytes + shown.key.length + (shown.value?.length ?? 0);
     const isFull = this.versions.length === limit || bytes > LIMITS.getrBytes;
     if (isFull) {
       this.hasMore = true;

@@ -1,5 +1,6 @@
 import type { Space } from './rows.js';
 import { Code } from '../common/codes.js';
+import { RunsResult } from '../common/kept-run.js';
 import type { Operation } from '../common/operation.js';
 import {
   answerAt,
@@ -47,6 +48,12 @@ export class RangeReads {
       const version = this.former.at(space, key, revision);
       if (version !== undefined) page.take(version);
     } else if (isNewest && !options.countOnly && !options.isReverse && loads < MOST_LOADS) {
+      const runs = options.keysOnly ? null : this.newest.runs(space, range, options.limit);
+      if (runs !== null) {
+        const results = [new RunsResult(runs.parts)];
+        this.spaces.answer(request, space, answerAt(revision, { results }), runs.hasMore);
+        return;
+      }
       const missing = this.newest.read(space, range, (one) => page.take(one));
       if (missing !== null) {
         this.newest.load(space, missing, (isLoaded) => {

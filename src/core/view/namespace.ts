@@ -47,7 +47,7 @@ export const FIRST_ORDERED = 2 ** 15;
 
 /** True when the key belongs to an ordered namespace. */
 export function isOrdered(key: Key): boolean {
-  return key.charCodeAt(0) === 0xff && key.charCodeAt(2) >= 0x80 && key.startsWith(RESERVED);
+  return isNamed(key) && key.charCodeAt(2) >= 0x80;
 }
 
 /** The part of a key that decides its bucket. */
@@ -70,13 +70,13 @@ export function storedRange(space: Key, { start, end }: KeyRange): KeyRange {
 
 /** The namespace of a key as it is stored; 0 for a plain one. */
 export function namespaceOf(key: Key): number {
-  if (!key.startsWith(RESERVED) || key.length < SPACE_BYTES) return 0;
+  if (!isNamed(key) || key.length < SPACE_BYTES) return 0;
   return key.charCodeAt(RESERVED.length) * 256 + key.charCodeAt(RESERVED.length + 1);
 }
 
 /** True when the key belongs to a named namespace; quicker than `namespaceOf`. */
 export function isNamed(key: Key): boolean {
-  return key.charCodeAt(0) === 0xff && key.startsWith(RESERVED);
+  return key.charCodeAt(0) === 0xff && key.charCodeAt(1) === 0xff;
 }
 
 /** The user's part of a key as it is stored. */

@@ -168,6 +168,8 @@ export class FrameClient {
     });
     stream.on('data', (frame: Buffer) => {
       hasAnswered = true;
+      // The server works on the next requests while large answers are decoded.
+      if (frame.length >= LARGE_BYTES && this.queue.length * 2 >= this.waiting.size) this.flush();
       try {
         readResponse(frame, take);
       } catch (error) {
@@ -435,9 +437,15 @@ export class ExchangeServer {
 
   private flush(): void {
     this.answered = 0;
-    while (this.open && this.outflow.room && this.framesBytes + this.out.at > 0) this.writeNext();
+    while (this.open && this.mayWrite && this.framesBytes + this.out.at > 0) this.writeNext();
     this.scans.begin();
     this.resume();
+  }
+
+  /** Large answers need not wait for earlier frames, because they gain nothing by gathering. */
+  private get mayWrite(): boolean {
+    const { out, outflow } = this;
+    return outflow.room || (out.at >= LARGE_BYTES && outflow.bytes < STREAM_LIMITS.frameBytes);
   }
 
   private writeNext(): void {

@@ -3,6 +3,7 @@ import { Buffer } from 'node:buffer';
 import { expect, test } from '@jest/globals';
 
 import { Prng } from '../../../src/checkers/prng.js';
+import { RunsResult } from '../../../src/core/common/kept-run.js';
 import type { KeyVersion } from '../../../src/core/common/ordered.js';
 import { NewestKeys } from '../../../src/core/ordered/newest-keys.js';
 import { NewestReader } from '../../../src/core/ordered/newest-reader.js';
@@ -52,6 +53,7 @@ test('all namespaces together have one limit of memory', () => {
 });
 
 test('ranges are as in a model, whatever was loaded, changed and left out', () => {
+  let fromRuns = 0;
   for (let seed = 1; seed <= 5; seed += 1) {
     const random = new Prng(seed);
     // With little memory, parts are removed all the time.
@@ -80,6 +82,13 @@ test('ranges are as in a model, whatever was loaded, changed and left out', () =
       });
       const wanted = within(start, missing ?? range.end).slice(0, limit);
       expect(found).toEqual(wanted);
+      // Parts that are read again and again become runs.
+      const runs = Array.from({ length: 10 }, () => keys.runs(range, limit)).at(-1)!;
+      if (runs !== null) {
+        expect(new RunsResult(runs.parts).versions).toEqual(wanted);
+        expect(runs.hasMore).toBe(within(start, range.end).length > limit);
+        fromRuns += 1;
+      }
       if (missing === null) continue;
       // A page ends after one of its keys, or at the end of all.
       const page = within(missing, '').slice(0, random.whole(1, 300));
@@ -87,6 +96,7 @@ test('ranges are as in a model, whatever was loaded, changed and left out', () =
       keys.add({ start: missing, end: isLast ? '' : `${page.at(-1)!.key}\0` }, page);
     }
   }
+  expect(fromRuns).toBeGreaterThan(100);
 });
 
 const MIB = 2 ** 20;
