@@ -13,6 +13,8 @@ interface Seen {
   readonly version: Version;
   /** Null: the key was deleted. */
   readonly value: string | null;
+  /** What the change replaced: see `stateOf`. */
+  readonly previous: string;
 }
 
 /** A watch from its start on, across all clients that continued it. */
@@ -29,16 +31,27 @@ export class WatchedStretch {
     readonly name: string,
     readonly range: KeyRange,
     private readonly history: WatchHistory,
+    private readonly hasPrevious: boolean,
   ) {}
 
   /** Positions at the start and now. */
   from: ReadonlyMap<BucketId, Sequence> = new Map();
   to: ReadonlyMap<BucketId, Sequence> = new Map();
 
-  /** Checks that the changes of each key come in order, and once. */
-  onChange({ revision: sequence, versions }: Change, bucketOf: (key: Key) => BucketId): void {
+  /** Checks that the changes of each key come in order, once, and with what they replaced. */
+  onChange(change: Change, bucketOf: (key: Key) => BucketId): void {
+    const { revision: sequence, versions } = change;
     for (const { key, modified: version, value } of versions) {
-      const seen = { bucket: bucketOf(key), sequence, key, version, value: toText(value) };
+      const replaced = change.previous?.find((one) => one.key === key);
+      const previous = stateOf(toText(replaced?.value ?? null), replaced?.modified ?? 0);
+      const seen = {
+        bucket: bucketOf(key),
+        sequence,
+        key,
+        version,
+        value: toText(value),
+        previous,
+      };
       const before = this.last.get(key);
       const known = this.read.get(key) ?? 0;
       this.last.set(key, seen);
@@ -47,6 +60,9 @@ export class WatchedStretch {
         this.history.violated(`${this.name}: ${tell(seen)} came after ${tell(before)}`, key);
       } else if (Math.max(before?.version ?? 0, known) >= version) {
         this.history.violated(`${this.name}: ${tell(seen)} was there before`, key);
+      } else if (this.hasPrevious && before && previous !== stateOf(before.value, before.version)) {
+        const what = `${tell(seen)} replaced ${previous}, but came after ${tell(before)}`;
+        this.history.violated(`${this.name}: ${what}`, key);
       }
     }
   }
@@ -57,8 +73,8 @@ export class WatchHistory {
   readonly violations: Violation[] = [];
   readonly stretches: WatchedStretch[] = [];
 
-  begin(name: string, range: KeyRange): WatchedStretch {
-    const stretch = new WatchedStretch(name, range, this);
+  begin(name: string, range: KeyRange, hasPrevious = false): WatchedStretch {
+    const stretch = new WatchedStretch(name, range, this, hasPrevious);
     this.stretches.push(stretch);
     return stretch;
   }
@@ -73,8 +89,8 @@ export class WatchHistory {
   }
 
   /** Call at the end of the run. */
-  judge(history: History): void {
-    const writes = history.calls.filter(({ isRead }) => !isRead);
+  judge(...histories: readonly History[]): void {
+    const writes = histories.flatMap(({ calls }) => calls).filter(({ isRead }) => !isRead);
     this.checkOrigins(writes);
     this.checkAgreement();
     for (const stretch of this.stretches) this.checkAnswered(stretch, writes);
@@ -106,7 +122,8 @@ export class WatchHistory {
         const place = `${one.bucket} ${one.sequence} ${one.key}`;
         const other = all.get(place) ?? one;
         all.set(place, other);
-        if (other.version === one.version && other.value === one.value) continue;
+        const isSame = other.version === one.version && other.value === one.value;
+        if (isSame && other.previous === one.previous) continue;
         this.violated(`${name}: ${tell(one)}, but another watch had ${tell(other)}`, one.key);
       }
     }
@@ -148,6 +165,10 @@ export function copyOf(
   buckets: readonly BucketId[],
 ): Map<BucketId, Sequence> {
   return new Map(buckets.map((bucket) => [bucket, positions.sequenceOf(bucket)]));
+}
+
+function stateOf(value: string | null, version: Version): string {
+  return value === null ? 'nothing' : `${value} of version ${version}`;
 }
 
 function tell({ bucket, sequence, key, version, value }: Seen): string {

@@ -25,6 +25,7 @@ export interface Failure {
   readonly hint: string;
   readonly exitCode: number;
   readonly retryable: boolean;
+  readonly oldestRevision?: number;
 }
 
 /** A failure that the command line detects. */
@@ -54,7 +55,8 @@ export function badFile(message: string, hint: string): CommandError {
 /** Converts any thrown value into a failure that can be shown (U1). */
 export function failureOf(error: unknown): Failure {
   const message = error instanceof Error ? error.message : String(error);
-  const { code, path, syscall, hint, exitCode, retryable } = error as Partial<SomeError>;
+  const { code, path, syscall, hint, exitCode, retryable, oldestRevision } =
+    error as Partial<SomeError>;
   if (code !== undefined && path !== undefined) return fileFailure(code, path);
   if (code === 'ENOSPC') {
     const room = 'make room on the disk';
@@ -67,6 +69,7 @@ export function failureOf(error: unknown): Failure {
     hint: hint ?? (ours ? '' : 'this is a fault of the program; please report it'),
     exitCode: exitCode ?? Exit.Refused,
     retryable: retryable ?? false,
+    ...(oldestRevision !== undefined && { oldestRevision }),
   };
 }
 
@@ -83,8 +86,9 @@ export function failureLine(program: string, { code, message, hint }: Failure): 
 }
 
 /** Returns the failure as JSON, for programs. */
-export function failureJson({ code, message, hint, retryable }: Failure): string {
-  return `${JSON.stringify({ error: { code, message, hint, retryable } })}\n`;
+export function failureJson({ code, message, hint, retryable, oldestRevision }: Failure): string {
+  const error = { code, message, hint, retryable, oldest_revision: oldestRevision?.toString() };
+  return `${JSON.stringify({ error })}\n`;
 }
 
 function fileFailure(systemCode: string, path: string): Failure {

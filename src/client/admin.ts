@@ -107,13 +107,15 @@ export class Admin {
       readonly ttlMs?: number;
       readonly replicas?: number;
       readonly history?: HistoryLimits;
+      /** Writes log the values that they replace, so that a watch can ask for `previous`. */
+      readonly previous?: boolean;
     } = {},
   ): Promise<CreateNamespaceResponse> {
     check('name', name, NAME);
     check('mode', mode, MODE);
     check('options', options, NAMESPACE_OPTIONS);
-    const { ttlMs = 0, replicas = 0, history } = options;
-    const request = { name, mode: mode as number, ttlMs, replicas, history };
+    const { ttlMs = 0, replicas = 0, history, previous } = options;
+    const request = { name, mode: mode as number, ttlMs, replicas, history, previous };
     return this.ask((leader, deliver) => leader.createNamespace(request, ...deliver), NAMESPACES);
   }
 

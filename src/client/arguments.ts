@@ -210,7 +210,9 @@ export const NAMESPACE_OPTIONS = fields<{
   ttlMs?: number;
   replicas?: number;
   history?: HistoryLimits;
+  previous?: boolean;
 }>({
+  previous: IS_SET,
   history: optional(
     fields<HistoryLimits>({
       ms: whole(0, Number.MAX_SAFE_INTEGER, MS),

@@ -21,8 +21,9 @@ import { fromDecimal, toDecimal } from '../core/common/decimal.js';
 import { Code } from '../core/common/codes.js';
 import { kindOf, objection } from '../core/view/validate-operation.js';
 import type { Follow } from '../core/common/ordered.js';
-import { KeyWatch } from './key-watch.js';
-import { KEY_WATCH_OPTIONS, SELECTION } from './ordered/ordered-arguments.js';
+import { KeyWatch } from './watch/key-watch.js';
+import { WATCH_OPTIONS, WATCH_SELECTION } from './ordered/ordered-arguments.js';
+import { watchOrdered } from './watch/ordered-key-watch.js';
 import {
   type AskKey,
   type OrderedNamespace,
@@ -32,7 +33,7 @@ import {
 } from './ordered/ordered-namespace.js';
 import { type AskSpace, OrderedSpaces } from './ordered/ordered-spaces.js';
 import { rangeOf } from './ordered/requests.js';
-import type { ReadRangeOptions, Selection } from './ordered/ordered-types.js';
+import type { ReadRangeOptions, WatchSelection } from './ordered/ordered-types.js';
 import { NO_VIEW, type View } from '../core/view/view.js';
 import { credentialsOf } from '../transport/security/credentials.js';
 import { KvsError } from '../transport/kvs-error.js';
@@ -296,14 +297,16 @@ export class KvsClient extends Locks {
    * server has the changes after `from` any more; then begin anew with a `snapshot`.
    */
   async *watch(
-    selection: Selection = NOTHING,
+    selection: WatchSelection = NOTHING,
     options: KeyWatchOptions = NOTHING,
   ): AsyncGenerator<KeysChanged> {
-    check('selection', selection, SELECTION);
-    check('options', options, KEY_WATCH_OPTIONS);
-    if (this.isOrdered) {
-      throw KvsError.ofCode(Code.Invalid, 'the namespace is ordered', 'use `kvs.ordered(name)`');
+    check('selection', selection, WATCH_SELECTION);
+    check('options', options, WATCH_OPTIONS);
+    if (this.space?.history !== undefined) {
+      yield* watchOrdered(this.orderedSpaces.of(this.space), selection, options);
+      return;
     }
+    if (selection.key !== undefined) this.checkKey(this.keyOf(selection.key));
     const cluster = {
       view: () => this.views.current(),
       onView: (call: () => void) => this.views.watch(call),
@@ -315,6 +318,7 @@ export class KvsClient extends Locks {
       reads: (signal: AbortSignal) => {
         return this.readsWith((request) => untilAnswered(request, signal));
       },
+      get: (key: Buffer) => this.get(key),
       progressMs: progressFor(this.timeoutMs),
     };
     const watch = new KeyWatch(cluster, this.space?.number ?? 0, rangeOf(selection), options);

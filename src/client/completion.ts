@@ -17,6 +17,6 @@ export class Completion<T> implements Outcome {
   done(result: Result): void {
     this.numbering.resolve(this.operation.clientSequence);
     if (result.code === Code.Ok) this.resolve(this.read(result));
-    else this.reject(KvsError.ofCode(result.code, result.detail));
+    else this.reject(KvsError.ofResult(result));
   }
 }

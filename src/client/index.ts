@@ -34,12 +34,14 @@ export type {
   OrderedValue,
   Outcome,
   ReadRangeOptions,
+  ResumableChange,
   Selection,
   Transaction,
   WaitOptions,
   WatchedChange,
   WrittenKey,
   WatchOptions,
+  WatchSelection,
 } from './ordered/ordered-types.js';
 export type { LeaseId, Revision } from '../core/common/ordered.js';
 export { type HistoryLimits, Mode, type Namespace } from '../core/view/namespace.js';

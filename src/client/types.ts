@@ -123,10 +123,14 @@ export interface ScanOptions {
   readonly reverse?: boolean;
 }
 
-/** A change of a key that is not in an ordered namespace. */
-export type KeyChange =
+/** A change of a key. In an ordered namespace, versions are revisions. */
+export type KeyChange = (
   | { readonly key: Buffer; readonly value: Buffer; readonly version: Version }
-  | { readonly key: Buffer; readonly deleted: true; readonly version: Version };
+  | { readonly key: Buffer; readonly deleted: true; readonly version: Version }
+) & {
+  /** What the change replaced, if the watch has the option `previous` and the key existed. */
+  readonly previous?: RecordRead;
+};
 
 /**
  * Changes that were committed together in one log. The first element with a token has no changes:
@@ -141,6 +145,10 @@ export interface KeysChanged {
 export interface KeyWatchOptions {
   /** Continues after the element with this token; default: now. */
   readonly from?: string;
+  /** Continues after this revision of an ordered namespace. */
+  readonly after?: number;
+  /** Each change also has the value that it replaced. A hashed namespace must log these. */
+  readonly previous?: boolean;
   /** Yields the present keys first. */
   readonly snapshot?: boolean;
   /** Ends the watch. */

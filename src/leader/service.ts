@@ -203,11 +203,11 @@ async function changeView(
 
 async function createNamespace(
   driver: LeaderDriver,
-  { name, mode, ttlMs, replicas, history }: CreateNamespaceRequest,
+  { name, mode, ttlMs, replicas, history, previous }: CreateNamespaceRequest,
   done: sendUnaryData<CreateNamespaceResponse>,
 ): Promise<void> {
   const answer = await driver.namespaces((all) =>
-    all.create(name, mode as number as Mode, ttlMs, replicas, history ?? null),
+    all.create(name, mode as number as Mode, ttlMs, replicas, history ?? null, previous),
   );
   if (answer.ok) {
     const { namespace } = answer;

@@ -177,9 +177,10 @@ export class LeaderProcess implements LeaderOutbox {
     ttlMs: number,
     replicas: number,
     history: HistoryLimits | null = null,
+    previous = false,
   ): void {
     this.input((now) => {
-      this.machine.namespaces.create(name, mode, ttlMs, replicas, history);
+      this.machine.namespaces.create(name, mode, ttlMs, replicas, history, previous);
       this.machine.flush(now, this.processClock.wallMs(), this);
     });
   }

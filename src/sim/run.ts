@@ -21,6 +21,7 @@ import { bucketOf } from '../core/view/key-location.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
+import { PreviousClients } from './clients/previous-clients.js';
 import { OrderedClients } from './clients/ordered-clients.js';
 import { Client, type Patience, type Script } from './clients/client.js';
 import { type Fault, Faults } from './faults/faults.js';
@@ -122,6 +123,7 @@ class Run {
   private ordered: OrderedClients | null = null;
   private readonly watched = new WatchHistory();
   private readonly watchers: KeyWatcher[] = [];
+  private previous: PreviousClients | null = null;
 
   constructor(
     private readonly seed: number,
@@ -271,6 +273,9 @@ class Run {
       };
       begin();
     }
+    if (!limits.watchers) return;
+    this.previous = new PreviousClients(world, watched, play, () => this.patience());
+    this.previous.begin(limits.causal ? BRIEF_NAMESPACE + 1 : 1, drawn.fork('previous'));
   }
 
   private addClient(random: Prng, script: Script): void {
@@ -381,7 +386,8 @@ class Run {
     const { clock } = this.world;
     const untilMs = clock.now + ANSWERED_WITHIN_MS * 2;
     const { ordered } = this;
-    const { clients, sessions, briefs, watchers } = this;
+    const { clients, sessions, briefs } = this;
+    const watchers = [...this.watchers, ...(this.previous?.all ?? [])];
     const all = [...clients, ...sessions, ...briefs, ...watchers, ...(ordered ? [ordered] : [])];
     while (clock.now < untilMs && all.some(({ idle }) => !idle)) clock.run(clock.now + 100);
   }
@@ -423,7 +429,7 @@ class Run {
     violations.push(...causal.violations);
     this.ordered?.history.judge();
     violations.push(...(this.ordered?.history.violations ?? []));
-    this.watched.judge(history);
+    this.watched.judge(history, ...(this.previous ? [this.previous.history] : []));
     violations.push(...this.watched.violations);
     for (const brief of this.briefs) violations.push(...brief.violations);
     violations.push(...checkReplicas(world.view, recordsOf));

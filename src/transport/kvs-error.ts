@@ -1,6 +1,7 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
 
-import { type Code, CODES } from '../core/common/codes.js';
+import { Code, CODES } from '../core/common/codes.js';
+import type { Result } from '../core/common/operation.js';
 
 /** Whether a failed operation can have had an effect. */
 export type Outcome = 'not-done' | 'unknown';
@@ -11,6 +12,8 @@ const CODE_KEY = 'kvs-code';
 /** Every error that the library, the daemons and the command line show (U1). */
 export class KvsError extends Error {
   override readonly name = 'KvsError';
+  /** With `COMPACTED` in an ordered namespace: the oldest revision to read at or watch after. */
+  declare readonly oldestRevision?: number;
 
   constructor(
     /** Stable name for programs: `CONDITION_NOT_MET`, `ADDRESS_IN_USE`, … */
@@ -30,6 +33,13 @@ export class KvsError extends Error {
   static ofCode(code: Code, detail: string, hint = CODES[code].hint): KvsError {
     const { name, exitCode, retryable, noEffect } = CODES[code];
     return new KvsError(name, detail, hint, exitCode, retryable, noEffect ? 'not-done' : 'unknown');
+  }
+
+  /** Creates the error of an operation that was refused. */
+  static ofResult({ code, detail, version }: Result): KvsError {
+    const error = KvsError.ofCode(code, detail);
+    const hasOldest = code === Code.Compacted && version > 0;
+    return hasOldest ? Object.assign(error, { oldestRevision: version }) : error;
   }
 
   /** Creates the error of a process that cannot start or continue. */

@@ -21,6 +21,9 @@ export function entryToWire(entry: Entry): wire.Entry {
     key: fromBinary(entry.key),
     value: asBuffer(entry.value),
     transaction: entry.transaction === null ? undefined : bodyToWire(entry.transaction),
+    replaced: entry.replaced.map(({ key, value, version }) => {
+      return { key: fromBinary(key), value: asBuffer(value), version, ttlMs: 0 };
+    }),
   };
 }
 
@@ -74,6 +77,7 @@ export function entryFromWire(entry: wire.Entry): Entry {
     toBinary(entry.key),
     kind === EntryKind.Set || kind === EntryKind.Add ? entry.value : null,
     WITHOUT_BODY.has(kind) ? null : bodyFromWire(required(entry.transaction, 'transaction')),
+    entry.replaced.map(({ key, value, version }) => ({ key: toBinary(key), value, version })),
   );
 }
 

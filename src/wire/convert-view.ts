@@ -84,8 +84,9 @@ function namespacesFromWire(list: readonly wire.Namespace[]): View['namespaces']
     list.map((one) => {
       const mode = Object.values(Mode).find((known) => known === (one.mode as number));
       if (mode === undefined) throw new WireError(`a namespace has the unknown mode ${one.mode}`);
-      const { history, ...more } = one;
-      return [one.number, { ...more, mode, ...(history !== undefined && { history }) }];
+      const { history, previous, ...more } = one;
+      const kept = { ...(history !== undefined && { history }), ...(previous && { previous }) };
+      return [one.number, { ...more, mode, ...kept }];
     }),
   );
 }

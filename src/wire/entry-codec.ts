@@ -19,6 +19,7 @@ import { isPlainBody, readTransaction, writeTransaction } from './transaction-co
 /** Tags: field number times eight, plus the wire type (0 a number, 2 bytes). */
 export const ENTRIES = 58;
 const TRANSACTION = 90;
+const REPLACED = 106;
 /** Upper limit for all fields except key and value. */
 const OVERHEAD_BYTES = 160;
 const ENTRY_BYTES = 58;
@@ -53,7 +54,20 @@ function writeEntry(out: HotWriter, entry: Entry): void {
   out.bytes(82, value);
   if (entry.transaction !== null) writeTransaction(out, TRANSACTION, entry.transaction);
   out.number(96, entry.previous);
+  if (entry.replaced.length > 0) writeReplaced(out, entry);
   out.end(start, guess);
+}
+
+function writeReplaced(out: HotWriter, { replaced }: Entry): void {
+  for (const { key, value, version } of replaced) {
+    const guess = key.length + value.length;
+    out.reserve(OVERHEAD_BYTES + guess);
+    const start = out.begin(REPLACED, guess);
+    out.binary(10, key);
+    out.bytes(18, value);
+    out.number(24, version);
+    out.end(start, guess);
+  }
 }
 
 /** Entries that were received as bytes and checked by `readRun`. */

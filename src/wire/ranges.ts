@@ -381,6 +381,7 @@ const PEERS = {
     // A transaction of an ordered namespace is one value.
     value: ROW,
     previous: NUMBER,
+    replaced: WRITES,
   },
   EntryWrite: { key: ROW_NAME, value: ROW },
   TransactionBody: {

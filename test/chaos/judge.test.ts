@@ -42,10 +42,10 @@ function judged(
 ): ReturnType<typeof judge> {
   const space = {
     async *watch() {
-      yield* history;
+      for (const element of history) yield { ...element, token: '' };
     },
     async *scan() {
-      yield* present;
+      for (const element of present) yield { ...element, token: '' };
     },
   };
   return judge(space, history.at(-1)?.revision ?? 0, [WRITTEN]);

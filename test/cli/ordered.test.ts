@@ -82,13 +82,19 @@ describe('keys', () => {
 describe('watch', () => {
   const watch = async function* (): AsyncGenerator<unknown> {
     await Promise.resolve();
-    yield { revision: 0, changes: [PORT] };
-    yield { revision: 5, changes: [HOST] };
     yield {
-      revision: 6,
+      token: '',
       changes: [
-        { ...PORT, modified: 6 },
-        { key: HOST.key, deleted: true },
+        { ...PORT, version: 2 },
+        { ...HOST, version: 3 },
+      ],
+    };
+    yield { token: '5', changes: [] };
+    yield {
+      token: '6',
+      changes: [
+        { ...PORT, version: 6 },
+        { key: HOST.key, deleted: true, version: 6 },
       ],
     };
   };
@@ -108,7 +114,8 @@ describe('watch', () => {
     const changes = async function* (...call: unknown[]): AsyncGenerator<unknown> {
       asked.push(call[1]);
       await Promise.resolve();
-      yield { revision: 6, changes: [{ ...PORT, previous: HOST }, PORT] };
+      const port = { ...PORT, version: 2 };
+      yield { token: '6', changes: [{ ...port, previous: HOST }, port] };
     };
     const told = await inConfig(['watch', '--previous'], { watch: changes });
     expect(asked).toMatchObject([{ previous: true }]);
@@ -121,15 +128,16 @@ describe('watch', () => {
     const runs: unknown[] = [];
     const runProgram: Surroundings['runProgram'] = (argv, { env, input = [] }) => {
       runs.push([argv.at(-1), env['KVS_WATCH_KEY'], Buffer.from(input).toString()]);
-      return Promise.resolve(runs.length - 1);
+      return Promise.resolve(Number(runs.length === 3));
     };
     const told = await inConfig(['watch', '--exec', 'reload'], { watch }, { runProgram });
     expect(runs).toEqual([
       ['reload', 'port', '81'],
       ['reload', 'host', 'h'],
+      ['reload', 'port', '81'],
     ]);
     expect(told.code).toBe(1);
-    expect(told.stderr).toContain('watch with --from 4');
+    expect(told.stderr).toContain('watch with --from 5');
     const args = ['watch', '--snapshot', '--exec', 'reload'];
     const early = await inConfig(args, { watch }, { runProgram: () => Promise.resolve(1) });
     expect(early.stderr).toContain('watch with --snapshot');

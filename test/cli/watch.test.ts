@@ -28,7 +28,7 @@ test('each line has a token with which nothing that follows is missed', async ()
   const told = await kvsClient(['watch', 'x/', '--snapshot', '-o', 'json'], { client });
   const lines = told.stdout.trimEnd().split('\n');
   expect(lines.map((line) => JSON.parse(line) as unknown)).toEqual([
-    { kind: 'snapshot', type: 'set', key: 'a', value: '1', revision: '2', token: '' },
+    { kind: 'snapshot', type: 'set', key: 'a', value: '1', revision: '2', token: 'start' },
     { kind: 'change', type: 'delete', key: 'a', revision: '3', token: 'start' },
     { kind: 'change', type: 'set', key: 'b', value_base64: '/w==', revision: '3', token: 'end' },
   ]);
@@ -41,4 +41,38 @@ test('a failed command names the token that repeats its change', async () => {
   const told = await kvsClient(['watch', '--exec', 'false'], { client, runProgram });
   expect(told).toMatchObject({ code: 1 });
   expect(told.stderr).toContain('watch with --snapshot');
+});
+
+test('--progress prints the first token, and no other one within its interval', async () => {
+  const { stdout } = await kvsClient(['watch', '--progress', '1h'], { client: { watch } });
+  expect(stdout).toMatch(/^a 1 2\n\(progress\) start\na \(deleted\) 3\nb .* 3\n$/);
+});
+
+test('--progress prints tokens while nothing changes', async () => {
+  async function* quiet(): AsyncGenerator<KeysChanged> {
+    yield { changes: [], token: 'start' };
+    await new Promise((resolve) => setTimeout(resolve, 5));
+    yield { changes: [], token: 'later' };
+  }
+  const told = await kvsClient(['watch', '--progress', '1ms', '-o', 'json'], {
+    client: { watch: quiet },
+  });
+  expect(told.stdout).toBe(
+    '{"kind":"progress","token":"start"}\n{"kind":"progress","token":"later"}\n',
+  );
+});
+
+test.each([
+  ['--key a --from 7', { key: 'a' }, { after: 7 }],
+  ['--start a --end b --from c:1:7', { start: 'a', end: 'b' }, { from: 'c:1:7' }],
+  ['--progress 1s', { prefix: '' }, { progressMs: 250 }],
+])('watch %s --limit 1', async (flags, selection, options) => {
+  const client = {
+    watch: (...call: unknown[]) => {
+      expect(call).toMatchObject([selection, options]);
+      return watch();
+    },
+  };
+  const told = await kvsClient(['watch', ...flags.split(' '), '--limit', '1'], { client });
+  expect(told).toMatchObject({ code: 0, stdout: 'a 1 2\n' });
 });

@@ -1,7 +1,7 @@
 // Node.js warns of a leak at the eleventh listener of a signal, so watches must not need as many.
 import { expect, test } from '@jest/globals';
 
-import { KeyWatch, type WatchedCluster } from '../../src/client/key-watch.js';
+import { KeyWatch, type WatchedCluster } from '../../src/client/watch/key-watch.js';
 import { OrderedNamespace } from '../../src/client/ordered/ordered-namespace.js';
 import { answerAt } from '../../src/core/common/ordered.js';
 import type { Result } from '../../src/core/common/operation.js';
@@ -33,6 +33,7 @@ test('one watch of keys that are in many logs', async () => {
       const ordered = answerAt(1, { buckets: [bucket] });
       return waitMs > 0 ? never() : Promise.resolve({ epoch: 1, ordered } as Result);
     },
+    get: () => Promise.resolve(null),
     reads: () => undefined as never,
     progressMs: 100,
   };

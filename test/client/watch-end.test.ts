@@ -4,7 +4,7 @@ import { runInNewContext } from 'node:vm';
 
 import { expect, test } from '@jest/globals';
 
-import { KeyWatch, type WatchedCluster } from '../../src/client/key-watch.js';
+import { KeyWatch, type WatchedCluster } from '../../src/client/watch/key-watch.js';
 import { answerAt } from '../../src/core/common/ordered.js';
 import type { Result } from '../../src/core/common/operation.js';
 import { NO_VIEW, type View } from '../../src/core/view/view.js';
@@ -32,6 +32,7 @@ test('a watch that has ended is forgotten', async () => {
       view: () => Promise.resolve(view),
       onView: () => () => undefined,
       ask: () => Promise.resolve(result as Result),
+      get: () => Promise.resolve(null),
       reads: () => undefined as never,
       progressMs: 100,
     };

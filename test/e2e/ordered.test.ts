@@ -99,8 +99,9 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   // The removal of all these versions does not hold up the log.
   const { revision } = await config.set('c', '3');
   await config.compact(revision);
-  expect(await codeOf(config.get('a', { at: 1 }))).toBe('COMPACTED');
-  expect(await codeOf(config.watch({}, { after: 1 }).next())).toBe('COMPACTED');
+  const compacted = { code: 'COMPACTED', oldestRevision: revision };
+  await expect(config.get('a', { at: 1 })).rejects.toMatchObject(compacted);
+  await expect(config.watch({}, { after: 1 }).next()).rejects.toMatchObject(compacted);
   expect((await config.get('c', { at: revision }))?.value.toString()).toBe('3');
   await new Promise((resolve) => setTimeout(resolve, 3000));
   expect(await config.set('c', '4')).toMatchObject({ revision: revision + 1 });

@@ -141,4 +141,26 @@ test('expired values, transactions, prefixes and snapshots', async () => {
   await kvs.admin.createNamespace('cache', Mode.Strong);
   const again = await kvs.namespace('cache');
   expect(await begin(again, watch.token)).toMatchObject({ code: 'INVALID' });
+
+  // One key, previous values and tokens are the same in both kinds of namespaces.
+  for (const settings of [{ previous: true }, { history: { ms: 3_600_000, bytes: 2 ** 30 } }]) {
+    await kvs.admin.createNamespace('both', Mode.Strong, settings);
+    const both = await kvs.namespace('both');
+    const { version } = await both.set('k', '1');
+    await both.set('k2', 'other');
+    const first = await new Follower(both, { key: 'k' }, { snapshot: true }).begun();
+    expect(await first.end()).toEqual(['k=1']);
+    await both.setr(['k', 'k2'].map((key) => ({ key, value: '2' })));
+    const next = both.watch({ key: 'k' }, { from: first.token, previous: true });
+    expect((await next.next()).value).toEqual({ changes: [], token: first.token });
+    expect((await next.next()).value.changes).toMatchObject([
+      { value: Buffer.from('2'), previous: { value: Buffer.from('1'), version } },
+    ]);
+    await next.return(null);
+    await kvs.admin.deleteNamespace('both');
+    await kvs.admin.createNamespace('both', Mode.Strong, settings);
+    const refusal = await begin(await kvs.namespace('both'), first.token);
+    expect(String(refusal)).toContain('a deleted one with this name');
+    await kvs.admin.deleteNamespace('both');
+  }
 });

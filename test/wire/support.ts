@@ -60,8 +60,13 @@ const body = fc.record({
 const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
   const value = kind === EntryKind.Set || kind === EntryKind.Add ? bytes : fc.constant(null);
   const transaction = carriesBody(kind) ? body : fc.constant(null);
+  const replaced = fc.oneof(
+    fc.constant([]),
+    some(fc.record({ key: binary, value: bytes, version: whole })),
+  );
+  const content = [binary, value, transaction, replaced] as const;
   return fc
-    .tuple(whole, whole, whole, whole, whole, client, whole, whole, binary, value, transaction)
+    .tuple(whole, whole, whole, whole, whole, client, whole, whole, ...content)
     .map((fields) => new Entry(kind, ...fields));
 });
 

@@ -17,6 +17,7 @@ interface CreateOptions {
   readonly ttl?: number;
   readonly replicas?: number;
   readonly ordered?: boolean;
+  readonly previous?: boolean;
   /** In ms. */
   readonly history?: number;
   /** In bytes. */
@@ -62,6 +63,7 @@ export function addNamespaceCommands(program: Command, session: Session): void {
         'remove former values earlier if all values take more; default: 1GiB',
       ).argParser(parseSize),
     )
+    .option('--previous', 'without --ordered: log replaced values, for `watch --previous`')
     .addHelpText('after', '\nExamples:\n  $ kvs-client namespace create carts --mode causal')
     .addHelpText('after', '  $ kvs-client namespace create config --mode strong --ordered')
     .action((name: string, options: CreateOptions) => create(session, name, options));
@@ -88,18 +90,21 @@ async function create(session: Session, name: string, options: CreateOptions): P
     throw CommandError.usage('only ordered namespaces have a history', 'add --ordered');
   }
   await session.withClient(async (client) => {
-    const { ttl: ttlMs = 0, replicas = 0 } = options;
+    const { ttl: ttlMs = 0, replicas = 0, previous } = options;
+    const logged = previous && { previous };
     const { epoch } = await client.admin.createNamespace(name, mode, {
       ttlMs,
       replicas,
+      ...logged,
       ...(ordered && { history: { ms, bytes } }),
     });
     const lives = ttlMs > 0 ? `, values live for ${durationText(ttlMs)}` : '';
     const copies = replicas > 0 ? `, ${plural(replicas, 'replica')}` : '';
     const kept = ordered ? `, ordered, history of ${durationText(ms)} or ${size(bytes)}` : '';
     const fields = { ordered, ...(ordered && { history_ms: ms, history_bytes: bytes }) };
-    const told = { name, mode: options.mode, ttl_ms: ttlMs, replicas, ...fields, epoch };
-    await session.output.result(told, `${name}: ${options.mode}${kept}${copies}${lives}`);
+    const told = { name, mode: options.mode, ttl_ms: ttlMs, replicas, ...fields, ...logged, epoch };
+    const more = `${kept}${previous ? ', with previous values' : ''}${copies}${lives}`;
+    await session.output.result(told, `${name}: ${options.mode}${more}`);
   });
 }
 
@@ -122,7 +127,7 @@ async function list(session: Session): Promise<void> {
       if (output.json) await output.result(told, '');
       else {
         const lives = ttlMs > 0 ? durationText(ttlMs) : '-';
-        const history = ordered ? durationText(ms) : '-';
+        const history = ordered ? durationText(ms) : told.previous ? 'previous' : '-';
         rows.push([name, mode, history, String(replicas), lives, String(records ?? '-')]);
       }
     }
@@ -139,6 +144,7 @@ type NamespaceFields = {
   /** Limits of the history of an ordered namespace. */
   readonly history_ms?: number;
   readonly history_bytes?: number;
+  readonly previous?: boolean;
   readonly ttl_ms: number;
   readonly replicas: number;
   /** Null without the permission to read all of them. */
@@ -147,13 +153,13 @@ type NamespaceFields = {
 
 async function fieldsOf(
   client: KvsClient,
-  { name, mode, ttlMs, replicas, history }: Namespace,
+  { name, mode, ttlMs, replicas, history, previous }: Namespace,
   usual: number,
 ): Promise<NamespaceFields> {
   const records = await countOf(await keysIn(client, name));
   const kept = history && { history_ms: history.ms, history_bytes: history.bytes };
   const rest = { ttl_ms: ttlMs, replicas: replicas || usual, records };
-  const told = { ordered: history !== undefined, ...kept, ...rest };
+  const told = { ordered: history !== undefined, ...kept, ...(previous && { previous }), ...rest };
   return { name, mode: mode === Mode.Causal ? 'causal' : 'strong', ...told };
 }
 

@@ -1,17 +1,26 @@
 import { type Command, Option } from 'commander';
 
-import type { Bytes, KeysChanged, KvsClient, WatchedChange } from '../../client/index.js';
+import type { KeysChanged, KeyWatchOptions, WatchSelection } from '../../client/index.js';
 import type { Session } from '../command-context.js';
 import { CommandError, Exit } from '../exit-code.js';
-import { refuseUnlessOrdered } from '../ordered-keys.js';
+import { parseDuration, wholeNumber } from '../options.js';
 import { bytesField, printable } from '../output.js';
 
+/** Reports of the servers in each interval of `--progress`, so that a line is not much late. */
+const REPORTS = 4;
+
 interface WatchOptions {
+  readonly key?: string;
+  readonly start?: string;
+  readonly end?: string;
   /** A revision of an ordered namespace, or the token of another watch. */
   readonly from?: string;
   readonly snapshot?: boolean;
   readonly previous?: boolean;
   readonly exec?: string;
+  /** In ms. */
+  readonly progress?: number;
+  readonly limit?: number;
 }
 
 /** One change, as the command prints it. */
@@ -29,101 +38,114 @@ interface WatchEvent {
   readonly before: string;
 }
 
+/** All changes up to the token were printed. */
+interface Progress {
+  readonly kind: 'progress';
+  readonly token: string;
+}
+
 /** Adds `watch`. */
 export function addWatchCommand(program: Command, session: Session): void {
   program
     .command('watch')
     .description('print changes of keys until Ctrl-C')
     .argument('[prefix]', 'only keys that begin with this text', '')
+    .addOption(new Option('--key <key>', 'only this key').conflicts(['start', 'end']))
+    .option('--start <key>', 'only keys from this one on')
+    .option('--end <key>', 'only keys before this one')
     .addOption(
       new Option(
         '--from <token>',
-        'begin with the changes after this token; in an ordered namespace, it is a revision. ' +
+        'begin with the changes after this token, or this revision of an ordered namespace. ' +
           'Default: now',
       ).conflicts('snapshot'),
     )
     .option('--snapshot', 'print the present keys first')
-    .option('--previous', 'in an ordered namespace: also print the value that each change replaced')
+    .option(
+      '--previous',
+      'also print replaced values; needs a namespace that was created with --ordered or --previous',
+    )
+    .option(
+      '--progress <duration>',
+      'print a token for --from at the start and at this interval, also without changes',
+      parseDuration,
+    )
+    .option(
+      '--limit <number>',
+      'end after this number of keys and changes',
+      wholeNumber(1, Number.MAX_SAFE_INTEGER),
+    )
     .option(
       '--exec <command>',
       'run this in a shell for each change: the value is its standard input, and KVS_WATCH_KEY, ' +
         'KVS_WATCH_TYPE (set or delete), KVS_WATCH_REVISION and KVS_WATCH_TOKEN tell the rest',
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config watch web/ --snapshot')
-    .action((prefix: string, options: WatchOptions) =>
-      watch(session, session.key(prefix), options),
-    );
+    .action((prefix: string, options: WatchOptions) => watch(session, prefix, options));
 }
 
-async function watch(session: Session, prefix: Bytes, options: WatchOptions): Promise<void> {
-  const { exec } = options;
+async function watch(session: Session, prefix: string, options: WatchOptions): Promise<void> {
+  const { namespace, output, surroundings } = session;
+  const { exec, progress } = options;
+  const selection = selectionOf(session, prefix, options);
+  const wanted = { ...wantedBy(options), signal: surroundings.interrupted };
+  let left = options.limit ?? Infinity;
   await session.withClient(async (client) => {
-    for await (const event of await eventsOf(session, client, prefix, options)) {
+    const keys = namespace === undefined ? client : await client.namespace(namespace);
+    for await (const event of eventsOf(keys.watch(selection, wanted), progress)) {
+      if (event.kind === 'progress') {
+        await output.result({ ...event }, `(progress) ${event.token}`);
+        continue;
+      }
       await tellEvent(session, event);
       if (exec !== undefined) await runFor(session, exec, event);
+      left -= 1;
+      if (left === 0) return;
     }
   });
 }
 
-async function eventsOf(
-  session: Session,
-  client: KvsClient,
-  prefix: Bytes,
-  { from, snapshot = false, previous }: WatchOptions,
-): Promise<AsyncIterable<WatchEvent>> {
-  const { namespace, surroundings } = session;
-  const { interrupted: signal } = surroundings;
-  const keys = namespace === undefined ? client : await client.namespace(namespace);
-  if (namespace === undefined || !keys.isOrdered) {
-    refuseUnlessOrdered(keys, '--previous', previous);
-    const start = from === undefined ? {} : { from };
-    return keyEvents(keys.watch({ prefix }, { signal, snapshot, ...start }));
+function selectionOf(session: Session, prefix: string, options: WatchOptions): WatchSelection {
+  const { key, start, end } = options;
+  if ((key ?? start ?? end) === undefined) return { prefix: session.key(prefix) };
+  if (prefix !== '') {
+    throw CommandError.usage('a prefix excludes --key, --start and --end', 'leave one of them out');
   }
-  const space = await client.ordered(namespace);
-  const start = from === undefined ? {} : { after: revisionIn(from) };
-  const wanted = { signal, snapshot, previous: previous === true, ...start };
-  return orderedEvents(space.watch({ prefix }, wanted), snapshot);
+  if (key !== undefined) return { key: session.key(key) };
+  return { start: session.key(start ?? ''), end: session.key(end ?? '') };
 }
 
-function revisionIn(token: string): number {
-  const revision = /^\d+$/.test(token) ? Number(token) : Number.NaN;
-  if (Number.isSafeInteger(revision)) return revision;
-  const hint = 'use the token of a change that this command printed';
-  throw CommandError.usage('in an ordered namespace, --from is a revision', hint);
+function wantedBy(options: WatchOptions): KeyWatchOptions {
+  const { from, snapshot = false, previous = false, progress = 0 } = options;
+  const wanted = { snapshot, previous, progressMs: Math.ceil(progress / REPORTS) };
+  if (from === undefined) return wanted;
+  return /^\d+$/.test(from) ? { ...wanted, after: Number(from) } : { ...wanted, from };
 }
 
-async function* orderedEvents(
-  elements: AsyncIterable<WatchedChange>,
-  hasSnapshot: boolean,
-): AsyncGenerator<WatchEvent> {
-  let isSnapshot = hasSnapshot;
-  for await (const { revision, changes } of elements) {
-    const kind = isSnapshot ? 'snapshot' : 'change';
-    for (const [index, change] of changes.entries()) {
-      const isLast = index === changes.length - 1;
-      // Before the last key, a watch has to continue before the transaction or the snapshot.
-      const tokenBefore = isSnapshot ? '' : String(revision - 1);
-      const token = isLast && revision > 0 ? String(revision) : tokenBefore;
-      const isDeleted = 'deleted' in change;
-      const own = isDeleted ? revision : change.modified;
-      const value = isDeleted ? null : change.value;
-      const previous = change.previous?.value;
-      yield { kind, key: change.key, value, previous, revision: own, token, before: tokenBefore };
-    }
-    if (revision > 0) isSnapshot = false;
-  }
-}
-
-async function* keyEvents(elements: AsyncIterable<KeysChanged>): AsyncGenerator<WatchEvent> {
+async function* eventsOf(
+  elements: AsyncIterable<KeysChanged>,
+  progressMs: number | undefined,
+): AsyncGenerator<WatchEvent | Progress> {
   let before = '';
+  let dueMs = 0;
+  /** A key of the snapshot waits for what follows, because the last one gets the first token. */
+  let held: WatchEvent[] = [];
   for await (const { changes, token: after } of elements) {
+    for (const event of held) yield changes.length === 0 ? { ...event, token: after } : event;
     const kind = after === '' ? 'snapshot' : 'change';
-    for (const [index, change] of changes.entries()) {
+    const events = changes.map((change, index): WatchEvent => {
+      const { key, previous, version: revision } = change;
+      // Before the last key, a watch has to continue before the transaction.
       const token = index === changes.length - 1 ? after : before;
       const value = 'deleted' in change ? null : change.value;
-      yield { kind, key: change.key, value, revision: change.version, token, before };
-    }
+      return { kind, key, value, previous: previous?.value, revision, token, before };
+    });
+    held = after === '' ? events.splice(-1) : [];
+    yield* events;
     before = after;
+    if (progressMs === undefined || after === '' || performance.now() < dueMs) continue;
+    dueMs = performance.now() + progressMs;
+    yield { kind: 'progress', token: after };
   }
 }
 

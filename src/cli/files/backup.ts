@@ -128,8 +128,8 @@ export class Backup {
       throw new CommandError('UNAVAILABLE', what, 'try again', Exit.Unavailable);
     }
     const live = Array.from(this.view.namespaces.values()).filter(({ deleted }) => !deleted);
-    const namespaces = live.map(({ number, name, mode, ttlMs, replicas, history }) => {
-      return { number, name, causal: mode === Mode.Causal, ttlMs, replicas, history };
+    const namespaces = live.map(({ number, name, mode, ttlMs, replicas, history, previous }) => {
+      return { number, name, causal: mode === Mode.Causal, ttlMs, replicas, history, previous };
     });
     await this.writer.write({ end: { records: this.records, namespaces } });
   }

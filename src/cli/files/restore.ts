@@ -136,10 +136,11 @@ export class Restore {
       }
     }
     // Nothing was changed before all of them were checked.
-    for (const { number, name, causal: isCausal, ttlMs, replicas, history } of namespaces) {
+    for (const namespace of namespaces) {
+      const { number, name, causal: isCausal, ttlMs, replicas, history, previous } = namespace;
       if (!live.some((one) => one.name === name)) {
         const mode = isCausal ? Mode.Causal : Mode.Strong;
-        const kept = history === undefined ? {} : { history };
+        const kept = { ...(history && { history }), ...(previous && { previous }) };
         await this.client.admin.createNamespace(name, mode, { ttlMs, replicas, ...kept });
       }
       const isOrdered = history !== undefined;

@@ -3,7 +3,7 @@ import type { Result } from '../../core/common/operation.js';
 import type { Change } from '../../core/common/ordered.js';
 import { asBuffer, fromBinary } from '../../wire/binary.js';
 import { recordOf } from '../../wire/received-step.js';
-import type { ChangedValue, OrderedValue, WatchedChange, WrittenKey } from './ordered-types.js';
+import type { ChangedValue, OrderedValue, ResumableChange, WrittenKey } from './ordered-types.js';
 
 /** Returns the value of a key from the answer to a get, or null. */
 export function valueIn(result: Result, name: Key): OrderedValue | null {
@@ -19,7 +19,10 @@ export function writtenKey({ version: revision, previous }: Result): WrittenKey 
   return { revision, previous };
 }
 
-export function watchedChange({ revision, versions, previous = [] }: Change): WatchedChange {
+export function watchedChange(
+  { revision, versions, previous = [] }: Change,
+  token: string,
+): ResumableChange {
   const replaced = new Map(previous.map((version) => [version.key, recordOf(version)]));
   const changes = versions.map((version): ChangedValue => {
     const { key, value } = version;
@@ -30,5 +33,5 @@ export function watchedChange({ revision, versions, previous = [] }: Change): Wa
         : recordOf(version);
     return before === undefined ? now : { ...now, previous: before };
   });
-  return { revision, changes };
+  return { revision, changes, token };
 }

@@ -18,7 +18,6 @@ import {
 } from '../arguments.js';
 import { Lock } from './lock.js';
 import { isBounds } from './requests.js';
-import type { KeyWatchOptions } from '../types.js';
 import type {
   Action,
   Bounds,
@@ -29,6 +28,7 @@ import type {
   Transaction,
   WaitOptions,
   WatchOptions,
+  WatchSelection,
 } from './ordered-types.js';
 
 /** The arguments that the methods of ordered namespaces accept; see `arguments.ts`. */
@@ -101,27 +101,23 @@ export const REMOVE_KEY_OPTIONS = defined(
   fields<{ under?: Lock }>({ under: optional(HELD) }),
   WITHOUT_LOCK,
 );
-export const WATCH_OPTIONS = either(
-  fields<WatchOptions>({
-    after: COUNT,
-    snapshot: IS_SET,
-    previous: IS_SET,
-    signal: optional(SIGNAL),
-    progressMs: COUNT,
-  }),
-  'snapshot',
-  ['after'],
+const WATCHED = fields<WatchSelection>({ ...RANGE, key: optional(BYTES) });
+export const WATCH_SELECTION = defined(
+  either(either(WATCHED, 'prefix', ENDS), 'key', ['prefix', ...ENDS]),
+  'to watch all keys, leave the field out',
+  ['key'],
 );
-export const KEY_WATCH_OPTIONS = either(
-  fields<KeyWatchOptions>({
-    from: optional(TEXT),
-    snapshot: IS_SET,
-    signal: optional(SIGNAL),
-    progressMs: COUNT,
-  }),
-  'snapshot',
-  ['from'],
-);
+const WATCH = fields<WatchOptions>({
+  from: optional(TEXT),
+  after: COUNT,
+  snapshot: IS_SET,
+  previous: IS_SET,
+  signal: optional(SIGNAL),
+  progressMs: COUNT,
+});
+export const WATCH_OPTIONS = either(either(WATCH, 'snapshot', ['after', 'from']), 'from', [
+  'after',
+]);
 export const OBSERVE_OPTIONS = fields<{ signal?: AbortSignal }>({ signal: optional(SIGNAL) });
 export const HOLDERS = whole(1, MOST);
 const WAIT = {

@@ -44,6 +44,7 @@ import {
   SELECTION,
   TRANSACTION,
   WATCH_OPTIONS,
+  WATCH_SELECTION,
 } from './ordered-arguments.js';
 import type {
   Action,
@@ -52,10 +53,11 @@ import type {
   OrderedValue,
   Outcome,
   ReadRangeOptions,
+  ResumableChange,
   Selection,
   Transaction,
-  WatchedChange,
   WatchOptions,
+  WatchSelection,
   WrittenKey,
 } from './ordered-types.js';
 import { heldIn, rangeOf, requestOf } from './requests.js';
@@ -64,6 +66,7 @@ import { OrderedPages } from '../scan/ordered-pages.js';
 import { Paged } from '../scan/paged.js';
 import { ScanPosition } from '../scan/position.js';
 import type { Bytes, Scan } from '../types.js';
+import { WatchTokens } from '../watch/watch-tokens.js';
 
 /** Carries out a request to the namespace. */
 export type AskOrdered = (
@@ -122,6 +125,8 @@ export class OrderedNamespace extends Locks {
     private readonly writeUnder: WriteUnder = () => Promise.resolve(),
     /** Gets a function to call when the client is closed. */
     whenClosed: (call: () => void) => void = () => undefined,
+    /** Converts between revisions and the tokens of watches. */
+    readonly tokens = new WatchTokens('', 0),
   ) {
     super();
     whenClosed(() => PROCESS_RENEWALS.close(this.renewer));
@@ -223,9 +228,10 @@ export class OrderedNamespace extends Locks {
     return results[0]?.count ?? 0;
   }
 
-  /** Returns the number of the newest transaction. */
-  async revision(): Promise<Revision> {
-    return this.newest(only('\0'));
+  /** Returns the number of the newest transaction. `readable`: keys that the client may read. */
+  async revision(readable: WatchSelection = { key: '\0' }): Promise<Revision> {
+    check('readable', readable, WATCH_SELECTION);
+    return this.newest(rangeOf(readable));
   }
 
   /**
@@ -234,23 +240,25 @@ export class OrderedNamespace extends Locks {
    * then begin anew with a `snapshot`.
    */
   async *watch(
-    selection: Selection = {},
+    selection: WatchSelection = {},
     options: WatchOptions = {},
-  ): AsyncGenerator<WatchedChange> {
-    check('selection', selection, SELECTION);
+  ): AsyncGenerator<ResumableChange> {
+    check('selection', selection, WATCH_SELECTION);
     check('options', options, WATCH_OPTIONS);
-    const { signal, snapshot = false, previous = false, progressMs = 0 } = options;
+    const { tokens } = this;
+    const { from, signal, snapshot = false, previous = false, progressMs = 0 } = options;
     const range = rangeOf(selection);
     const waitMs = progressMs > 0 ? Math.min(progressMs, this.progressMs) : this.progressMs;
     const insist: Send = (request) => untilAnswered(request, signal);
     try {
-      let { after } = options;
+      let after = from === undefined ? options.after : tokens.revisionIn(from);
       if (snapshot) {
-        const pages = this.pages(selection);
+        const pages = new OrderedPages(this.send, new ScanPosition(range, NOTHING, true));
         while (pages.position.hasMore) {
           const changes = await insist(() => pages.fetch());
           after = pages.position.revision;
-          yield { revision: pages.position.isDone ? after : 0, changes };
+          const { isDone } = pages.position;
+          yield { revision: isDone ? after : 0, changes, token: isDone ? tokens.at(after) : '' };
         }
       }
       after ??= await insist(() => this.newest(range));
@@ -259,9 +267,12 @@ export class OrderedNamespace extends Locks {
         const { changes, revision }: OrderedAnswer = await insist(() => this.ask(request));
         for (const change of changes) {
           signal?.throwIfAborted();
-          yield watchedChange(previous ? await insist(() => this.withPrevious(change)) : change);
+          const whole = previous ? await insist(() => this.withPrevious(change)) : change;
+          yield watchedChange(whole, tokens.at(change.revision));
         }
-        if (changes.length === 0 && progressMs > 0) yield { revision, changes: [] };
+        if (changes.length === 0 && progressMs > 0) {
+          yield { revision, changes: [], token: tokens.at(revision) };
+        }
         after = revision;
       }
     } catch (error) {

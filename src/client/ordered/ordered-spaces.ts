@@ -12,6 +12,7 @@ import {
   type WriteUnder,
 } from './ordered-namespace.js';
 import type { ViewSource } from '../views.js';
+import { WatchTokens } from '../watch/watch-tokens.js';
 
 /** The namespace of locks that are taken outside ordered namespaces. */
 export const LOCK_SPACE = 'locks';
@@ -86,8 +87,14 @@ export class OrderedSpaces {
     };
     const askKey: AskKey = (kind, key, ...more) => this.asks.askKey(kind, prefix + key, ...more);
     const writeUnder: WriteUnder = (key, ...more) => this.asks.writeUnder(prefix + key, ...more);
-    const space = new OrderedNamespace(ask, askKey, this.timeoutMs, name, writeUnder, (call) =>
-      this.onClose.push(call),
+    const space = new OrderedNamespace(
+      ask,
+      askKey,
+      this.timeoutMs,
+      name,
+      writeUnder,
+      (call) => this.onClose.push(call),
+      new WatchTokens(this.views.view?.clusterId ?? '', number),
     );
     this.known.set(number, space);
     return space;

@@ -1,5 +1,5 @@
 import type { LeaseId, Revision } from '../../core/common/ordered.js';
-import type { Bytes } from '../types.js';
+import type { Bytes, KeyWatchOptions } from '../types.js';
 
 /** A key of an ordered namespace as a transaction left it. */
 export interface OrderedValue {
@@ -19,6 +19,11 @@ export interface Selection {
   readonly prefix?: Bytes;
   readonly start?: Bytes;
   readonly end?: Bytes;
+}
+
+/** The keys of a watch: a `Selection`, or one `key`. */
+export interface WatchSelection extends Selection {
+  readonly key?: Bytes;
 }
 
 export interface ReadRangeOptions extends Selection {
@@ -122,21 +127,16 @@ export interface WatchedChange {
   readonly changes: readonly ChangedValue[];
 }
 
+/** An element of a watch. */
+export interface ResumableChange extends WatchedChange {
+  /** The revision with its cluster and namespace, for `from`. '' until a snapshot is complete. */
+  readonly token: string;
+}
+
 /** A key that was written or deleted. */
 export type ChangedValue = (OrderedValue | { readonly key: Buffer; readonly deleted: true }) & {
   /** What the change replaced, if the watch has the option `previous` and the key existed. */
   readonly previous?: OrderedValue;
 };
 
-export interface WatchOptions {
-  /** Continues after this revision; default: the newest one. */
-  readonly after?: Revision;
-  /** Yields the present keys first. If there is none, the first element has no changes. */
-  readonly snapshot?: boolean;
-  /** Each change also has the value that it replaced. */
-  readonly previous?: boolean;
-  /** Ends the watch. */
-  readonly signal?: AbortSignal;
-  /** Also yields progress without changes, at least this often, ms. */
-  readonly progressMs?: number;
-}
+export type WatchOptions = KeyWatchOptions;

@@ -14,7 +14,7 @@ import { KvsError } from '../../transport/kvs-error.js';
 import { keyFrom, valueFrom } from '../arguments.js';
 import type { Bytes } from '../types.js';
 import type { Lock } from './lock.js';
-import type { Action, Bounds, Condition, Selection, Transaction } from './ordered-types.js';
+import type { Action, Bounds, Condition, WatchSelection, Transaction } from './ordered-types.js';
 
 /** Converts the checked arguments of calls to requests of the protocol. */
 
@@ -33,7 +33,8 @@ const RELATIONS = [
 ] as const;
 
 /** Returns the range of a selection of keys. */
-export function rangeOf({ prefix, start = '', end = '' }: Selection): KeyRange {
+export function rangeOf({ key, prefix, start = '', end = '' }: WatchSelection): KeyRange {
+  if (key !== undefined) return only(keyFrom(key));
   if (prefix === undefined) return { start: keyFrom(start), end: keyFrom(end) };
   const first = keyFrom(prefix);
   return { start: first, end: justAfter(first) };
@@ -70,8 +71,8 @@ export function isBounds(value: unknown): value is Bounds<unknown> {
 }
 
 function comparisonsOf(condition: Condition): Comparison[] {
-  const { key, exists } = condition;
-  const range = key === undefined ? rangeOf(condition) : only(keyFrom(key));
+  const { exists } = condition;
+  const range = rangeOf(condition);
   const comparisons: Comparison[] = [];
   const compare = (field: Field, relation: Relation, wanted: Bytes | number | undefined): void => {
     if (wanted === undefined) return;

@@ -6,7 +6,10 @@ import type { View } from '../view/view.js';
 /** Returns why a causal namespace refuses the operation, or null. */
 export function objectionTo({ kind, condition }: Operation): string | null {
   const { SetR, GetR, ConfirmedGet, Add, Follow } = OperationKind;
-  if (kind === Follow) return 'a causal namespace cannot be watched';
+  if (kind === Follow) {
+    const why = 'because its writes have no committed order';
+    return `a causal namespace cannot be watched, ${why}; use a strong namespace`;
+  }
   if (kind === SetR || kind === GetR || kind === ConfirmedGet || kind === Add) {
     return 'a causal namespace takes get, set and delete: nothing orders its writes in time';
   }

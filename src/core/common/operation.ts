@@ -243,7 +243,8 @@ export class Result {
     readonly value: Uint8Array | null,
     /**
      * Version of the record, which is a revision in an ordered namespace; number of records of a
-     * count; number of the log for a `ScanLog`. For a getr see `snapshot-read.ts`.
+     * count; number of the log for a `ScanLog`. For a getr see `snapshot-read.ts`. With
+     * `Code.Compacted`, the oldest revision that an ordered namespace has left.
      */
     readonly version: Version,
     /** Version that a write replaced; 0 when there was none. */
@@ -271,10 +272,23 @@ export class Result {
 export function refused(
   code: Code,
   detail: string,
-  from: Partial<Pick<Result, 'epoch' | 'bucket' | 'server'>> = {},
+  from: Partial<Pick<Result, 'epoch' | 'bucket' | 'server' | 'version'>> = {},
 ): Result {
-  const { epoch = 0, bucket = 0, server = 0 } = from;
-  return new Result(code, false, null, 0, 0, epoch, bucket, server, detail, NO_RECORDS, false, 0);
+  const { epoch = 0, bucket = 0, server = 0, version = 0 } = from;
+  return new Result(
+    code,
+    false,
+    null,
+    version,
+    0,
+    epoch,
+    bucket,
+    server,
+    detail,
+    NO_RECORDS,
+    false,
+    0,
+  );
 }
 
 /**

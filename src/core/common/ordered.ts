@@ -166,6 +166,8 @@ export interface Follow {
   /** Epoch of the answer that gave the position; 0: none, the present position is wanted. */
   readonly epoch: Epoch;
   readonly waitMs: number;
+  /** The answer also has the versions that each change replaced. */
+  readonly previous: boolean;
   /** Set by a primary that searches this log on another server; otherwise 0. */
   readonly log: LogId;
   /** The server that is searched; otherwise 0. */

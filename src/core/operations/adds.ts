@@ -69,7 +69,7 @@ export class Adds {
   }
 
   /** Returns the record that all logged entries leave, whether they are committed or not. */
-  private newest(key: Key): StoredRecord | undefined {
+  newest(key: Key): StoredRecord | undefined {
     const { state } = this.primary;
     const prepared = this.serving.preparedOf(key);
     if (prepared === undefined) return state.recordOf(key, this.host.store);

@@ -17,7 +17,7 @@ import type { ReplicaState } from '../replication/replica-state.js';
 import { NO_LOG } from '../view/log-layout.js';
 import { storedRange } from '../view/namespace.js';
 import { isUp } from '../view/view.js';
-import { intentFor, versionsIn } from './entry-changes.js';
+import { intentFor, shown, versionsIn } from './entry-changes.js';
 import { followed } from './log-feed.js';
 
 /** Bytes of a log that are read at once. */
@@ -65,7 +65,7 @@ export class ChangeHistory implements HistorySearch {
     const range = storedRange(key, follow.range);
     this.read(place.log, place.after, bucket, range, (found) => {
       if (found !== null) {
-        this.answer(request, place, found);
+        this.answer(request, place, { ...found, changes: changesFor(follow, found) });
         return;
       }
       const { view, self } = this.host;
@@ -86,7 +86,7 @@ export class ChangeHistory implements HistorySearch {
     }
     this.read(log, after, bucket, storedRange(key, follow.range), (found) => {
       if (found === null) host.refuse(request, NO_LOG, Code.Compacted, 'the log is not kept here');
-      else host.answer(request, followed(host, [bucket], found.upTo, found.changes));
+      else host.answer(request, followed(host, [bucket], found.upTo, changesFor(follow, found)));
     });
   }
 
@@ -205,6 +205,10 @@ export class ChangeHistory implements HistorySearch {
     }
     done({ changes, upTo: entries[reading.at - 1]!.sequence });
   }
+}
+
+function changesFor({ previous }: Follow, { changes }: Found): Change[] {
+  return changes.map((change) => shown(change, previous));
 }
 
 /** Entries that are being converted. */

@@ -54,6 +54,11 @@ export class Commits {
     const named = operation.writes ?? [];
     if (named.some(({ key }) => serving.blocked(request, operation, key))) return;
     if (serving.awaitsReader(request, operation, asked)) return;
+    const excess = serving.replaced.excessOf(asked);
+    if (excess !== '') {
+      this.host.refuse(request, state.id, Code.TooLarge, excess);
+      return;
+    }
     serving.endWhatIsDue(asked.map(({ key }) => key));
     const ordered = serving.unmetOrdered(asked);
     if (ordered?.code === Code.TooLarge) {

@@ -1,4 +1,4 @@
-import type { KeyVersion } from '../common/ordered.js';
+import type { Change, KeyVersion } from '../common/ordered.js';
 import type { Key, Sequence, Version } from '../common/ids.js';
 import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
 import { bare } from '../protocol/stored-value.js';
@@ -6,6 +6,14 @@ import { isOrdered } from '../view/namespace.js';
 
 /** Stands for an intent that cannot be found, because an earlier build did not log its place. */
 const UNKNOWN: Sequence = -1;
+
+/**
+ * A version that an entry wrote or replaced. Both are in one list until `shown` separates them, so
+ * that ranges of keys, and with them permissions, and limits of bytes apply to both.
+ */
+interface LoggedVersion extends KeyVersion {
+  readonly isReplaced?: true;
+}
 
 /** Returns the sequence of the intent that has the writes which the entry commits; 0: none. */
 export function intentFor({ kind, transaction, previous }: Entry): Sequence {
@@ -27,11 +35,25 @@ export function writesIn(entry: Entry, intent: Entry | null): readonly EntryWrit
  * Returns the hashed keys that a committed entry changed. `intent`: see `intentFor`. A
  * transaction may delete keys that did not exist; these are returned, too.
  */
-export function versionsIn(entry: Entry, intent: Entry | null): KeyVersion[] {
+export function versionsIn(entry: Entry, intent: Entry | null): LoggedVersion[] {
   if (entry.kind === EntryKind.Delete && entry.previous === 0) return [];
-  return writesIn(entry, intent)
+  const versions: LoggedVersion[] = writesIn(entry, intent)
     .filter(({ key }) => !isOrdered(key))
     .map(({ key, value }) => versionOf(key, value, entry.version));
+  if (versions.length === 0) return versions;
+  const { replaced } = entry.kind === EntryKind.Resolve ? (intent ?? entry) : entry;
+  for (const { key, value, version } of replaced) {
+    versions.push({ ...versionOf(key, null, version), value, isReplaced: true });
+  }
+  return versions;
+}
+
+/** Returns a change with versions of `versionsIn` as a watcher gets it. */
+export function shown(change: Change, wantsPrevious: boolean): Change {
+  const { revision, versions: all } = change;
+  const at = all.findIndex(({ isReplaced }: LoggedVersion) => isReplaced);
+  if (at < 0) return change;
+  return { revision, versions: all.slice(0, at), previous: wantsPrevious ? all.slice(at) : [] };
 }
 
 function versionOf(key: Key, value: Uint8Array | null, modified: Version): KeyVersion {

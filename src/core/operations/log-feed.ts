@@ -8,12 +8,16 @@ import { placeAfter } from '../replication/lineage.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { storedRange } from '../view/namespace.js';
-import { versionsIn } from './entry-changes.js';
+import { shown, versionsIn } from './entry-changes.js';
+import { logsPrevious } from './replaced-values.js';
 
 /** Changes stay in memory for this time after the last request, because the next one needs them. */
 const KEPT_MS = 10_000;
 /** The feed has one log, so its watchers need no namespace. */
 const ALL = '';
+const NO_PREVIOUS =
+  'previous values of these keys are not logged; watch without them, or use a namespace that was ' +
+  'created with --previous or --ordered';
 
 /** What the feed uses of the operations on the log. */
 interface ServedLog {
@@ -52,9 +56,13 @@ export class LogFeed {
     const { host, primary } = this;
     const { bucket, key, ordered: follow } = operation;
     if (follow?.type !== 'follow' || this.serving.unleased(request, operation)) return;
+    if (follow.previous && !logsPrevious(key, host.view)) {
+      host.refuse(request, primary.state.id, Code.Invalid, NO_PREVIOUS);
+      return;
+    }
     this.askedMs = host.now;
     const { state } = primary;
-    const { after, epoch, waitMs } = follow;
+    const { after, epoch, waitMs, previous: wantsPrevious } = follow;
     const range = storedRange(key, follow.range);
     if (epoch === 0) {
       this.answer(request, state.commitPoint, [], this.oldestOpen);
@@ -75,7 +83,15 @@ export class LogFeed {
     const isPresent = place.log === state.id;
     const space = { bucket, prefix: ALL };
     const untilMs = host.now + waitMs;
-    const watcher = { request, operation, space, range, after: place.after, untilMs };
+    const watcher = {
+      request,
+      operation,
+      space,
+      range,
+      after: place.after,
+      untilMs,
+      wantsPrevious,
+    };
     const recent = isPresent ? this.watchers.since(ALL, place.after, newest) : null;
     if (isPresent && place.after === newest) this.watchers.add(watcher);
     else if (recent === null) host.history.search(request, operation, place);
@@ -91,8 +107,8 @@ export class LogFeed {
       return { ...version, value: version.value === null ? null : version.value.slice() };
     });
     const change = { revision: entry.sequence, versions };
-    this.watchers.onCommitted(ALL, change, ({ request }, own) => {
-      this.answer(request, own.revision, [own]);
+    this.watchers.onCommitted(ALL, change, ({ request, wantsPrevious = false }, own) => {
+      this.answer(request, own.revision, [shown(own, wantsPrevious)]);
     });
   }
 
@@ -115,8 +131,9 @@ export class LogFeed {
 
   private tell(watcher: Watcher, recent: readonly Change[], newest: Sequence): void {
     const { changes, upTo } = pageOf(recent, watcher.range, newest);
+    const own = changes.map((change) => shown(change, watcher.wantsPrevious === true));
     if (changes.length === 0) this.watchers.add({ ...watcher, after: upTo });
-    else this.answer(watcher.request, upTo, changes);
+    else this.answer(watcher.request, upTo, own);
   }
 
   /**

@@ -31,6 +31,7 @@ import { ENDS, recalled, resultFrom, TOO_FEW, writtenBy } from './answers.js';
 import { Reads } from './reads.js';
 import { Adds } from './adds.js';
 import { Commits } from './commits.js';
+import { ReplacedValues } from './replaced-values.js';
 import { Scans } from './scans.js';
 
 const EMPTY = new Uint8Array(0);
@@ -47,6 +48,7 @@ export class Serving {
   readonly participant: Participant;
   readonly coordinator: Coordinator;
   readonly expiry: Expiry;
+  readonly replaced: ReplacedValues;
   private readonly scans: Scans;
   private readonly reads: Reads;
   private readonly adds: Adds;
@@ -72,6 +74,7 @@ export class Serving {
     this.scans = new Scans(primary, this, host);
     this.reads = new Reads(primary, this, host);
     this.adds = new Adds(primary, this, host);
+    this.replaced = new ReplacedValues(host, (key) => this.adds.newest(key));
     this.commits = new Commits(primary, this, host);
     this.feed = new LogFeed(primary, this, host);
     this.ordered = new OrderedSpaces(new OrderedAccess(primary, this, host), host, bare);
@@ -155,6 +158,7 @@ export class Serving {
       else this.host.route(request, operation);
     }
     this.ordered.forget(entry);
+    if (this.replaced.onCommitted(entry)) this.host.parking.retry(this.primary.state.id);
     // Clients wait from the end of a log until its buckets have new ones.
     if (this.primary.isEnding) this.endLog();
   }
@@ -215,7 +219,7 @@ export class Serving {
     this.scans.pages.end();
   }
 
-  /** Logs an entry under the next sequence. */
+  /** Logs an entry under the next sequence. Throws DamagedBucket, and then logs nothing. */
   log(
     kind: EntryKind,
     version: Version,
@@ -240,6 +244,7 @@ export class Serving {
       key,
       value,
       transaction,
+      this.replaced.forEntry(kind, key, transaction),
     );
     this.primary.append(entry);
     return entry;
@@ -318,11 +323,11 @@ export class Serving {
     return true;
   }
 
-  /** True while a reader delays writes to the key. */
+  /** True while a reader or back-pressure delays writes to the key. */
   held(key: Key): boolean {
     return isOrdered(key)
       ? this.ordered.outside.isReserved(key)
-      : this.holds.on(key, this.host.now);
+      : this.holds.on(key, this.host.now) || this.replaced.delays(key);
   }
 
   /** Parks the operation if a transaction locks `key`. Returns true if so. */
@@ -395,7 +400,7 @@ export class Serving {
     return lock !== null && !this.ordered.isHeld(lock, this.primary.state.bucketOf(lock.key));
   }
 
-  /** Parks the operation if a getr reads a key that it writes. Returns true if so. */
+  /** Parks the operation if a key that it writes is `held`. Returns true if so. */
   awaitsReader(
     request: number,
     operation: Operation,
@@ -403,7 +408,7 @@ export class Serving {
   ): boolean {
     const read = writes.find(({ key }) => this.held(key));
     if (read === undefined) return false;
-    this.park(request, operation, 'another request reads the key', placedPart(read.key));
+    this.park(request, operation, 'the key waits for other requests', placedPart(read.key));
     return true;
   }
 
@@ -467,11 +472,10 @@ export class Serving {
   private closed(request: number, operation: Operation, what: string): boolean {
     const { primary, host } = this;
     if (primary.writable) return false;
-    const { id } = primary.state;
     if (primary.isClosed) this.park(request, operation, ENDS);
     else {
       const why = `there are too few in-sync replicas ${what}`;
-      host.parking.add(request, operation, id, Code.NotEnoughReplicas, why);
+      host.parking.add(request, operation, primary.state.id, Code.NotEnoughReplicas, why);
     }
     return true;
   }
@@ -486,8 +490,7 @@ export class Serving {
 
   /** Keeps an operation until it can be served, which may be soon. */
   park(request: number, operation: Operation, why: string, key?: Key): void {
-    const { id } = this.primary.state;
-    this.host.parking.add(request, operation, id, Code.Unavailable, why, key);
+    this.host.parking.add(request, operation, this.primary.state.id, Code.Unavailable, why, key);
   }
 
   /** Returns undefined if no prepared entry writes the key. */

@@ -120,7 +120,7 @@ export class RangeReads {
       host.refuse(request, log.id, Code.Invalid, why);
     } else {
       const why = `revision ${revision} was removed; the oldest one that is left is ${compacted}`;
-      host.refuse(request, log.id, Code.Compacted, why);
+      host.refuse(request, log.id, Code.Compacted, why, compacted);
     }
   }
 }

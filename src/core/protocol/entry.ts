@@ -1,5 +1,5 @@
 import type { Ballot, BucketId, ClientId, Key, Sequence, Version } from '../common/ids.js';
-import { sizeOf } from '../common/operation.js';
+import { NO_RECORDS, sizeOf, type StoredRecord } from '../common/operation.js';
 
 /** The numbers are those of `EntryKind` on the wire and on the disk. */
 export const EntryKind = {
@@ -78,12 +78,14 @@ export class Entry {
     readonly key: Key,
     readonly value: Uint8Array | null,
     readonly transaction: TransactionBody | null,
+    /** Records that the writes replace, without expiry times: see `ReplacedValues`. */
+    readonly replaced: readonly StoredRecord[] = NO_RECORDS,
   ) {}
 }
 
 /** Approximate size of an entry in a message: the bytes of its values and keys. */
-export function entryBytes({ key, value, transaction }: Entry): number {
-  const bytes = key.length + (value?.length ?? 0);
+export function entryBytes({ key, value, transaction, replaced }: Entry): number {
+  const bytes = key.length + (value?.length ?? 0) + (replaced.length > 0 ? sizeOf(replaced) : 0);
   return transaction === null ? bytes : bytes + sizeOf(transaction.writes);
 }
 

@@ -93,7 +93,7 @@ export interface ServerContext {
   noteDamage(error: unknown): void;
   /** Does work that no operation waits for. A damaged record must not end the process (D7). */
   guarded(work: () => void): void;
-  refuse(request: number, at: Place, code: Code, detail: string): void;
+  refuse(request: number, at: Place, code: Code, detail: string, version?: number): void;
   /** Hands an operation on a bucket with that row to another server. */
   forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
   /** True when the learner has the causal half of the bucket; if not, its copy is hastened. */

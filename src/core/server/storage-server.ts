@@ -324,10 +324,10 @@ export class StorageServer implements ReplicationContext {
     this.leave();
   }
 
-  refuse(request: number, at: Place, code: Code, detail: string): void {
+  refuse(request: number, at: Place, code: Code, detail: string, version = 0): void {
     const { epoch } = this.view;
     const { replicas: [server = 0] = [], buckets: [bucket = 0] = [] } = this.rowAt(at) ?? {};
-    this.answer(request, refused(code, detail, { epoch, bucket, server }));
+    this.answer(request, refused(code, detail, { epoch, bucket, server, version }));
   }
 
   private rowAt(at: Place): LogRow | undefined {

@@ -329,14 +329,14 @@ export class Coordinator {
     const { id } = transaction;
     const key = transactionKey(id.client, id.clientSequence);
     const writes = this.serving.participant.decideClaim(key, commit);
-    transaction.phase = 'deciding';
-    transaction.parts = new Map();
-    transaction.commit = commit;
     transaction.version = Math.max(transaction.version, state.version + 1);
     const { participants, version, detail, home } = transaction;
     const kind = commit ? EntryKind.Commit : EntryKind.Decision;
     const body = { coordinatorBucket: home, participants, writes, commit, detail };
     this.serving.log(kind, version, 0, id, transaction.key, null, body);
+    transaction.phase = 'deciding';
+    transaction.parts = new Map();
+    transaction.commit = commit;
   }
 
   private tell(transaction: Transaction): void {

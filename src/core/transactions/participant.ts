@@ -281,6 +281,8 @@ export class Participant {
       if (this.mayWaitFor(holder, transaction)) return 'wait';
       return { code: Code.Conflict, detail: 'another commit holds one of the keys' };
     }
+    const excess = this.serving.replaced.excessOf(message.writes);
+    if (excess !== '') return { code: Code.TooLarge, detail: excess };
     this.serving.endWhatIsDue(message.writes.map(({ key }) => key));
     for (const write of message.writes) {
       const objection = this.objectionTo(write);

@@ -21,6 +21,10 @@ interface OwnVotes {
 export interface ServedLog extends LogOperations {
   readonly participant: OwnClaims;
   readonly coordinator: OwnVotes;
+  readonly replaced: {
+    /** Returns why the values that the writes replace do not fit into an entry, or ''. */
+    excessOf(writes: readonly EntryWrite[]): string;
+  };
   log(
     kind: EntryKind,
     version: Version,
@@ -32,7 +36,7 @@ export interface ServedLog extends LogOperations {
   ): Entry;
   /** State of the key once all logged entries are committed. */
   current(key: Key): Current;
-  /** True while a reader delays writes to the key. */
+  /** True while a reader or back-pressure delays writes to the key. */
   held(key: Key): boolean;
   /** Returns why ordered namespaces do not take the writes, or null. */
   unmetOrdered(writes: readonly ConditionalWrite[]): Unmet | null;

@@ -34,6 +34,7 @@ export class NamespaceCommands {
     ttlMs: number,
     replicas: number,
     history: HistoryLimits | null = null,
+    previous = false,
   ): NamespaceAnswer {
     const { draft } = this;
     if (!NAME.test(name)) {
@@ -53,6 +54,10 @@ export class NamespaceCommands {
       const why = 'an ordered namespace is strong, and its keys live as long as their leases';
       return unchanged('BAD_MODE', why);
     }
+    if (previous && (mode !== Mode.Strong || history !== null)) {
+      const why = history === null ? 'a causal one cannot be watched' : 'an ordered one has them';
+      return unchanged('BAD_MODE', `only a hashed strong namespace logs previous values; ${why}`);
+    }
     const problem = this.objectionTo(replicas);
     if (problem !== null) return problem;
     const all = Array.from(draft.namespaces.values());
@@ -61,6 +66,7 @@ export class NamespaceCommands {
       const isSame =
         present.mode === mode &&
         present.ttlMs === ttlMs &&
+        (present.previous ?? false) === previous &&
         present.history?.ms === history?.ms &&
         present.history?.bytes === history?.bytes;
       if (isSame && present.replicas === replicas) return { ok: true, namespace: present };
@@ -74,7 +80,8 @@ export class NamespaceCommands {
       return unchanged('TOO_MANY', `a cluster has at most ${last - first + 1} such namespaces`);
     }
     const pool = this.poolFor(replicas);
-    const settings = { ttlMs, replicas, pool, ...(history !== null && { history }) };
+    const kept = { ...(history !== null && { history }), ...(previous && { previous }) };
+    const settings = { ttlMs, replicas, pool, ...kept };
     const namespace = { number, name, mode, ...settings, deleted: false };
     const next = new Map(draft.namespaces).set(number, namespace);
     const isUsed = pool === 0 || this.isUsed(pool);

@@ -80,13 +80,13 @@ export class LogPositions {
     bucketOf: (key: Key) => BucketId,
   ): Generator<Change, void> {
     const covered = new Set(answer.buckets.filter((one) => this.sequenceOf(one) >= after));
-    for (const { revision, versions } of answer.changes) {
+    for (const { revision, versions, previous = [] } of answer.changes) {
       const fresh = versions.filter(({ key }) => {
         const bucket = bucketOf(key);
         return covered.has(bucket) && this.sequenceOf(bucket) < revision;
       });
       this.advance(covered, { sequence: revision, epoch });
-      if (fresh.length > 0) yield { revision, versions: fresh };
+      if (fresh.length > 0) yield { revision, versions: fresh, previous };
     }
     this.advance(covered, { sequence: answer.revision, epoch });
   }

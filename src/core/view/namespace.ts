@@ -30,6 +30,8 @@ export interface Namespace {
   readonly deleted: boolean;
   /** The history that an ordered namespace keeps; absent for others. */
   readonly history?: HistoryLimits;
+  /** True if writes of a hashed namespace log the values that they replace, for watches. */
+  readonly previous?: boolean;
 }
 
 /** Prefix of the keys of every named namespace. A plain key that begins with it is refused. */

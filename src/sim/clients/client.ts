@@ -15,6 +15,8 @@ import { primaryOf, type View } from '../../core/view/view.js';
 import type { Call, History, Outcome } from '../../checkers/history.js';
 import { CLIENTS, LEADER_NODE, type Node } from '../network.js';
 import type { Prng } from '../../checkers/prng.js';
+import { NO_CONTEXT } from '../../core/common/session-context.js';
+import { isNamed } from '../../core/view/namespace.js';
 import type { World } from '../world.js';
 
 /** The next operation of a client, without the fields that belong to its sending. */
@@ -108,7 +110,7 @@ export class Client {
       patience.attemptMs,
       0,
       wish.reads ?? null,
-      null,
+      isNamed(wish.key) ? { ...NO_CONTEXT, epoch: world.view.epoch } : null,
       0,
       null,
       0,

@@ -14,6 +14,8 @@ import {
 } from '../../core/common/ordered.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import { LogPositions, SnapshotFilter } from '../../core/view/log-positions.js';
+import { NO_CONTEXT } from '../../core/common/session-context.js';
+import { storedRange } from '../../core/view/namespace.js';
 import type { LogRow, View } from '../../core/view/view.js';
 import type { Prng } from '../../checkers/prng.js';
 import { copyOf, type WatchedStretch, type WatchHistory } from '../../checkers/watches.js';
@@ -55,6 +57,8 @@ export class KeyWatcher {
     private readonly random: Prng,
     private readonly range: KeyRange,
     private readonly isOver: () => boolean,
+    /** Beginning of the stored keys of a namespace that logs previous values; '': plain keys. */
+    private readonly space: Key = '',
   ) {
     this.node = CLIENTS + 600 + index;
     this.view = world.view;
@@ -67,19 +71,20 @@ export class KeyWatcher {
 
   /** Begins at the present positions, sometimes with the present records. */
   private begin(): void {
-    const { world, history, index, range, buckets } = this;
+    const { world, history, index, range, buckets, space } = this;
     this.turn += 1;
     this.open = new Set();
     this.filter = new SnapshotFilter();
     this.end = null;
     this.endMs = 0;
     this.askedMs = world.clock.now;
-    this.stretch = history.begin(`watcher ${index}`, range);
+    this.stretch = history.begin(`watcher ${index}`, storedRange(space, range), space !== '');
     this.positionsNow(this.filter, (positions) => {
       this.positions = positions;
       this.stretch.from = copyOf(positions, buckets);
       this.stretch.begunMs = world.clock.now;
-      if (this.random.chance(0.5)) this.readAll(buckets, '', () => this.follow());
+      const hasSnapshot = space === '' && this.random.chance(0.5);
+      if (hasSnapshot) this.readAll(buckets, '', () => this.follow());
       else this.follow();
     });
   }
@@ -148,9 +153,9 @@ export class KeyWatcher {
     const { positions, stretch, filter, random, buckets } = this;
     const inBucket = (key: Key): BucketId => bucketOf(key, this.view);
     const answer = ordered ?? answerAt(0);
-    for (const { revision, versions } of positions.take({ after, epoch, answer }, inBucket)) {
-      const fresh = versions.filter((version) => filter.isNew(version));
-      stretch.onChange({ revision, versions: fresh }, inBucket);
+    for (const change of positions.take({ after, epoch, answer }, inBucket)) {
+      const fresh = change.versions.filter((version) => filter.isNew(version));
+      stretch.onChange({ ...change, versions: fresh }, inBucket);
       // Another client continues in the middle of an answer.
       if (random.chance(HANDED_OVER)) {
         this.handOver();
@@ -214,9 +219,10 @@ export class KeyWatcher {
     waitMs: number,
     done: (result: Result) => void,
   ): void {
-    const { range } = this;
-    const follow: Follow = { type: 'follow', range, ...position, waitMs, log: 0, server: 0 };
-    this.send(this.operation(OperationKind.Follow, '', bucket, 0, follow, waitMs), done);
+    const { range, space } = this;
+    const wanted = { range, ...position, waitMs, previous: space !== '' };
+    const follow: Follow = { type: 'follow', ...wanted, log: 0, server: 0 };
+    this.send(this.operation(OperationKind.Follow, space, bucket, 0, follow, waitMs), done);
   }
 
   private operation(
@@ -229,7 +235,8 @@ export class KeyWatcher {
   ): Operation {
     const { None } = ConditionKind;
     const timeoutMs = this.world.settings.attemptMs + waitMs;
-    const nothing = [null, null, 0, null, 0, '', ''] as const;
+    const context = this.space === '' ? null : { ...NO_CONTEXT, epoch: this.world.view.epoch };
+    const nothing = [null, context, 0, null, 0, '', ''] as const;
     const id = `watcher ${this.index}`.padEnd(16, '.');
     return new Operation(
       kind,

@@ -170,6 +170,17 @@ export function* work(random: Prng, play: Playground): Script {
   }
 }
 
+/** A client that uses `keys` and `sums` with every kind of write, and expects no value to stay. */
+export function* overwrite(random: Prng, play: Playground): Script {
+  while (!play.over()) {
+    const draw = random.real();
+    if (draw < 0.15) yield add(random, play.sums);
+    else if (draw < 0.4) yield several(random, play);
+    else yield single(random, play, random.pick(play.keys), 0);
+    yield 'think';
+  }
+}
+
 function single(random: Prng, play: Playground, key: Key, version: Version): Wish {
   const draw = random.real();
   if (draw < 0.05) return get(key, OperationKind.ConfirmedGet);

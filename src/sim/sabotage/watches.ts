@@ -2,6 +2,7 @@ import { Operation } from '../../core/common/operation.js';
 import { ChangeHistory } from '../../core/operations/change-history.js';
 import { LogFeed } from '../../core/operations/log-feed.js';
 import { LogPages } from '../../core/operations/log-pages.js';
+import { ReplacedValues } from '../../core/operations/replaced-values.js';
 import { Serving } from '../../core/operations/serving.js';
 import type { LogPlace } from '../../core/replication/lineage.js';
 import type { ReplicaState } from '../../core/replication/replica-state.js';
@@ -112,6 +113,20 @@ export const WATCHES: readonly Sabotage[] = [
         undoFeed();
       };
     },
+  },
+  {
+    name: 'watch-stale-previous',
+    breaks: 'W1: a write logs the committed value as replaced, although a newer one is logged',
+    watchers: WATCHERS,
+    install: () =>
+      wrap(ReplacedValues.prototype, 'copies', (original, _, args) => {
+        const undo = replace(Serving.prototype, { preparedOf: { value: () => undefined } });
+        try {
+          return original(...args);
+        } finally {
+          undo();
+        }
+      }),
   },
   {
     name: 'watch-without-intents',

@@ -67,6 +67,7 @@ export const FIELDS = {
     replicas: [6, 'uint32'],
     pool: [7, 'uint32'],
     history: [8, 'HistoryLimits'],
+    previous: [9, 'bool'],
   },
   NamespaceList: {
     namespaces: [1, 'Namespace', 'repeated'],
@@ -133,6 +134,7 @@ export const FIELDS = {
     ttlMs: [4, 'uint64'],
     replicas: [5, 'uint32'],
     history: [6, 'HistoryLimits'],
+    previous: [7, 'bool'],
   },
   BackupPart: {
     buckets: [5, 'uint32', 'repeated'],
@@ -223,6 +225,7 @@ export const FIELDS = {
     waitMs: [4, 'uint32'],
     log: [5, 'uint32'],
     server: [6, 'uint32'],
+    previous: [7, 'bool'],
   },
   LeaseGrant: {
     lease: [1, 'uint64'],
@@ -490,6 +493,7 @@ export const FIELDS = {
     ttlMs: [3, 'uint64'],
     replicas: [4, 'uint32'],
     history: [5, 'HistoryLimits'],
+    previous: [6, 'bool'],
   },
   CreateNamespaceResponse: {
     epoch: [1, 'uint64'],
@@ -827,6 +831,7 @@ export const FIELDS = {
     value: [10, 'bytes'],
     transaction: [11, 'TransactionBody'],
     previous: [12, 'uint64'],
+    replaced: [13, 'Record', 'repeated'],
   },
   EntryWrite: {
     key: [1, 'bytes'],

@@ -5,6 +5,7 @@ import {
   type AskOrdered,
   OrderedNamespace,
 } from '../../../src/client/ordered/ordered-namespace.js';
+import { watchOrdered } from '../../../src/client/watch/ordered-key-watch.js';
 import { Code } from '../../../src/core/common/codes.js';
 import {
   answerAt,
@@ -124,4 +125,35 @@ test.each<object>([
 test('the error for a duration without its unit names the option', async () => {
   const sum = answering().space.add('n', 1, { ttlIfNew: 1000 } as object);
   await expect(sum).rejects.toMatchObject({ hint: expect.stringContaining('`ttlIfNewMs`') });
+});
+
+test('progress has a token, and the server is asked for it at the stated interval', async () => {
+  const { space, requests } = answering({ ...answerAt(8), hasMore: false });
+  const { value } = await space
+    .watch({ key: 'a' }, { from: space.tokens.at(5), progressMs: 70 })
+    .next();
+  expect(value).toEqual({ revision: 8, changes: [], token: space.tokens.at(8) });
+  expect(requests).toMatchObject([{ after: 5, waitMs: 70, range: { start: 'a', end: 'a\0' } }]);
+});
+
+test.each([
+  ['other:0:5', 'another cluster'],
+  [':1:5', 'another namespace'],
+  [':0:', 'these keys'],
+  ['', 'not one of a watch'],
+])('the token "%s" is refused', async (from, why) => {
+  await expect(answering().space.watch({}, { from }).next()).rejects.toThrow(why);
+});
+
+test.each([
+  ['now', false, [page(9, false, 'a')], [':0:9']],
+  ['a snapshot', true, [page(9, true, 'a'), page(9, false, 'b')], ['a', 'b', ':0:9']],
+  ['the snapshot of a new namespace', true, [page(0, false)], [':0:0']],
+])('kvs.watch from %s has a token before the first change', async (_, snapshot, pages, first) => {
+  const { space } = answering(...pages, changed(10, 'c'));
+  const seen: string[] = [];
+  for await (const { changes, token } of watchOrdered(space, {}, { snapshot })) {
+    if (seen.push(changes.map(({ key }) => key).join() + token) > first.length) break;
+  }
+  expect(seen).toEqual([...first, 'c:0:10']);
 });

@@ -4,6 +4,9 @@ import { describe, expect, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import type { Follow } from '../../../src/core/common/ordered.js';
+import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { keyIn, Mode, plainKey } from '../../../src/core/view/namespace.js';
+import { bucketOf } from '../../../src/core/view/key-location.js';
 import type { View } from '../../../src/core/view/view.js';
 import { type Cluster, threeServers } from '../cluster.js';
 import { resolving, two, write } from '../transactions/two-logs.js';
@@ -35,7 +38,7 @@ function follow(bucket: number, parts: Partial<Follow>, identity = ''): Operatio
     0,
     '',
     identity,
-    { ...asked, ...parts },
+    { ...asked, previous: false, ...parts },
   );
 }
 
@@ -148,5 +151,117 @@ describe('a history that is gone', () => {
     const { epoch } = cluster.node(1).machine.view;
     change(cluster, { founded: epoch + 1 });
     expect(cluster.run(1, follow(0, position))?.code).toBe(Code.Compacted);
+  });
+});
+
+describe('previous values', () => {
+  const SPACE = keyIn(1, '');
+  const [A, B] = [`${SPACE}a`, `${SPACE}b`];
+  const KEYS = Array.from({ length: 12 }, (_, at) => `${SPACE}${at}`);
+  const LARGE = 'x'.repeat(2 ** 20);
+
+  function named(operation: Operation, parts: Partial<Operation> = {}): Operation {
+    return Object.assign(operation, { context: NO_CONTEXT }, parts);
+  }
+
+  function withSpace(cluster: Cluster, mode: Mode = Mode.Strong, previous = true): Cluster {
+    const { view } = cluster.node(1).machine;
+    const settings = { mode, ttlMs: 0, replicas: 0, pool: 0, deleted: false, previous };
+    const namespaces = new Map([[1, { number: 1, name: 'cache', ...settings }]]);
+    cluster.adopt({ ...view, epoch: view.epoch + 1, namespaces });
+    cluster.pass(1000);
+    return cluster;
+  }
+
+  function watch(cluster: Cluster, parts: Partial<Follow>, bucket = 0): Result | undefined {
+    return cluster.run(2, named(follow(bucket, { previous: true, ...parts }), { key: SPACE }));
+  }
+
+  function replacedIn(result: Result | undefined): string[] | undefined {
+    return result?.ordered?.changes.map(({ previous = [] }) => {
+      return previous
+        .map(({ key, value }) => plainKey(key) + Buffer.from(value!).toString())
+        .join();
+    });
+  }
+
+  test('are those of uncommitted entries too, from memory and from the log of any server', () => {
+    const cluster = withSpace(threeServers());
+    const position = present(cluster, 1, 0);
+    for (const operation of [
+      cluster.set(A, '1'),
+      cluster.add(A, 2),
+      cluster.set(B, '7'),
+      cluster.setr([write(A), write(B)]),
+      cluster.delete(B),
+      named(cluster.set(A, '9'), { ttlMs: 100 }),
+    ]) {
+      cluster.submit(1, named(operation));
+    }
+    cluster.pass(300);
+    expect(cluster.run(1, named(cluster.get(A)))?.found).toBe(false);
+    const check = (): void => {
+      expect(replacedIn(watch(cluster, position))).toEqual([
+        '',
+        'a1',
+        '',
+        'a3,b7',
+        'bx',
+        'ax',
+        'a9',
+      ]);
+      // The client may have no permission for other keys.
+      const range = { start: 'b', end: '' };
+      expect(replacedIn(watch(cluster, { ...position, range }))).toEqual(['', 'b7', 'bx']);
+      const plain = watch(cluster, { ...position, range, previous: false });
+      expect([keysIn(plain), replacedIn(plain)]).toEqual([
+        [B, B, `${B} deleted`],
+        ['', '', ''],
+      ]);
+    };
+    check();
+    change(cluster, { replicas: [2, 1, 3] });
+    check();
+    cluster.node(2).forgets = true;
+    check();
+  });
+
+  test('of a transaction over two logs are in both, and are limited in each', () => {
+    const cluster = withSpace(two());
+    const { view } = cluster.node(1).machine;
+    const [near = [], far = []] = [0, 1].map((one) =>
+      KEYS.filter((key) => bucketOf(key, view) === one),
+    );
+    const both = [near[0]!, far[0]!];
+    const setr = (keys: string[]): Code | undefined =>
+      cluster.run(1, named(cluster.setr(keys.map((key) => write(key)))))?.code;
+    setr(both);
+    const positions = [present(cluster, 1, 0), present(cluster, 2, 1)];
+    setr(both);
+    const seen = positions.map((position, bucket) => replacedIn(watch(cluster, position, bucket)));
+    expect(seen).toEqual(both.map((key) => [`${plainKey(key)}x`]));
+    for (const key of far) cluster.run(1, named(cluster.set(key, LARGE)));
+    expect([setr(far), setr([...near, ...far])]).toEqual([Code.TooLarge, Code.TooLarge]);
+    expect(setr(far.slice(0, 3))).toBe(Code.Ok);
+  });
+
+  test('delay further writes while 8 MiB of them are not committed', () => {
+    const cluster = withSpace(threeServers());
+    for (const key of KEYS) cluster.run(1, named(cluster.set(key, LARGE)));
+    const { after } = present(cluster, 1, 0);
+    const deletes = KEYS.map((key) => cluster.submit(1, named(cluster.delete(key))));
+    const plain = cluster.submit(1, cluster.set('plain', '1'));
+    cluster.settle();
+    const { version } = cluster.results.get(plain)!;
+    expect(deletes.filter((one) => cluster.results.get(one)!.version < version)).toHaveLength(8);
+    expect(present(cluster, 1, 0).after).toBe(after + KEYS.length + 1);
+  });
+
+  test.each([
+    [Mode.Strong, 'created with --previous'],
+    [Mode.Causal, 'no committed order; use a strong namespace'],
+  ])('are refused in other namespaces, of mode %d', (mode, hint) => {
+    const result = watch(withSpace(threeServers(), mode, false), NOW);
+    expect(result).toMatchObject({ code: Code.Invalid, detail: expect.stringContaining(hint) });
   });
 });

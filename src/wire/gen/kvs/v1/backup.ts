@@ -37,7 +37,11 @@ export interface BackupNamespace {
   ttlMs: number;
   replicas: number;
   /** Only ordered namespaces have these limits. */
-  history?: HistoryLimits | undefined;
+  history?:
+    | HistoryLimits
+    | undefined;
+  /** Writes of a hashed namespace log the values that they replace, for watches. */
+  previous?: boolean | undefined;
 }
 
 /**
@@ -259,7 +263,7 @@ export const BackupHeader: MessageFns<BackupHeader> = {
 };
 
 function createBaseBackupNamespace(): BackupNamespace {
-  return { number: 0, name: "", causal: false, ttlMs: 0, replicas: 0, history: undefined };
+  return { number: 0, name: "", causal: false, ttlMs: 0, replicas: 0, history: undefined, previous: undefined };
 }
 
 export const BackupNamespace: MessageFns<BackupNamespace> = {
@@ -281,6 +285,9 @@ export const BackupNamespace: MessageFns<BackupNamespace> = {
     }
     if (message.history !== undefined) {
       HistoryLimits.encode(message.history, writer.uint32(50).fork()).join();
+    }
+    if (message.previous !== undefined) {
+      writer.uint32(56).bool(message.previous);
     }
     return writer;
   },
@@ -346,6 +353,14 @@ export const BackupNamespace: MessageFns<BackupNamespace> = {
             message.history = HistoryLimits.decode(reader, reader.uint32());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.previous = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -371,6 +386,7 @@ export const BackupNamespace: MessageFns<BackupNamespace> = {
     message.history = (object.history !== undefined && object.history !== null)
       ? HistoryLimits.fromPartial(object.history)
       : undefined;
+    message.previous = object.previous ?? undefined;
     return message;
   },
 };

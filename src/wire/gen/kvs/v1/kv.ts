@@ -237,7 +237,10 @@ export interface OperationResult {
   /** Of a read: the key exists. Of a delete: it existed. */
   found: boolean;
   value: Buffer;
-  /** Commit order stamp of the value read or written. */
+  /**
+   * Commit order stamp of the value read or written. With RESULT_CODE_COMPACTED in an ordered
+   * namespace: the oldest revision that is left.
+   */
   version: number;
   /** Version that a write replaced; 0 when there was none, or for a retry, when nobody knows. */
   previous: number;

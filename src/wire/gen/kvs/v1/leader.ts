@@ -121,7 +121,11 @@ export interface CreateNamespaceRequest {
   /** Replicas of its values; 0: as many as the cluster's. */
   replicas: number;
   /** Makes it an ordered namespace. */
-  history?: HistoryLimits | undefined;
+  history?:
+    | HistoryLimits
+    | undefined;
+  /** Writes of a hashed namespace log the values that they replace, for watches. */
+  previous?: boolean | undefined;
 }
 
 export interface CreateNamespaceResponse {
@@ -1351,7 +1355,7 @@ export const DrainServerResponse: MessageFns<DrainServerResponse> = {
 };
 
 function createBaseCreateNamespaceRequest(): CreateNamespaceRequest {
-  return { name: "", mode: 0, ttlMs: 0, replicas: 0, history: undefined };
+  return { name: "", mode: 0, ttlMs: 0, replicas: 0, history: undefined, previous: undefined };
 }
 
 export const CreateNamespaceRequest: MessageFns<CreateNamespaceRequest> = {
@@ -1370,6 +1374,9 @@ export const CreateNamespaceRequest: MessageFns<CreateNamespaceRequest> = {
     }
     if (message.history !== undefined) {
       HistoryLimits.encode(message.history, writer.uint32(42).fork()).join();
+    }
+    if (message.previous !== undefined) {
+      writer.uint32(48).bool(message.previous);
     }
     return writer;
   },
@@ -1427,6 +1434,14 @@ export const CreateNamespaceRequest: MessageFns<CreateNamespaceRequest> = {
             message.history = HistoryLimits.decode(reader, reader.uint32());
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.previous = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1451,6 +1466,7 @@ export const CreateNamespaceRequest: MessageFns<CreateNamespaceRequest> = {
     message.history = (object.history !== undefined && object.history !== null)
       ? HistoryLimits.fromPartial(object.history)
       : undefined;
+    message.previous = object.previous ?? undefined;
     return message;
   },
 };

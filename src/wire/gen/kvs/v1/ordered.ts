@@ -143,6 +143,8 @@ export interface HashedWatch {
   /** Set by a primary that searches the history of this log on this server. */
   log: number;
   server: number;
+  /** The answer also has the versions that each change replaced. Needs a namespace with `previous`. */
+  previous: boolean;
 }
 
 export interface LeaseGrant {
@@ -1187,7 +1189,7 @@ export const OrderedWatch: MessageFns<OrderedWatch> = {
 };
 
 function createBaseHashedWatch(): HashedWatch {
-  return { range: undefined, after: 0, epoch: 0, waitMs: 0, log: 0, server: 0 };
+  return { range: undefined, after: 0, epoch: 0, waitMs: 0, log: 0, server: 0, previous: false };
 }
 
 export const HashedWatch: MessageFns<HashedWatch> = {
@@ -1209,6 +1211,9 @@ export const HashedWatch: MessageFns<HashedWatch> = {
     }
     if (message.server !== 0) {
       writer.uint32(48).uint32(message.server);
+    }
+    if (message.previous !== false) {
+      writer.uint32(56).bool(message.previous);
     }
     return writer;
   },
@@ -1274,6 +1279,14 @@ export const HashedWatch: MessageFns<HashedWatch> = {
             message.server = reader.uint32();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.previous = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1299,6 +1312,7 @@ export const HashedWatch: MessageFns<HashedWatch> = {
     message.waitMs = object.waitMs ?? 0;
     message.log = object.log ?? 0;
     message.server = object.server ?? 0;
+    message.previous = object.previous ?? false;
     return message;
   },
 };

@@ -125,6 +125,8 @@ export interface Entry {
     | undefined;
   /** Of a set and a delete: the version it replaces; 0 when the key was absent. */
   previous: number;
+  /** The records that the writes replace, in namespaces with `previous`. Only watches read them. */
+  replaced: Record[];
 }
 
 export interface EntryWrite {
@@ -1255,6 +1257,7 @@ function createBaseEntry(): Entry {
     value: Buffer.alloc(0),
     transaction: undefined,
     previous: 0,
+    replaced: [],
   };
 }
 
@@ -1295,6 +1298,9 @@ export const Entry: MessageFns<Entry> = {
     }
     if (message.previous !== 0) {
       writer.uint32(96).uint64(message.previous);
+    }
+    for (const v of message.replaced) {
+      Record.encode(v!, writer.uint32(106).fork()).join();
     }
     return writer;
   },
@@ -1408,6 +1414,14 @@ export const Entry: MessageFns<Entry> = {
             message.previous = longToNumber(reader.uint64());
             continue;
           }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.replaced.push(Record.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1439,6 +1453,7 @@ export const Entry: MessageFns<Entry> = {
       ? TransactionBody.fromPartial(object.transaction)
       : undefined;
     message.previous = object.previous ?? 0;
+    message.replaced = object.replaced?.map((e) => Record.fromPartial(e)) || [];
     return message;
   },
 };

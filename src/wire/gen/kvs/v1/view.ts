@@ -161,7 +161,11 @@ export interface Namespace {
   /** Its buckets are `pool * bucket_count` and those that follow; 0: the cluster's. */
   pool: number;
   /** Only ordered namespaces have these limits. */
-  history?: HistoryLimits | undefined;
+  history?:
+    | HistoryLimits
+    | undefined;
+  /** Writes of a hashed namespace log the values that they replace, for watches. */
+  previous?: boolean | undefined;
 }
 
 export interface NamespaceList {
@@ -1104,7 +1108,17 @@ export const HistoryLimits: MessageFns<HistoryLimits> = {
 };
 
 function createBaseNamespace(): Namespace {
-  return { number: 0, name: "", mode: 0, ttlMs: 0, deleted: false, replicas: 0, pool: 0, history: undefined };
+  return {
+    number: 0,
+    name: "",
+    mode: 0,
+    ttlMs: 0,
+    deleted: false,
+    replicas: 0,
+    pool: 0,
+    history: undefined,
+    previous: undefined,
+  };
 }
 
 export const Namespace: MessageFns<Namespace> = {
@@ -1132,6 +1146,9 @@ export const Namespace: MessageFns<Namespace> = {
     }
     if (message.history !== undefined) {
       HistoryLimits.encode(message.history, writer.uint32(66).fork()).join();
+    }
+    if (message.previous !== undefined) {
+      writer.uint32(72).bool(message.previous);
     }
     return writer;
   },
@@ -1213,6 +1230,14 @@ export const Namespace: MessageFns<Namespace> = {
             message.history = HistoryLimits.decode(reader, reader.uint32());
             continue;
           }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.previous = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1240,6 +1265,7 @@ export const Namespace: MessageFns<Namespace> = {
     message.history = (object.history !== undefined && object.history !== null)
       ? HistoryLimits.fromPartial(object.history)
       : undefined;
+    message.previous = object.previous ?? undefined;
     return message;
   },
 };

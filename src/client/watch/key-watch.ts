@@ -1,17 +1,25 @@
-import type { BucketId, Key, LogId, Sequence } from '../core/common/ids.js';
-import type { Result } from '../core/common/operation.js';
-import { answerAt, type Follow, isInRange, type KeyRange } from '../core/common/ordered.js';
-import { Code } from '../core/common/codes.js';
-import { commonStart } from '../core/view/access.js';
-import { bucketOf } from '../core/view/key-location.js';
-import { LogPositions, SnapshotFilter } from '../core/view/log-positions.js';
-import { keyIn, plainKey } from '../core/view/namespace.js';
-import type { LogRow, View } from '../core/view/view.js';
-import { KvsError } from '../transport/kvs-error.js';
-import { asBuffer } from '../wire/binary.js';
-import type { BucketReads } from './bucket-reads.js';
-import { untilAnswered } from './ordered/ordered-namespace.js';
-import type { KeyChange, KeyWatchOptions, KeysChanged } from './types.js';
+import type { BucketId, Key, LogId, Sequence } from '../../core/common/ids.js';
+import type { Result } from '../../core/common/operation.js';
+import {
+  answerAt,
+  type Follow,
+  isInRange,
+  type KeyRange,
+  type KeyVersion,
+  onlyKeyOf,
+} from '../../core/common/ordered.js';
+import { Code } from '../../core/common/codes.js';
+import { commonStart } from '../../core/view/access.js';
+import { bucketOf } from '../../core/view/key-location.js';
+import { LogPositions, SnapshotFilter } from '../../core/view/log-positions.js';
+import { keyIn, plainKey } from '../../core/view/namespace.js';
+import type { LogRow, View } from '../../core/view/view.js';
+import { KvsError } from '../../transport/kvs-error.js';
+import { asBuffer } from '../../wire/binary.js';
+import type { BucketReads } from '../bucket-reads.js';
+import { untilAnswered } from '../ordered/ordered-namespace.js';
+import type { KeyChange, KeyWatchOptions, KeysChanged, RecordRead } from '../types.js';
+import { WatchTokens } from './watch-tokens.js';
 
 /** The client's connection to the cluster, as a watch uses it. */
 export interface WatchedCluster {
@@ -21,6 +29,7 @@ export interface WatchedCluster {
   readonly ask: (bucket: BucketId, follow: Follow) => Promise<Result>;
   /** Returns reads that are repeated until they are answered, or until the signal is aborted. */
   readonly reads: (signal: AbortSignal) => BucketReads;
+  readonly get: (key: Buffer) => Promise<RecordRead | null>;
   /** Longest time until a server reports progress, ms. */
   readonly progressMs: number;
 }
@@ -69,6 +78,7 @@ export class KeyWatch {
   private readonly open = new Set<LogId>();
   private positions = new LogPositions(0, 0);
   private view!: View;
+  private tokens!: WatchTokens;
   private readonly stop = new AbortController();
   /** Aborted when the caller ends the watch, or leaves it. */
   private readonly signal: AbortSignal;
@@ -88,10 +98,15 @@ export class KeyWatch {
 
   async *run(): AsyncGenerator<KeysChanged> {
     const { cluster, signal } = this;
-    const { from, snapshot = false } = this.options;
+    const { from, after, snapshot = false } = this.options;
+    if (after !== undefined) {
+      const hint = 'continue from the token of an earlier watch';
+      throw KvsError.ofCode(Code.Invalid, 'only ordered namespaces have revisions', hint);
+    }
     const hurry = (): void => this.arrivals.hurry();
     signal.addEventListener('abort', hurry);
     this.view = await cluster.view();
+    this.tokens = new WatchTokens(this.view.clusterId, this.namespace);
     const leave = cluster.onView(hurry);
     try {
       if (snapshot) yield* this.snapshot();
@@ -111,7 +126,9 @@ export class KeyWatch {
 
   private get buckets(): BucketId[] {
     const { bucketCount } = this.view.parameters;
-    const any = bucketOf(keyIn(this.namespace, ''), this.view);
+    const key = onlyKeyOf(this.range);
+    const any = bucketOf(keyIn(this.namespace, key ?? ''), this.view);
+    if (key !== null) return [any];
     const first = any - (any % bucketCount);
     return Array.from({ length: bucketCount }, (_, at) => first + at);
   }
@@ -137,19 +154,24 @@ export class KeyWatch {
   }
 
   private positionsIn(token: string): LogPositions {
-    const { clusterId } = this.view;
-    const { buckets } = this;
-    const [cluster, space, text = ''] = token.trim().split(':');
-    const found = LogPositions.read(text, buckets[0]!, buckets.length);
-    // A namespace that was deleted and created again has another number.
-    const isOfThese = found !== null && space === String(this.namespace);
-    if (cluster === clusterId && isOfThese) return found;
-    const why = isOfThese ? 'is of another cluster' : 'is not one of a watch of these keys';
-    throw KvsError.ofCode(Code.Invalid, `the token ${why}; begin a new watch`);
+    const { buckets, tokens } = this;
+    return tokens.positionIn(token, (text) => LogPositions.read(text, buckets[0]!, buckets.length));
   }
 
   private get token(): string {
-    return `${this.view.clusterId}:${this.namespace}:${this.positions.token}`;
+    return this.tokens.at(this.positions.token);
+  }
+
+  /** Yields the present records of the range, and perhaps others. */
+  private async *records(): AsyncGenerator<RecordRead & { readonly key: Buffer }> {
+    const { range, cluster, signal } = this;
+    if (onlyKeyOf(range) === null) {
+      yield* cluster.reads(signal).export(keyIn(this.namespace, commonStart(range)));
+      return;
+    }
+    const key = Buffer.from(range.start, 'latin1');
+    const record = await untilAnswered(() => cluster.get(key), signal);
+    if (record !== null) yield { key, ...record };
   }
 
   /**
@@ -157,13 +179,12 @@ export class KeyWatch {
    * a token.
    */
   private async *snapshot(): AsyncGenerator<KeysChanged> {
-    const { range, view, cluster, signal } = this;
+    const { range, view, signal } = this;
     const filter = new SnapshotFilter();
-    const prefix = keyIn(this.namespace, commonStart(range));
     this.positions = await this.begin(({ version, ordered }) => {
       filter.begin(ordered?.buckets ?? [], version);
     });
-    for await (const { key, value, version } of cluster.reads(signal).export(prefix)) {
+    for await (const { key, value, version } of this.records()) {
       const name = key.toString('latin1');
       if (!isInRange(name, range)) continue;
       const stored = keyIn(this.namespace, name);
@@ -201,11 +222,14 @@ export class KeyWatch {
       const answer = ordered ?? answerAt(0);
       const inBucket = (key: Key): BucketId => bucketOf(key, this.view);
       let isTold = false;
-      for (const { versions } of this.positions.take({ after, epoch, answer }, inBucket)) {
+      for (const { versions, previous = [] } of this.positions.take(
+        { after, epoch, answer },
+        inBucket,
+      )) {
         const fresh = filter === undefined ? versions : versions.filter((one) => filter.isNew(one));
         if (fresh.length === 0) continue;
         signal.throwIfAborted();
-        yield { changes: fresh.map(changeOf), token: this.token };
+        yield { changes: fresh.map((one) => changeOf(one, previous)), token: this.token };
         isTold = true;
       }
       if (isEager || (!isTold && progressMs > 0)) yield { changes: [], token: this.token };
@@ -213,7 +237,8 @@ export class KeyWatch {
   }
 
   private async follow({ log, buckets }: LogRow): Promise<void> {
-    const { bucket, ...position } = this.positions.next(buckets);
+    const watched = onlyKeyOf(this.range) === null ? buckets : this.buckets;
+    const { bucket, ...position } = this.positions.next(watched);
     const { after } = position;
     const { progressMs = 0 } = this.options;
     const most = this.cluster.progressMs;
@@ -232,13 +257,19 @@ export class KeyWatch {
     waitMs: number,
   ): Promise<Result> {
     const { range } = this;
-    const follow = { type: 'follow', range, ...position, waitMs, log: 0, server: 0 } as const;
+    const { previous = false } = this.options;
+    const wanted = { range, ...position, waitMs, previous };
+    const follow = { type: 'follow', ...wanted, log: 0, server: 0 } as const;
     return untilAnswered(() => this.cluster.ask(bucket, follow), this.signal);
   }
 }
 
-function changeOf(version: { key: Key; value: Uint8Array | null; modified: number }): KeyChange {
-  const key = Buffer.from(plainKey(version.key), 'latin1');
-  if (version.value === null) return { key, deleted: true, version: version.modified };
-  return { key, value: asBuffer(version.value), version: version.modified };
+function changeOf(written: KeyVersion, replaced: readonly KeyVersion[]): KeyChange {
+  const { value, modified: version } = written;
+  const key = Buffer.from(plainKey(written.key), 'latin1');
+  const change: KeyChange =
+    value === null ? { key, deleted: true, version } : { key, value: asBuffer(value), version };
+  const before = replaced.find((one) => one.key === written.key);
+  if (before === undefined) return change;
+  return { ...change, previous: { value: asBuffer(before.value), version: before.modified } };
 }
