@@ -59,10 +59,9 @@ async function* historyOf(
 
 /** Returns the oldest revision that `COMPACTED` names. Throws any other error. */
 function oldestIn(error: unknown): number {
-  const { code, message = '' } = error as Partial<KvsError>;
-  const oldest = /that is left is (\d+)/.exec(message)?.[1];
-  if (code !== 'COMPACTED' || oldest === undefined) throw error;
-  return Number(oldest);
+  const { oldestRevision } = error as Partial<KvsError>;
+  if (!oldestRevision) throw error;
+  return oldestRevision;
 }
 
 function jsonOf({ kind, revision, changes }: Exported): string {

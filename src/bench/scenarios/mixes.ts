@@ -40,9 +40,7 @@ export async function measureYcsb(
   try {
     await prepare(one, YCSB[0]!);
     for (const mix of YCSB) {
-      // A scan reads every bucket, so more of them at once only wait for each other.
-      const concurrencies = scans(mix) ? CONCURRENCIES.slice(0, 1) : CONCURRENCIES;
-      for (const concurrency of concurrencies) {
+      for (const concurrency of CONCURRENCIES) {
         const point = { mix, records: RECORDS, concurrency, warmMs: WARM_MS.point, forMs };
         rows.push(rowOf(`${mix.name}, ${concurrency}`, await one.run(point)));
       }

@@ -127,7 +127,9 @@ async function measureScans(context: Context): Promise<void> {
     await client.ask({ ...point, forMs: WARM_MS });
     const { perSecond, ...delays } = await client.ask<Rate>({ ...point, forMs: seconds * 1000 });
     add({
-      what: `scans of ${SCAN.length} records by one client, ${SCAN.inFlight} in flight, ${form} (goal: 20,000 a second)`,
+      what:
+        `scans of ${SCAN.length} records by one client, ${SCAN.inFlight} in flight, ` +
+        `${form} (goal: 20,000 a second)`,
       result: `${rounded(perSecond)} a second`,
       figures: `${rounded(perSecond * SCAN.length)} records a second, ${delaysText(delays)}`,
     });

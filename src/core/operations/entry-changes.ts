@@ -1,5 +1,6 @@
 import type { Change, KeyVersion } from '../common/ordered.js';
 import type { Key, Sequence, Version } from '../common/ids.js';
+import { KeptVersion } from '../common/kept-version.js';
 import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
 import { bare } from '../protocol/stored-value.js';
 import { isOrdered } from '../view/namespace.js';
@@ -46,6 +47,18 @@ export function versionsIn(entry: Entry, intent: Entry | null): LoggedVersion[] 
     versions.push({ ...versionOf(key, null, version), value, isReplaced: true });
   }
   return versions;
+}
+
+class KeptReplaced extends KeptVersion {
+  readonly isReplaced = true;
+}
+
+/** Returns a version of `versionsIn` that may stay in memory, and is encoded once. */
+export function kept(version: LoggedVersion): LoggedVersion {
+  const copy = version.isReplaced ? new KeptReplaced(version) : new KeptVersion(version);
+  // A value is a part of a larger message, which must not stay in memory.
+  copy.value &&= new Uint8Array(copy.value);
+  return copy;
 }
 
 /** Returns a change with versions of `versionsIn` as a watcher gets it. */

@@ -8,7 +8,7 @@ import { placeAfter } from '../replication/lineage.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { storedRange } from '../view/namespace.js';
-import { shown, versionsIn } from './entry-changes.js';
+import { kept, shown, versionsIn } from './entry-changes.js';
 import { logsPrevious } from './replaced-values.js';
 
 /** Changes stay in memory for this time after the last request, because the next one needs them. */
@@ -102,10 +102,7 @@ export class LogFeed {
   onCommitted(entry: Entry): void {
     if (!this.isWatched) return;
     const intent = this.serving.participant.intentOf(entry);
-    const versions = versionsIn(entry, intent).map((version) => {
-      // A value is a part of a larger message, which must not stay in memory.
-      return { ...version, value: version.value === null ? null : version.value.slice() };
-    });
+    const versions = versionsIn(entry, intent).map(kept);
     const change = { revision: entry.sequence, versions };
     this.watchers.onCommitted(ALL, change, ({ request, wantsPrevious = false }, own) => {
       this.answer(request, own.revision, [shown(own, wantsPrevious)]);

@@ -1,9 +1,10 @@
 import { expect, test } from '@jest/globals';
 
+import { KeptVersion } from '../../../src/core/common/kept-version.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { sizeOf } from '../../../src/core/common/operation.js';
 import type { Change } from '../../../src/core/common/ordered.js';
-import { Watchers } from '../../../src/core/ordered/watchers.js';
+import { type Watcher, Watchers } from '../../../src/core/ordered/watchers.js';
 import { ALL, asked, ordered, put, transaction } from './namespace.js';
 
 function changeOf(revision: number, bytes = 1): Change {
@@ -60,6 +61,35 @@ test.each(['memory', 'the store'])('large transactions come one by one from %s',
   }
   expect(seen).toEqual([1, 2, 3]);
   expect(replaced).toEqual([[], ['a'], ['a']]);
+});
+
+test('all watchers of an event get the same versions, which are encoded once', () => {
+  const cluster = ordered();
+  for (const value of ['1', '2']) cluster.run(1, asked(transaction([put('a', value)])));
+  const [one, other] = [ALL, { start: 'a', end: 'b' }].map((range) => {
+    const watch = { type: 'changes', range, after: 1, waitMs: 100, previous: true } as const;
+    const { versions, previous } = cluster.run(1, asked(watch))!.ordered!.changes[0]!;
+    return [...versions, ...previous!];
+  });
+  expect(one!.map((version) => version instanceof KeptVersion)).toEqual([true, true]);
+  expect(one!.map((version, at) => version === other![at])).toEqual([true, true]);
+});
+
+test('a range notes its latest changes between requests, until it is not watched any more', () => {
+  const watchers = new Watchers();
+  const at = (after: number) =>
+    ({ space: { prefix: 'p' }, range: ALL, after, untilMs: 0 }) as Watcher;
+  watchers.answered(at(0), 4);
+  expect([watchers.noted(at(3)), watchers.noted(at(4))]).toEqual([null, []]);
+  for (let revision = 5; revision <= 300; revision += 1) {
+    watchers.onCommitted('p', changeOf(revision), () => undefined);
+  }
+  for (let after = 4; after <= 300; after += 1) {
+    expect([undefined, 300 - after]).toContain(watchers.noted(at(after))?.length);
+  }
+  expect([watchers.noted(at(4)), watchers.noted(at(298))]).toEqual([null, [299, 300]]);
+  watchers.takeDue(60_000);
+  expect(watchers.noted(at(298))).toBeNull();
 });
 
 test('replaced values that are too large for one answer are left out', () => {
