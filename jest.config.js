@@ -1,6 +1,6 @@
 /** Needs NODE_OPTIONS=--experimental-vm-modules: `make test` or `npm test` set it. */
 export default {
-  testEnvironment: 'node',
+  testEnvironment: '<rootDir>/test/support/environment.js',
   roots: ['<rootDir>/test'],
   testMatch: ['<rootDir>/test/**/*.test.ts'],
   testTimeout: 60_000,
