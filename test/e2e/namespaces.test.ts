@@ -17,7 +17,9 @@ describe.each(MODES)('a %s namespace', (mode) => {
       return { code, out: stdout.toString().trim() + stderr.trim() };
     };
     const place = ['--namespace', 'flags'];
-    expect(await run('namespace', 'create', 'flags', '--mode', mode)).toMatchObject({ code: 0 });
+    const settings = ['--mode', mode, '--ttl', '1h', '-o', 'json'];
+    const created = await run('namespace', 'create', 'flags', ...settings);
+    expect(JSON.parse(created.out)).toMatchObject({ ttl: 3600 });
     expect(await run('set', 'dark', 'outside')).toMatchObject({ code: 0 });
     const client = await (await clientOf(cluster)).namespace('flags');
     for (let key = 0; key < 12; key += 1) await client.set(`key ${key}`, `${key}`);
@@ -29,7 +31,8 @@ describe.each(MODES)('a %s namespace', (mode) => {
       name: 'flags',
       mode,
       ordered: false,
-      ttl_ms: 0,
+      ttl: 3600,
+      ttl_ms: 3_600_000,
       replicas: 3,
       records: 11,
     });

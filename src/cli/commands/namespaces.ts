@@ -102,7 +102,15 @@ async function create(session: Session, name: string, options: CreateOptions): P
     const copies = replicas > 0 ? `, ${plural(replicas, 'replica')}` : '';
     const kept = ordered ? `, ordered, history of ${durationText(ms)} or ${size(bytes)}` : '';
     const fields = { ordered, ...(ordered && { history_ms: ms, history_bytes: bytes }) };
-    const told = { name, mode: options.mode, ttl_ms: ttlMs, replicas, ...fields, ...logged, epoch };
+    const told = {
+      name,
+      mode: options.mode,
+      ...ttlFields(ttlMs),
+      replicas,
+      ...fields,
+      ...logged,
+      epoch,
+    };
     const more = `${kept}${previous ? ', with previous values' : ''}${copies}${lives}`;
     await session.output.result(told, `${name}: ${options.mode}${more}`);
   });
@@ -145,6 +153,7 @@ type NamespaceFields = {
   readonly history_ms?: number;
   readonly history_bytes?: number;
   readonly previous?: boolean;
+  readonly ttl: number;
   readonly ttl_ms: number;
   readonly replicas: number;
   /** Null without the permission to read all of them. */
@@ -158,9 +167,14 @@ async function fieldsOf(
 ): Promise<NamespaceFields> {
   const records = await countOf(await keysIn(client, name));
   const kept = history && { history_ms: history.ms, history_bytes: history.bytes };
-  const rest = { ttl_ms: ttlMs, replicas: replicas || usual, records };
+  const rest = { ...ttlFields(ttlMs), replicas: replicas || usual, records };
   const told = { ordered: history !== undefined, ...kept, ...(previous && { previous }), ...rest };
   return { name, mode: mode === Mode.Causal ? 'causal' : 'strong', ...told };
+}
+
+/** `ttl` is in seconds, as for leases; 0: values do not expire. */
+function ttlFields(ttlMs: number): Pick<NamespaceFields, 'ttl' | 'ttl_ms'> {
+  return { ttl: ttlMs / 1000, ttl_ms: ttlMs };
 }
 
 async function countOf(client: Pick<Keys, 'count'>): Promise<number | null> {
