@@ -124,8 +124,8 @@ export class KvsClient extends Locks {
     const askKey: AskKey = (kind, key, value, read) => {
       return this.ask(this.operation(kind, key, value, { context: factory.viewContext }), read);
     };
-    const writeUnder: WriteUnder = async (key, value, lease, lock, ifVersion) =>
-      this.transactions.write(key, value, lease, await this.locked.partOf(lock), ifVersion);
+    const writeUnder: WriteUnder = async (writes, lock) =>
+      this.transactions.commit(writes, await this.locked.partOf(lock));
     this.orderedSpaces =
       orderedSpaces ?? new OrderedSpaces({ ask, askKey, writeUnder }, timeoutMs, views, this.admin);
   }

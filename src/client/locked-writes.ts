@@ -76,7 +76,8 @@ export async function untilUndisturbed<T>(
       if (!(error instanceof KvsError && error.code === 'CONDITION_NOT_MET')) throw error;
     }
   } while (performance.now() < endMs);
-  throw KvsError.ofCode(Code.Conflict, 'other writes changed the value all the time');
+  const hint = 'nothing was changed; try again, or keep the lock and the keys in one namespace';
+  throw KvsError.ofCode(Code.Conflict, 'other writes came between each read and its write', hint);
 }
 
 /** Returns the sum of a value and a number; null counts as 0. Throws CANNOT_ADD. */

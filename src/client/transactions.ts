@@ -1,5 +1,4 @@
 import { Code } from '../core/common/codes.js';
-import type { Key, Version } from '../core/common/ids.js';
 import {
   type ConditionalWrite,
   ConditionKind,
@@ -7,7 +6,6 @@ import {
   OperationKind,
   type Result,
 } from '../core/common/operation.js';
-import type { LeaseId } from '../core/common/ordered.js';
 import { keyIn } from '../core/view/namespace.js';
 import { KvsError } from '../transport/kvs-error.js';
 import { keyFrom } from './arguments.js';
@@ -25,18 +23,6 @@ export class Transactions {
     private readonly outcome: (operation: Operation) => Promise<Result>,
     private readonly timeoutMs: number,
   ) {}
-
-  /** Writes one key under a lock; null deletes it. `lease`: 0 for none. */
-  write(
-    key: Key,
-    value: Uint8Array | null,
-    lease: LeaseId,
-    lock: ConditionalWrite,
-    ifVersion?: Version,
-  ): Promise<Committed> {
-    const condition = ifVersion === undefined ? ConditionKind.None : ConditionKind.IfVersion;
-    return this.commit([{ key, value, condition, ifVersion: ifVersion ?? 0, lease }], lock);
-  }
 
   /** `lock`: see `lockOf`. Conflicts with other transactions are retried, with jitter. */
   async commit(

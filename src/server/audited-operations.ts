@@ -8,6 +8,7 @@ import { Code, CODES } from '../core/common/codes.js';
 import {
   changesOf,
   ConditionKind,
+  isGuard,
   isOfBucket,
   isRead,
   keysOf,
@@ -84,7 +85,9 @@ export class AuditedOperations implements OperationSink {
     // The first key of a transaction is among its writes, too. A lock is not written.
     const isSetr = kind === OperationKind.SetR;
     const keys = isSetr
-      ? changesOf(operation).map((write) => write.key)
+      ? changesOf(operation)
+          .filter((write) => !isGuard(write))
+          .map((write) => write.key)
       : Array.from(new Set(keysOf(operation)));
     const number = namespaceOf(keys[0] ?? key);
     const name = this.inbound.view?.namespaces.get(number)?.name ?? String(number);

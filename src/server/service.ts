@@ -221,7 +221,7 @@ function conditionOf({
   readonly ifVersion: number;
 }): ConditionKind {
   const kind = conditionFromWire(condition);
-  if (ifVersion === 0 || kind === ConditionKind.IfVersion || kind === ConditionKind.IfHeld) {
+  if (ifVersion === 0 || kind >= ConditionKind.IfVersion) {
     return kind;
   }
   throw new WireError('if_version goes with the condition CONDITION_KIND_IF_VERSION');

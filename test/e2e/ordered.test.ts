@@ -194,11 +194,34 @@ test('every strong write can depend on a lock', async () => {
   expect(await codeOf(config.add('a', 2 ** 53 - 1))).toBe('CANNOT_ADD');
   const either = { if: [{ key: 'a', exists: false }], do: [], else: [{ delete: 'free' }] };
   expect(await config.transact(either, { under: near })).toMatchObject({ succeeded: false });
-  expect(await codeOf(config.transact(either, { under: lock }))).toBe('INVALID');
+  const far = (transaction: Parameters<typeof config.transact>[0]) =>
+    config.transact(transaction, { under: lock });
+  expect(await far(either)).toEqual({ succeeded: false, revision: 0, results: [[]] });
+  // Each of these sees an empty range at first, and only one may fill it.
+  const empty = [{ prefix: 'one/', exists: false }];
+  const rivals = await Promise.all(
+    [1, 2, 3].map((at) => far({ if: empty, do: [{ set: `one/${at}`, value: '' }] })),
+  );
+  expect(rivals.filter(({ succeeded }) => succeeded)).toHaveLength(1);
+  await far({
+    if: [{ key: 'a', exists: true }],
+    do: [{ delete: 'far' }, { set: 'far', value: '' }],
+  });
+  expect(await config.get('far')).toMatchObject({ writes: 1, lease: 0 });
+  const put = { set: 'b', value: '' };
+  expect(await codeOf(far({ do: [{ ...put, lease: lease.id }] }))).toBe('LEASE_ENDED');
+  expect(await codeOf(far({ do: [put, put] }))).toBe('INVALID');
+  await far({ do: Array.from({ length: 256 }, (_, at) => ({ set: `all/${at}`, value: '' })) });
+  expect(await codeOf(far({ do: [{ deleteAll: { prefix: 'all/' } }] }))).toBe('TOO_LARGE');
+  await config.set('é', Buffer.alloc(2 ** 20));
+  const reads = Array.from({ length: 4 }, () => ({ get: 'é' }));
+  expect(await codeOf(far({ do: [put, ...reads] }))).toBe('TOO_LARGE');
+  expect((await config.delete('é', { under: lock })).previous).toBeGreaterThan(0);
   await near.release();
   expect(await codeOf(config.transact(either, { under: near }))).toBe('LOCK_LOST');
   expect(await codeOf(config.add('near', 1, { under: near }))).toBe('LOCK_LOST');
   await lock.release();
+  for (const late of [either, { do: [put] }]) expect(await codeOf(far(late))).toBe('LOCK_LOST');
   expect(await codeOf(config.set('b', 'late', { under: lock }))).toBe('LOCK_LOST');
   expect(await config.get('b')).toBeNull();
   for (const keys of spaces) {

@@ -2,7 +2,13 @@ import { setMaxListeners } from 'node:events';
 
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
-import { LOCK_LOST, OperationKind, type Result } from '../../core/common/operation.js';
+import {
+  type ConditionalWrite,
+  ConditionKind,
+  LOCK_LOST,
+  OperationKind,
+  type Result,
+} from '../../core/common/operation.js';
 import {
   type Change,
   type KeyRange,
@@ -14,11 +20,13 @@ import {
   type RestorePart,
   type Revision,
 } from '../../core/common/ordered.js';
+import type { Transaction as Request } from '../../core/ordered/evaluate.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import { AMOUNT, BYTES, check, keyFrom, valueFrom } from '../arguments.js';
-import { addAtPrimary, addByCommit, addStep } from './add.js';
+import { addRequest, sumIn } from './add.js';
 import { recordsOf } from '../../wire/received-step.js';
 import { valueIn, watchedChange, writtenKey } from './answers.js';
+import { transactByCommit } from './by-commit.js';
 import {
   ended,
   Lease,
@@ -60,7 +68,7 @@ import type {
   WatchSelection,
   WrittenKey,
 } from './ordered-types.js';
-import { heldIn, rangeOf, requestOf } from './requests.js';
+import { heldLock, rangeOf, requestOf } from './requests.js';
 import { ADD_OPTIONS, type AddOptions, type LockOption, SETR_OPTIONS } from '../write-options.js';
 import { OrderedPages } from '../scan/ordered-pages.js';
 import { Paged } from '../scan/paged.js';
@@ -81,17 +89,8 @@ export type AskKey = <T>(
   read: (result: Result) => T,
 ) => Promise<T>;
 
-/**
- * Writes a key of the namespace while the client has a lock of another one. `value`: null deletes
- * the key. `lease`: 0 for none. `ifVersion`: only if this revision wrote the key; 0: if absent.
- */
-export type WriteUnder = (
-  key: Key,
-  value: Uint8Array | null,
-  lease: LeaseId,
-  lock: Lock,
-  ifVersion?: Revision,
-) => Promise<unknown>;
+/** Commits writes under the lock of another namespace. Without any, only checks the lock. */
+export type WriteUnder = (writes: readonly ConditionalWrite[], lock: Lock) => Promise<unknown>;
 
 /** Sends a request, perhaps several times. */
 type Send = <T>(request: () => Promise<T>) => Promise<T>;
@@ -198,22 +197,21 @@ export class OrderedNamespace extends Locks {
     check('amount', amount, AMOUNT);
     check('options', options, ADD_OPTIONS);
     const { ttlIfNewMs = 0, under } = options;
-    const step = addStep(name, amount, ttlIfNewMs);
-    if (!this.isFar(under)) return addAtPrimary(this.ask, step, under && heldIn(this.name, under));
-    return addByCommit(this.ask, step, this.timeoutMs, (value, lease, ifVersion) =>
-      this.writeUnder(name, value, lease, under, ifVersion),
-    );
+    return sumIn(await this.carryOut(addRequest(name, amount, ttlIfNewMs), under), amount);
   }
 
   /**
-   * Carries out `do` if all conditions hold, else `else`, in one step. `under`: a lock of this
-   * namespace. If it is lost, neither branch runs and the error is `LOCK_LOST`.
+   * Carries out `do` if all conditions hold, else `else`, in one step. `under`: if this lock is
+   * lost, neither branch runs and the error is `LOCK_LOST`. With the lock of another namespace,
+   * `revision` is 0, and constant other writes can cause `CONFLICT`: see docs/ordered.md.
    */
   async transact(transaction: Transaction, options: LockOption = NOTHING): Promise<Outcome> {
     check('transaction', transaction, TRANSACTION);
     if (options !== NOTHING) check('options', options, SETR_OPTIONS);
-    const under = options.under && heldIn(this.name, options.under);
-    const { succeeded, revision, results } = await this.ask(requestOf(transaction, under));
+    const { succeeded, revision, results } = await this.carryOut(
+      requestOf(transaction),
+      options.under,
+    );
     return { succeeded, revision, results: results.map(recordsOf) };
   }
 
@@ -338,6 +336,17 @@ export class OrderedNamespace extends Locks {
     return Promise.resolve(this);
   }
 
+  private carryOut(request: Request, lock: Lock | undefined): Promise<OrderedAnswer> {
+    if (lock === undefined) return this.ask(request);
+    if (lock.namespace === this.name) return this.ask({ ...request, under: heldLock(lock) });
+    return transactByCommit(
+      request,
+      this.ask,
+      (writes) => this.writeUnder(writes, lock),
+      this.timeoutMs,
+    );
+  }
+
   private async write(action: Action, under: Lock | undefined): Promise<WrittenKey> {
     const conditions = under === undefined ? [] : [under.condition];
     const { succeeded, revision, results } = await this.transact({ if: conditions, do: [action] });
@@ -355,9 +364,12 @@ export class OrderedNamespace extends Locks {
     lease: LeaseId,
     lock: Lock,
   ): Promise<WrittenKey> {
-    const before = value === null ? await this.get(key) : null;
+    const before = value === null ? await this.get(Buffer.from(key, 'latin1')) : null;
     try {
-      await this.writeUnder(key, value, lease, lock);
+      await this.writeUnder(
+        [{ key, value, condition: ConditionKind.None, ifVersion: 0, lease }],
+        lock,
+      );
     } catch (error) {
       throw leaseErrorFrom(error);
     }

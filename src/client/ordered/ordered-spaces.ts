@@ -86,7 +86,11 @@ export class OrderedSpaces {
       return { revision, succeeded, results, changes, leases, buckets, hasMore };
     };
     const askKey: AskKey = (kind, key, ...more) => this.asks.askKey(kind, prefix + key, ...more);
-    const writeUnder: WriteUnder = (key, ...more) => this.asks.writeUnder(prefix + key, ...more);
+    const writeUnder: WriteUnder = async (writes, under) => {
+      const stored = writes.map((write) => ({ ...write, key: prefix + write.key }));
+      if (stored.length > 0) return this.asks.writeUnder(stored, under);
+      return this.of(await this.views.namespace(under.namespace)).transact({ do: [] }, { under });
+    };
     const space = new OrderedNamespace(
       ask,
       askKey,

@@ -1,16 +1,14 @@
-import { Code } from '../../core/common/codes.js';
 import {
   type Comparison,
   Field,
   type HeldLock,
   type KeyRange,
   only,
-  type OrderedRequest,
   Relation,
   type Step,
 } from '../../core/common/ordered.js';
+import type { Transaction as Request } from '../../core/ordered/evaluate.js';
 import { justAfter } from '../../core/protocol/scan-pages.js';
-import { KvsError } from '../../transport/kvs-error.js';
 import { keyFrom, valueFrom } from '../arguments.js';
 import type { Bytes } from '../types.js';
 import type { Lock } from './lock.js';
@@ -40,30 +38,22 @@ export function rangeOf({ key, prefix, start = '', end = '' }: WatchSelection): 
   return { start: first, end: justAfter(first) };
 }
 
-export function requestOf(
-  { if: conditions = [], do: steps, else: others = [] }: Transaction,
-  under: HeldLock | undefined,
-): OrderedRequest {
+export function requestOf({
+  if: conditions = [],
+  do: steps,
+  else: others = [],
+}: Transaction): Request {
   return {
     type: 'transact',
     conditions: conditions.flatMap(comparisonsOf),
     success: steps.map(stepOf),
     failure: others.map(stepOf),
-    ...(under && { under }),
   };
 }
 
-/**
- * Returns the lock as a transaction of the namespace names it. Throws INVALID for a lock of another
- * one, because a two-phase commit carries only fixed writes: no branches, ranges or results.
- */
-export function heldIn(namespace: string, lock: Lock): HeldLock {
-  if (lock.namespace === namespace) {
-    return { key: keyFrom(lock.condition.key), created: lock.token };
-  }
-  const why = `a transaction of ${namespace} cannot depend on a lock of ${lock.namespace}`;
-  const hint = `take the lock in ${namespace}, or use \`setr\`, which accepts every lock`;
-  throw KvsError.ofCode(Code.Invalid, why, hint);
+/** Returns the lock as a transaction of its namespace names it. */
+export function heldLock({ condition, token }: Lock): HeldLock {
+  return { key: keyFrom(condition.key), created: token };
 }
 
 export function isBounds(value: unknown): value is Bounds<unknown> {

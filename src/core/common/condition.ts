@@ -29,6 +29,8 @@ export function met(condition: ConditionKind, ifVersion: Version, current: Curre
     case ConditionKind.IfAbsent:
       return !current.exists;
     case ConditionKind.IfVersion:
+    case ConditionKind.IfUnchanged:
+    case ConditionKind.IfVersionAnew:
       return current.exists ? current.version === ifVersion : ifVersion === 0;
     case ConditionKind.IfHeld:
       // A lock is no condition on a record.

@@ -28,8 +28,18 @@ export const OperationKind = {
 } as const;
 export type OperationKind = (typeof OperationKind)[keyof typeof OperationKind];
 
-/** The numbers are those of `ConditionKind` on the wire. `IfHeld`: see `lockOf`. */
-export const ConditionKind = { None: 0, IfAbsent: 1, IfVersion: 2, IfHeld: 3 } as const;
+/** The numbers are those of `ConditionKind` on the wire. Those from 3 on are only for a `setr`. */
+export const ConditionKind = {
+  None: 0,
+  IfAbsent: 1,
+  IfVersion: 2,
+  /** See `lockOf`. */
+  IfHeld: 3,
+  /** See `isGuard`. */
+  IfUnchanged: 4,
+  /** Like `IfVersion`, and the ordered key is created anew, as if it was deleted first. */
+  IfVersionAnew: 5,
+} as const;
 export type ConditionKind = (typeof ConditionKind)[keyof typeof ConditionKind];
 
 /** No record has this version, so a write with this condition tests a server without an effect. */
@@ -61,7 +71,15 @@ export function lockOf({ writes }: Pick<Operation, 'writes'>): ConditionalWrite 
   return first?.condition === ConditionKind.IfHeld ? first : null;
 }
 
-/** Returns what a `setr` writes. */
+/**
+ * True for a part of a `setr` that compares the version of an ordered key and does not change it.
+ * The version of the empty key is the newest revision of its namespace.
+ */
+export function isGuard({ condition }: ConditionalWrite): boolean {
+  return condition === ConditionKind.IfUnchanged;
+}
+
+/** Returns what a `setr` writes, and its guards. */
 export function changesOf(operation: Pick<Operation, 'writes'>): readonly ConditionalWrite[] {
   const { writes } = operation;
   return (lockOf(operation) === null ? writes : writes?.slice(1)) ?? NO_WRITES;

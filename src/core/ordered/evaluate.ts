@@ -40,6 +40,11 @@ export interface NeededRange extends KeyRange {
   readonly isBare?: boolean;
 }
 
+/** Identifies a range. */
+export function nameOf({ start, end }: KeyRange): string {
+  return `${start.length} ${start}${end}`;
+}
+
 function isValue({ field }: Comparison): boolean {
   return field === Field.Value;
 }

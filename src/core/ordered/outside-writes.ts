@@ -2,7 +2,7 @@ import type { Current, Unmet } from '../common/condition.js';
 import { Code } from '../common/codes.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { ConditionalWrite } from '../common/operation.js';
+import { type ConditionalWrite, ConditionKind, isGuard } from '../common/operation.js';
 import { type Change, hasEnded, type KeyVersion, type LeaseId } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import {
@@ -62,6 +62,11 @@ export class OutsideWrites {
     const { rows } = this.spaces;
     const space = { bucket, prefix: placedPart(key) };
     const name = plainKey(key);
+    // See `isGuard`.
+    if (name === '') {
+      const { revision } = rows.stateOf(space, false);
+      return { exists: true, version: revision, sequence: rows.pendingIn(space) };
+    }
     const version = rows.versionOf(space, name, false);
     const sequence = rows.pendingAt(space, newestRow(name));
     return { exists: version !== undefined, version: version?.modified ?? 0, sequence };
@@ -116,9 +121,10 @@ export class OutsideWrites {
       const space: Space = { bucket: bucketOf(prefix), prefix };
       const state = rows.stateOf(space, false);
       const formerOf = (name: string): Former | null => rows.formerOf(space, name);
-      const changed = ownOf(writes, prefix).flatMap(({ key: stored, value, lease }) => {
+      const own = ownOf(writes, prefix).filter((write) => !isGuard(write));
+      const changed = own.flatMap(({ key: stored, value, lease, condition }) => {
         const key = plainKey(stored);
-        const before = formerOf(newestRow(key));
+        const before = condition === ConditionKind.IfVersionAnew ? null : formerOf(newestRow(key));
         const isChange = value !== null || (before?.created ?? 0) > 0;
         return isChange ? [versionAfter(before, key, value, state.revision + 1, lease)] : [];
       });

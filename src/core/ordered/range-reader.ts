@@ -1,7 +1,7 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { KeyRange, KeyVersion, Revision } from '../common/ordered.js';
-import type { NeededRange, Present } from './evaluate.js';
+import { nameOf, type NeededRange, type Present } from './evaluate.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { justAfter } from '../protocol/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
@@ -220,11 +220,6 @@ export class RangeReader {
     };
     next(0);
   }
-}
-
-/** Identifies a range. */
-function nameOf({ start, end }: KeyRange): string {
-  return `${start.length} ${start}${end}`;
 }
 
 /** Returns the keys of a range that lies within one that was read. */

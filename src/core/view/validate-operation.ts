@@ -2,7 +2,9 @@ import type { Version } from '../common/ids.js';
 import { DECIMAL_RANGE, fromDecimal } from '../common/decimal.js';
 import {
   changesOf,
+  type ConditionalWrite,
   ConditionKind,
+  isGuard,
   KEPT_TTL,
   keysOf,
   lockOf,
@@ -10,7 +12,7 @@ import {
   OperationKind,
   sizeOf,
 } from '../common/operation.js';
-import { isNamed, isOrdered, plainKey, SPACE_BYTES } from './namespace.js';
+import { isNamed, isOrdered, placedPart, plainKey, SPACE_BYTES } from './namespace.js';
 import {
   type KeyVersion,
   type OrderedRequest,
@@ -57,7 +59,9 @@ export function objection(
       return keyObjection(operation.key);
     case OperationKind.Delete:
     case OperationKind.Set:
-      if (operation.condition === ConditionKind.IfHeld) return invalid('only a setr names a lock');
+      if (operation.condition >= ConditionKind.IfHeld) {
+        return invalid('only a setr has this condition');
+      }
       return (
         keyObjection(operation.key) ??
         valueObjection(operation.value) ??
@@ -138,7 +142,15 @@ function orderedObjection({
   if (kind === OperationKind.OrderedWrite && client === '') {
     return invalid('a transaction needs a client id and a request number');
   }
-  const { conditions, success, failure } = ordered;
+  return transactionObjection(ordered);
+}
+
+/** Why a transaction of an ordered namespace is refused in any state, or null. */
+export function transactionObjection({
+  conditions,
+  success,
+  failure,
+}: Extract<OrderedRequest, { type: 'transact' }>): { code: Code; detail: string } | null {
   if (conditions.length + success.length + failure.length > LIMITS.setrWrites) {
     return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions and steps`);
   }
@@ -258,7 +270,8 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
   }
   if (operation.client === '') return invalid('a setr needs a client id and a request number');
   const keys = new Set<string>();
-  for (const { key, value, condition, ifVersion, ttlMs = 0, lease = 0 } of writes) {
+  for (const write of writes) {
+    const { key, value, condition, ifVersion, ttlMs = 0, lease = 0 } = write;
     if (condition === ConditionKind.IfHeld) return invalid('a setr depends on one lock at most');
     if (ttlMs !== 0 && ttlMs !== KEPT_TTL) {
       const mayExpire = isNamed(key) && !isOrdered(key) && value !== null;
@@ -268,7 +281,8 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
     if (lease !== 0 && (!isOrdered(key) || value === null)) {
       return invalid('only keys that are set in an ordered namespace can have a lease');
     }
-    const problem = keyObjection(key) ?? valueObjection(value) ?? versionObjection(ifVersion);
+    const problem =
+      partObjection(write, writes) ?? valueObjection(value) ?? versionObjection(ifVersion);
     if (problem !== null) return problem;
     if (keys.has(key)) return invalid('a key appears twice in the setr');
     keys.add(key);
@@ -278,6 +292,25 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
     return tooLarge(`the setr has ${bytes} bytes; the limit is ${LIMITS.setrBytes} (3 MiB)`);
   }
   return null;
+}
+
+/** Why the key of a part of a `setr` is refused, or does not go with its condition; or null. */
+function partObjection(
+  part: ConditionalWrite,
+  all: readonly ConditionalWrite[],
+): { code: Code; detail: string } | null {
+  const { key, value, condition } = part;
+  if (condition === ConditionKind.IfVersionAnew && (!isOrdered(key) || value === null)) {
+    return invalid('only keys that are set in an ordered namespace can be created anew');
+  }
+  if (!isGuard(part)) return keyObjection(key);
+  // Otherwise a client could lock a namespace in which it may not write.
+  const space = placedPart(key);
+  const isWritten = all.some((other) => !isGuard(other) && other.key.startsWith(space));
+  if (!isOrdered(key) || key.length < SPACE_BYTES || value !== null || !isWritten) {
+    return invalid('IF_UNCHANGED takes no value, and needs a write to the same ordered namespace');
+  }
+  return key === space ? null : keyObjection(key);
 }
 
 function invalid(detail: string): { code: Code; detail: string } {

@@ -1097,7 +1097,7 @@ export const ENUMS = {
   ComparedField: [0, 1, 2, 3, 4, 5],
   Relation: [0, 1, 2, 3, 4],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14],
-  ConditionKind: [0, 1, 2, 3],
+  ConditionKind: [0, 1, 2, 3, 4, 5],
   ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 60],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
 } as const;

@@ -75,6 +75,16 @@ export enum ConditionKind {
    * an ordered namespace, and `if_version` the revision that created that key.
    */
   CONDITION_KIND_IF_HELD = 3,
+  /**
+   * CONDITION_KIND_IF_UNCHANGED - Only in a setr, with `delete`, for an ordered namespace in which the setr writes another key.
+   * Like IF_VERSION, but the key is not changed. The version of the empty key is the newest revision.
+   */
+  CONDITION_KIND_IF_UNCHANGED = 4,
+  /**
+   * CONDITION_KIND_IF_VERSION_ANEW - Only in a setr, for a key of an ordered namespace. Like IF_VERSION, and the key is created anew,
+   * as if it was deleted first.
+   */
+  CONDITION_KIND_IF_VERSION_ANEW = 5,
 }
 
 export enum ResultCode {
