@@ -1,4 +1,4 @@
-import type { Change, LeaseId, Revision } from '../core/common/ordered.js';
+import type { Change, LeaseId, OrderedRequest, Revision, Step } from '../core/common/ordered.js';
 import type { OrderedCall, State } from './ordered-model.js';
 
 /** What clients know of a lease. */
@@ -27,7 +27,12 @@ export class OrderedLeases {
     private readonly violated: (what: string) => void,
   ) {}
 
-  begin({ request }: OrderedCall): void {
+  begin({ request, begunMs }: OrderedCall): void {
+    for (const step of stepsOf(request)) {
+      if (step.type !== 'add' || step.ifNew === undefined) continue;
+      const { lease, ttlMs } = step.ifNew;
+      this.known.set(lease, { ttlMs, renewedMs: begunMs, isRevoked: false, endedAt: 0 });
+    }
     if (request.type === 'grant') {
       const { lease, ttlMs } = request;
       this.known.set(lease, { ttlMs, renewedMs: -Infinity, isRevoked: false, endedAt: 0 });
@@ -52,7 +57,7 @@ export class OrderedLeases {
 
   /** A request was refused because its lease has ended. */
   refused({ request, endedMs }: OrderedCall): void {
-    const steps = request.type === 'transact' ? [...request.success, ...request.failure] : [];
+    const steps = stepsOf(request);
     const used = steps.flatMap((step) => (step.type === 'put' && step.lease > 0 ? step.lease : []));
     // One of several leases has ended.
     if (new Set(used).size === 1) this.sawEnd(used[0]!, endedMs);
@@ -108,4 +113,8 @@ export class OrderedLeases {
     if (isRevoked || earlyMs <= 0) return;
     this.violated(`lease ${lease} of ${ttlMs} ms ended ${earlyMs.toFixed(0)} ms too early`);
   }
+}
+
+function stepsOf(request: OrderedRequest): Step[] {
+  return request.type === 'transact' ? [...request.success, ...request.failure] : [];
 }

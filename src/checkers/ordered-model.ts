@@ -14,7 +14,7 @@ import {
   type Step,
   type StepResult,
 } from '../core/common/ordered.js';
-import { toText } from './history.js';
+import { toBytes, toText } from './history.js';
 
 /** The keys of an ordered namespace after one of its transactions. */
 export type State = ReadonlyMap<Key, KeyVersion>;
@@ -80,8 +80,9 @@ export function carriedOut(
   const results = (succeeded ? success : failure).map((step) => {
     const versions = within(next, rangeOf(step));
     if (step.type === 'delete') for (const { key } of versions) next.delete(key);
-    if (step.type === 'put') {
-      const { key, value, lease } = step;
+    const put = step.type === 'add' ? putFor(step, versions[0]) : step;
+    if (put?.type === 'put') {
+      const { key, value, lease } = put;
       const { created = revision, writes = 0 } = next.get(key) ?? {};
       next.set(key, { key, value, created, modified: revision, writes: writes + 1, lease });
     }
@@ -95,6 +96,17 @@ export function carriedOut(
       return next.get(key) ?? none;
     });
   return { succeeded, results, changed };
+}
+
+/** Returns the put that an add amounts to; null if the value is no whole number. */
+function putFor(
+  { key, amount, ifNew }: Extract<Step, { type: 'add' }>,
+  before: KeyVersion | undefined,
+): Step | null {
+  const text = before === undefined ? '0' : toText(before.value)!;
+  if (!/^-?\d+$/.test(text)) return null;
+  const lease = before === undefined ? (ifNew?.lease ?? 0) : before.lease;
+  return { type: 'put', key, value: toBytes(String(Number(text) + amount)), lease };
 }
 
 /** Returns what a read of the state must return, and whether there are more keys. */

@@ -24,6 +24,7 @@ import {
   textOfResults,
   within,
 } from './ordered-model.js';
+import { TransactionLocks } from './transaction-locks.js';
 
 interface Watched {
   readonly client: string;
@@ -64,6 +65,7 @@ export class OrderedHistory {
   seen: Revision = 0;
   /** Compaction was requested up to this revision; Infinity if the history is small anyway. */
   compacted: Revision = 0;
+  private readonly under = new TransactionLocks((what) => this.violated('L1', what));
   private readonly changes = new Map<Revision, Change>();
   /** The whole state at some revisions, read after a part of the history was missed. */
   private readonly states = new Map<Revision, State>([[0, new Map()]]);
@@ -129,6 +131,7 @@ export class OrderedHistory {
     call.isRefused = hasNoEffect;
     const { request, client } = call;
     if (code === Code.ConditionNotMet) this.leases.refused(call);
+    if (code === Code.LockLost) this.under.refused(call);
     if (code === Code.Compacted) {
       const asked = request.type === 'read' ? request.options.revision : 0;
       this.checkCompacted(client, asked);
@@ -276,7 +279,9 @@ export class OrderedHistory {
     writers: ReadonlyMap<string, OrderedCall>,
   ): void {
     const { revision, versions } = change;
-    const put = versions.find(({ value }) => value !== null);
+    const puts = versions.filter(({ value }) => value !== null);
+    // The sum of an add does not identify a request.
+    const put = puts.find(({ value }) => writers.has(toText(value)!)) ?? puts[0];
     if (put === undefined) {
       if (state !== null) this.leases.ended(change, state);
       return;
@@ -303,6 +308,7 @@ export class OrderedHistory {
     call.took = revision;
     this.leases.used(change);
     if (state === null) return;
+    this.under.carriedOut(call, state);
     const expected = carriedOut(call.request, state, revision);
     this.compare('O1', `${client}: transaction ${revision}`, versions, expected.changed);
     if (call.replaced !== null) this.checkSet(call, expected);
@@ -324,6 +330,7 @@ export class OrderedHistory {
     const { client, request, answer, hasMore, took } = call;
     if (answer === null || took === answer.revision) return;
     if (request.type === 'transact') {
+      this.under.carriedOut(call, state);
       const expected = carriedOut(request, state, answer.revision + 1);
       this.compareAnswers(client, answer, expected);
       if (expected.changed.length === 0) return;

@@ -19,6 +19,8 @@ import {
   type Step,
 } from '../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
+import type { Transaction } from '../../core/ordered/evaluate.js';
+import { fixedWritesOf, readsFor } from '../../core/ordered/fixed-writes.js';
 import { FIRST_ORDERED, isOrdered, keyIn, plainKey } from '../../core/view/namespace.js';
 import { changesNamespace, kindOf } from '../../core/view/validate-operation.js';
 import { toBytes } from '../../checkers/history.js';
@@ -181,6 +183,21 @@ export class OrderedCaller {
     this.repeat(this.commitOf(writes, attemptMs), forMs, ignore, done);
   }
 
+  /**
+   * Makes one attempt of `client/ordered/by-commit.ts`. A hashed key takes the place of the lock,
+   * so another log decides. The transaction must name no lease, because the checker would take a
+   * refusal for the end of that lease.
+   */
+  byCommit(transaction: Transaction, isCalm: boolean, done: () => void): void {
+    this.call(readsFor(transaction), isCalm, ({ answer }) => {
+      const fixed = answer === null ? [] : fixedWritesOf(transaction, answer).writes;
+      const own = fixed.map((write) => ({ ...write, key: keyIn(FIRST_ORDERED, write.key) }));
+      const first = { key: 'beside', value: NO_BYTES, condition: ConditionKind.None, ifVersion: 0 };
+      if (own.length === 0) done();
+      else this.commitAs(transaction, [first, ...own], isCalm, ignore, done);
+    });
+  }
+
   private commitOf(writes: readonly ConditionalWrite[], attemptMs: number): Operation {
     const operation = this.operationOn('', OperationKind.SetR, null, attemptMs, null, writes);
     return Object.assign(operation, { key: writes[0]!.key });
@@ -194,8 +211,6 @@ export class OrderedCaller {
     onMore: (result: Result) => void,
     done: (code: Code) => void,
   ): void {
-    const { world, history } = this;
-    const { clock, settings } = world;
     const own = writes.filter(({ key, condition }) => {
       return isOrdered(key) && condition !== ConditionKind.IfHeld;
     });
@@ -205,6 +220,19 @@ export class OrderedCaller {
       return { type: 'put', key, value, lease };
     });
     const request = { type: 'transact', conditions, success, failure: [] } as const;
+    this.commitAs(request, writes, isCalm, onMore, done);
+  }
+
+  /** Commits writes that must have the effect of `request` in the ordered namespace. */
+  private commitAs(
+    request: Transaction,
+    writes: readonly ConditionalWrite[],
+    isCalm: boolean,
+    onMore: (result: Result) => void,
+    done: (code: Code) => void,
+  ): void {
+    const { world, history } = this;
+    const { clock, settings } = world;
     const call = history.begin(this.name, request, clock.now);
     const operation = this.commitOf(writes, settings.attemptMs);
     const forMs = isCalm ? ANSWERED_WITHIN_MS : settings.attemptMs * 4;

@@ -12,6 +12,7 @@ import {
   type Revision,
   type Step,
 } from '../../core/common/ordered.js';
+import type { Transaction } from '../../core/ordered/evaluate.js';
 import { toBytes } from '../../checkers/history.js';
 import type { OrderedCall } from '../../checkers/ordered-model.js';
 import type { Prng } from '../../checkers/prng.js';
@@ -20,6 +21,10 @@ import type { OrderedCaller, Put } from './ordered-caller.js';
 /** Keys whose order and encoding are easy to get wrong. */
 export const ORDERED_KEYS: readonly Key[] = ['a', 'a\0', 'a\0\xff', 'a\x01', 'b', '\0', '\xff\xff'];
 const LOCK = 'lock';
+/** Keys that only adds give a value. */
+const COUNTERS: readonly Key[] = ['a count', 'count'];
+/** Distance between the numbers of the leases that the adds of two clients create. */
+const ADD_LEASES = 1e6;
 const TTL_MS = [30, 200, 1000];
 
 /** What a client does in a run. */
@@ -69,7 +74,9 @@ export class OrderedClient {
     const { random, play } = this;
     const draw = random.real();
     if (draw < 0.1) this.useKey();
-    else if (draw < 0.4) this.ask(this.transaction());
+    else if (draw < 0.15) {
+      this.caller.byCommit(this.transaction(false), play.isCalm(), () => this.next());
+    } else if (draw < 0.4) this.ask(this.perhapsUnderLock(this.transaction(true)));
     else if (draw < 0.5) this.ask(this.read(0));
     else if (draw < 0.65) this.ask(this.read(this.past()));
     else if (draw < 0.78) this.useLease();
@@ -199,16 +206,22 @@ export class OrderedClient {
       : { start: end, end: start };
   }
 
-  private transaction(): OrderedRequest {
+  private perhapsUnderLock(transaction: Transaction): Transaction {
+    const { random, token: created } = this;
+    if (created === 0 || random.chance(0.5)) return transaction;
+    return { ...transaction, under: { key: LOCK, created } };
+  }
+
+  private transaction(hasLeases: boolean): Transaction {
     const { random } = this;
     const conditions = Array.from({ length: random.pick([0, 1, 1, 2]) }, () => this.condition());
     const isWrite = random.chance(0.85);
-    const success = this.branch(isWrite);
-    const failure = random.chance(0.5) ? [] : this.branch(isWrite && random.chance(0.5));
+    const success = this.branch(isWrite, hasLeases);
+    const failure = random.chance(0.5) ? [] : this.branch(isWrite && random.chance(0.5), hasLeases);
     return { type: 'transact', conditions, success, failure };
   }
 
-  private branch(isWrite: boolean): Step[] {
+  private branch(isWrite: boolean, hasLeases: boolean): Step[] {
     const { random } = this;
     const steps = Array.from({ length: random.whole(0, 2) }, (): Step => {
       const range = random.chance(0.6) ? only(random.pick(ORDERED_KEYS)) : this.range();
@@ -217,13 +230,32 @@ export class OrderedClient {
     if (!isWrite) return steps;
     const key = random.pick(ORDERED_KEYS);
     const other = random.pick(ORDERED_KEYS);
-    return [...(other === key ? [] : [this.put(other)]), ...steps, this.put(key)];
+    const counter = random.pick(random.chance(0.8) ? COUNTERS : ORDERED_KEYS);
+    if (counter !== key && counter !== other && random.chance(0.4)) {
+      steps.splice(random.whole(0, steps.length), 0, this.add(counter, hasLeases));
+    }
+    const first = other === key ? [] : [this.put(other, hasLeases)];
+    return [...first, ...steps, this.put(key, hasLeases)];
   }
 
-  private put(key: Key): Put {
+  private add(key: Key, hasLeases: boolean): Step {
+    const { index, random } = this;
+    const step = { type: 'add', key, amount: random.pick([1, 1, 0, -3, 100]) } as const;
+    if (!hasLeases || random.chance(0.5)) return step;
+    this.values += 1;
+    const lease = index * ADD_LEASES + this.values;
+    return { ...step, ifNew: { lease, ttlMs: random.pick(TTL_MS) } };
+  }
+
+  private put(key: Key, hasLeases = true): Put {
     this.values += 1;
     const value = toBytes(`${this.index}.${this.values}`);
-    return { type: 'put', key, value, lease: this.random.chance(0.4) ? this.lease : 0 };
+    return {
+      type: 'put',
+      key,
+      value,
+      lease: hasLeases && this.random.chance(0.4) ? this.lease : 0,
+    };
   }
 
   /** Compares with what the client knows, so that about half of the conditions hold. */

@@ -1,10 +1,12 @@
 import {
   answerAt,
   type Change,
+  type LeaseGrant,
   type OrderedAnswer,
   type Revision,
 } from '../../core/common/ordered.js';
 import type { Key } from '../../core/common/ids.js';
+import { type ConditionalWrite, isGuard } from '../../core/common/operation.js';
 import { Serving } from '../../core/operations/serving.js';
 import { ChangeFeed } from '../../core/ordered/change-feed.js';
 import { FormerVersions } from '../../core/ordered/former-versions.js';
@@ -31,6 +33,7 @@ import { STAMP_BYTES } from '../../core/protocol/stored-value.js';
 import { KeyLocks } from '../../core/transactions/key-locks.js';
 import { isOrdered } from '../../core/view/namespace.js';
 import { LockContender } from '../clients/lock-contender.js';
+import { OrderedCaller } from '../clients/ordered-caller.js';
 import { replace, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
@@ -294,6 +297,31 @@ export const ORDERED: readonly Sabotage[] = [
       wrap(KeyLocks.prototype, 'holder', (original, _, [key]) =>
         isOrdered(key as Key) ? undefined : original(key),
       ),
+  },
+  {
+    name: 'transaction-ignores-lock',
+    breaks: 'L1: a transaction under a lost lock is carried out',
+    ordered: CLIENTS,
+    install: () => wrap(Transactions.prototype, 'isLost', () => false),
+  },
+  {
+    name: 'counter-ends-early',
+    breaks: 'L1: the key that an add creates ends before its time to live',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(Leases.prototype, 'provide', (original, _, [space, grant]) =>
+        original(space, { ...(grant as LeaseGrant), ttlMs: 1 }),
+      ),
+  },
+  {
+    name: 'commit-without-guards',
+    breaks: 'O1: fixed writes take effect although what their transaction read has changed',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(OrderedCaller.prototype, 'commitOf', (original, _, [writes, attemptMs]) => {
+        const unguarded = (writes as ConditionalWrite[]).filter((write) => !isGuard(write));
+        return original(unguarded, attemptMs);
+      }),
   },
   {
     name: 'commit-unannounced',
