@@ -42,9 +42,11 @@ export class BlockFiles {
   private readonly doubted = new Set<number>();
   /** Files without links, each with the last reader that may need it. */
   private readonly unlinked = new Map<number, number>();
-  /** Numbers of the readers that have not ended, in ascending order. */
-  private readonly readers = new Set<number>();
+  /** Readers that have not ended, in ascending order, each with the last file that it may need. */
+  private readonly readers = new Map<number, number>();
   private lastReader = 0;
+  /** The last reader that may need any file of `unlinked`. */
+  private lastHolder = 0;
   private cleaning: Promise<void> = Promise.resolve();
   private isStopped = false;
 
@@ -100,17 +102,17 @@ export class BlockFiles {
   /** Keeps the files that the engine links to now, until the returned function is called. */
   hold(): () => void {
     const reader = ++this.lastReader;
-    this.readers.add(reader);
+    this.readers.set(reader, this.lastNumber);
     return () => {
       this.readers.delete(reader);
-      this.recheck([]);
+      if (reader <= this.lastHolder) this.recheck([]);
     };
   }
 
   /** Removes those of these files that have no link any more, in the background. */
   recheck(numbers: Iterable<number>): void {
     for (const number of numbers) this.doubted.add(number);
-    if (this.doubted.size === 0 && this.removable === undefined) return;
+    if (this.doubted.size === 0 && this.unlinked.size === 0) return;
     // A failure only wastes space until the next start. The next write reports a broken disk.
     this.cleaning = this.cleaning.then(() => this.clean()).catch(() => undefined);
   }
@@ -144,11 +146,12 @@ export class BlockFiles {
     }
   }
 
-  /** The next file that neither the engine nor a reader needs. */
-  private get removable(): number | undefined {
-    const [next] = this.unlinked;
-    const [oldest = Infinity] = this.readers;
-    return next !== undefined && next[1] < oldest ? next[0] : undefined;
+  /** True if a reader up to `lastReader` is open that began after the file was made. */
+  private isHeld(file: number, lastReader: number): boolean {
+    for (const [reader, lastFile] of this.readers) {
+      if (lastFile >= file) return reader <= lastReader;
+    }
+    return false;
   }
 
   private async clean(): Promise<void> {
@@ -159,8 +162,11 @@ export class BlockFiles {
       if (file?.isLinked !== true || (await this.hasLink(number, file))) continue;
       file.isLinked = false;
       this.unlinked.set(number, this.lastReader);
+      this.lastHolder = this.lastReader;
     }
-    for (let next = this.removable; next !== undefined && !this.isStopped; next = this.removable) {
+    for (const [next, lastReader] of this.unlinked) {
+      if (this.isStopped) return;
+      if (this.isHeld(next, lastReader)) continue;
       const { name } = this.files.get(next)!;
       this.unlinked.delete(next);
       this.files.delete(next);

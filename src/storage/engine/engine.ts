@@ -194,10 +194,15 @@ export class Engine implements StateStore {
     }
     if (memory.version(place) >= version) return;
     const before = memory.size(place);
-    // The layer counts the row with the room that it had when it was listed.
-    this.active.bytes += value.length;
-    this.active.appendedBytes += value.length;
-    this.note(bucket, memory.append(place, key, value, version), before);
+    const { active } = this;
+    if (memory.list(place)) active.add(bucket, place, memory.memoryOf(place));
+    const grown = memory.append(place, key, value, version);
+    if (grown !== place) {
+      // All of the new room counts, because a block may end long before it is full.
+      active.bytes += memory.memoryOf(grown);
+      active.appendedBytes += memory.memoryOf(grown);
+    }
+    this.note(bucket, grown, before);
   }
 
   remove(bucket: BucketId, key: Key): void {
@@ -290,7 +295,7 @@ export class Engine implements StateStore {
     isReverse = false,
   ): Promise<ScanPage> {
     // One more record tells if there are more.
-    const { rows, newer } = this.records(bucket, after, limitRecords + 1, isReverse);
+    const { rows, newer } = this.records(bucket, after, limitRecords + 1, isReverse, limitBytes);
     return scanMerged(rows, newer, limitRecords, limitBytes, isReverse);
   }
 
@@ -322,8 +327,14 @@ export class Engine implements StateStore {
     return digestMerged(bucket, rows, newer, this.counts(bucket).records);
   }
 
-  private records(bucket: BucketId, after = '', limit = Infinity, isReverse = false): Merging {
-    const { isWhole, records } = this.newer(bucket, after, limit, isReverse);
+  private records(
+    bucket: BucketId,
+    after = '',
+    limit = Infinity,
+    isReverse = false,
+    limitBytes = Infinity,
+  ): Merging {
+    const { isWhole, records } = this.newer(bucket, after, limit, isReverse, limitBytes);
     if (isWhole) return { rows: null, newer: records };
     // An iterator reads the engine as of its creation.
     const iterator = this.database.iterator(rangeAfter(bucket, after, isReverse));
@@ -331,10 +342,17 @@ export class Engine implements StateStore {
   }
 
   /** Copies up to `limit` records of a bucket after `after` that the engine may lack. */
-  private newer(bucket: BucketId, after = '', limit = Infinity, isReverse = false): NewerRecords {
+  private newer(
+    bucket: BucketId,
+    after = '',
+    limit = Infinity,
+    isReverse = false,
+    limitBytes = Infinity,
+  ): NewerRecords {
     const layers = [this.draining, this.active];
     const isWhole = this.stored.isVoid(bucket) || layers.some((layer) => layer.isCleared(bucket));
-    return { isWhole, records: recordsOf(layers, this.memory, bucket, after, limit, isReverse) };
+    const records = recordsOf(layers, this.memory, bucket, after, limit, isReverse, limitBytes);
+    return { isWhole, records };
   }
 
   /**

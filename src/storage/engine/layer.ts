@@ -55,7 +55,7 @@ export class Layer {
   readonly buckets = new Map<BucketId, BucketLayer>();
   /** Size of the rows in memory. */
   bytes = 0;
-  /** The part of `bytes` that was appended to rows. */
+  /** The part of `bytes` that rows took to grow by appends. */
   appendedBytes = 0;
 
   /**
@@ -105,6 +105,7 @@ export class Layer {
 /**
  * Copies the records of a bucket after `after` that are in the layers, in key order, up to `limit`
  * of them. Null: the key has no record any more; these do not count. In reverse: see `rangeAfter`.
+ * Ends with the first record that comes after `limitBytes` of keys and values.
  */
 export function recordsOf(
   layers: readonly Layer[],
@@ -113,6 +114,7 @@ export function recordsOf(
   after: Key,
   limit: number,
   isReverse = false,
+  limitBytes = Infinity,
 ): (readonly [Key, StoredRecord | null])[] {
   const lists = layers.flatMap((layer) => layer.ordered(bucket, memory));
   const step = isReverse ? -1 : 1;
@@ -122,6 +124,7 @@ export function recordsOf(
   });
   const records: (readonly [Key, StoredRecord | null])[] = [];
   let count = 0;
+  let bytes = 0;
   let last = after;
   while (count < limit) {
     let from = -1;
@@ -142,7 +145,10 @@ export function recordsOf(
     last = key;
     const record = memory.record(place, key) ?? null;
     records.push([key, record]);
-    if (record !== null) count += 1;
+    if (record === null) continue;
+    if (count > 0 && bytes >= limitBytes) break;
+    count += 1;
+    bytes += key.length + record.value.length;
   }
   return records;
 }

@@ -11,6 +11,7 @@ import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { waitFor } from '../../../src/harness/local-cluster.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
+import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { realFiles } from '../../../src/storage/log/files.js';
 import { noFatal, temporaryDirectory } from '../support.js';
 
@@ -126,4 +127,42 @@ test.each<[string, (path: string, other: string) => Promise<void>]>([
   expect(() => engine.get(BUCKET, block(1).key)).toThrow(DamagedBucket);
   await expect(engine.digest(BUCKET)).rejects.toThrow(DamagedBucket);
   await engine.close();
+});
+
+test('a snapshot keeps no file that was written after it', async () => {
+  const directory = await stored(block(1));
+  const engine = await open(directory);
+  engine.keep(1, [BUCKET]);
+  for (let first = 2; first <= 4; first += 1) {
+    engine.remove(BUCKET, block(first - 1).key);
+    engine.put(BUCKET, block(first));
+    await engine.settled();
+  }
+  await untilFiles(directory, 2);
+  const kept = await engine.scanKept(1, BUCKET, '', 100, 1e9);
+  expect(plain(kept!.records)).toEqual(plain([block(1)]));
+  await engine.close();
+});
+
+test('blocks that end early count with the memory that they take', async () => {
+  const engine = await open(await temporaryDirectory());
+  const value = Buffer.alloc(450);
+  for (let version = 1; version <= 10; version += 1) {
+    engine.append(BUCKET, { key: block(1).key, value, version });
+  }
+  const { overlayBytes } = engine;
+  await engine.close();
+  expect(overlayBytes).toBeGreaterThan(BLOCK_BYTES);
+  expect(overlayBytes).toBeLessThan(1.25 * BLOCK_BYTES);
+});
+
+test('a scan copies only the blocks in memory that its page needs', async () => {
+  const engine = await open(await temporaryDirectory());
+  for (let first = 1; first <= 100; first += 1) engine.put(BUCKET, block(first));
+  const copy = jest.spyOn(RowMemory.prototype, 'record');
+  const { records, more } = await engine.scan(BUCKET, '', 1000, 2 * BLOCK_BYTES);
+  const copies = copy.mock.calls.length;
+  copy.mockRestore();
+  await engine.close();
+  expect([records.length, more, copies]).toEqual([2, true, 3]);
 });
