@@ -165,6 +165,7 @@ export class ChangeFeed {
     }
     if (changes.length === 0) {
       // The next transaction is missing, and searching again would not find it.
+      this.host.guarded(() => this.former.onMissing(space, after + 1));
       this.host.onDamaged(request, operation, this.log.id);
       return;
     }
@@ -250,12 +251,16 @@ interface Recorded {
   readonly changed: readonly ChangedRow[];
 }
 
-/** Yields the transactions after a revision from consecutive blocks of the history. */
+/** Yields the transactions after a revision from blocks of the history, up to the first gap. */
 function* recordsAfter(after: Revision, blocks: readonly NamedRow[]): Generator<Recorded> {
+  let next = after + 1;
   for (const { name, bytes } of blocks) {
     if (!name.startsWith(Row.block)) return;
     const block = firstIn(name);
-    for (const changed of recordsIn(bytes, Math.max(0, after + 1 - block)))
+    if (block > next) return;
+    for (const changed of recordsIn(bytes, next - block)) {
+      next += 1;
       yield { block, changed };
+    }
   }
 }

@@ -31,7 +31,11 @@ export class FormerVersions {
   /** Approximate memory of `known`. */
   private knownBytes = 0;
 
-  constructor(private readonly rows: SpaceRows) {}
+  constructor(
+    private readonly rows: SpaceRows,
+    /** False if rows may be gone because the namespace was deleted, or the role has ended. */
+    private readonly isServed: (space: Space) => boolean = () => true,
+  ) {}
 
   /**
    * Returns the key's version as transaction `revision` left it. Undefined if it did not exist, or
@@ -84,13 +88,20 @@ export class FormerVersions {
     let first = block === 0 ? next : block;
     for (;;) {
       const bytes = this.rows.peekCommitted(space, blockRow(first));
-      if (bytes === null) return names;
-      for (const changes of recordsIn(bytes, next - first)) {
+      if (bytes === null && first === next) return names;
+      // The block of that state may have been trimmed meanwhile.
+      for (const changes of bytes === null ? [] : recordsIn(bytes, next - first)) {
         for (const { name } of changes) names.add(name);
         next += 1;
       }
       first = next;
     }
+  }
+
+  /** Throws DamagedBucket if the history must have a committed transaction that was not found. */
+  onMissing(space: Space, revision: Revision): void {
+    if (!this.isServed(space) || revision <= this.rows.stateOf(space, true).trimmed) return;
+    throw new DamagedBucket(space.bucket, `the history has lost transaction ${revision}`);
   }
 
   /** Frees the transactions that were read. */
@@ -106,6 +117,7 @@ export class FormerVersions {
     if (known !== undefined) return known;
     const bytes = this.rows.peekCommitted(space, blockRow(block));
     const [record = []] = bytes === null ? [] : recordsIn(bytes, revision - block);
+    if (record.length === 0) this.onMissing(space, revision);
     const changes = new Map(record.map((change) => [change.name, copyOf(change)]));
     if (this.knownBytes > KNOWN_BYTES) this.forget();
     this.known.set(id, changes);

@@ -23,6 +23,8 @@ import type { SpaceWriter } from './space-writer.js';
 const LOOK_MS = 1000;
 /** One entry removes no further block when it removes this number of rows, or of bytes. */
 const ENOUGH = { rows: 4096, bytes: 1024 * 1024 } as const;
+/** Entries in one tick while the history is too large, because writes may outrun a single one. */
+const MOST_ENTRIES = 16;
 /** A block is complete when its first transaction has been kept for this part of the time. */
 const PART = 1 / 8;
 
@@ -53,9 +55,16 @@ export class HistoryTrimmer {
     const { now } = this.host;
     for (const space of spaces) {
       if (now < (this.nextMs.get(space.prefix) ?? 0) || this.log.isLocked(space.prefix)) continue;
-      const hasMore = this.trim(space);
+      let hasMore = this.trim(space);
+      for (let left = MOST_ENTRIES - 1; left > 0 && hasMore && this.isTooLarge(space); left -= 1) {
+        hasMore = this.trim(space);
+      }
       this.nextMs.set(space.prefix, hasMore ? now : now + LOOK_MS);
     }
+  }
+
+  private isTooLarge(space: KeptSpace): boolean {
+    return this.spaces.rows.stateOf(space, false).historyBytes > space.historyBytes;
   }
 
   /** Removes the oldest blocks that are not kept. Returns true if there may be more. */

@@ -83,7 +83,10 @@ export class OrderedSpaces implements SpaceWriter {
       bareOf,
       () => log.commitPoint,
     );
-    this.former = new FormerVersions(this.rows);
+    this.former = new FormerVersions(
+      this.rows,
+      ({ prefix }) => log.holdsLease && log.spaces.some((one) => one.prefix === prefix),
+    );
     this.reader = new RangeReader(host, bareOf, this.rows, this.former);
     this.newest = new NewestReader(this.rows, this.reader, host.settings.rangeBytes);
     this.reservations = new Reservations(host, log);

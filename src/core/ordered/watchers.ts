@@ -166,6 +166,8 @@ export class Watchers {
    * behind. `newest`: the last one there is.
    */
   extend(prefix: Key, older: readonly Change[], newest: Revision): void {
+    // After `end`, the next transactions would not be added to these.
+    this.watchedIn(prefix);
     const { changes, bytes } = this.recent.get(prefix) ?? { changes: [], bytes: 0 };
     const next = changes[0]?.revision ?? newest + 1;
     const added = older.filter(({ revision }) => revision < next);

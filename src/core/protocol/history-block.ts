@@ -1,4 +1,5 @@
 import type { BucketId, Key, Version } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
 import type { Revision } from '../common/ordered.js';
 import { isOrdered, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import type { EntryWrite } from './entry.js';
@@ -142,7 +143,10 @@ function isWhole({ value }: TransactionWrite): boolean {
   for (let skipped = 0; skipped < 3; skipped += 1) from.number();
   for (let left = from.number(); left > 0; left -= 1) {
     from.number();
-    from.skipText();
+    const nameBytes = from.number();
+    // The name of a row may have one byte more than its key.
+    if (nameBytes > LIMITS.keyBytes + 1) return false;
+    from.at += nameBytes;
     from.at = from.partEnd();
     from.at = from.partEnd();
     if (!(from.at <= value.length)) return false;

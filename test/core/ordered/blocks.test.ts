@@ -88,3 +88,12 @@ test('a namespace with few writes keeps its history little longer than it should
   expect(oldestMs).toBeGreaterThan(ms);
   expect(oldestMs).toBeLessThan(1.3 * ms);
 });
+
+test('one tick removes several megabytes of a history that is too large', () => {
+  const bytes = 2 ** 20;
+  const cluster = ordered({ ms: 1e12, bytes });
+  const steps = Array.from({ length: 250 }, (_, at) => put(`k${at}`, 'x'.repeat(1000)));
+  for (let at = 0; at < 12; at += 1) cluster.run(1, asked(transaction(steps)));
+  for (let tick = 0; tick < 100 && stateOf(cluster).trimmed === 0; tick += 1) cluster.pass(1);
+  expect(stateOf(cluster).historyBytes).toBeLessThanOrEqual(bytes);
+});

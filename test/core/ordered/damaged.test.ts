@@ -1,9 +1,11 @@
 // Damaged records that only the server itself reads (D7).
 import { expect, test } from '@jest/globals';
 
+import { Code } from '../../../src/core/common/codes.js';
+import { only, type OrderedRequest } from '../../../src/core/common/ordered.js';
 import { blockRow, leaseRow, valueRow } from '../../../src/core/ordered/rows.js';
 import type { Cluster } from '../cluster.js';
-import { ALL, asked, ordered, PREFIX, put, transaction } from './namespace.js';
+import { ALL, answerOf, asked, ordered, PREFIX, put, read, transaction } from './namespace.js';
 
 function damage(cluster: Cluster, row: string): void {
   cluster.node(1).store.damaged.add(PREFIX + row);
@@ -37,5 +39,17 @@ test('a damaged version that a write replaces, and a watch wants, is reported', 
   cluster.submit(1, asked(transaction([put('a', '2')])));
   damage(cluster, valueRow('a', 1));
   expect(() => cluster.settle()).not.toThrow();
+  expect(alarms(cluster)).toEqual(['damaged']);
+});
+
+test.each<[string, OrderedRequest]>([
+  ['read', read(only('a'), 1)],
+  ['watch', { type: 'changes', range: ALL, after: 1, waitMs: 1000, previous: false }],
+])('a %s reports a block that the store has lost, and gives no wrong answer', (_, request) => {
+  const cluster = ordered();
+  // Each large value begins a block.
+  for (const text of 'xyz') cluster.run(1, asked(transaction([put('a', text.repeat(2000))])));
+  cluster.node(1).store.remove(0, PREFIX + blockRow(2));
+  expect(answerOf(cluster, 1, asked(request))?.code).not.toBe(Code.Ok);
   expect(alarms(cluster)).toEqual(['damaged']);
 });

@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 import type { KeyVersion, Revision } from '../../../src/core/common/ordered.js';
 import { FormerVersions } from '../../../src/core/ordered/former-versions.js';
 import { versionAfter } from '../../../src/core/ordered/key-operations.js';
-import { type Former, NO_STATE } from '../../../src/core/ordered/rows.js';
+import { blockRow, type Former, NO_STATE } from '../../../src/core/ordered/rows.js';
 import { SpaceRows } from '../../../src/core/ordered/space-rows.js';
 import { rowsOf } from '../../../src/core/ordered/transaction-writes.js';
 import { applyTransaction, isTransaction } from '../../../src/core/protocol/history-block.js';
@@ -138,4 +138,22 @@ test('a malformed record from another server is refused, and changes nothing', (
   }
   expect(store.buckets.size).toBe(0);
   expect(apply(write.value)).not.toThrow();
+});
+
+test('a record from another server with a name longer than any key is refused (R1)', () => {
+  const { store } = new Model();
+  const versions = ['a', 'b'.repeat(500_000)].map((key) => versionAfter(null, key, toBytes(''), 1));
+  const before = { prefix: PREFIX, state: NO_STATE, formerOf: () => null, leaseOf: () => null };
+  const write = rowsOf(versions, before, 1).find(isTransaction)!;
+  expect(() => applyTransaction(write, 1, 0, store)).toThrow(DamagedBucket);
+  expect(store.buckets.size).toBe(0);
+});
+
+test('changes after a state are found when the block of that state was removed meanwhile', () => {
+  const model = new Model();
+  model.write([['a', '1']]);
+  const state = model.rows.stateOf(SPACE, true);
+  model.write([['b', 'x'.repeat(2000)]]);
+  model.store.remove(0, PREFIX + blockRow(1));
+  expect(Array.from(model.former.changedSince(SPACE, state))).toEqual(['b']);
 });

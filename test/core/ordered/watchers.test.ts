@@ -122,3 +122,15 @@ test('the changes of all namespaces together have one limit of memory', () => {
   // 32 MiB, and each change has a little more than 1 MiB.
   expect(kept).toEqual(spaces.slice(-31));
 });
+
+test('transactions that were being read at the end of all watches leave no gap (W1)', () => {
+  const watchers = new Watchers();
+  watchers.since('p', 0, 1);
+  // The restore of another namespace begins.
+  watchers.end();
+  watchers.extend('p', [changeOf(1)], 1);
+  watchers.onCommitted('p', changeOf(2), () => undefined);
+  watchers.since('p', 0, 2);
+  watchers.onCommitted('p', changeOf(3), () => undefined);
+  expect(watchers.since('p', 0, 3)?.map(({ revision }) => revision)).toEqual([1, 2, 3]);
+});
