@@ -276,7 +276,7 @@ export class Engine implements StateStore {
     } catch (error) {
       throw this.fail(toError(error));
     }
-    if (!isWanted()) return;
+    if (!isWanted() || records.length === 0) return;
     // It may have noted that keys are absent.
     memory.clear(bucket);
     if (counts.records > 0) memory.lacks(bucket);

@@ -174,3 +174,18 @@ test('the rows of one bucket are encoded in several turns of the event loop', as
   expect(written).toEqual([...keys, '']);
   expect(Math.max(...inTurn)).toBeLessThan(300);
 });
+
+test('an empty copy that was given up does not remove later writes', async () => {
+  const ports = { onFatal: noFatal };
+  const engine = await Engine.open(await temporaryDirectory(), DEFAULT_ENGINE_SETTINGS, ports);
+  const record = { key: 'a', value: bytes('value'), version: 1 };
+  engine.put(0, record);
+  const copy = engine.ingest(0, [], true);
+  await new Promise(setImmediate);
+  // The bucket has no records, so a server gives up the copy without clearing it.
+  engine.put(0, record);
+  await copy;
+  const found = engine.get(0, 'a');
+  await engine.close();
+  expect(plain(found)).toBe(plain(record));
+});
