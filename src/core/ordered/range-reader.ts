@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { KeyRange, KeyVersion, Revision } from '../common/ordered.js';
+import { type KeyRange, type KeyVersion, onlyKeyOf, type Revision } from '../common/ordered.js';
 import type { NeededRange, Present } from './evaluate.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { justAfter } from '../protocol/scan-pages.js';
@@ -184,7 +184,10 @@ export class RangeReader {
     this.page(space, from, onPresent, limit, isReverse);
   }
 
-  /** Reads ranges as of a revision, if they have at most 3 MiB. */
+  /**
+   * Reads ranges as of a revision, if they have at most 3 MiB. If all are single keys, they are
+   * read at once, which throws DamagedBucket: a scan for each would let retries overload a server.
+   */
   readAll(
     space: Space,
     ranges: readonly NeededRange[],
@@ -192,6 +195,7 @@ export class RangeReader {
     done: (read: ReadRanges) => void,
   ): void {
     const found = new Map<string, KeyVersion[]>();
+    const areKeys = ranges.every((range) => onlyKeyOf(range) !== null);
     let bytes = 0;
     const next = (at: number): void => {
       const range = ranges[at];
@@ -212,11 +216,16 @@ export class RangeReader {
         bytes += needed.key.length + (needed.value?.length ?? 0);
         return bytes <= LIMITS.getrBytes;
       };
-      this.read(space, range, revision, visit, (isWhole) => {
+      const onRead = (isWhole: boolean): void => {
         if (!isWhole) done({ type: 'damaged' });
         else if (bytes > LIMITS.getrBytes) done({ type: 'tooLarge' });
         else next(at + 1);
-      });
+      };
+      if (areKeys) {
+        const version = this.former.at(space, range.start, revision);
+        if (version !== undefined) visit(version);
+        onRead(true);
+      } else this.read(space, range, revision, visit, onRead);
     };
     next(0);
   }

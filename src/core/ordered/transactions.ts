@@ -100,6 +100,7 @@ export class Transactions {
     transaction: Transaction,
     { previous: revision, committed: hasChanged }: DedupResult,
   ): void {
+    if (this.log.unleased(request, operation)) return;
     const base = hasChanged ? revision - 1 : revision;
     this.reader.readAll(space, rangesOf(transaction), base, (read) => {
       if (read.type === 'damaged') {

@@ -1,5 +1,5 @@
 // The history of an ordered namespace in blocks: what they keep, and what they cost.
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { only, type Step } from '../../../src/core/common/ordered.js';
@@ -96,4 +96,18 @@ test('one tick removes several megabytes of a history that is too large', () => 
   for (let at = 0; at < 12; at += 1) cluster.run(1, asked(transaction(steps)));
   for (let tick = 0; tick < 100 && stateOf(cluster).trimmed === 0; tick += 1) cluster.pass(1);
   expect(stateOf(cluster).historyBytes).toBeLessThanOrEqual(bytes);
+});
+
+test('a retry of a transaction with single keys needs no scan', () => {
+  const cluster = ordered();
+  cluster.run(1, asked(transaction([put('a', '1')])));
+  const operation = asked(transaction([put('a', '2'), put('b', '2')]));
+  cluster.run(1, operation);
+  const page = jest.spyOn(cluster.node(1).store, 'page');
+  const { results = [] } = cluster.run(1, operation)?.ordered ?? {};
+  expect(results.map(({ versions }) => versions.map(({ modified }) => modified))).toEqual([
+    [1],
+    [],
+  ]);
+  expect(page).not.toHaveBeenCalled();
 });
