@@ -18,7 +18,7 @@ import {
 } from './open.js';
 import { BUCKETS, recordBytes, recordKey, rangeAfter, recordVersion } from './rows.js';
 import { digestMerged, type Merging, rowsOf, scanMerged, type ScanPage } from './scan.js';
-import { Layer, recordsOf } from './layer.js';
+import { Layer, type PageOfRecords, recordsOf } from './layer.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { Counts, NO_COUNTS, StoredRows } from './stored-rows.js';
@@ -327,32 +327,20 @@ export class Engine implements StateStore {
     return digestMerged(bucket, rows, newer, this.counts(bucket).records);
   }
 
-  private records(
-    bucket: BucketId,
-    after = '',
-    limit = Infinity,
-    isReverse = false,
-    limitBytes = Infinity,
-  ): Merging {
-    const { isWhole, records } = this.newer(bucket, after, limit, isReverse, limitBytes);
+  private records(bucket: BucketId, ...page: PageOfRecords): Merging {
+    const [after = '', , isReverse = false] = page;
+    const { isWhole, records } = this.newer(bucket, ...page);
     if (isWhole) return { rows: null, newer: records };
     // An iterator reads the engine as of its creation.
     const iterator = this.database.iterator(rangeAfter(bucket, after, isReverse));
     return { rows: rowsOf(iterator, this.blocks, this.blocks.hold()), newer: records };
   }
 
-  /** Copies up to `limit` records of a bucket after `after` that the engine may lack. */
-  private newer(
-    bucket: BucketId,
-    after = '',
-    limit = Infinity,
-    isReverse = false,
-    limitBytes = Infinity,
-  ): NewerRecords {
+  /** Copies the records of a page that the engine may lack. */
+  private newer(bucket: BucketId, ...page: PageOfRecords): NewerRecords {
     const layers = [this.draining, this.active];
     const isWhole = this.stored.isVoid(bucket) || layers.some((layer) => layer.isCleared(bucket));
-    const records = recordsOf(layers, this.memory, bucket, after, limit, isReverse, limitBytes);
-    return { isWhole, records };
+    return { isWhole, records: recordsOf(layers, this.memory, bucket, ...page) };
   }
 
   /**

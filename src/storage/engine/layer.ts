@@ -102,6 +102,9 @@ export class Layer {
   }
 }
 
+/** Selects records of a bucket; all by default. */
+export type PageOfRecords = [after?: Key, limit?: number, isReverse?: boolean, limitBytes?: number];
+
 /**
  * Copies the records of a bucket after `after` that are in the layers, in key order, up to `limit`
  * of them. Null: the key has no record any more; these do not count. In reverse: see `rangeAfter`.
@@ -111,10 +114,7 @@ export function recordsOf(
   layers: readonly Layer[],
   memory: RowMemory,
   bucket: BucketId,
-  after: Key,
-  limit: number,
-  isReverse = false,
-  limitBytes = Infinity,
+  ...[after = '', limit = Infinity, isReverse = false, limitBytes = Infinity]: PageOfRecords
 ): (readonly [Key, StoredRecord | null])[] {
   const lists = layers.flatMap((layer) => layer.ordered(bucket, memory));
   const step = isReverse ? -1 : 1;
