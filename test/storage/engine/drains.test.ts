@@ -180,6 +180,7 @@ test('an empty copy that was given up does not remove later writes', async () =>
   const engine = await Engine.open(await temporaryDirectory(), DEFAULT_ENGINE_SETTINGS, ports);
   const record = { key: 'a', value: bytes('value'), version: 1 };
   engine.put(0, record);
+  await engine.settled();
   const copy = engine.ingest(0, [], true);
   await new Promise(setImmediate);
   // The bucket has no records, so a server gives up the copy without clearing it.
