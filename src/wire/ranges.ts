@@ -230,7 +230,7 @@ const OPERATIONS = {
     clientSequence: NUMBER,
     writes: WRITES_UNDER_LOCK,
     bucket: BUCKET,
-    limit: whole(0, LIMITS.scanRecords),
+    limit: whole(0, LIMITS.longScanRecords),
     bucketEpoch: EPOCH,
     // More than a minute counts as a minute.
     timeoutMs: SMALL,

@@ -3,8 +3,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Code } from '../../core/common/codes.js';
 import type { BucketId, Key, LogId } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { OperationKind, type RecordRead } from '../../core/common/operation.js';
-import { justBefore } from '../../core/protocol/scan-pages.js';
+import { OperationKind, type RecordRead, sizeOf } from '../../core/common/operation.js';
+import { justBefore, SCAN_BYTES } from '../../core/protocol/scan-pages.js';
 import { logOf } from '../../core/view/log-layout.js';
 import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';
 import { KvsError } from '../../transport/kvs-error.js';
@@ -26,6 +26,8 @@ interface Stream {
   /** Received records, the next one last. */
   records: RecordRead[];
   server: string;
+  /** Most records of the next page. */
+  pageRecords: number;
 }
 
 /**
@@ -66,7 +68,14 @@ export class HashedPages implements Pages<ExportedRecord> {
     const view = await reads.view();
     const logs = new Map(buckets.map((bucket) => [logOf(bucket, view), bucket]));
     const after = keyIn(reads.namespace, this.firstAfter());
-    return Array.from(logs, ([log, bucket]) => ({ log, bucket, after, records: [], server: '' }));
+    return Array.from(logs, ([log, bucket]) => ({
+      log,
+      bucket,
+      after,
+      records: [],
+      server: '',
+      pageRecords: LIMITS.scanRecords,
+    }));
   }
 
   /** Returns a key shortly before the range in the order of the scan; '' is before all keys. */
@@ -83,7 +92,7 @@ export class HashedPages implements Pages<ExportedRecord> {
     const { start, end } = storedRange(keyIn(reads.namespace, ''), range);
     // Of several logs, some have more of the next records than others.
     const share = Math.min(left, Math.ceil((2 * left) / streamCount));
-    const limit = Math.min(LIMITS.scanRecords, Math.max(LEAST_PAGE, share));
+    const limit = Math.min(stream.pageRecords, Math.max(LEAST_PAGE, share));
     const prefix = keyIn(reads.namespace, this.prefix);
     const parts = { bucket: stream.bucket, limit, prefix, isReverse, keysOnly };
     while (stream.records.length === 0 && stream.after !== null) {
@@ -95,6 +104,7 @@ export class HashedPages implements Pages<ExportedRecord> {
       stream.after = result.more && !isBeyond ? (last ?? stream.after) : null;
       stream.records = result.records.filter(({ key }) => key >= start && key < end).toReversed();
       stream.server = reads.addressOf(result);
+      stream.pageRecords = pageRecordsAfter(result.records);
     }
     return true;
   }
@@ -130,4 +140,10 @@ function nearestOf(streams: readonly Stream[], isReverse: boolean): Stream | und
     }
   }
   return nearest;
+}
+
+/** Small records get longer pages, because each page may cost a read of every bucket. */
+function pageRecordsAfter(records: readonly RecordRead[]): number {
+  const fitting = Math.floor((SCAN_BYTES * records.length) / Math.max(1, sizeOf(records)));
+  return Math.min(LIMITS.longScanRecords, Math.max(LIMITS.scanRecords, fitting));
 }

@@ -13,6 +13,8 @@ export const LIMITS = {
   getrKeys: 256,
   getrBytes: 3 * 1024 * 1024,
   scanRecords: 1024,
+  /** Records in the later pages of a long scan of hashed keys. */
+  longScanRecords: 4096,
   /** Keys that a transaction of an ordered namespace may change, and that a lease may hold. */
   orderedKeys: 10_000,
   /** Leases that one request renews. */

@@ -5,7 +5,7 @@ import type { ServerContext } from './server-context.js';
 
 /** Records that are read of each bucket beyond its share, because keys are not spread evenly. */
 const SPARE_RECORDS = 4;
-const LEAST_BUCKET_BYTES = 64 * 1024;
+const LEAST_BUCKET_BYTES = 16 * 1024;
 const BUCKETS_AT_ONCE = 4;
 
 export type Scanned = Extract<Completion, { type: 'scanned' | 'damaged' }>;
