@@ -53,7 +53,33 @@ test('the cursor is after the last record that was yielded, and null at the end'
   expect(rest.cursor).toBeNull();
 });
 
+test('toArray returns the records that are left, up to the limit', async () => {
+  const { client } = scanning(KEYS);
+  const scan = client.scan({ limit: 10 });
+  await scan.next();
+  expect((await scan.toArray()).map(({ key }) => key.toString())).toEqual(KEYS.slice(1, 10));
+  expect(await scan.toArray()).toEqual([]);
+  expect(await keysOf(client.scan({ cursor: scan.cursor! }))).toEqual(KEYS.slice(10));
+});
+
+test('the cursor skips no record that a failed toArray did not return', async () => {
+  const { client, views } = scanning(KEYS, grouped(2, [0, 1]), 1);
+  const scan = client.scan();
+  await scan.next();
+  views.servers = grouped(1, [0], [1]);
+  await expect(scan.toArray()).rejects.toMatchObject({ code: 'UNAVAILABLE' });
+  views.servers = views.client;
+  expect(await keysOf(client.scan({ cursor: scan.cursor! }))).toEqual(KEYS.slice(1));
+});
+
+test('a long scan asks for larger pages after its first one', async () => {
+  const { client, requests } = scanning(KEYS);
+  await client.scan().toArray();
+  expect(requests.slice(0, 3).map(({ limit }) => limit)).toEqual([1024, 4096, 4096]);
+});
+
 test.each([
+  [{ cursor: 'r.A.0', reverse: true, end: 'c' }, 'not one that a scan returned'],
   [{ at: 3 }, 'needs an ordered namespace'],
   [{ cursor: 'YQ' }, 'not one that a scan returned'],
   [{ cursor: 'r.YQ.0' }, 'other direction'],

@@ -56,9 +56,17 @@ export class Paged<T extends { readonly key: Buffer }> implements Scan<T> {
 
   async toArray(): Promise<T[]> {
     const all: T[] = [];
-    for (let first = await this.next(); first.done !== true; first = await this.next()) {
-      all.push(first.value);
-      for (; this.at < this.page.length; this.at += 1) all.push(this.page[this.at]!);
+    const { page, at } = this;
+    try {
+      for (let first = await this.next(); first.done !== true; first = await this.next()) {
+        all.push(first.value);
+        for (; this.at < this.page.length; this.at += 1) all.push(this.page[this.at]!);
+      }
+    } catch (error) {
+      // The caller gets none of the elements, so the cursor must not pass them.
+      this.page = page;
+      this.at = at;
+      throw error;
     }
     return all;
   }

@@ -5,7 +5,7 @@ import { KvsError } from '../../transport/kvs-error.js';
 import type { ReadRangeOptions } from '../ordered/ordered-types.js';
 
 /** Forward or reverse, the last key in base64url, and the revision, which is 0 for hashed keys. */
-export const CURSOR = /^([fr])\.([\w-]+)\.(\d{1,15})$/;
+export const CURSOR = /^([fr])\.([\w-]{2,})\.(\d{1,15})$/;
 
 /** What a scan still has to read, in a namespace of any kind. */
 export class ScanPosition {
