@@ -61,7 +61,7 @@ export class Commits {
     }
     serving.endWhatIsDue(asked.map(({ key }) => key));
     const ordered = serving.unmetOrdered(asked);
-    if (ordered?.code === Code.TooLarge) {
+    if (ordered !== null && ordered.code !== Code.ConditionNotMet) {
       this.host.refuse(request, state.id, ordered.code, ordered.detail);
       return;
     }

@@ -74,7 +74,7 @@ export class OutsideWrites {
         isOrdered(key) &&
         this.ports.isClosed({ bucket: bucketOf(key), prefix: placedPart(key) })
       ) {
-        return { code: Code.ConditionNotMet, detail: BEING_RESTORED, sequence: 0 };
+        return { code: Code.Unavailable, detail: BEING_RESTORED, sequence: 0 };
       }
     }
     return this.unmetLease(writes, bucketOf);

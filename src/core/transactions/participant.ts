@@ -284,11 +284,13 @@ export class Participant {
     const excess = this.serving.replaced.excessOf(message.writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
     this.serving.endWhatIsDue(message.writes.map(({ key }) => key));
+    const unmet = this.serving.unmetOrdered(message.writes);
+    // The abort is logged, so the client must retry with a new request, as after a conflict.
+    if (unmet?.code === Code.Unavailable) return { code: Code.Conflict, detail: unmet.detail };
     for (const write of message.writes) {
       const objection = this.objectionTo(write);
       if (objection !== null) return objection;
     }
-    const unmet = this.serving.unmetOrdered(message.writes);
     return unmet === null ? null : this.whenCertain(unmet);
   }
 

@@ -99,6 +99,17 @@ describe.each(['here', 'home', 'far'] as const)('a lease of a namespace that is 
     expect(space.changes()).toEqual([['a 7', 'b 7'], ['a 7'], ['a 0', 'b 0']]);
   });
 
+  test('is not reported as ended while the namespace is being restored', () => {
+    const space = spaceIn(place);
+    const leases = [{ lease: LEASE, ttlMs: 60_000 }];
+    const part = { type: 'restore', backup: 1, oldest: 0, keys: [], changes: [] } as const;
+    const code = () => space.after(300, space.cluster.submit(1, space.leased('a')))?.code;
+    space.ask({ ...part, leases, isLast: false });
+    expect(code()).toBe(place === 'here' ? Code.Unavailable : Code.Conflict);
+    space.ask({ ...part, leases: [], isLast: true });
+    expect(code()).toBe(Code.Ok);
+  });
+
   test('refuses keys once it has ended, or was never granted', () => {
     const space = spaceIn(place);
     const { cluster } = space;
