@@ -212,6 +212,7 @@ export class Lease {
     private readonly endAtServer: () => Promise<void>,
     /** Newest transaction when the lease was granted; 0: unknown. */
     readonly granted: Revision = 0,
+    private readonly stopRenewals: () => void = () => undefined,
   ) {}
 
   get id(): LeaseId {
@@ -235,11 +236,12 @@ export class Lease {
   /** Stops the renewals. The lease ends after its time to live, unless a process resumes it. */
   abandon(): void {
     this.time.end();
+    this.stopRenewals();
   }
 
   /** Ends the lease now. Its keys are deleted when this resolves. */
   async revoke(): Promise<void> {
-    this.time.end();
+    this.abandon();
     try {
       await this.endAtServer();
     } catch (error) {

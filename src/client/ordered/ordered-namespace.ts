@@ -245,6 +245,7 @@ export class OrderedNamespace extends Locks {
   ): AsyncGenerator<ResumableChange> {
     check('selection', selection, WATCH_SELECTION);
     check('options', options, WATCH_OPTIONS);
+    if (selection.key?.length === 0) throw KvsError.ofCode(Code.Invalid, 'the key is empty');
     const { tokens } = this;
     const { from, signal, snapshot = false, previous = false, progressMs = 0 } = options;
     const range = rangeOf(selection);
@@ -355,7 +356,7 @@ export class OrderedNamespace extends Locks {
     lease: LeaseId,
     lock: Lock,
   ): Promise<WrittenKey> {
-    const before = value === null ? await this.get(key) : null;
+    const before = value === null ? await this.get(Buffer.from(key, 'latin1')) : null;
     try {
       await this.writeUnder(key, value, lease, lock);
     } catch (error) {
@@ -396,10 +397,9 @@ export class OrderedNamespace extends Locks {
     const time = new LeaseTime(id, ttlMs, sent);
     PROCESS_RENEWALS.add(this.renewer, time);
     const end = async (): Promise<void> => {
-      PROCESS_RENEWALS.remove(this.renewer, time);
       await this.ask({ type: 'revoke', lease: id });
     };
-    return new Lease(time, end, granted);
+    return new Lease(time, end, granted, () => PROCESS_RENEWALS.remove(this.renewer, time));
   }
 
   private read(

@@ -142,7 +142,7 @@ function orderedObjection({
   if (conditions.length + success.length + failure.length > LIMITS.setrWrites) {
     return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions and steps`);
   }
-  return stepsObjection(success) ?? stepsObjection(failure);
+  return stepsObjection(key, success) ?? stepsObjection(key, failure);
 }
 
 /** Returns the kind of the operation that carries the request. */
@@ -158,11 +158,14 @@ export function changesNamespace(ordered: OrderedRequest): boolean {
   return [...ordered.success, ...ordered.failure].some(({ type }) => type !== 'read');
 }
 
-function stepsObjection(steps: readonly Step[]): { code: Code; detail: string } | null {
+function stepsObjection(
+  space: string,
+  steps: readonly Step[],
+): { code: Code; detail: string } | null {
   const puts = writesIn(steps);
   const keys = new Set<string>();
   for (const { key, value } of puts) {
-    const problem = keyObjection(key) ?? valueObjection(value);
+    const problem = keyObjection(space + key) ?? valueObjection(value);
     if (problem !== null) return problem;
     if (keys.has(key)) return invalid('a key is written twice in the transaction');
     keys.add(key);

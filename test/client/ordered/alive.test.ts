@@ -9,15 +9,18 @@ function timers(): number {
   return process.getActiveResourcesInfo().filter((one) => one === 'Timeout').length;
 }
 
-test('a lease keeps the process running until its end is told', async () => {
-  const ask = () => Promise.resolve({ ...answerAt(1), hasMore: false });
-  const space = new OrderedNamespace(ask, () => new Promise(() => undefined), 5000);
-  const before = timers();
-  const lease = await space.lease(60_000);
-  expect(timers()).toBe(before + 1);
-  await lease.revoke();
-  expect(timers()).toBe(before);
-});
+test.each(['revoke', 'abandon'] as const)(
+  'a lease keeps the process running until %s',
+  async (end) => {
+    const ask = () => Promise.resolve({ ...answerAt(1), hasMore: false });
+    const space = new OrderedNamespace(ask, () => new Promise(() => undefined), 5000);
+    const before = timers();
+    const lease = await space.lease(60_000);
+    expect(timers()).toBe(before + 1);
+    await lease[end]();
+    expect(timers()).toBe(before);
+  },
+);
 
 test('all clients share one timer, which keeps the process running until the last is closed', async () => {
   const ask = () => Promise.resolve({ ...answerAt(1), hasMore: false });

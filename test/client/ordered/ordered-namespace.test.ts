@@ -1,7 +1,9 @@
 // Watches of ordered namespaces: how they end, go on after failures, and begin with a snapshot.
 import { expect, test } from '@jest/globals';
 
+import { Lock } from '../../../src/client/ordered/lock.js';
 import {
+  type AskKey,
   type AskOrdered,
   OrderedNamespace,
 } from '../../../src/client/ordered/ordered-namespace.js';
@@ -156,4 +158,21 @@ test.each([
     if (seen.push(changes.map(({ key }) => key).join() + token) > first.length) break;
   }
   expect(seen).toEqual([...first, 'c:0:10']);
+});
+
+test('a watch of the empty key is refused, as in hashed namespaces', async () => {
+  const { space } = answering(changed(1, 'a'));
+  const next = space.watch({ key: '' }, { after: 0 }).next();
+  await expect(next).rejects.toMatchObject({ code: 'INVALID' });
+});
+
+test('a delete under the lock of another namespace reads the key that it deletes', async () => {
+  const read: string[] = [];
+  const askKey: AskKey = (_, key) => {
+    read.push(key);
+    return Promise.resolve(null as never);
+  };
+  const under = Object.assign(Object.create(Lock.prototype) as Lock, { namespace: 'locks' });
+  await new OrderedNamespace(() => Promise.reject(away), askKey, 5000).delete('ä', { under });
+  expect(read).toEqual(['\xc3\xa4']);
 });

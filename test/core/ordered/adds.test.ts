@@ -2,6 +2,7 @@
 import { expect, test } from '@jest/globals';
 
 import { toText } from '../../../src/checkers/history.js';
+import { Code } from '../../../src/core/common/codes.js';
 import type { Operation } from '../../../src/core/common/operation.js';
 import type { Cluster } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
@@ -77,4 +78,11 @@ test('new counters end expired ones, so that these do not pile up between ticks'
   expect(count()).toBeGreaterThan(100);
   for (let lease = 401; lease <= 410; lease += 1) cluster.run(1, add(lease, `k${lease}`));
   expect(count()).toBe(10);
+});
+
+test('a key that begins with ff ff has the limits of any other key', () => {
+  const cluster = ordered();
+  const keys = [4, 4096, 4097].map((length) => '\xff'.repeat(length));
+  const codes = keys.map((key) => cluster.run(1, add(1, key))?.code);
+  expect(codes).toEqual([Code.Ok, Code.Ok, Code.TooLarge]);
 });
