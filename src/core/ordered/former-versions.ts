@@ -17,6 +17,8 @@ import { type SpaceRows, versionFrom } from './space-rows.js';
 const KNOWN_BYTES = 16 * 1024 * 1024;
 /** Approximate memory of a change beside its name and its rows. */
 const CHANGE_BYTES = 300;
+/** Transactions stay in memory for this number of ticks after the last search. */
+const KEPT_TICKS = 20;
 
 /**
  * Finds former versions of keys in the history. Each version names the transaction that made it,
@@ -30,6 +32,7 @@ export class FormerVersions {
   private readonly known = new Map<string, ReadonlyMap<string, ChangedRow>>();
   /** Approximate memory of `known`. */
   private knownBytes = 0;
+  private idleTicks = 0;
 
   constructor(private readonly rows: SpaceRows) {}
 
@@ -93,6 +96,12 @@ export class FormerVersions {
     }
   }
 
+  /** Keeps the transactions between searches, because decoding one may take longer than a tick. */
+  tick(): void {
+    this.idleTicks += 1;
+    if (this.idleTicks === KEPT_TICKS) this.forget();
+  }
+
   /** Frees the transactions that were read. */
   forget(): void {
     this.known.clear();
@@ -101,6 +110,7 @@ export class FormerVersions {
 
   /** Returns what a transaction changed; nothing if it is not in the history any more. */
   private changesOf(space: Space, { revision, block }: Place): ReadonlyMap<string, ChangedRow> {
+    this.idleTicks = 0;
     const id = `${space.prefix}${revision}`;
     const known = this.known.get(id);
     if (known !== undefined) return known;

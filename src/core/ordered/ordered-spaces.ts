@@ -215,7 +215,7 @@ export class OrderedSpaces implements SpaceWriter {
   tick(): void {
     this.feed.tick();
     this.rows.tick();
-    this.former.forget();
+    this.former.tick();
     if (!this.log.mayAct) return;
     this.host.guarded(() => this.leases.tick(this.open));
     this.host.guarded(() => this.history.tick(this.open));

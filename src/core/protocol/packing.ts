@@ -146,7 +146,8 @@ export class Unpacker {
   text(): string {
     const length = this.number();
     this.at += length;
-    return String.fromCharCode(...this.bytes.subarray(this.at - length, this.at));
+    // Spreading the bytes would iterate over them, which is several times slower.
+    return Reflect.apply(String.fromCharCode, null, this.bytes.subarray(this.at - length, this.at));
   }
 
   skipText(): void {

@@ -1,6 +1,7 @@
 // What is removed from ordered namespaces, and how fast.
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
+import { Unpacker } from '../../../src/core/protocol/packing.js';
 import { Code } from '../../../src/core/common/codes.js';
 import type { Cluster } from '../cluster.js';
 import {
@@ -100,4 +101,19 @@ test.each([500, 5000])('a history of values of %i bytes keeps to its size', (val
   const { compacted } = stateOf(cluster);
   expect(keysOf(cluster.run(1, asked(read(ALL, compacted))))).toEqual(['a', 'first']);
   expect(cluster.run(1, asked(read(ALL, compacted - 1)))?.code).toBe(Code.Compacted);
+});
+
+test('reads that follow each other decode a former transaction once, until they pause', () => {
+  const cluster = ordered();
+  for (const value of ['1', '2']) cluster.run(1, asked(transaction([put('a', value)])));
+  const decoded = jest.spyOn(Unpacker.prototype, 'text');
+  const counts = [50, 50, 2000, 0].map((pauseMs) => {
+    decoded.mockClear();
+    cluster.run(1, asked(read({ start: 'a', end: 'a\0' }, 1)));
+    const { length } = decoded.mock.calls;
+    cluster.pass(pauseMs);
+    return length;
+  });
+  decoded.mockRestore();
+  expect(counts).toEqual([1, 0, 0, 1]);
 });
