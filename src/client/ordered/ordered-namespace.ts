@@ -243,6 +243,7 @@ export class OrderedNamespace extends Locks {
   ): AsyncGenerator<ResumableChange> {
     check('selection', selection, WATCH_SELECTION);
     check('options', options, WATCH_OPTIONS);
+    if (selection.key?.length === 0) throw KvsError.ofCode(Code.Invalid, 'the key is empty');
     const { tokens } = this;
     const { from, signal, snapshot = false, previous = false, progressMs = 0 } = options;
     const range = rangeOf(selection);
@@ -408,10 +409,9 @@ export class OrderedNamespace extends Locks {
     const time = new LeaseTime(id, ttlMs, sent);
     PROCESS_RENEWALS.add(this.renewer, time);
     const end = async (): Promise<void> => {
-      PROCESS_RENEWALS.remove(this.renewer, time);
       await this.ask({ type: 'revoke', lease: id });
     };
-    return new Lease(time, end, granted);
+    return new Lease(time, end, granted, () => PROCESS_RENEWALS.remove(this.renewer, time));
   }
 
   private read(
