@@ -347,7 +347,8 @@ export class Serving {
 
   private write(request: number, operation: Operation): void {
     if (!this.admits(request, operation)) return;
-    if (isNamed(operation.key)) this.endWhatIsDue([operation.key]);
+    // A set without a condition replaces a damaged record, too. Other writes read it again.
+    if (isNamed(operation.key)) this.host.guarded(() => this.endWhatIsDue([operation.key]));
     const deletes = operation.kind === OperationKind.Delete;
     const isBlind = !deletes && operation.condition === ConditionKind.None;
     const current = isBlind ? UNKNOWN : this.current(operation.key);

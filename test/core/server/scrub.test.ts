@@ -2,6 +2,8 @@ import { describe, expect, test } from '@jest/globals';
 
 import { DigestReport, Heartbeat } from '../../../src/core/protocol/messages.js';
 import { Code } from '../../../src/core/common/codes.js';
+import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import { Cluster, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 
@@ -78,6 +80,19 @@ describe('a damaged record', () => {
     expect(lastBeat(cluster, 1)?.damaged).toEqual([]);
     expect(cluster.node(1).store.buckets.get(0)?.size).toBe(3);
     expect(cluster.node(1).alarms.map(({ kind }) => kind)).toEqual(['damaged', 'mending']);
+  });
+
+  test('of which there is no other copy is replaced by a set, also in a namespace', () => {
+    const cluster = new Cluster([1]);
+    const settings = { mode: Mode.Strong, ttlMs: 0, replicas: 0, pool: 0, deleted: false };
+    const namespaces = new Map([[1, { number: 1, name: 'named', ...settings }]]);
+    cluster.adopt({ ...viewOf(1, rowOf(1, [1]), [1]), namespaces });
+    cluster.pass(200);
+    const key = keyIn(1, 'a');
+    const set = () => Object.assign(cluster.set(key, 'value'), { context: NO_CONTEXT });
+    cluster.run(1, set());
+    cluster.node(1).store.damaged.add(key);
+    expect(cluster.run(1, set())?.code).toBe(Code.Ok);
   });
 
   test('of which there is no other copy is refused, and the others are served (D6)', () => {
