@@ -154,7 +154,7 @@ export function resultToWire(result: Result, id: number): wire.OperationResult {
     records: result.records.map(recordToWire),
     more: result.more,
     participants: result.participants,
-    ...(result.lineage ?? { created: 0, writes: 0, lease: 0 }),
+    ...lineageOf(result.lineage ?? { created: 0, writes: 0, lease: 0 }),
     ...(result.context === null ? {} : { context: contextToWire(result.context) }),
     ...(result.ordered === null ? {} : { ordered: answerToWire(result.ordered) }),
   };
@@ -181,6 +181,6 @@ export function resultFromWire(result: wire.OperationResult): Result {
   );
 }
 
-function lineageOf({ created, writes, lease }: wire.OperationResult): Lineage {
+function lineageOf({ created, writes, lease }: Lineage): Lineage {
   return { created, writes, lease };
 }

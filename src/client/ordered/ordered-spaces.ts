@@ -85,7 +85,8 @@ export class OrderedSpaces {
       const { revision, succeeded, results, changes, leases, buckets } = answer ?? answerAt(0);
       return { revision, succeeded, results, changes, leases, buckets, hasMore };
     };
-    const askKey: AskKey = (kind, key, ...more) => this.asks.askKey(kind, prefix + key, ...more);
+    const askKey: AskKey = (kind, key, value, read) =>
+      this.asks.askKey(kind, prefix + key, value, read);
     const writeUnder: WriteUnder = async (writes, under) => {
       const stored = writes.map((write) => ({ ...write, key: prefix + write.key }));
       if (stored.length > 0) return this.asks.writeUnder(stored, under);

@@ -40,7 +40,7 @@ export class KeyOperations {
       return;
     }
     const { epoch } = this.host.view;
-    const { value, modified, created, writes, lease } = version;
+    const { value, modified } = version;
     const result = new Result(
       Ok,
       true,
@@ -56,7 +56,7 @@ export class KeyOperations {
       0,
       null,
       null,
-      { created, writes, lease },
+      version,
     );
     this.host.answer(request, result);
   }

@@ -22,7 +22,7 @@ import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../protocol/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { isOrdered, SPACE_BYTES } from '../view/namespace.js';
+import { isOrdered, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import { ChangeFeed } from './change-feed.js';
 import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
@@ -377,5 +377,5 @@ function passesRestore(ordered: OrderedRequest | null): boolean {
 }
 
 function spaceOf({ key }: Operation, bucket: number): Space {
-  return { bucket, prefix: key.slice(0, SPACE_BYTES) };
+  return { bucket, prefix: placedPart(key) };
 }

@@ -255,10 +255,10 @@ export function packVersion(into: Packer, version: KeyVersion, ancestry: Ancestr
 
 /**
  * Returns a version from the row of its key. The value is a part of `bytes`, or `APART`. A deletion
- * has no value.
+ * has no value. `at`: where the row begins in `bytes`.
  */
-export function unpackVersion(key: Key, bytes: Uint8Array): KeyVersion {
-  const from = new Unpacker(bytes);
+export function unpackVersion(key: Key, bytes: Uint8Array, at = 0): KeyVersion {
+  const from = new Unpacker(bytes, at);
   const modified = from.number();
   const created = from.number();
   const writes = from.number();

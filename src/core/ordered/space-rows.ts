@@ -133,6 +133,12 @@ export class SpaceRows {
 
   /** Like `versionOf`, but the value is only valid until the next write. */
   peek(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
+    if (isCommitted) {
+      // The way of every get, with as few objects as possible.
+      const record = this.store().peek(space.bucket, storedKey(space.prefix, newestRow(key)));
+      const version = record && unpackVersion(key, record.value, STAMP_BYTES);
+      if (version?.value !== APART) return version;
+    }
     const rowOf = (name: string): Uint8Array | null => this.peekAt(space, name, isCommitted);
     return versionFrom(key, rowOf(newestRow(key)), rowOf);
   }

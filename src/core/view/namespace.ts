@@ -52,9 +52,14 @@ export function isOrdered(key: Key): boolean {
   return isNamed(key) && key.charCodeAt(2) >= 0x80;
 }
 
+/** Prefixes of ordered namespaces by number, because V8 hashes and compares each new string. */
+const prefixes: Key[] = [];
+
 /** The part of a key that decides its bucket. */
 export function placedPart(key: Key): Key {
-  return isOrdered(key) ? key.slice(0, SPACE_BYTES) : key;
+  if (key.length < SPACE_BYTES || !isOrdered(key)) return key;
+  const number = key.charCodeAt(2) * 256 + key.charCodeAt(3);
+  return (prefixes[number - FIRST_ORDERED] ??= key.slice(0, SPACE_BYTES));
 }
 
 /** The key as it is stored and hashed: two reserved bytes, the number, then the user's key. */

@@ -12,7 +12,15 @@ import {
   OperationKind,
   sizeOf,
 } from '../common/operation.js';
-import { isNamed, isOrdered, placedPart, plainKey, SPACE_BYTES } from './namespace.js';
+import {
+  FIRST_ORDERED,
+  isNamed,
+  isOrdered,
+  keyIn,
+  placedPart,
+  plainKey,
+  SPACE_BYTES,
+} from './namespace.js';
 import {
   type KeyVersion,
   type OrderedRequest,
@@ -154,7 +162,9 @@ export function transactionObjection({
   if (conditions.length + success.length + failure.length > LIMITS.setrWrites) {
     return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions and steps`);
   }
-  return stepsObjection(key, success) ?? stepsObjection(key, failure);
+  // The limits of keys are the same in all ordered namespaces.
+  const prefix = keyIn(FIRST_ORDERED, '');
+  return stepsObjection(prefix, success) ?? stepsObjection(prefix, failure);
 }
 
 /** Returns the kind of the operation that carries the request. */
