@@ -315,8 +315,7 @@ export class Serving {
     if (due.some((key) => this.blocked(request, operation, key))) return true;
     if (this.closed(request, operation, 'to agree that a value has expired')) return true;
     this.endWhatIsDue(due);
-    const sequences = due.map((key) => this.preparedOf(key)?.sequence ?? 0);
-    const last = Math.max(...sequences);
+    const last = Math.max(...due.map((key) => this.preparedOf(key)?.sequence ?? 0));
     // The expired values are gone already.
     if (last === 0) return false;
     this.waits.add(last, request, operation, result);
