@@ -212,7 +212,9 @@ describe('view', () => {
       at: '1970-01-01T00:00:00.000Z',
       members: [{ id: 'id-1', buckets: 2, primaries: 2 }, { id: 'id-2' }],
     });
-    expect((await kvsClient(['view'], { client })).stdout).toContain('epoch    5\n');
+    const text = (await kvsClient(['view'], { client })).stdout;
+    expect(text).toContain('epoch    5\n');
+    expect(text).toMatch(/^SERVER +ID +ADDRESS .* BUCKETS +PRIMARIES\n +1 +id-1 .* 2 +2$/m);
   });
 
   test('--watch prints a line an epoch until Ctrl-C', async () => {

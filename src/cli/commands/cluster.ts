@@ -161,7 +161,7 @@ function viewScreen(view: View): string {
       ),
     '',
   ];
-  const head = 'ID ADDRESS STATE ZONE WEIGHT BUCKETS PRIMARIES'.split(' ');
+  const head = 'SERVER ID ADDRESS STATE ZONE WEIGHT BUCKETS PRIMARIES'.split(' ');
   const cells = membersOfView(view).map(({ records: _records, bytes: _bytes, ...row }) =>
     Object.values(row).map(String),
   );
