@@ -109,3 +109,8 @@ test('errors of the call have the exit codes of other commands', async () => {
   const nobody = await kvsClient(['--server', '127.0.0.1:1', 'call']);
   expect(nobody).toMatchObject({ code: 5, stderr: expect.stringContaining('connection refused') });
 });
+
+test('--namespace is refused, because the call would use keys outside of it', async () => {
+  const told = await call(['KeyValueService/Get', base64('a'), '--namespace', 'config']);
+  expect(told).toMatchObject({ code: 2, stderr: expect.stringContaining('leave out --namespace') });
+});

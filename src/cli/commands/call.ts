@@ -52,6 +52,12 @@ async function call(
       const names = found.methods.map((one) => one.name).join(', ');
       throw CommandError.usage(`${found.name} has no such method`, `accepted: ${names}`);
     }
+    if (!isDescribed && session.namespace !== undefined && found.name === 'KeyValueService') {
+      throw CommandError.usage(
+        '`call` sends the request as it is, so its keys would not be in the namespace',
+        'leave out --namespace and KVS_NAMESPACE, or use commands such as `get`, `set` and `txn`',
+      );
+    }
     if (isDescribed) await describe(session, method);
     else await send(session, process, method, json);
   } finally {
