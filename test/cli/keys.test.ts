@@ -17,6 +17,16 @@ test('scan stops at its limit, and goes on from the cursor', async () => {
   expect(rest).toMatchObject({ stdout: 'd value d 7\n', stderr: '' });
 });
 
+test('scan takes a range', async () => {
+  const told = await kvsClient(['scan', '--start', 'b', '--end', 'd', '--keys-only'], { client });
+  expect(told.stdout).toBe('b\nc\n');
+});
+
+test.each(['scan', 'watch'])('%s refuses a range that ends before its start', async (command) => {
+  const told = await kvsClient([command, '--start', 'z', '--end', 'a'], { client });
+  expect(told).toMatchObject({ code: 2, stderr: expect.stringContaining('before --end') });
+});
+
 describe('keys that are not text', () => {
   const keys: string[] = [];
   const set = (key: unknown): Promise<typeof WRITTEN> => {

@@ -5,12 +5,13 @@ import type { Bytes } from '../../client/index.js';
 import { CURSOR } from '../../client/scan/position.js';
 import { completionScript, shellOf } from '../completion.js';
 import { CommandError, Exit } from '../exit-code.js';
+import { rangeOf, type RangeOptions } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { refuseUnlessOrdered } from '../ordered-keys.js';
 import { bytesField, durationText, printable } from '../output.js';
 import type { Session } from '../command-context.js';
 
-interface ScanCommandOptions {
+interface ScanCommandOptions extends RangeOptions {
   readonly limit?: number;
   readonly cursor?: string;
   readonly keysOnly?: boolean;
@@ -27,6 +28,8 @@ export function addKeyCommands(program: Command, session: Session): void {
     .command('scan')
     .description('print records in the order of their keys')
     .argument('[prefix]', 'only keys that begin with this text', '')
+    .addOption(new Option('--start <key>', 'only keys from this one on'))
+    .addOption(new Option('--end <key>', 'only keys before this one'))
     .addOption(
       new Option('--limit <number>', 'print at most this number of records').argParser(
         wholeNumber(1, 2 ** 40),
@@ -42,9 +45,7 @@ export function addKeyCommands(program: Command, session: Session): void {
     .addOption(new Option('--reverse', 'begin with the last key'))
     .addOption(atRevision())
     .addHelpText('after', '\nExample:\n  $ kvs-client scan navaid/ --limit 10 --keys-only')
-    .action((prefix: string, options: ScanCommandOptions) =>
-      scan(session, session.key(prefix), options),
-    );
+    .action((prefix: string, options: ScanCommandOptions) => scan(session, prefix, options));
   program
     .command('ttl')
     .description('print the time after which the value of a key expires')
@@ -72,16 +73,17 @@ export function atRevision(): Option {
   return new Option('--at <revision>', what).argParser(wholeNumber(1, Number.MAX_SAFE_INTEGER));
 }
 
-async function scan(session: Session, prefix: Bytes, options: ScanCommandOptions): Promise<void> {
+async function scan(session: Session, prefix: string, options: ScanCommandOptions): Promise<void> {
   const { output, surroundings } = session;
   const { limit, cursor = '', keysOnly = false, reverse = false, at } = options;
   if (cursor !== '' && !CURSOR.test(cursor)) {
     throw CommandError.usage('the cursor is not one that `scan` printed', 'copy it as a whole');
   }
+  const range = rangeOf(session, prefix, options);
   await session.withSpace(async (client) => {
     if (!client.isOrdered) refuseUnlessOrdered(client, '--at', at);
     const found = client.scan({
-      prefix,
+      ...range,
       cursor,
       keysOnly,
       reverse,

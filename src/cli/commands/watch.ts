@@ -3,6 +3,7 @@ import { type Command, Option } from 'commander';
 import type { KeysChanged, KeyWatchOptions, WatchSelection } from '../../client/index.js';
 import type { Session } from '../command-context.js';
 import { CommandError, Exit } from '../exit-code.js';
+import { rangeOf } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { bytesField, printable } from '../output.js';
 
@@ -106,13 +107,9 @@ async function watch(session: Session, prefix: string, options: WatchOptions): P
 }
 
 function selectionOf(session: Session, prefix: string, options: WatchOptions): WatchSelection {
-  const { key, start, end } = options;
-  if ((key ?? start ?? end) === undefined) return { prefix: session.key(prefix) };
-  if (prefix !== '') {
-    throw CommandError.usage('a prefix excludes --key, --start and --end', 'leave one of them out');
-  }
-  if (key !== undefined) return { key: session.key(key) };
-  return { start: session.key(start ?? ''), end: session.key(end ?? '') };
+  if (options.key === undefined) return rangeOf(session, prefix, options);
+  if (prefix !== '') throw CommandError.usage('a prefix excludes --key', 'leave one of them out');
+  return { key: session.key(options.key) };
 }
 
 function wantedBy(options: WatchOptions): KeyWatchOptions {

@@ -1,0 +1,27 @@
+import type { Bytes } from '../client/index.js';
+import type { Session } from './command-context.js';
+import { CommandError } from './exit-code.js';
+
+/** The options of `scan` and `watch` that replace the prefix. */
+export interface RangeOptions {
+  readonly start?: string;
+  readonly end?: string;
+}
+
+/** Returns the keys that a prefix, or `--start` and `--end`, select. Refuses an empty range. */
+export function rangeOf(
+  session: Session,
+  prefix: string,
+  options: RangeOptions,
+): { prefix: Bytes } | { start: Bytes; end: Bytes } {
+  if ((options.start ?? options.end) === undefined) return { prefix: session.key(prefix) };
+  if (prefix !== '') {
+    throw CommandError.usage('a prefix excludes --start and --end', 'leave one of them out');
+  }
+  const start = session.key(options.start ?? '');
+  const end = session.key(options.end ?? '');
+  if (end.length > 0 && Buffer.from(start).compare(Buffer.from(end)) >= 0) {
+    throw CommandError.usage('no key can be in this range', 'name a --start that is before --end');
+  }
+  return { start, end };
+}
