@@ -45,7 +45,7 @@ import {
 } from './arguments.js';
 import type { Deliver, ViewSource } from './views.js';
 
-const NAMESPACES = '`kvs-client namespace list` shows those there are';
+const NAMESPACES = '`kvs-client namespace list` shows the namespaces and their settings';
 const USERS = '`kvs-client user list` shows the users and their permissions';
 const SCOPES = '`kvs-client namespace list` shows the namespaces';
 /** Random bytes of a token. */

@@ -51,7 +51,10 @@ export class NamespaceCommands {
       return unchanged('BAD_TTL', 'values live for at most 10 years');
     }
     if (history !== null && (mode !== Mode.Strong || ttlMs > 0)) {
-      const why = 'an ordered namespace is strong, and its keys live as long as their leases';
+      const why =
+        mode === Mode.Strong
+          ? 'an ordered namespace takes no time to live, because its keys expire with leases'
+          : 'an ordered namespace needs the mode strong';
       return unchanged('BAD_MODE', why);
     }
     if (previous && (mode !== Mode.Strong || history !== null)) {

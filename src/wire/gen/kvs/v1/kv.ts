@@ -215,7 +215,7 @@ export interface Operation {
    * it. Empty: the operation is a server's own, or the cluster has no certificates.
    */
   identity: string;
-  /** The request, if the namespace is ordered. Its keys begin with `key`. Also for a follow. */
+  /** The request, if the namespace is ordered. `key` names the namespace. Also for a follow. */
   ordered?:
     | OrderedRequest
     | undefined;
