@@ -156,7 +156,7 @@ async function restoreKeys(): Promise<{ readonly stderr: string; readonly writte
 test('a namespace that is in use gets the present keys without leases', async () => {
   await save(rowsOf(source()));
   expect(await restoreKeys()).toEqual({
-    stderr: expect.stringContaining('it has revisions already'),
+    stderr: expect.stringMatching(/without a lease.*it has revisions already/u),
     written: ['\0 2000', 'k0 3000', 'k1 2', 'k2 2', 'often 2'],
   });
 });

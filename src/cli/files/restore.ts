@@ -173,7 +173,9 @@ export class Restore {
     }
     const why = saved ? await this.close(saved, name) : 'an earlier version wrote the backup';
     if (why === null) return true;
-    this.notes.push(`namespace ${name} gets only present keys, as new writes: ${why}`);
+    this.notes.push(
+      `namespace ${name} gets only present keys without a lease, as new writes: ${why}`,
+    );
     return false;
   }
 
