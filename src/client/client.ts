@@ -79,6 +79,7 @@ import {
   SET_OPTIONS,
   type SetOptions,
   SETR_OPTIONS,
+  ttlOfNew,
 } from './write-options.js';
 
 /**
@@ -196,7 +197,8 @@ export class KvsClient extends Locks {
   async add(key: Bytes, amount = 1, options: AddOptions = NOTHING): Promise<Sum> {
     check('amount', amount, AMOUNT);
     check('options', options, ADD_OPTIONS);
-    const { ttlIfNewMs: ttlMs = 0, under } = options;
+    const { under } = options;
+    const ttlMs = ttlOfNew(options);
     if (this.space?.history !== undefined) {
       const { epoch, bucket, primary: server } = await this.locate(key);
       const { value, revision } = await this.orderedSpaces.of(this.space).add(key, amount, options);

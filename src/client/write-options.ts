@@ -20,6 +20,13 @@ export interface AddOptions extends LockOption {
    * absent. An existing value keeps its end.
    */
   readonly ttlIfNewMs?: number;
+  /** Another name for `ttlIfNewMs`, as on the command line. */
+  readonly ttlIfNew?: number;
+}
+
+/** Returns the time to live of a value that an add creates, ms; 0: none was given. */
+export function ttlOfNew({ ttlIfNewMs, ttlIfNew }: AddOptions): number {
+  return ttlIfNewMs ?? ttlIfNew ?? 0;
 }
 
 export interface DeleteOptions extends WriteOptions, LockOption {}
@@ -38,7 +45,7 @@ export const SET_OPTIONS = defined(
   NAMES,
 );
 export const ADD_OPTIONS = defined(
-  fields<AddOptions>({ ttlIfNewMs: TTL_MS, under }),
+  fields<AddOptions>({ ttlIfNewMs: TTL_MS, ttlIfNew: TTL_MS, under }),
   WITHOUT_LOCK,
   NAMES,
 );

@@ -161,7 +161,7 @@ test('every strong write can depend on a lock', async () => {
   // A value keeps its end when something is added, also under a lock.
   const [, reports] = spaces as [KvsClient, KvsClient];
   await reports.set('brief', '1', { ttlMs: 600_000, under: lock });
-  await reports.add('brief', 1, { ttlIfNewMs: 1_200_000, under: lock });
+  await reports.add('brief', 1, { ttlIfNew: 1_200_000, under: lock });
   await reports.add('long', 1, { ttlIfNewMs: 1_200_000, under: lock });
   await reports.setr([{ key: 'part', value: '1', ttlMs: 600_000 }]);
   const ends = await Promise.all(['brief', 'part', 'long', 'sum'].map((key) => reports.ttl(key)));
@@ -185,7 +185,7 @@ test('every strong write can depend on a lock', async () => {
     near: { under: near },
     far: { under: lock },
   })) {
-    const add = () => config.add(key, -1, { ...options, ttlIfNewMs: 60_000 });
+    const add = () => config.add(key, -1, { ...options, ttlIfNew: 60_000 });
     const sums = await Promise.all([add(), add(), add()]);
     expect(new Set(sums.map(({ value }) => value))).toEqual(new Set([-1, -2, -3]));
     const { lease: id } = (await config.get(key))!;

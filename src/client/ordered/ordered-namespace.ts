@@ -69,7 +69,13 @@ import type {
   WrittenKey,
 } from './ordered-types.js';
 import { heldLock, rangeOf, requestOf } from './requests.js';
-import { ADD_OPTIONS, type AddOptions, type LockOption, SETR_OPTIONS } from '../write-options.js';
+import {
+  ADD_OPTIONS,
+  type AddOptions,
+  type LockOption,
+  SETR_OPTIONS,
+  ttlOfNew,
+} from '../write-options.js';
 import { OrderedPages } from '../scan/ordered-pages.js';
 import { Paged } from '../scan/paged.js';
 import { ScanPosition } from '../scan/position.js';
@@ -196,8 +202,8 @@ export class OrderedNamespace extends Locks {
     const name = keyFrom(key);
     check('amount', amount, AMOUNT);
     check('options', options, ADD_OPTIONS);
-    const { ttlIfNewMs = 0, under } = options;
-    return sumIn(await this.carryOut(addRequest(name, amount, ttlIfNewMs), under), amount);
+    const request = addRequest(name, amount, ttlOfNew(options));
+    return sumIn(await this.carryOut(request, options.under), amount);
   }
 
   /**

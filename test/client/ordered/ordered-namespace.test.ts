@@ -124,11 +124,6 @@ test.each<object>([
   await expect(outcome).rejects.toMatchObject({ code: 'INVALID' });
 });
 
-test('the error for a duration without its unit names the option', async () => {
-  const sum = answering().space.add('n', 1, { ttlIfNew: 1000 } as object);
-  await expect(sum).rejects.toMatchObject({ hint: expect.stringContaining('`ttlIfNewMs`') });
-});
-
 test('progress has a token, and the server is asked for it at the stated interval', async () => {
   const { space, requests } = answering({ ...answerAt(8), hasMore: false });
   const { value } = await space
