@@ -124,6 +124,11 @@ test.each<object>([
   await expect(outcome).rejects.toMatchObject({ code: 'INVALID' });
 });
 
+test('the error for a duration without its unit names the option', async () => {
+  const lock = answering().space.lock('n', { ttl: 1000 } as object);
+  await expect(lock).rejects.toMatchObject({ hint: expect.stringContaining('`ttlMs`') });
+});
+
 test('progress has a token, and the server is asked for it at the stated interval', async () => {
   const { space, requests } = answering({ ...answerAt(8), hasMore: false });
   const { value } = await space
