@@ -5,7 +5,7 @@ import { Code, CODES } from '../core/common/codes.js';
 import type { Namespace } from '../core/view/namespace.js';
 import { applyDelta, type View } from '../core/view/view.js';
 import { parseAddresses } from '../transport/address.js';
-import { leaderChannelOptions } from '../transport/channel.js';
+import { viewChannelOptions } from '../transport/channel.js';
 import { codeOf, denialIn, KvsError, mayHaveArrived, reasonOf } from '../transport/kvs-error.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import { WireError } from '../wire/binary.js';
@@ -353,7 +353,7 @@ export class ViewSource {
     const client = new LeaderServiceClient(
       address,
       credentials.channel(address),
-      leaderChannelOptions(),
+      viewChannelOptions(),
     );
     clients.set(address, client);
     return client;

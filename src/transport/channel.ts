@@ -36,6 +36,14 @@ export function leaderChannelOptions(): ChannelOptions {
   };
 }
 
+/**
+ * Options of a client's channel for views. It sends few pings, because those of hundreds of idle
+ * clients keep a machine busy. A client also learns of new views from the answers of servers.
+ */
+export function viewChannelOptions(): ChannelOptions {
+  return { ...leaderChannelOptions(), 'grpc.keepalive_time_ms': 10_000 };
+}
+
 export function insecure(): ChannelCredentials {
   return credentials.createInsecure();
 }

@@ -16,7 +16,7 @@ import type {
   WatchedChange,
   WatchOptions,
 } from './ordered-types.js';
-import type { Bytes } from '../types.js';
+import type { Bytes, Scan } from '../types.js';
 
 const TTL_MS = 10_000;
 /** All queues have this prefix. A permission for it allows to take and to list locks. */
@@ -27,7 +27,7 @@ export interface Space {
   readonly name: string;
   lease(ttlMs: number): Promise<Lease>;
   transact(transaction: Transaction): Promise<Outcome>;
-  scan(options: ReadRangeOptions): AsyncIterable<OrderedValue>;
+  scan(options: ReadRangeOptions): Pick<Scan<OrderedValue>, 'toArray' | 'revision'>;
   watch(selection: Selection, options: WatchOptions): AsyncIterable<WatchedChange>;
 }
 
@@ -129,19 +129,17 @@ export class Lock {
     signal: AbortSignal,
   ): Promise<boolean> {
     for (;;) {
-      const older: OrderedValue[] = [];
       // Leases of later places were granted after this key was created.
       const end = Buffer.concat([queue, Buffer.from(placeOf(this.token))]);
-      for await (const other of space.scan({ start: queue, end, keysOnly: true })) {
-        if (other.created < this.token) older.push(other);
-      }
+      const scan = space.scan({ start: queue, end, keysOnly: true });
+      const older = (await scan.toArray()).filter(({ created }) => created < this.token);
       if (older.length < holders) return true;
       if (signal.aborted) return false;
       // When a key is deleted, only the next two in the queue are notified: one gets the lock, and
       // the other learns that it is the next one.
       const last = older.toSorted((one, other) => other.created - one.created);
       const watched = holders > 1 ? last : last.slice(0, 2);
-      const isGone = await isAnyGone(space, watched, signal);
+      const isGone = await isAnyGone(space, watched, scan.revision, signal);
       // No other key can become an older one.
       if (isGone && older.length === holders) return true;
       // Another scan could take long while no server answers.
@@ -179,25 +177,22 @@ export async function* holdersOf(
 }
 
 /**
- * Resolves to true when one of the keys does not exist any more. Resolves to false if that is
+ * Resolves to true when one of the keys is deleted after a revision. Resolves to false if that is
  * unknown, or when the signal is aborted.
  */
 async function isAnyGone(
   space: Space,
   keys: readonly OrderedValue[],
+  after: Revision,
   signal: AbortSignal,
 ): Promise<boolean> {
   const names = new Set(keys.map(({ key }) => key.toString('latin1')));
   const range = spanOf(keys.map(({ key }) => key));
-  let present = 0;
   try {
-    for await (const { revision, changes } of space.watch(range, { snapshot: true, signal })) {
+    for await (const { changes } of space.watch(range, { after, signal })) {
       for (const change of changes) {
-        if (!names.has(change.key.toString('latin1'))) continue;
-        if ('deleted' in change) return true;
-        present += 1;
+        if ('deleted' in change && names.has(change.key.toString('latin1'))) return true;
       }
-      if (revision > 0 && present < names.size) return true;
     }
   } catch (error) {
     // With a short history, a watch may have to begin anew.

@@ -26,9 +26,7 @@ test('the wait for a lock ends in time after many others were taken', async () =
     name: 'locks',
     lease: () => Promise.resolve({ ...lease(), signal: new AbortController().signal } as Lease),
     transact: () => Promise.resolve({ succeeded: true, revision: ++revision, results: [] }),
-    async *scan() {
-      if (!isFree) yield older;
-    },
+    scan: () => ({ revision, toArray: () => Promise.resolve(isFree ? [] : [older]) }),
     async *watch(_, { signal }) {
       yield { revision, changes: [older] };
       await new Promise((resolve) => signal?.addEventListener('abort', resolve));
