@@ -145,7 +145,7 @@ async function subjects(): Promise<Subjects & { readonly KvsClient: KvsClient }>
     name: 'config',
     lease: () => Promise.resolve(lease),
     transact: () => Promise.resolve({ succeeded: true, revision: 1, results: [] }),
-    scan: () => Readable.from([]),
+    scan: () => Object.assign(Readable.from([]), { revision: 1 }),
     watch: () => Readable.from([]),
   };
   return {
