@@ -34,6 +34,11 @@ export const BEING_RESTORED =
 const OTHER_BACKUP =
   'the namespace has a part of another backup: finish that restore, or delete the namespace';
 
+/** Rows that may repeat a written key beyond `loggedBytes`: its value, and those of its leases. */
+const MORE_NAMES = 3;
+/** Most bytes of these names in a transaction of a client. */
+const MORE_NAMES_BYTES = MORE_NAMES * LIMITS.setrWrites * LIMITS.keyBytes;
+
 /**
  * Fills new ordered namespaces from backups, with their revisions (decision 0042). The primary
  * builds all rows itself, so no request can store a malformed one. Until the last part, the
@@ -70,7 +75,7 @@ export class Restores {
       log.awaits(pending, request, operation, 'again');
       return;
     }
-    if (loggedBytes(versionsOf(part)) > LIMITS.orderedBytes) {
+    if (isTooLarge(versionsOf(part))) {
       const why = `a part of a backup has at most ${LIMITS.orderedKeys} keys, and fewer large ones`;
       host.refuse(request, log.id, Code.TooLarge, why);
       return;
@@ -162,4 +167,11 @@ export class Restores {
     }
     return null;
   }
+}
+
+/** True if the rows of the versions may not fit into one message between servers. */
+function isTooLarge(versions: readonly KeyVersion[]): boolean {
+  const bytes = loggedBytes(versions);
+  const names = versions.reduce((sum, { key, value }) => sum + (value ? key.length : 0), 0);
+  return Math.max(bytes, bytes + MORE_NAMES * names - MORE_NAMES_BYTES) > LIMITS.orderedBytes;
 }

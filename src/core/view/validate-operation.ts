@@ -217,7 +217,7 @@ function restoreObjection(part: RestorePart): { code: Code; detail: string } | n
 function arePossible(versions: readonly KeyVersion[]): boolean {
   if (new Set(versions.map(({ key }) => key)).size < versions.length) return false;
   return versions.every(({ key, value, created, modified, writes, lease }) => {
-    if (key === '') return false;
+    if (key === '' || key.length > LIMITS.keyBytes) return false;
     if (value === null) return created + writes + lease === 0;
     return created > 0 && created <= modified && writes > 0;
   });

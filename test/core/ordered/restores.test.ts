@@ -68,6 +68,7 @@ test('all rights for a namespace do not allow to restore it', () => {
 test.each<Partial<RestorePart>>([
   { keys: [KEY, KEY] },
   { keys: [{ ...KEY, key: '' }] },
+  { keys: [{ ...KEY, key: 'a'.repeat(4100) }] },
   { keys: [{ ...KEY, created: 0 }] },
   { keys: [{ ...KEY, modified: 6 }] },
   { keys: [KEY], isLast: true },
@@ -85,6 +86,14 @@ test('a lease gets no more keys than one entry can delete', () => {
     return cluster.run(1, part({ keys: names.map((key) => ({ ...KEY, key, lease: 7 })) }))?.detail;
   });
   expect(details).toEqual(['', 'the backup gives lease 7 too many keys']);
+});
+
+test('a part is refused if its entry would not fit into a message between servers', () => {
+  const value = new Uint8Array(2000);
+  const keys = Array.from({ length: 1024 }, (_, at) => {
+    return { ...KEY, key: String(at).padEnd(4096), value, lease: at + 1 };
+  });
+  expect(ordered().run(1, part({ keys }))?.code).toBe(Code.TooLarge);
 });
 
 test('invented histories leave a namespace that works, and no key of an unknown lease', () => {
