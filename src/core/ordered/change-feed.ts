@@ -26,7 +26,7 @@ import {
   unpackVersion,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import { changeIn, type Watcher, Watchers } from './watchers.js';
+import { changeIn, countedBytes, type Watcher, Watchers } from './watchers.js';
 
 /** Blocks of the history that are read at once for one watcher. */
 const BLOCKS_AT_ONCE = 8;
@@ -229,7 +229,7 @@ export class ChangeFeed {
       const found = change.revision <= newest ? changeIn(change, range) : null;
       if (found === null) continue;
       const part = this.shownTo(watcher, found);
-      bytes += sizeOf(part.versions) + sizeOf(part.previous ?? []);
+      bytes += countedBytes(part.versions) + sizeOf(part.previous ?? []);
       if (own.length > 0 && bytes > LIMITS.getrBytes) {
         upTo = change.revision - 1;
         break;

@@ -2,7 +2,13 @@ import type { Space } from './rows.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type Operation, sizeOf } from '../common/operation.js';
-import { type Change, isInRange, type KeyRange, type Revision } from '../common/ordered.js';
+import {
+  type Change,
+  isInRange,
+  type KeyRange,
+  type KeyVersion,
+  type Revision,
+} from '../common/ordered.js';
 import { RangeIndex } from './range-index.js';
 
 /**
@@ -12,6 +18,8 @@ import { RangeIndex } from './range-index.js';
 const KEPT = { changes: 4096, bytes: 8 * 1024 * 1024 } as const;
 /** Memory for the transactions of all namespaces, in bytes. */
 const ALL_KEPT_BYTES = 4 * KEPT.bytes;
+/** Least size that a version counts as, because its objects and numbers take room, too. */
+const LEAST_BYTES = 200;
 
 /** The last transactions of a namespace, or entries of a log, without gaps. */
 interface Recent {
@@ -30,6 +38,11 @@ export interface Watcher {
   readonly untilMs: number;
   /** The answer also has the versions that each transaction replaced. */
   readonly wantsPrevious?: boolean;
+}
+
+/** Returns the size of versions for the limits of memory and of an answer. */
+export function countedBytes(versions: readonly KeyVersion[]): number {
+  return Math.max(sizeOf(versions), LEAST_BYTES * versions.length);
 }
 
 /** Returns the part of a transaction that changed keys of the range; null if there is none. */
@@ -78,7 +91,7 @@ export function pageOf(
   for (const change of changes) {
     const part = change.revision <= newest ? changeIn(change, range) : null;
     if (part === null) continue;
-    bytes += sizeOf(part.versions);
+    bytes += countedBytes(part.versions);
     if (own.length > 0 && bytes > LIMITS.getrBytes) {
       return { changes: own, upTo: change.revision - 1 };
     }
@@ -172,7 +185,7 @@ export class Watchers {
     const next = changes[0]?.revision ?? newest + 1;
     const added = older.filter(({ revision }) => revision < next);
     if (added.at(-1)?.revision !== next - 1) return;
-    const all = bytes + added.reduce((sum, { versions }) => sum + sizeOf(versions), 0);
+    const all = bytes + added.reduce((sum, { versions }) => sum + countedBytes(versions), 0);
     if (changes.length + added.length > KEPT.changes || all > KEPT.bytes) return;
     this.remember(prefix, [...added, ...changes], all);
   }
@@ -262,12 +275,12 @@ export class Watchers {
   private keep(prefix: Key, change: Change): void {
     const { changes, bytes: held } = this.recent.get(prefix) ?? { changes: [], bytes: 0 };
     changes.push(change);
-    let bytes = held + sizeOf(change.versions);
+    let bytes = held + countedBytes(change.versions);
     let left = changes;
     if (changes.length > 2 * KEPT.changes || bytes > 2 * KEPT.bytes) {
       let first = 0;
       while (changes.length - first > KEPT.changes || bytes > KEPT.bytes) {
-        bytes -= sizeOf(changes[first]!.versions);
+        bytes -= countedBytes(changes[first]!.versions);
         first += 1;
       }
       left = changes.slice(first);

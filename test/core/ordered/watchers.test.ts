@@ -4,7 +4,7 @@ import { KeptVersion } from '../../../src/core/common/kept-version.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { sizeOf } from '../../../src/core/common/operation.js';
 import type { Change } from '../../../src/core/common/ordered.js';
-import { type Watcher, Watchers } from '../../../src/core/ordered/watchers.js';
+import { pageOf, type Watcher, Watchers } from '../../../src/core/ordered/watchers.js';
 import { ALL, asked, ordered, put, transaction } from './namespace.js';
 
 function changeOf(revision: number, bytes = 1): Change {
@@ -133,4 +133,28 @@ test('transactions that were being read at the end of all watches leave no gap (
   watchers.since('p', 0, 2);
   watchers.onCommitted('p', changeOf(3), () => undefined);
   expect(watchers.since('p', 0, 3)?.map(({ revision }) => revision)).toEqual([1, 2, 3]);
+});
+
+test('tiny versions count by their number, in memory and in pages', () => {
+  const watchers = new Watchers();
+  watchers.since('p', 0, 0);
+  const [version] = changeOf(1).versions;
+  const versions = Array.from({ length: 10_000 }, () => version!);
+  const all = Array.from({ length: 100 }, (_, at) => ({ revision: at + 1, versions }));
+  for (const change of all) watchers.onCommitted('p', change, () => undefined);
+  expect(watchers.since('p', 80, 100) === null).toBe(true);
+  expect(pageOf(all, ALL, 100).upTo).toBe(1);
+});
+
+test('an answer has a limited number of tiny versions, so that it fits into a message', () => {
+  const cluster = ordered();
+  const watch = (after: number) =>
+    asked({ type: 'changes', range: ALL, after, waitMs: 100, previous: false });
+  cluster.submit(1, watch(0));
+  const steps = Array.from({ length: 256 }, (_, at) => put(String(at), ''));
+  for (let round = 0; round < 70; round += 1) cluster.run(1, asked(transaction(steps)));
+  const first = cluster.run(1, watch(0))!.ordered!;
+  expect(first.revision).toBeLessThan(70);
+  const second = cluster.run(1, watch(first.revision))!.ordered!;
+  expect(first.changes.length + second.changes.length).toBe(70);
 });
