@@ -11,9 +11,9 @@ import type {
   OrderedValue,
   Outcome,
   ReadRangeOptions,
+  ResumableChange,
   Selection,
   Transaction,
-  WatchedChange,
   WatchOptions,
 } from './ordered-types.js';
 import type { Bytes, Scan } from '../types.js';
@@ -28,7 +28,7 @@ export interface Space {
   lease(ttlMs: number): Promise<Lease>;
   transact(transaction: Transaction): Promise<Outcome>;
   scan(options: ReadRangeOptions): Pick<Scan<OrderedValue>, 'toArray' | 'revision'>;
-  watch(selection: Selection, options: WatchOptions): AsyncIterable<WatchedChange>;
+  watch(selection: Selection, options: WatchOptions): AsyncIterable<ResumableChange>;
 }
 
 /** Returns what the keys of a lock's queue begin with: no queue contains another one. */
@@ -156,7 +156,7 @@ export async function* holdersOf(
 ): AsyncGenerator<OrderedValue | null> {
   const queue = new Map<string, OrderedValue>();
   let shown: Revision | null = null;
-  for await (const { revision, changes } of space.watch(
+  for await (const { token, changes } of space.watch(
     { prefix: queueOf(name) },
     { ...options, snapshot: true },
   )) {
@@ -165,7 +165,8 @@ export async function* holdersOf(
       if ('deleted' in change) queue.delete(key);
       else queue.set(key, change);
     }
-    if (revision === 0) continue;
+    // The snapshot is not complete yet.
+    if (token === '') continue;
     const all = Array.from(queue.values());
     const first = all.reduce<OrderedValue | null>((one, other) => {
       return one !== null && one.created < other.created ? one : other;

@@ -28,7 +28,7 @@ test('the wait for a lock ends in time after many others were taken', async () =
     transact: () => Promise.resolve({ succeeded: true, revision: ++revision, results: [] }),
     scan: () => ({ revision, toArray: () => Promise.resolve(isFree ? [] : [older]) }),
     async *watch(_, { signal }) {
-      yield { revision, changes: [older] };
+      yield { revision, changes: [older], token: String(revision) };
       await new Promise((resolve) => signal?.addEventListener('abort', resolve));
     },
   };

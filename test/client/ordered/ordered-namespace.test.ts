@@ -176,3 +176,8 @@ test('a delete under the lock of another namespace reads the key that it deletes
   await new OrderedNamespace(() => Promise.reject(away), askKey, 5000).delete('ä', { under });
   expect(read).toEqual(['\xc3\xa4']);
 });
+
+test('observe reports a free lock in a namespace without any transaction', async () => {
+  const { space } = answering(page(0, false), changed(1, 'lock/a/1'));
+  expect((await space.observe('a').next()).value).toBeNull();
+});
