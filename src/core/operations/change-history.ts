@@ -6,10 +6,10 @@ import {
   type Ordinal,
   type Sequence,
 } from '../common/ids.js';
-import { LIMITS } from '../common/limits.js';
-import { Operation, OperationKind, type Result, sizeOf } from '../common/operation.js';
+import { Operation, OperationKind, type Result } from '../common/operation.js';
 import type { Change, Follow, KeyRange } from '../common/ordered.js';
-import { changeIn } from '../ordered/watchers.js';
+import { Cohort, type Lagging } from '../ordered/cohort.js';
+import { pageOf } from '../ordered/watchers.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { LogPlace } from '../replication/lineage.js';
 import type { HistorySearch, ReplicationContext } from '../replication/replication-context.js';
@@ -32,6 +32,13 @@ interface Found {
   readonly upTo: Sequence;
 }
 
+/** Changes that a request needs from this server's disk. */
+interface Wanted extends Lagging {
+  readonly log: LogId;
+  readonly bucket: BucketId;
+  readonly done: (found: Found | null) => void;
+}
+
 /** A request whose changes other servers may have. */
 interface Search {
   readonly request: number;
@@ -50,7 +57,8 @@ interface Search {
  */
 export class ChangeHistory implements HistorySearch {
   private reads = 0;
-  private readonly waiting: (() => void)[] = [];
+  /** In the order of their arrival. */
+  private readonly waiting = new Set<Wanted>();
 
   constructor(
     private readonly host: ReplicationContext,
@@ -131,22 +139,35 @@ export class ChangeHistory implements HistorySearch {
     range: KeyRange,
     done: (found: Found | null) => void,
   ): void {
-    if (this.reads >= READS_AT_ONCE) {
-      this.waiting.push(() => this.read(log, after, bucket, range, done));
-      return;
-    }
+    this.waiting.add({ log, after, bucket, range, done });
+    this.begin();
+  }
+
+  /** Reads for the request that has waited longest, and for all others that the read passes. */
+  private begin(): void {
+    const [first] = this.waiting;
+    if (first === undefined || this.reads >= READS_AT_ONCE) return;
+    this.waiting.delete(first);
     this.reads += 1;
-    const end = (found: Found | null): void => {
+    const { log, after, bucket } = first;
+    const cohort = new Cohort<Wanted>(after);
+    const end = (): void => {
       this.reads -= 1;
-      this.waiting.shift()?.();
-      done(found);
+      for (const [one, changes] of cohort.served()) {
+        if (one !== first && !this.waiting.delete(one)) continue;
+        one.done(pageOf(changes, one.range, cohort.upTo));
+      }
+      if (cohort.upTo === after) first.done(null);
+      this.begin();
     };
     this.entriesFrom(log, after + 1, READ_BYTES, (entries) => {
+      cohort.join(first);
+      for (const one of this.waiting)
+        if (one.log === log && one.bucket === bucket) cohort.join(one);
       const { founded = 0 } = this.host.view.rows[bucket] ?? {};
       // Entries that were given up with a lost replica set are no part of the history (D6).
-      const isVoid = entries.some(({ ballot }) => ballotEpoch(ballot) < founded);
-      if (entries.length === 0 || isVoid) end(null);
-      else this.convert({ log, entries, range, at: 0, changes: [], bytes: 0 }, new Map(), end);
+      if (entries.some(({ ballot }) => ballotEpoch(ballot) < founded)) end();
+      else this.convert({ log, entries, at: 0, cohort }, new Map(), end);
     });
   }
 
@@ -174,36 +195,24 @@ export class ChangeHistory implements HistorySearch {
   }
 
   /** Converts entries from `at` on. Reads the intents of transactions that began before. */
-  private convert(
-    reading: Reading,
-    intents: Map<Sequence, Entry>,
-    done: (found: Found | null) => void,
-  ): void {
-    const { log, entries, range, changes } = reading;
-    while (reading.at < entries.length) {
+  private convert(reading: Reading, intents: Map<Sequence, Entry>, done: () => void): void {
+    const { log, entries, cohort } = reading;
+    for (; reading.at < entries.length && !cohort.isFull; reading.at += 1) {
       const entry = entries[reading.at]!;
       if (entry.kind === EntryKind.Intent) intents.set(entry.sequence, entry);
       const begun = intentFor(entry);
       const intent = intents.get(begun) ?? null;
       if (begun !== 0 && intent === null) {
         this.entriesFrom(log, begun, 1, ([found]) => {
-          if (found?.kind !== EntryKind.Intent) done(null);
+          if (found?.kind !== EntryKind.Intent) done();
           else this.convert(reading, intents.set(begun, found), done);
         });
         return;
       }
       intents.delete(begun);
-      const versions = versionsIn(entry, intent);
-      const change = changeIn({ revision: entry.sequence, versions }, range);
-      if (change !== null) {
-        reading.bytes += sizeOf(change.versions);
-        // The next request gets the rest. A single change may be larger.
-        if (changes.length > 0 && reading.bytes > LIMITS.getrBytes) break;
-        changes.push(change);
-      }
-      reading.at += 1;
+      cohort.add({ revision: entry.sequence, versions: versionsIn(entry, intent) });
     }
-    done({ changes, upTo: entries[reading.at - 1]!.sequence });
+    done();
   }
 }
 
@@ -215,11 +224,9 @@ function changesFor({ previous }: Follow, { changes }: Found): Change[] {
 interface Reading {
   readonly log: LogId;
   readonly entries: readonly Entry[];
-  readonly range: KeyRange;
   /** Index of the next entry. */
   at: number;
-  readonly changes: Change[];
-  bytes: number;
+  readonly cohort: Cohort<Wanted>;
 }
 
 function partOf(

@@ -9,37 +9,23 @@ import {
   type OrderedRequest,
   type Revision,
 } from '../common/ordered.js';
-import { type ChangedRow, recordsIn } from '../protocol/history-block.js';
-import { STAMP_BYTES } from '../protocol/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { FormerVersions } from './former-versions.js';
-import type { NamedRow, RangeReader } from './range-reader.js';
-import {
-  APART,
-  blockRow,
-  firstIn,
-  keyOfNewest,
-  type Place,
-  Row,
-  type Space,
-  unpackVersion,
-} from './rows.js';
+import { LaggingWatchers } from './lagging-watchers.js';
+import type { RangeReader } from './range-reader.js';
+import type { Place, Space } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { changeIn, countedBytes, type Watcher, Watchers } from './watchers.js';
-
-/** Blocks of the history that are read at once for one watcher. */
-const BLOCKS_AT_ONCE = 8;
 
 /** Memory for replaced versions, and that of one beside keys and values, in bytes. */
 const REPLACED_BYTES = 8 * 1024 * 1024;
 const VERSION_BYTES = 600;
 
-type Rows = readonly NamedRow[] | null;
-
 /** The transactions of the ordered namespaces of a log, for their watchers (W1). */
 export class ChangeFeed {
   private readonly watchers = new Watchers();
+  private readonly lagging: LaggingWatchers;
   /** What the versions replaced that were sent lately, so that their watchers share it. */
   private readonly replaced = new Map<KeyVersion, KeptVersion>();
   private replacedBytes = 0;
@@ -48,9 +34,13 @@ export class ChangeFeed {
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
-    private readonly reader: RangeReader,
+    reader: RangeReader,
     private readonly former: FormerVersions,
-  ) {}
+  ) {
+    this.lagging = new LaggingWatchers(spaces, log, host, reader, former, (...found) => {
+      this.tell(...found);
+    });
+  }
 
   get isWatched(): boolean {
     return this.watchers.any;
@@ -79,7 +69,8 @@ export class ChangeFeed {
 
   /** Reports progress to watchers that have waited long enough. */
   tick(): void {
-    for (const watcher of this.watchers.takeDue(this.host.now)) {
+    const { now } = this.host;
+    for (const watcher of [...this.watchers.takeDue(now), ...this.lagging.takeDue(now)]) {
       const { request, operation, space, after } = watcher;
       if (!this.log.holdsLease) this.host.route(request, operation);
       else this.spaces.answer(request, space, answerAt(after));
@@ -87,7 +78,8 @@ export class ChangeFeed {
   }
 
   end(): void {
-    for (const { request, operation } of this.watchers.end()) this.host.route(request, operation);
+    const all = [...this.watchers.end(), ...this.lagging.end()];
+    for (const { request, operation } of all) this.host.route(request, operation);
   }
 
   /** Answers with the next changes after a revision, or waits for them. */
@@ -115,71 +107,8 @@ export class ChangeFeed {
   /** Looks for changes of the watched keys in all transactions after the watcher's position. */
   private search(watcher: Watcher, newest: Revision): void {
     const recent = this.watchers.since(watcher.space.prefix, watcher.after, newest);
-    if (recent === null) this.catchUp(watcher, newest);
+    if (recent === null) this.lagging.add(watcher);
     else this.tell(watcher, recent, newest);
-  }
-
-  /** Reads transactions that are not in memory any more. */
-  private catchUp(watcher: Watcher, newest: Revision): void {
-    const { space, after } = watcher;
-    // The last block that begins with the next transaction, or before it.
-    this.reader.page(
-      space,
-      blockRow(after + 2),
-      (found) => {
-        const { name = '' } = found?.[0] ?? {};
-        const isBlock = name.startsWith(Row.block);
-        if (found === null || !isBlock) this.readOn(watcher, newest, found);
-        else {
-          const from = blockRow(firstIn(name) - 1);
-          const read = (rows: Rows): void => this.readOn(watcher, newest, rows);
-          this.reader.page(space, from, read, BLOCKS_AT_ONCE);
-        }
-      },
-      1,
-      true,
-    );
-  }
-
-  /** Goes on with the transactions after the watcher's position in these blocks. */
-  private readOn(watcher: Watcher, newest: Revision, rows: Rows): void {
-    const { request, operation, space, after } = watcher;
-    if (rows === null) {
-      this.host.onDamaged(request, operation, this.log.id);
-      return;
-    }
-    const { revision, compacted } = this.spaces.rows.stateOf(space, true);
-    if (compacted > after || !this.log.holdsLease) {
-      this.host.route(request, operation);
-      return;
-    }
-    const changes: Change[] = [];
-    let upTo = after;
-    let bytes = 0;
-    for (const { block, changed } of recordsAfter(after, rows)) {
-      if (bytes > LIMITS.getrBytes) break;
-      upTo += 1;
-      const change = this.changeOf(space, { revision: upTo, block }, changed);
-      bytes += sizeOf(change.versions);
-      changes.push(change);
-    }
-    if (changes.length === 0) {
-      // The next transaction is missing, and searching again would not find it.
-      this.host.guarded(() => this.former.onMissing(space, after + 1));
-      this.host.onDamaged(request, operation, this.log.id);
-      return;
-    }
-    this.watchers.extend(space.prefix, changes, revision);
-    this.tell(watcher, changes, Math.min(newest, upTo));
-  }
-
-  private changeOf(space: Space, place: Place, changed: readonly ChangedRow[]): Change {
-    const versions = changed.flatMap(({ name, row }): KeyVersion[] | KeyVersion => {
-      const [key, bytes] = [keyOfNewest(name), row.subarray(STAMP_BYTES)];
-      const version = unpackVersion(key, bytes);
-      return version.value === APART ? (this.former.versionIn(space, key, bytes) ?? []) : version;
-    });
-    return { ...place, versions: versions.map((one) => new KeptVersion(one)) };
   }
 
   /**
@@ -243,24 +172,5 @@ export class ChangeFeed {
     } else if (upTo === revision) this.watchers.add({ ...watcher, after: upTo });
     else if (this.host.now >= watcher.untilMs) this.spaces.answer(request, space, answerAt(upTo));
     else this.search({ ...watcher, after: upTo }, revision);
-  }
-}
-
-interface Recorded {
-  readonly block: Revision;
-  readonly changed: readonly ChangedRow[];
-}
-
-/** Yields the transactions after a revision from blocks of the history, up to the first gap. */
-function* recordsAfter(after: Revision, blocks: readonly NamedRow[]): Generator<Recorded> {
-  let next = after + 1;
-  for (const { name, bytes } of blocks) {
-    if (!name.startsWith(Row.block)) return;
-    const block = firstIn(name);
-    if (block > next) return;
-    for (const changed of recordsIn(bytes, next - block)) {
-      next += 1;
-      yield { block, changed };
-    }
   }
 }

@@ -1,7 +1,6 @@
 import { sumOf, toDecimal } from '../common/decimal.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { sizeOf } from '../common/operation.js';
 import {
   type Comparison,
   Field,
@@ -18,6 +17,7 @@ import {
   type Step,
   type StepResult,
 } from '../common/ordered.js';
+import { sizeOfResults } from './page.js';
 
 export type Transaction = Extract<OrderedRequest, { type: 'transact' }>;
 
@@ -117,7 +117,7 @@ export function evaluate(
   for (const step of succeeded ? success : failure) {
     const result = carryOut(step);
     results.push(result);
-    bytes += sizeOf(result.versions);
+    bytes += sizeOfResults([result]);
     if (bytes > LIMITS.getrBytes) break;
   }
   // A key that the transaction itself created and deleted was never there.

@@ -3,6 +3,8 @@ import { sizeOf } from '../common/operation.js';
 import type { KeyVersion, ReadOptions, StepResult } from '../common/ordered.js';
 
 const NO_BYTES = new Uint8Array(0);
+/** Least size that a version counts as, because its numbers take room in the message, too. */
+const LEAST_BYTES = 32;
 
 /** Gathers what a read returns. */
 export class Page {
@@ -36,7 +38,9 @@ export class Page {
   }
 }
 
-/** Returns the bytes of all keys and values. */
+/** Returns the bytes of all keys and values, as the limit of an answer counts them. */
 export function sizeOfResults(results: readonly StepResult[]): number {
-  return results.reduce((sum, { versions }) => sum + sizeOf(versions), 0);
+  return results.reduce((sum, { versions }) => {
+    return sum + Math.max(sizeOf(versions), LEAST_BYTES * versions.length);
+  }, 0);
 }

@@ -175,22 +175,6 @@ export class Watchers {
   }
 
   /**
-   * Adds older transactions that were read from the store, because other watchers may be as far
-   * behind. `newest`: the last one there is.
-   */
-  extend(prefix: Key, older: readonly Change[], newest: Revision): void {
-    // After `end`, the next transactions would not be added to these.
-    this.watchedIn(prefix);
-    const { changes, bytes } = this.recent.get(prefix) ?? { changes: [], bytes: 0 };
-    const next = changes[0]?.revision ?? newest + 1;
-    const added = older.filter(({ revision }) => revision < next);
-    if (added.at(-1)?.revision !== next - 1) return;
-    const all = bytes + added.reduce((sum, { versions }) => sum + countedBytes(versions), 0);
-    if (changes.length + added.length > KEPT.changes || all > KEPT.bytes) return;
-    this.remember(prefix, [...added, ...changes], all);
-  }
-
-  /**
    * Returns the transactions after `after` up to `newest`; null if not all of them are kept. They
    * are kept from the first call on, so a namespace without watchers costs nothing.
    */

@@ -79,12 +79,12 @@ export class LockContender {
   /** Reads the older keys of the queue, and waits for the end of those next to its own. */
   private look(): void {
     const { holders, token } = this;
-    this.read({ start: QUEUE.start, end: placeOf(token) }, (keys) => {
+    this.read({ start: QUEUE.start, end: placeOf(token) }, (keys, revision) => {
       const older = keys.filter(({ created }) => created < token);
       const last = older.toSorted((one, other) => other.created - one.created);
       const names = (holders > 1 ? last : last.slice(0, 2)).map(({ key }) => key);
       if (older.length < holders) this.hold();
-      else this.awaitAny(names.toSorted(), () => this.onGone(older.length));
+      else this.awaitAny(names.toSorted(), revision, () => this.onGone(older.length));
     });
   }
 
@@ -94,7 +94,7 @@ export class LockContender {
     else this.look();
   }
 
-  private awaitAny(names: readonly Key[], onGone: () => void): void {
+  private awaitAny(names: readonly Key[], from: Revision, onGone: () => void): void {
     const range = { start: names[0]!, end: `${names.at(-1)!}\0` };
     const isNamed = ({ key }: KeyVersion): boolean => names.includes(key);
     const wait = (after: Revision): void => {
@@ -105,10 +105,7 @@ export class LockContender {
         else this.renew(() => wait(revision));
       });
     };
-    this.read(range, (keys, revision) => {
-      if (keys.filter(isNamed).length < names.length) onGone();
-      else wait(revision);
-    });
+    wait(from);
   }
 
   private hold(): void {

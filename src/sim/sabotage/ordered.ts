@@ -9,6 +9,7 @@ import type { Key } from '../../core/common/ids.js';
 import { type ConditionalWrite, isGuard } from '../../core/common/operation.js';
 import { Serving } from '../../core/operations/serving.js';
 import { ChangeFeed } from '../../core/ordered/change-feed.js';
+import { Cohort } from '../../core/ordered/cohort.js';
 import { FormerVersions } from '../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../core/ordered/history-trimmer.js';
 import type { LeaseTimers } from '../../core/ordered/lease-timers.js';
@@ -188,6 +189,18 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(Watchers.prototype, 'since', (original, _, args) => original(...args) ?? []),
+  },
+  {
+    name: 'cohort-too-far',
+    breaks: 'W1: a watcher that is behind shares a read which begins after its position',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<{ upTo: Revision }>(Cohort.prototype, 'join', (original, self, [watcher]) => {
+        const { upTo } = self;
+        self.upTo = 0;
+        original(watcher);
+        self.upTo = upTo;
+      }),
   },
   {
     name: 'present-as-previous',

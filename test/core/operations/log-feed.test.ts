@@ -1,5 +1,5 @@
 // Changes of hashed keys, as the primary of their log answers a watch.
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
@@ -68,6 +68,22 @@ function change(cluster: Cluster, parts: Partial<View['rows'][0]>): void {
 }
 
 describe('a watch', () => {
+  test('that is behind shares the reads of the disk with others', () => {
+    const cluster = threeServers();
+    const { after, epoch } = present(cluster, 1, 0);
+    const keys = Array.from({ length: 100 }, (_, at) => `k${at}`);
+    for (const key of keys) cluster.run(1, cluster.set(key, '1'));
+    const reads = jest.spyOn(cluster.node(1), 'readLog');
+    const skips = keys.map((_, at) => (at * 37 + 50) % keys.length);
+    const requests = skips.map((skip) => {
+      return cluster.submit(1, follow(0, { after: after + skip, epoch }));
+    });
+    cluster.settle();
+    const found = requests.map((request) => keysIn(cluster.results.get(request)));
+    expect(found).toEqual(skips.map((skip) => keys.slice(skip)));
+    expect(reads.mock.calls.length).toBeLessThan(keys.length / 4);
+  });
+
   test('waits for a change, and reports progress if there is none', () => {
     const cluster = threeServers();
     const position = present(cluster, 1, 0);

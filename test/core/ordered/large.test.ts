@@ -1,6 +1,7 @@
 // What requests that name large values, or many keys, cost the primary.
 import { expect, test } from '@jest/globals';
 
+import { Code } from '../../../src/core/common/codes.js';
 import {
   type Comparison,
   Field,
@@ -121,4 +122,16 @@ test('a request for changes reads about as much as its answer can have', () => {
   const answer = cluster.run(1, watch(1));
   expect(answer?.ordered?.changes.length).toBe(3);
   expect(bytes / MIB).toBeLessThan(10);
+});
+
+test('a transaction that reads many tiny records is refused, because no message holds them', () => {
+  const cluster = ordered();
+  for (const first of 'abcd') {
+    const steps = Array.from({ length: 200 }, (_, at) => put(first + at, ''));
+    cluster.run(1, asked(transaction(steps)));
+  }
+  const reads = (length: number) =>
+    asked(transaction(Array.from({ length }, () => ({ type: 'read', range: ALL }))));
+  expect(answerOf(cluster, 1, reads(100))?.code).toBe(Code.Ok);
+  expect(answerOf(cluster, 1, reads(200))?.code).toBe(Code.TooLarge);
 });

@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 import { KeptVersion } from '../../../src/core/common/kept-version.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { sizeOf } from '../../../src/core/common/operation.js';
-import type { Change } from '../../../src/core/common/ordered.js';
+import type { Change, KeyRange } from '../../../src/core/common/ordered.js';
 import { pageOf, type Watcher, Watchers } from '../../../src/core/ordered/watchers.js';
 import { ALL, asked, ordered, put, transaction } from './namespace.js';
 
@@ -63,12 +63,16 @@ test.each(['memory', 'the store'])('large transactions come one by one from %s',
   expect(replaced).toEqual([[], ['a'], ['a']]);
 });
 
-test('all watchers of an event get the same versions, which are encoded once', () => {
+test.each(['memory', 'the store'])('watchers share an event from %s and its encoding', (place) => {
   const cluster = ordered();
+  const watch = (range: KeyRange, after: number): number =>
+    cluster.submit(1, asked({ type: 'changes', range, after, waitMs: 100, previous: true }));
+  if (place === 'memory') watch(ALL, 0);
   for (const value of ['1', '2']) cluster.run(1, asked(transaction([put('a', value)])));
-  const [one, other] = [ALL, { start: 'a', end: 'b' }].map((range) => {
-    const watch = { type: 'changes', range, after: 1, waitMs: 100, previous: true } as const;
-    const { versions, previous } = cluster.run(1, asked(watch))!.ordered!.changes[0]!;
+  const requests = [ALL, { start: 'a', end: 'b' }].map((range) => watch(range, 1));
+  cluster.settle();
+  const [one, other] = requests.map((request) => {
+    const { versions, previous } = cluster.results.get(request)!.ordered!.changes[0]!;
     return [...versions, ...previous!];
   });
   expect(one!.map((version) => version instanceof KeptVersion)).toEqual([true, true]);
@@ -121,18 +125,6 @@ test('the changes of all namespaces together have one limit of memory', () => {
   const kept = spaces.filter((prefix) => watchers.since(prefix, 0, 1) !== null);
   // 32 MiB, and each change has a little more than 1 MiB.
   expect(kept).toEqual(spaces.slice(-31));
-});
-
-test('transactions that were being read at the end of all watches leave no gap (W1)', () => {
-  const watchers = new Watchers();
-  watchers.since('p', 0, 1);
-  // The restore of another namespace begins.
-  watchers.end();
-  watchers.extend('p', [changeOf(1)], 1);
-  watchers.onCommitted('p', changeOf(2), () => undefined);
-  watchers.since('p', 0, 2);
-  watchers.onCommitted('p', changeOf(3), () => undefined);
-  expect(watchers.since('p', 0, 3)?.map(({ revision }) => revision)).toEqual([1, 2, 3]);
 });
 
 test('tiny versions count by their number, in memory and in pages', () => {

@@ -1,0 +1,172 @@
+import type { Change, KeyVersion, Revision } from '../common/ordered.js';
+import { KeptVersion } from '../common/kept-version.js';
+import { type ChangedRow, recordsIn } from '../protocol/history-block.js';
+import { STAMP_BYTES } from '../protocol/stored-value.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import { Cohort } from './cohort.js';
+import type { FormerVersions } from './former-versions.js';
+import type { OrderedLog } from './ordered-log.js';
+import type { NamedRow, RangeReader } from './range-reader.js';
+import { APART, blockRow, firstIn, keyOfNewest, Row, type Space, unpackVersion } from './rows.js';
+import type { SpaceWriter } from './space-writer.js';
+import type { Watcher } from './watchers.js';
+
+/** Blocks of the history that are read in one turn of the event loop. */
+const BLOCKS_AT_ONCE = 8;
+/** A request waits this long for its read, beyond the time that it would wait for a change, ms. */
+const PATIENCE_MS = 500;
+
+type Rows = readonly NamedRow[] | null;
+
+/** Receives all changes of the watcher's keys up to a revision. */
+type OnFound = (watcher: Watcher, changes: readonly Change[], upTo: Revision) => void;
+
+/** A read of the history. It begins at the position of `first`. */
+interface Read {
+  readonly first: Watcher;
+  readonly cohort: Cohort<Watcher>;
+}
+
+/**
+ * Watchers of ordered namespaces that need transactions from the store (W1). One read is under way
+ * at a time, for the watcher that has waited longest and for all others that it passes.
+ */
+export class LaggingWatchers {
+  /** In the order of their arrival. */
+  private readonly waiting = new Set<Watcher>();
+  private read: Read | null = null;
+
+  constructor(
+    private readonly spaces: SpaceWriter,
+    private readonly log: OrderedLog,
+    private readonly host: ReplicationContext,
+    private readonly reader: RangeReader,
+    private readonly former: FormerVersions,
+    private readonly onFound: OnFound,
+  ) {}
+
+  add(watcher: Watcher): void {
+    this.waiting.add(watcher);
+    this.begin();
+  }
+
+  /** Removes and returns the watchers that have waited too long for reads of other watchers. */
+  takeDue(now: number): Watcher[] {
+    const due = Array.from(this.waiting).filter((watcher) => {
+      return watcher.untilMs + PATIENCE_MS <= now && watcher !== this.read?.first;
+    });
+    for (const watcher of due) this.waiting.delete(watcher);
+    return due;
+  }
+
+  /** Removes and returns all watchers. */
+  end(): Watcher[] {
+    const all = Array.from(this.waiting);
+    this.waiting.clear();
+    this.read = null;
+    return all;
+  }
+
+  private begin(): void {
+    const [first] = this.waiting;
+    if (first === undefined || this.read !== null) return;
+    this.read = { first, cohort: new Cohort(first.after) };
+    this.readNext(this.read);
+  }
+
+  private readNext(read: Read): void {
+    const { space } = read.first;
+    const onLast = (found: Rows): void => {
+      const { name = '' } = found?.[0] ?? {};
+      if (!name.startsWith(Row.block)) this.onBlocks(read, found);
+      else {
+        const from = blockRow(firstIn(name) - 1);
+        this.reader.page(space, from, (rows) => this.onBlocks(read, rows), BLOCKS_AT_ONCE);
+      }
+    };
+    // The last block that begins with the next transaction, or before it.
+    this.reader.page(space, blockRow(read.cohort.upTo + 2), onLast, 1, true);
+  }
+
+  private onBlocks(read: Read, rows: Rows): void {
+    if (this.read !== read) return;
+    const { first, cohort } = read;
+    let isWhole = rows !== null;
+    try {
+      if (rows !== null && this.isReadable(first.space, cohort.upTo)) {
+        const before = cohort.upTo;
+        this.passOn(read, rows);
+        // If the next transaction is missing, searching again would not find it.
+        isWhole = cohort.upTo > before;
+        if (!isWhole) this.former.onMissing(first.space, before + 1);
+        else if (!cohort.isFull && rows[BLOCKS_AT_ONCE - 1]?.name.startsWith(Row.block)) {
+          const { revision } = this.spaces.rows.stateOf(first.space, true);
+          if (cohort.upTo < revision) return this.readNext(read);
+        }
+      }
+    } catch (error) {
+      this.host.noteDamage(error);
+      isWhole = false;
+    }
+    this.finish(read, isWhole);
+  }
+
+  private passOn({ first: { space }, cohort }: Read, blocks: readonly NamedRow[]): void {
+    for (const one of this.waiting) if (one.space.prefix === space.prefix) cohort.join(one);
+    for (const { block, changed } of recordsAfter(cohort.upTo, blocks)) {
+      const versions = changed.flatMap((row) => this.versionOf(space, row) ?? []);
+      cohort.add({ revision: cohort.upTo + 1, block, versions });
+      if (cohort.isFull) return;
+    }
+  }
+
+  private versionOf(space: Space, { name, row }: ChangedRow): KeyVersion | undefined {
+    const [key, bytes] = [keyOfNewest(name), row.subarray(STAMP_BYTES)];
+    const stored = unpackVersion(key, bytes);
+    const version = stored.value === APART ? this.former.versionIn(space, key, bytes) : stored;
+    return version && new KeptVersion(version);
+  }
+
+  /** Answers the watchers that the read has advanced. `isWhole`: false if it has met damage. */
+  private finish({ first, cohort }: Read, isWhole: boolean): void {
+    const { host, waiting } = this;
+    for (const [watcher, changes] of cohort.served()) {
+      if (!waiting.delete(watcher)) continue;
+      host.guarded(() => {
+        if (this.isReadable(watcher.space, watcher.after)) {
+          this.onFound(watcher, changes, cohort.upTo);
+        } else host.route(watcher.request, watcher.operation);
+      });
+    }
+    if (waiting.delete(first)) {
+      if (isWhole) host.route(first.request, first.operation);
+      else host.onDamaged(first.request, first.operation, this.log.id);
+    }
+    this.read = null;
+    this.begin();
+  }
+
+  /** False if the transactions after a revision were removed, or another primary may have more. */
+  private isReadable(space: Space, after: Revision): boolean {
+    return this.log.holdsLease && this.spaces.rows.stateOf(space, true).compacted <= after;
+  }
+}
+
+interface Recorded {
+  readonly block: Revision;
+  readonly changed: readonly ChangedRow[];
+}
+
+/** Yields the transactions after a revision from blocks of the history, up to the first gap. */
+function* recordsAfter(after: Revision, blocks: readonly NamedRow[]): Generator<Recorded> {
+  let next = after + 1;
+  for (const { name, bytes } of blocks) {
+    if (!name.startsWith(Row.block)) return;
+    const block = firstIn(name);
+    if (block > next) return;
+    for (const changed of recordsIn(bytes, next - block)) {
+      next += 1;
+      yield { block, changed };
+    }
+  }
+}

@@ -1,0 +1,97 @@
+// Watchers whose changes are only in the store (W1).
+import { expect, jest, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import { isInRange, type KeyRange, only } from '../../../src/core/common/ordered.js';
+import { Cohort } from '../../../src/core/ordered/cohort.js';
+import type { Cluster } from '../cluster.js';
+import { ALL, asked, ordered, put, transaction } from './namespace.js';
+
+const KEYS = 50;
+
+function keysAt(revision: number): string[] {
+  return [`a${revision % KEYS}`, `b${revision % 7}`];
+}
+
+/** Each transaction has 4 KB, so a block has about eight. */
+function written(transactions: number): Cluster {
+  const cluster = ordered();
+  for (let revision = 1; revision <= transactions; revision += 1) {
+    const steps = keysAt(revision).map((key) => put(key, 'x'.repeat(1000)));
+    cluster.run(1, asked(transaction(steps)));
+  }
+  return cluster;
+}
+
+function watch(cluster: Cluster, range: KeyRange, after: number): number {
+  return cluster.submit(1, asked({ type: 'changes', range, after, waitMs: 100, previous: false }));
+}
+
+test('watchers at different positions share the reads, and each gets exactly its changes', () => {
+  const newest = 300;
+  const cluster = written(newest);
+  const scans = jest.spyOn(cluster.node(1), 'scan');
+  const watchers = Array.from({ length: 200 }, (_, at) => {
+    const range = at % 20 === 0 ? ALL : only(`a${at % KEYS}`);
+    const start = (at * 37 + 150) % newest;
+    return { range, start, after: start, seen: [] as string[] };
+  });
+  for (let round = 0; round < 10; round += 1) {
+    const behind = watchers.filter(({ after }) => after < newest);
+    const requests = behind.map(({ range, after }) => watch(cluster, range, after));
+    cluster.settle();
+    cluster.pass(200);
+    for (const [at, watcher] of behind.entries()) {
+      const { revision, changes } = cluster.results.get(requests[at]!)!.ordered!;
+      watcher.after = revision;
+      for (const change of changes) {
+        watcher.seen.push(`${change.revision} ${change.versions.map(({ key }) => key).join()}`);
+      }
+    }
+  }
+  for (const { range, start, seen } of watchers) {
+    const wanted = Array.from({ length: newest - start }, (_, at) => {
+      const keys = keysAt(start + at + 1).filter((key) => isInRange(key, range));
+      return keys.length === 0 ? [] : [`${start + at + 1} ${keys.join()}`];
+    });
+    expect(seen).toEqual(wanted.flat());
+  }
+  // A read for each watcher takes more than 1,000.
+  expect(scans.mock.calls.length).toBeLessThan(100);
+});
+
+test('a watcher that waits for the read of another one gets progress', () => {
+  const cluster = written(20);
+  jest.spyOn(cluster.node(1), 'scan').mockImplementation(() => undefined);
+  const [first, second] = [watch(cluster, ALL, 10), watch(cluster, ALL, 5)];
+  cluster.pass(1000);
+  expect(cluster.results.has(first)).toBe(false);
+  expect(cluster.results.get(second)?.ordered).toMatchObject({ revision: 5, changes: [] });
+});
+
+test('a compaction during the read refuses only the watchers before it', () => {
+  const cluster = written(20);
+  const node = cluster.node(1);
+  const scans = jest.spyOn(node, 'scan').mockImplementation(() => undefined);
+  const [early, late] = [watch(cluster, ALL, 2), watch(cluster, ALL, 18)];
+  cluster.run(1, asked({ type: 'compact', revision: 15 }));
+  const held = scans.mock.calls.slice();
+  scans.mockRestore();
+  for (const call of held) node.scan(...call);
+  cluster.settle();
+  expect(cluster.results.get(early)?.code).toBe(Code.Compacted);
+  const { changes } = cluster.results.get(late)!.ordered!;
+  expect(changes.map(({ revision }) => revision)).toEqual([19, 20]);
+});
+
+test('a cohort is full sooner if more watchers get each change', () => {
+  const numbers = { created: 1, modified: 1, writes: 1, lease: 0 };
+  const versions = [{ key: 'a', value: new Uint8Array(1023), ...numbers }];
+  const lengths = [1, 1023].map((watchers) => {
+    const cohort = new Cohort(0);
+    for (let at = 0; at < watchers; at += 1) cohort.join({ range: ALL, after: 0 });
+    while (!cohort.isFull) cohort.add({ revision: cohort.upTo + 1, versions });
+    return cohort.upTo;
+  });
+  expect(lengths).toEqual([3072, 6]);
+});
