@@ -238,19 +238,48 @@ function isRecord(version: ReceivedVersion): version is ReceivedRecord {
   return version.value !== null;
 }
 
-/** Returns null if the generated code must decode the version, as its fields are out of order. */
+/**
+ * Returns null if the generated code must decode the version. Scans spend most of their time here,
+ * so short numbers are read without calls.
+ */
 function readVersion(input: HotReader): ReceivedVersion | null {
-  const { end } = input;
-  input.end = input.lengthEnd();
-  const key = input.copy(input.numberOf(Version.key));
-  const value = input.copy(input.numberOf(Version.value));
-  const isDeleted = input.numberOf(Version.deleted) !== 0;
-  const created = input.numberOf(Version.created);
-  const modified = input.numberOf(Version.modified);
-  const writes = input.numberOf(Version.writes);
-  const lease = input.numberOf(Version.lease);
-  if (input.at < input.end) return null;
-  input.end = end;
+  const { buffer } = input;
+  const end = input.lengthEnd();
+  let { at } = input;
+  let key: Buffer = NO_BYTES;
+  let value: Buffer = NO_BYTES;
+  let isDeleted = false;
+  let created = 0;
+  let modified = 0;
+  let writes = 0;
+  let lease = 0;
+  while (at + 1 < end) {
+    const tag = buffer[at]!;
+    let number = buffer[at + 1]!;
+    at += 2;
+    if (number >= 0x80) {
+      if (at < end && buffer[at]! < 0x80) number = (number & 0x7f) | (buffer[at++]! << 7);
+      else {
+        input.at = at - 1;
+        number = input.varint();
+        ({ at } = input);
+      }
+    }
+    if (tag === Version.key || tag === Version.value) {
+      if (at + number > end) return null;
+      const bytes = input.copy(at, at + number);
+      at += number;
+      if (tag === Version.key) key = bytes;
+      else value = bytes;
+    } else if (tag === Version.created) created = number;
+    else if (tag === Version.modified) modified = number;
+    else if (tag === Version.writes) writes = number;
+    else if (tag === Version.lease) lease = number;
+    else if (tag === Version.deleted) isDeleted = number !== 0;
+    else return null;
+  }
+  if (at !== end) return null;
+  input.at = end;
   return { key, value: isDeleted ? null : value, created, modified, writes, lease };
 }
 

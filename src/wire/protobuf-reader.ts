@@ -48,14 +48,6 @@ export class HotReader {
     return first;
   }
 
-  /** Reads the number or the length of the next field if it has this tag. Otherwise returns 0. */
-  numberOf(tag: number): number {
-    const { at } = this;
-    if (at >= this.end || this.buffer[at] !== tag) return 0;
-    this.at = at + 1;
-    return this.varint();
-  }
-
   /** Apart from `varint`, so that V8 inlines that one everywhere. */
   private longVarint(): number {
     const { buffer, end } = this;
@@ -104,22 +96,18 @@ export class HotReader {
 
   /** Returns a copy unless `lends` is set, so that no value keeps its whole frame in memory. */
   bytes(): Uint8Array {
-    if (!this.lends) return this.copy(this.varint());
     const end = this.lengthEnd();
     const start = this.at;
     this.at = end;
+    if (!this.lends) return this.copy(start, end);
     return start === end ? EMPTY : new Uint8Array(this.memory, this.offset + start, end - start);
   }
 
-  /** Returns a copy of the next bytes. */
-  copy(length: number): Buffer {
-    const start = this.at;
-    const end = start + length;
-    if (end > this.end) throw new WireError('the message ends too early');
-    if (length === 0) return EMPTY;
-    this.at = end;
+  /** Returns a copy of a part of the buffer. The caller has checked its bounds. */
+  copy(start: number, end: number): Buffer {
+    if (start === end) return EMPTY;
     if (start < this.pieceStart || end > this.pieceEnd) this.copyPiece(start, end);
-    return new BufferView(this.piece, start + this.shift, length);
+    return new BufferView(this.piece, start + this.shift, end - start);
   }
 
   /**

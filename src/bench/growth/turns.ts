@@ -2,9 +2,9 @@ import { spread, type Spread } from '../compare/results.js';
 import type { Figures } from '../lib/report.js';
 import type { Point, Side } from './sides.js';
 
-const ROUNDS = 5;
+export const ROUNDS = 5;
 /** Rounds that do not count, at the beginning: JavaScript is compiled meanwhile. */
-const WARM_ROUNDS = 4;
+export const WARM_ROUNDS = 4;
 
 /** Figures of each round in which two systems took turns. */
 export interface Pair {

@@ -5,10 +5,12 @@ import { connect, Mode, type OrderedNamespace } from '../../client/index.js';
 import { ClientProcess } from '../../harness/client-process.js';
 import type { LocalCluster } from '../../harness/local-cluster.js';
 import { Latencies } from '../../harness/workload/latencies.js';
+import { spreadText, threeDigits } from '../compare/page.js';
+import { spread } from '../compare/results.js';
 import { ClusterSide } from '../growth/sides.js';
 import type { Row } from '../growth/kept-rows.js';
 import { chosenFrom, rateRow, tableOf } from '../growth/table.js';
-import { inTurns } from '../growth/turns.js';
+import { inTurns, ROUNDS, WARM_ROUNDS } from '../growth/turns.js';
 import { cpuMs } from '../lib/cpu.js';
 import type { Delays, Rate, Task } from '../ordered/client.js';
 import { measureLarge } from '../ordered/large.js';
@@ -20,8 +22,8 @@ const ORDERED = 'ordered';
 const HASHED = 'hashed';
 const IN_FLIGHT = [64, 1000];
 const SCAN = { length: 100, inFlight: 64 } as const;
-/** Time before the changes that count, in which JavaScript is compiled. */
-const WARM_MS = 3000;
+/** Time in which watchers that begin behind have missed changes. */
+const BEHIND_MS = 10_000;
 /** Events may be this much later than the last write. */
 const EVENTS_MS = 30_000;
 const TTL_MS = 10_000;
@@ -50,6 +52,7 @@ const PARTS: Readonly<Record<string, (context: Context) => Promise<void>>> = {
   single: measureSingle,
   scans: measureScans,
   watchers: measureWatchers,
+  behind: measureCatchUp,
   leases: measureLeases,
   large: (context) => (context.records > 0 ? measureLarge(context, CLIENT) : Promise.resolve()),
 };
@@ -123,15 +126,15 @@ async function measureScans(context: Context): Promise<void> {
   await client.ask({ do: 'fill', from: 0, to: RECORDS });
   for (const asArray of [false, true]) {
     const form = asArray ? '`toArray()`' : '`for await`';
-    const point = { do: 'scan', records: RECORDS, asArray, ...SCAN } as const;
-    await client.ask({ ...point, forMs: WARM_MS });
-    const { perSecond, ...delays } = await client.ask<Rate>({ ...point, forMs: seconds * 1000 });
+    const rounds = await inRounds(seconds, (forMs) => {
+      return client.ask<Rate>({ do: 'scan', records: RECORDS, asArray, ...SCAN, forMs });
+    });
     add({
       what:
         `scans of ${SCAN.length} records by one client, ${SCAN.inFlight} in flight, ` +
         `${form} (goal: 20,000 a second)`,
-      result: `${rounded(perSecond)} a second`,
-      figures: `${rounded(perSecond * SCAN.length)} records a second, ${delaysText(delays)}`,
+      result: `${textOf(rounds, 'perSecond')} a second`,
+      figures: delaysText(rounds),
     });
   }
   await client.kill();
@@ -141,30 +144,62 @@ async function measureWatchers(context: Context): Promise<void> {
   const { seconds, space, add, watchers: prefixes, changes: perSecond } = context;
   const [writer, watcher] = [await clientOf(context), await clientOf(context)];
   await watcher.ask({ do: 'watch', prefixes, after: await space.revision() });
-  const load = async (forMs: number): Promise<Rate & { seen: Latencies }> => {
+  const rounds = await inRounds(seconds, async (forMs) => {
     const before = await space.revision();
     const rate = await writer.ask<Rate>({ do: 'change', prefixes, perSecond, forMs });
-    const written = (await space.revision()) - before;
-    const seen = new Latencies();
-    const endMs = performance.now() + EVENTS_MS;
-    while (seen.count < written && performance.now() < endMs) {
-      seen.merge((await watcher.ask<Delays>({ do: 'delays' })).counts);
-      await pause(50);
-    }
-    if (seen.count !== written) throw new Error(`${seen.count} events of ${written} changes`);
-    return { ...rate, seen };
-  };
-  await load(WARM_MS);
-  const { seen, ...writes } = await load(seconds * 1000);
-  const [p50Ms, p99Ms] = [seen.quantile(0.5), seen.quantile(0.99)];
+    const seen = await eventsOf(watcher, (await space.revision()) - before);
+    return { ...rate, p50Ms: seen.quantile(0.5), p99Ms: seen.quantile(0.99) };
+  });
   add({
     what:
       `from the start of a write to its event: ${count(prefixes)} watchers of separate prefixes, ` +
       `${count(perSecond)} changes a second (goal: p99 100 ms)`,
-    result: delaysText({ p50Ms, p99Ms }),
-    figures: `${rounded(writes.perSecond)} changes a second, writes ${delaysText(writes)}`,
+    result: delaysText(rounds),
+    figures: `${textOf(rounds, 'perSecond')} changes a second`,
   });
   await Promise.all([writer.kill(), watcher.kill()]);
+}
+
+/** Starts all watchers at a revision that only the store has, as after a long cut. */
+async function measureCatchUp(context: Context): Promise<void> {
+  const { space, add, watchers: prefixes, changes: perSecond } = context;
+  const [writer, watcher] = [await clientOf(context), await clientOf(context)];
+  const after = await space.revision();
+  await writer.ask({ do: 'change', prefixes, perSecond, forMs: BEHIND_MS });
+  const missed = (await space.revision()) - after;
+  const beganMs = performance.now();
+  await watcher.ask({ do: 'watch', prefixes, after });
+  await eventsOf(watcher, missed);
+  const seconds = (performance.now() - beganMs) / 1000;
+  add({
+    what: `${count(prefixes)} watchers begin ${count(missed)} changes behind: up to date after`,
+    result: `${seconds.toFixed(1)} s`,
+    figures: `${rounded(missed / seconds)} changes a second`,
+  });
+  await Promise.all([writer.kill(), watcher.kill()]);
+}
+
+/** Waits for a number of events, and returns their delays. Throws if the number is another one. */
+async function eventsOf(watcher: ClientProcess<Task>, changes: number): Promise<Latencies> {
+  const seen = new Latencies();
+  const endMs = performance.now() + EVENTS_MS;
+  while (seen.count < changes && performance.now() < endMs) {
+    seen.merge((await watcher.ask<Delays>({ do: 'delays' })).counts);
+    await pause(50);
+  }
+  if (seen.count !== changes) throw new Error(`${seen.count} events of ${changes} changes`);
+  return seen;
+}
+
+/** Measures several times, because the speed of the machine changes from second to second. */
+async function inRounds(
+  seconds: number,
+  measure: (forMs: number) => Promise<Rate>,
+): Promise<Rate[]> {
+  await measure(WARM_ROUNDS * seconds * 1000);
+  const rounds: Rate[] = [];
+  while (rounds.length < ROUNDS) rounds.push(await measure(seconds * 1000));
+  return rounds;
 }
 
 /** Compares the CPU time of the servers and the client with that before there were leases. */
@@ -209,6 +244,12 @@ function rounded(number: number): string {
   return count(Math.round(number));
 }
 
-function delaysText({ p50Ms, p99Ms }: Pick<Rate, 'p50Ms' | 'p99Ms'>): string {
-  return `p50 ${p50Ms.toFixed(1)} ms, p99 ${p99Ms.toFixed(1)} ms`;
+/** Returns the median of the rounds, with the least and the most. */
+function textOf(rounds: readonly Rate[], figure: keyof Rate): string {
+  const text = figure === 'perSecond' ? rounded : threeDigits;
+  return spreadText(spread(rounds.map((round) => round[figure]))!, text, '');
+}
+
+function delaysText(rounds: readonly Rate[]): string {
+  return `p50 ${textOf(rounds, 'p50Ms')} ms, p99 ${textOf(rounds, 'p99Ms')} ms`;
 }
