@@ -114,9 +114,9 @@ export const GROWTH: readonly string[] = [
   '  failed, and p99 during the move as a multiple of that before.',
   '- `placement`: the time to place 16,384 buckets on 1,000 servers, and the size of the view.',
   '',
-  'Systems that are compared run at the same time and are loaded in turns, five times each. A',
-  'multiple is the median of these rounds, in brackets the least and the most. Beside it are the',
-  'figures of which it was made.',
+  'Systems that are compared run at the same time and are loaded in turns: five times each, and 25',
+  'times for reads. A multiple is the median of these rounds, in brackets the least and the most.',
+  'Beside it are the figures of which it was made.',
   '',
 ];
 

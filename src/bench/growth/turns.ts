@@ -3,6 +3,11 @@ import type { Figures } from '../lib/report.js';
 import type { Point, Side } from './sides.js';
 
 export const ROUNDS = 5;
+/**
+ * Reads take this many times more turns, which are shorter, because the speed of a shared machine
+ * changes within seconds. Writes cannot: they leave work for the turn of the other system.
+ */
+const READ_TURNS = 5;
 /** Rounds that do not count, at the beginning: JavaScript is compiled meanwhile. */
 export const WARM_ROUNDS = 4;
 
@@ -31,10 +36,11 @@ export async function inTurns(
 ): Promise<Pair> {
   for (const side of [over, under]) await side.measure(point, WARM_ROUNDS * seconds);
   const rounds: [Figures, Figures][] = [];
-  for (let round = 0; round < ROUNDS; round += 1) {
+  const turns = point.work === 'reads' ? READ_TURNS : 1;
+  for (let round = 0; round < ROUNDS * turns; round += 1) {
     const first = round % 2 === 0 ? over : under;
-    const one = await first.measure(point, seconds);
-    const other = await (first === over ? under : over).measure(point, seconds);
+    const one = await first.measure(point, seconds / turns);
+    const other = await (first === over ? under : over).measure(point, seconds / turns);
     rounds.push(first === over ? [one, other] : [other, one]);
   }
   return { over: rounds.map(([one]) => one), under: rounds.map(([, other]) => other) };
