@@ -174,8 +174,8 @@ export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
   return {
     ...more,
     buckets: [...buckets],
-    leases: leases.map(({ remainingMs = 0, keys = 0, ...lease }) => {
-      return { ...lease, remainingMs, keys };
+    leases: leases.map(({ lease, ttlMs, remainingMs = 0, keys = 0 }) => {
+      return { lease, ttlMs, remainingMs, keys };
     }),
     results: results.map(({ versions, count }) => ({
       versions: versions.map(versionToWire),

@@ -28,6 +28,8 @@ export function momentNow(): Moment {
  */
 export class LeaseTime {
   private readonly lost = new AbortController();
+  /** Beside the signal, which is slow to read: all leases are checked every second. */
+  private isEnded = false;
   /** When the last renewal was sent, by the monotonic clock. It may be unconfirmed. */
   sentMs: number;
 
@@ -50,8 +52,8 @@ export class LeaseTime {
   }
 
   isHeld(now: Moment): boolean {
-    if (!this.lost.signal.aborted && this.leftMs(now) <= 0) this.end();
-    return !this.lost.signal.aborted;
+    if (this.leftMs(now) <= 0) this.end();
+    return !this.isEnded;
   }
 
   /** Call when a renewal is confirmed. An earlier one may be confirmed last. */
@@ -62,7 +64,9 @@ export class LeaseTime {
   }
 
   end(): void {
-    if (!this.lost.signal.aborted) this.lost.abort(ended());
+    if (this.isEnded) return;
+    this.isEnded = true;
+    this.lost.abort(ended());
   }
 }
 
