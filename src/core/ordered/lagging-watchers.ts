@@ -67,6 +67,12 @@ export class LaggingWatchers {
     return all;
   }
 
+  /** If true, the read ends, because `takeDue` would discard what it has found for a watcher. */
+  private get isAnyDue(): boolean {
+    const { now } = this.host;
+    return Array.from(this.waiting).some(({ untilMs }) => untilMs <= now);
+  }
+
   private begin(): void {
     const [first] = this.waiting;
     if (first === undefined || this.read !== null) return;
@@ -101,7 +107,7 @@ export class LaggingWatchers {
         if (!isWhole) this.former.onMissing(first.space, before + 1);
         else if (!cohort.isFull && rows[BLOCKS_AT_ONCE - 1]?.name.startsWith(Row.block)) {
           const { revision } = this.spaces.rows.stateOf(first.space, true);
-          if (cohort.upTo < revision) return this.readNext(read);
+          if (cohort.upTo < revision && !this.isAnyDue) return this.readNext(read);
         }
       }
     } catch (error) {

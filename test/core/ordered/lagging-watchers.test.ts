@@ -69,6 +69,22 @@ test('a watcher that waits for the read of another one gets progress', () => {
   expect(cluster.results.get(second)?.ordered).toMatchObject({ revision: 5, changes: [] });
 });
 
+test('a slow read ends in time for its watchers, so that they keep what it has found', () => {
+  const cluster = written(600);
+  const node = cluster.node(1);
+  const scan = node.scan.bind(node);
+  const held: Parameters<typeof scan>[] = [];
+  jest.spyOn(node, 'scan').mockImplementation((...call) => void held.push(call));
+  const requests = [watch(cluster, only('a1'), 0), watch(cluster, only('a2'), 0)];
+  // Each page takes 100 ms, and the whole history about 2 s.
+  for (let page = 0; page < 10; page += 1) {
+    cluster.pass(100);
+    for (const call of held.splice(0)) scan(...call);
+  }
+  const found = requests.map((one) => cluster.results.get(one)?.ordered?.changes[0]?.revision);
+  expect(found).toEqual([1, 2]);
+});
+
 test('a compaction during the read refuses only the watchers before it', () => {
   const cluster = written(20);
   const node = cluster.node(1);
