@@ -138,11 +138,14 @@ export class LaggingWatchers {
     const { host, waiting } = this;
     for (const [watcher, changes] of cohort.served()) {
       if (!waiting.delete(watcher)) continue;
-      host.guarded(() => {
+      try {
         if (this.isReadable(watcher.space, watcher.after)) {
           this.onFound(watcher, changes, cohort.upTo);
         } else host.route(watcher.request, watcher.operation);
-      });
+      } catch (error) {
+        host.noteDamage(error);
+        host.onDamaged(watcher.request, watcher.operation, this.log.id);
+      }
     }
     if (waiting.delete(first)) {
       if (isWhole) host.route(first.request, first.operation);

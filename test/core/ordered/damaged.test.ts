@@ -53,3 +53,15 @@ test.each<[string, OrderedRequest]>([
   expect(answerOf(cluster, 1, asked(request))?.code).not.toBe(Code.Ok);
   expect(alarms(cluster)).toEqual(['damaged']);
 });
+
+test('a watch from the store is passed on if a previous version is damaged', () => {
+  const cluster = ordered();
+  cluster.run(1, asked(transaction([put('a', 'x'.repeat(2000))])));
+  cluster.run(1, asked(transaction([put('a', '2')])));
+  damage(cluster, valueRow('a', 1));
+  const watch = asked({ type: 'changes', range: ALL, after: 1, waitMs: 1000, previous: true });
+  const request = cluster.submit(1, watch);
+  cluster.pass(6000);
+  expect(alarms(cluster)).toEqual(['damaged']);
+  expect(cluster.results.get(request)?.code).toBe(Code.Unavailable);
+});
