@@ -12,6 +12,8 @@ const AT_ONCE = 256;
 interface Load {
   readonly prefix: Key;
   readonly changed: Set<Key>;
+  /** Callbacks of the reads that need it. */
+  readonly waiting: ((isLoaded: boolean) => void)[];
 }
 
 /** Reads ranges of the newest committed versions, from memory as far as possible. */
@@ -19,7 +21,8 @@ export class NewestReader {
   /** By namespace. The one that was loaded last is at the end. */
   private readonly known = new Map<Key, NewestKeys<KeyVersion>>();
   private bytes = 0;
-  private readonly loads = new Set<Load>();
+  /** By namespace and first key. */
+  private readonly loads = new Map<string, Load>();
 
   constructor(
     private readonly rows: SpaceRows,
@@ -40,15 +43,25 @@ export class NewestReader {
   }
 
   /**
-   * Takes the keys from `start` on into memory, up to `AT_ONCE`. `done` gets false if that is not
-   * possible, because values are large or records are damaged.
+   * Takes the keys from `start` on into memory, up to `AT_ONCE`. `onLoaded` gets false if that is
+   * not possible, because values are large or records are damaged. Calls with the same `start`
+   * share one read of the store.
    */
-  load(space: Space, start: Key, done: (isLoaded: boolean) => void): void {
-    const load: Load = { prefix: space.prefix, changed: new Set() };
-    this.loads.add(load);
+  load(space: Space, start: Key, onLoaded: (isLoaded: boolean) => void): void {
+    const id = space.prefix + start;
+    const begun = this.loads.get(id);
+    if (begun !== undefined) {
+      begun.waiting.push(onLoaded);
+      return;
+    }
+    const load: Load = { prefix: space.prefix, changed: new Set(), waiting: [onLoaded] };
+    this.loads.set(id, load);
+    const done = (isLoaded: boolean): void => {
+      for (const callback of load.waiting) callback(isLoaded);
+    };
     const onPage: Parameters<RangeReader['page']>[2] = (found, hasMore) => {
       // False after the end of the role.
-      const isCurrent = this.loads.delete(load);
+      const isCurrent = this.loads.get(id) === load && this.loads.delete(id);
       const versions = new Map<Key, KeyVersion>();
       for (const { name, bytes } of found ?? []) {
         const key = keyOfNewest(name);
@@ -80,7 +93,7 @@ export class NewestReader {
 
   /** Call when a transaction is committed. */
   onCommitted(prefix: Key, { versions }: Change): void {
-    for (const load of this.loads) {
+    for (const load of this.loads.values()) {
       if (load.prefix === prefix) for (const { key } of versions) load.changed.add(key);
     }
     const keys = this.known.get(prefix);
