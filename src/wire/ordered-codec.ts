@@ -259,6 +259,8 @@ function readVersion(input: HotReader): ReceivedVersion | null {
     at += 2;
     if (number >= 0x80) {
       if (at < end && buffer[at]! < 0x80) number = (number & 0x7f) | (buffer[at++]! << 7);
+      // `varint` may throw for the bytes of an unknown field.
+      else if (tag > Version.lease) return null;
       else {
         input.at = at - 1;
         number = input.varint();
