@@ -2,6 +2,7 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { nameOf, type NeededRange, type Present } from './evaluate.js';
 import { type KeyRange, type KeyVersion, onlyKeyOf, type Revision } from '../common/ordered.js';
+import type { Completion } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { justAfter } from '../protocol/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
@@ -24,6 +25,8 @@ const NO_BYTES = new Uint8Array(0);
 const FIRST_ROWS = 32;
 /** A former version of each of them may have to be read from the history. */
 const MOST_ROWS = 256;
+/** Pages under way. Each belongs to a read that may have gathered 3 MiB. */
+const PAGES_AT_ONCE = 32;
 
 /** A row without the prefix of its namespace. */
 export interface NamedRow {
@@ -50,6 +53,10 @@ function startOfDeleted(from: string, isReverse: boolean): string {
 
 /** Reads rows of ordered namespaces beside everything else, a page at a time. */
 export class RangeReader {
+  private underWay = 0;
+  /** Each begins a page. In the order of their arrival. */
+  private readonly waiting: (() => void)[] = [];
+
   constructor(
     private readonly host: Pick<ServerContext, 'outbox' | 'expect'>,
     private readonly bareOf: BareOf,
@@ -59,7 +66,8 @@ export class RangeReader {
 
   /**
    * Reads a page of the rows after a name, or in reverse of those before it, or from the end if it
-   * is ''. `done` gets null if they are damaged.
+   * is ''. `done` gets null if they are damaged. The read may begin later than the call. A page
+   * that `done` asks for comes before those that wait, so few reads hold parts of answers (R1).
    */
   page(
     { bucket, prefix }: Space,
@@ -68,7 +76,7 @@ export class RangeReader {
     limit: number = LIMITS.scanRecords,
     isReverse = false,
   ): void {
-    const token = this.host.expect((completion) => {
+    const onRead = (completion: Completion): void => {
       if (completion.type !== 'scanned') {
         done(null, false);
         return;
@@ -80,9 +88,26 @@ export class RangeReader {
         return { name: record.key.slice(prefix.length), bytes: this.bareOf(record) };
       });
       done(rows, more && end < 0);
-    });
+    };
     const from = isReverse && after === '' ? justAfter(prefix) : prefix + after;
-    this.host.outbox.scan(token, bucket, from, limit, PAGE_BYTES, 0, isReverse);
+    const begin = (): void => {
+      this.host.outbox.scan(this.tokenFor(onRead), bucket, from, limit, PAGE_BYTES, 0, isReverse);
+    };
+    if (this.underWay < PAGES_AT_ONCE) begin();
+    else this.waiting.push(begin);
+  }
+
+  /** Counts a page as under way until it is read. */
+  private tokenFor(onRead: (completion: Completion) => void): number {
+    this.underWay += 1;
+    return this.host.expect((completion) => {
+      this.underWay -= 1;
+      try {
+        onRead(completion);
+      } finally {
+        if (this.underWay < PAGES_AT_ONCE) this.waiting.shift()?.();
+      }
+    });
   }
 
   /**

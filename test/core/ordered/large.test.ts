@@ -1,5 +1,5 @@
 // What requests that name large values, or many keys, cost the primary.
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import {
@@ -134,4 +134,26 @@ test('a transaction that reads many tiny records is refused, because no message 
     asked(transaction(Array.from({ length }, () => ({ type: 'read', range: ALL }))));
   expect(answerOf(cluster, 1, reads(100))?.code).toBe(Code.Ok);
   expect(answerOf(cluster, 1, reads(200))?.code).toBe(Code.TooLarge);
+});
+
+test('few reads of the store are under way at once, and those end before others begin (R1)', () => {
+  const cluster = ordered();
+  const steps = Array.from({ length: 200 }, (_, at) => put(String(at), 'x'));
+  cluster.run(1, asked(transaction(steps)));
+  const node = cluster.node(1);
+  const scans = jest.spyOn(node, 'scan');
+  const options = { revision: 0, limit: 200, isReverse: true, keysOnly: false, countOnly: false };
+  const requests = Array.from({ length: 100 }, (_, at) => {
+    const range = { type: 'read', range: ALL } as const;
+    return cluster.submit(1, asked(at % 2 === 0 ? { ...range, options } : transaction([range])));
+  });
+  expect(scans.mock.calls.length).toBe(32);
+  // Each read has three pages.
+  for (let page = 0; page < 3; page += 1) node.finishWork();
+  expect(requests.filter((request) => cluster.results.has(request))).toEqual(requests.slice(0, 32));
+  cluster.settle();
+  const counts = requests.map(
+    (request) => cluster.results.get(request)?.ordered?.results[0]?.count,
+  );
+  expect(counts).toEqual(requests.map(() => 200));
 });
