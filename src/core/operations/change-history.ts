@@ -8,8 +8,8 @@ import {
 } from '../common/ids.js';
 import { Operation, OperationKind, type Result } from '../common/operation.js';
 import type { Change, Follow, KeyRange } from '../common/ordered.js';
-import { Cohort, type Lagging } from '../ordered/cohort.js';
-import { pageOf } from '../ordered/watchers.js';
+import { Cohort, type Lagging } from '../ordered/watches/cohort.js';
+import { pageOf } from '../ordered/watches/watchers.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { LogPlace } from '../replication/lineage.js';
 import type { HistorySearch, ReplicationContext } from '../replication/replication-context.js';

@@ -23,7 +23,7 @@ import { headOf, type TransactionWrite } from '../protocol/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isOrdered, placedPart, SPACE_BYTES } from '../view/namespace.js';
-import { ChangeFeed } from './change-feed.js';
+import { ChangeFeed } from './watches/change-feed.js';
 import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
 import { KeyOperations } from './key-operations.js';

@@ -8,8 +8,8 @@ import {
 import type { Key } from '../../core/common/ids.js';
 import { type ConditionalWrite, isGuard } from '../../core/common/operation.js';
 import { Serving } from '../../core/operations/serving.js';
-import { ChangeFeed } from '../../core/ordered/change-feed.js';
-import { Cohort } from '../../core/ordered/cohort.js';
+import { ChangeFeed } from '../../core/ordered/watches/change-feed.js';
+import { Cohort } from '../../core/ordered/watches/cohort.js';
 import { FormerVersions } from '../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../core/ordered/history-trimmer.js';
 import type { LeaseTimers } from '../../core/ordered/lease-timers.js';
@@ -26,7 +26,7 @@ import {
 } from '../../core/ordered/rows.js';
 import { SpaceRows } from '../../core/ordered/space-rows.js';
 import { Transactions } from '../../core/ordered/transactions.js';
-import { type Watcher, Watchers } from '../../core/ordered/watchers.js';
+import { type Watcher, Watchers } from '../../core/ordered/watches/watchers.js';
 import type { EntryWrite } from '../../core/protocol/entry.js';
 import { recordsIn } from '../../core/protocol/history-block.js';
 import type { DedupResult } from '../../core/protocol/messages.js';

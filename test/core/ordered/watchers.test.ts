@@ -4,7 +4,7 @@ import { KeptVersion } from '../../../src/core/common/kept-version.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { sizeOf } from '../../../src/core/common/operation.js';
 import type { Change, KeyRange } from '../../../src/core/common/ordered.js';
-import { pageOf, type Watcher, Watchers } from '../../../src/core/ordered/watchers.js';
+import { pageOf, type Watcher, Watchers } from '../../../src/core/ordered/watches/watchers.js';
 import { ALL, asked, ordered, put, transaction } from './namespace.js';
 
 function changeOf(revision: number, bytes = 1): Change {

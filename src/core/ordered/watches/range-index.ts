@@ -1,5 +1,5 @@
-import type { Key } from '../common/ids.js';
-import { isInRange, type KeyRange, onlyKeyOf } from '../common/ordered.js';
+import type { Key } from '../../common/ids.js';
+import { isInRange, type KeyRange, onlyKeyOf } from '../../common/ordered.js';
 
 /**
  * Finds the items whose range has a key. Ranges of one key and of one prefix, which are the usual

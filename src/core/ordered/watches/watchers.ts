@@ -1,14 +1,14 @@
-import type { Space } from './rows.js';
-import type { Key } from '../common/ids.js';
-import { LIMITS } from '../common/limits.js';
-import { type Operation, sizeOf } from '../common/operation.js';
+import type { Space } from '../rows.js';
+import type { Key } from '../../common/ids.js';
+import { LIMITS } from '../../common/limits.js';
+import { type Operation, sizeOf } from '../../common/operation.js';
 import {
   type Change,
   isInRange,
   type KeyRange,
   type KeyVersion,
   type Revision,
-} from '../common/ordered.js';
+} from '../../common/ordered.js';
 import { RangeIndex } from './range-index.js';
 
 /**

@@ -1,5 +1,5 @@
-import { LIMITS } from '../common/limits.js';
-import type { Change, KeyRange, KeyVersion, Revision } from '../common/ordered.js';
+import { LIMITS } from '../../common/limits.js';
+import type { Change, KeyRange, KeyVersion, Revision } from '../../common/ordered.js';
 import { RangeIndex } from './range-index.js';
 import { countedBytes } from './watchers.js';
 

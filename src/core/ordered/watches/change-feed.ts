@@ -1,21 +1,21 @@
-import type { Key } from '../common/ids.js';
-import { KeptVersion } from '../common/kept-version.js';
-import { LIMITS } from '../common/limits.js';
-import { type Operation, sizeOf } from '../common/operation.js';
+import type { Key } from '../../common/ids.js';
+import { KeptVersion } from '../../common/kept-version.js';
+import { LIMITS } from '../../common/limits.js';
+import { type Operation, sizeOf } from '../../common/operation.js';
 import {
   answerAt,
   type Change,
   type KeyVersion,
   type OrderedRequest,
   type Revision,
-} from '../common/ordered.js';
-import type { ReplicationContext } from '../replication/replication-context.js';
-import type { OrderedLog } from './ordered-log.js';
-import type { FormerVersions } from './former-versions.js';
+} from '../../common/ordered.js';
+import type { ReplicationContext } from '../../replication/replication-context.js';
+import type { OrderedLog } from '../ordered-log.js';
+import type { FormerVersions } from '../former-versions.js';
 import { LaggingWatchers } from './lagging-watchers.js';
-import type { RangeReader } from './range-reader.js';
-import type { Place, Space } from './rows.js';
-import type { SpaceWriter } from './space-writer.js';
+import type { RangeReader } from '../range-reader.js';
+import type { Place, Space } from '../rows.js';
+import type { SpaceWriter } from '../space-writer.js';
 import { changeIn, countedBytes, type Watcher, Watchers } from './watchers.js';
 
 /** Memory for replaced versions, and that of one beside keys and values, in bytes. */
