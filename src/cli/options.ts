@@ -113,6 +113,7 @@ export function withoutArguments(error: CommanderError): CommanderError {
       : error.message
           .replace(/^(error: unknown command) '.*'/s, '$1')
           .replace(/ (?:argument|value) '.*'( from env '\w+')? is invalid/s, '$1 is invalid')
+          .replace(/command-argument is invalid for (argument '[^']*')/, '$1 is invalid')
           .replace(/^error: too many arguments.*/s, '$&\nquote values that contain spaces;');
   return new CommanderError(exitCode, code, message);
 }

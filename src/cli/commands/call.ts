@@ -153,7 +153,7 @@ function isNamed(full: string, name: string): boolean {
 
 function unknownService(known: ReadonlySet<string>): CommandError {
   const names = Array.from(known, (full) => full.replace(/^.*\./, ''));
-  const hint = `accepted: ${Array.from(new Set(names)).join(', ')}`;
+  const hint = `write SERVICE/METHOD; services: ${Array.from(new Set(names)).join(', ')}`;
   return CommandError.usage('no process that was asked has this service', hint);
 }
 
