@@ -138,7 +138,7 @@ class Run {
     this.world = new World(this.settings, this.random.fork('world'), sabotage);
     const { settings, world } = this;
     // Seeds that were recorded before clients could add have no sums.
-    const isRecorded = limits.early === true || sabotage.seedFrom !== undefined;
+    const isRecorded = limits.early === true || sabotage.early === true;
     const hasSums = !isRecorded && this.random.fork('sums').chance(0.5);
     const loads = this.random.fork('loads');
     if (!isRecorded && loads.chance(0.3)) changeLoads(world, loads);

@@ -49,6 +49,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'lone-replica-refuses',
     breaks: 'D5: a replica that the view leader took out of the in-sync set takes no writes',
+    seedFrom: 271,
     causal: CLIENTS,
     install: () =>
       wrap<Timed>(CausalServer.prototype, 'serves', (original, { host }, [id, row]) => {
@@ -58,6 +59,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'own-clock-believed',
     breaks: 'TTL: a server whose clock is wrong ends values by it',
+    seedFrom: 34,
     causal: CLIENTS,
     install: () =>
       wrap<Timed>(ServerClocks.prototype, 'settle', (_, clocks) => {
@@ -73,6 +75,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'expired-by-own-clock',
     breaks: 'D5: a replica serves what its reader has already seen to expire',
+    seedFrom: 13,
     causal: CLIENTS,
     install: () => wrap<CausalClock>(CausalClock.prototype, 'timeFor', (_, { time }) => time),
   },

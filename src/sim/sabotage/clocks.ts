@@ -24,7 +24,8 @@ export const CLOCKS: readonly Sabotage[] = [
   {
     name: 'sleep-unnoticed',
     breaks: 'D1, V2: a server that slept relies on leases that ended meanwhile',
-    seedFrom: 150,
+    seedFrom: 308,
+    early: true,
     install: () => replace(SleepDetector.prototype, { read: { value: () => false } }),
   },
 ];

@@ -29,6 +29,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'forget-intents',
     breaks: 'D3: a snapshot or checkpoint does not carry the intents',
+    seedFrom: 22,
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => {
         return { ...(original() as ReplicaMeta), intents: [] };
@@ -37,6 +38,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'vote-before-durable',
     breaks: 'D3: a participant votes yes before its intent is on every replica',
+    seedFrom: 44,
     install: () =>
       wrap<{ voteYes(intent: Entry): void }>(
         Participant.prototype,
@@ -51,6 +53,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'answer-before-decision',
     breaks: 'D3: the client hears of a commit before the decision is on every replica',
+    seedFrom: 106,
     install: () =>
       wrap<{
         host: ServerContext;
@@ -133,6 +136,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'scan-past-commits',
     breaks: 'D3: a scan does not wait for a transaction that is not resolved in its bucket',
+    seedFrom: 32,
     install: () => wrap(Scans.prototype, 'isUndecided', () => false),
   },
   {

@@ -134,6 +134,7 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'logged-value-read',
     breaks: 'O1: a read of a key returns a value that is logged and not committed',
+    seedFrom: 24,
     ordered: CLIENTS,
     install: () =>
       wrap<SpaceRows>(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>
@@ -193,6 +194,7 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'cohort-too-far',
     breaks: 'W1: a watcher that is behind shares a read which begins after its position',
+    seedFrom: 34,
     ordered: CLIENTS,
     install: () =>
       wrap<{ upTo: Revision }>(Cohort.prototype, 'join', (original, self, [watcher]) => {

@@ -29,6 +29,7 @@ export const REACH: readonly Sabotage[] = [
   {
     name: 'trust-heartbeats',
     breaks: 'V5: a server that only the view leader hears keeps the buckets that it leads',
+    seedFrom: 115,
     install: () =>
       wrap(Reachability.prototype, 'tried', (original, _, [server, , now]) =>
         original(server, '', now),
@@ -37,11 +38,13 @@ export const REACH: readonly Sabotage[] = [
   {
     name: 'silence-since-the-view',
     breaks: 'D1: the silence of a peer counts from the last epoch on, however many there are',
+    seedFrom: 100,
     install: forgetPeersWithEachView,
   },
   {
     name: 'wait-for-the-dead',
     breaks: 'D2: writes wait for ever for a copy that no server can make',
+    seedFrom: 43,
     install: () => wrap(WriteFloors.prototype, 'settle', () => undefined),
   },
 ];

@@ -62,6 +62,7 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'accept-stale-epoch',
     breaks: 'V1: a replica follows whoever sends a prepare, under whatever bucket epoch',
+    seedFrom: 44,
     install: () =>
       wrap<RolesWithHost>(Replicas.prototype, 'onPrepare', (_, self, args) => {
         const [from, prepare] = args as [number, Prepare];
@@ -125,6 +126,7 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'revive-resolved',
     breaks: 'D4: a request that its client has given up is taken for a new one',
+    seedFrom: 145,
     install: () =>
       wrap(RequestResults.prototype, 'lookup', (original, _, args) => {
         const verdict = original(...args);
@@ -134,6 +136,7 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'lose-dedup-at-handoff',
     breaks: 'D4: a snapshot or checkpoint does not carry the results of requests',
+    seedFrom: 83,
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => ({
         ...(original() as ReplicaMeta),

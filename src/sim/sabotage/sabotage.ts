@@ -13,8 +13,10 @@ export interface Sabotage {
   readonly breaks: string;
   /** Returns an outbox that replaces the one of the process. */
   outbox?(process: ServerProcess): Outbox;
-  /** For rare violations: first seed of the search, shortly before one that catches it. */
+  /** For rare violations: first seed of the search. If it fails to catch, the search goes on. */
   readonly seedFrom?: number;
+  /** Like `Limits.early`. */
+  readonly early?: boolean;
   /** Changes the settings if the violation is rare with others. */
   settings?(drawn: Settings): Settings;
   /** The faults that reveal the violation; drawn at random if absent. */

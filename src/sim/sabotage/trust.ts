@@ -21,6 +21,7 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-own-commit-point',
     breaks: 'D2: a new primary gives a replica only what it knows to be committed',
+    seedFrom: 285,
     settings: twoReplicas,
     faults: [cutPower],
     install: () =>
@@ -32,6 +33,7 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-old-view',
     breaks: 'D2: a server with an old view takes itself for a new learner',
+    seedFrom: 405,
     install: () => replace(StorageServer.prototype, { isKnown: { get: () => true } }),
   },
   {

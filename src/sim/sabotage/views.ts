@@ -32,6 +32,7 @@ export const VIEWS: readonly Sabotage[] = [
   {
     name: 'lease-from-receipt',
     breaks: 'V2: the lease counts from after the answer arrived, not from when the beacon left',
+    seedFrom: 42,
     install: () =>
       wrap<StorageServer>(
         StorageServer.prototype,
