@@ -15,17 +15,21 @@ function figures(operationsPerSecond: number, serverMicroseconds = 10): Figures 
   return { operationsPerSecond, serverMicroseconds, ...rest };
 }
 
-test('two systems are warmed and then loaded in turns, and the first one alternates', async () => {
+test.each([
+  ['writes', 1, 'abbaabbaab'],
+  ['reads', 0.2, `${'abba'.repeat(12)}ab`],
+] as const)('two systems are warmed, then take turns at %s', async (work, turnSeconds, order) => {
+  const asked = { ...POINT, work };
   const seen: string[] = [];
   const side = (name: string, rate: number): Side => ({
     measure: (point, seconds) => {
-      expect(point).toBe(POINT);
-      if (seconds === 1) seen.push(name);
+      expect(point).toBe(asked);
+      if (seconds === turnSeconds) seen.push(name);
       return Promise.resolve(figures(rate));
     },
   });
-  const pair = await inTurns(side('a', 200), side('b', 100), POINT, 1);
-  expect(seen.join('')).toBe('abbaabbaab');
+  const pair = await inTurns(side('a', 200), side('b', 100), asked, 1);
+  expect(seen.join('')).toBe(order);
   expect(ratioOf(pair, ({ operationsPerSecond }) => operationsPerSecond)).toEqual({
     ratio: { median: 2, least: 2, most: 2 },
     over: 200,
