@@ -78,5 +78,9 @@ test('changes and refusals are recorded once, without reads and values', async (
     { ...alice, method: 'CreateNamespace', outcome: 'NOT_ALLOWED' },
     { ...root, method: 'GrantAccess', arguments: { name: 'alice', write: true }, outcome: 'OK' },
   ]);
-  expect(leader.filter(({ method }) => method === 'Register')).toHaveLength(2);
+  // A server repeats a registration whose answer is late, and each call is recorded.
+  const registered = leader
+    .filter(({ method, outcome }) => method === 'Register' && outcome === 'OK')
+    .map((line) => (line['arguments'] as Line)['address']);
+  expect(new Set(registered)).toEqual(new Set(cluster.servers.map(({ listen }) => listen)));
 }, 120_000);
