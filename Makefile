@@ -43,8 +43,8 @@ sim-sabotage: build ## Break each promise on purpose; every break must be caught
 	node dist/sim/main.js --sabotage all
 
 .PHONY: chaos
-chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=pause, kill, disk, gone, deaf, peers, setr, move, watch, lock, cut or fuzz)
-	set -e; for name in $(or $(CHAOS),pause kill disk gone deaf peers setr move watch lock cut fuzz); do node dist/chaos/main.js $$name; done
+chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=pause, stall, kill, disk, gone, deaf, peers, setr, move, watch, lock, cut or fuzz)
+	set -e; for name in $(or $(CHAOS),pause stall kill disk gone deaf peers setr move watch lock cut fuzz); do node dist/chaos/main.js $$name; done
 
 .PHONY: bench
 bench: build ## Measurements of real clusters (BENCH=commits, failover, growth, leaderless, modes, load, caches, memory, ordered, rest, restart, scale, placement or profile; ARGS: its options)

@@ -17,7 +17,7 @@ import { killMovers, MOVE_OPTIONS } from './moves.js';
 import { oldDisks } from './old-disks.js';
 import { lockQueue, type LockScenarioOptions } from './ordered/lock.js';
 import { watchUnderKills, type WatchOptions } from './ordered/watch.js';
-import { kills, pauses, underFaults } from './scenarios.js';
+import { kills, pauses, stalls, underFaults } from './scenarios.js';
 import { cutPeers, deafServer, onIslands } from './unheard.js';
 
 function say(line: string): void {
@@ -68,6 +68,13 @@ program
   .option('--times <n>', 'how often', Number, 50)
   .action(({ times }: { times: number }) =>
     run((cluster) => underFaults(cluster, pauses(times), say)),
+  );
+program
+  .command('stall')
+  .description('kill -9 of servers while all processes often stand still for half a second')
+  .option('--times <n>', 'how often', Number, 10)
+  .action(({ times }: { times: number }) =>
+    run((cluster) => underFaults(cluster, stalls(times), say)),
   );
 program
   .command('kill')

@@ -1,6 +1,7 @@
 import { checkLists } from '../checkers/lists.js';
 import { checkHistory, checkLastWrites } from '../checkers/register.js';
 import { checkAtomicity, checkTotal } from '../checkers/transactions.js';
+import { MemberState } from '../core/view/view.js';
 import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
 import { BALANCE, Workload } from './workload.js';
 
@@ -31,6 +32,48 @@ export function pauses(times: number): Scenario {
       await pause(300 + Math.random() * 700);
     }
   };
+}
+
+/**
+ * Kills servers while processes keep standing still for about half a second, as on an overloaded
+ * host. The cluster must take each dead server out and go on before the stalls end.
+ */
+export function stalls(times: number): Scenario {
+  return async (cluster, say, answered) => {
+    const over = new AbortController();
+    const stalling = stallUntil(cluster, over.signal);
+    try {
+      for (let time = 1; time <= times; time += 1) {
+        const victim = pick(cluster.servers);
+        const id = victim.ports?.id;
+        const killedMs = performance.now();
+        await victim.kill();
+        await cluster.waitForStatus(`${victim.name} to be down`, DONE_MS, ({ members }) =>
+          members.some(({ member }) => member?.id === id && member?.state !== MemberState.Up),
+        );
+        const tookMs = (performance.now() - killedMs).toFixed(0);
+        say(`${time}: kill -9 ${victim.name}, down after ${tookMs} ms`);
+        await workGoesOn(cluster, answered);
+        victim.spawn();
+        await victim.ready();
+        await cluster.settled(cluster.servers.length);
+      }
+    } finally {
+      over.abort();
+      await stalling;
+    }
+  };
+}
+
+/** Stops one process or all of them, again and again. */
+async function stallUntil({ daemons }: LocalCluster, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    const victims = Math.random() < 0.5 ? daemons : [pick(daemons)];
+    for (const victim of victims) victim.signal('SIGSTOP');
+    await pause(400 + Math.random() * 300);
+    for (const victim of victims) victim.signal('SIGCONT');
+    await pause(200 + Math.random() * 600);
+  }
 }
 
 /** Kills a random process with `kill -9` every two seconds, the view leader included. */

@@ -162,6 +162,10 @@ export class LeaderHarness implements LeaderOutbox {
       .map(({ log, epoch }) => ({ log, epoch }));
   }
 
+  get wallMs(): number {
+    return this.now + this.sleptMs;
+  }
+
   /** The view leader's machine sleeps. */
   sleep(ms: number): void {
     this.sleptMs += ms;
@@ -171,7 +175,7 @@ export class LeaderHarness implements LeaderOutbox {
     for (let passed = 0; passed < ms; passed += 50) {
       this.now += 50;
       for (const [server, incarnation] of this.alive) this.beat(server, incarnation);
-      this.leader.tick(this.now, this.now + this.sleptMs);
+      this.leader.tick(this.now, this.wallMs);
       this.leader.flush(this.now, this.now, this);
     }
   }

@@ -49,6 +49,8 @@ const LEAST_WINDOW_MS = 5000;
 export class FailureDetector {
   private readonly heardMs = new Map<Ordinal, number>();
   private readonly downMs = new Map<Ordinal, number>();
+  /** Servers that were given time to come back, and have sent no heartbeat since. */
+  private readonly expected = new Set<Ordinal>();
   private readonly sleeps = new SleepDetector();
   /** When the clocks were last read, monotonic ms. */
   private readMs = Infinity;
@@ -59,26 +61,43 @@ export class FailureDetector {
 
   /** Gives a server that was known before this process started time to come back. */
   expect(server: Ordinal, down: boolean, now: number): void {
-    const { startupGraceMs, downAfterMs } = this.settings;
-    this.heardMs.set(server, now + startupGraceMs - downAfterMs);
+    this.wait(server, now + this.settings.startupGraceMs);
     if (down) this.downMs.set(server, now);
   }
 
   /**
    * Takes the wall clock, read together with the monotonic one. Call before `look`. While the view
    * leader's machine slept, or its process stood still, it received no heartbeats. That says
-   * nothing about the servers, so they get as much time as after a start.
+   * nothing about the servers, so they get more time: after a long stall or a sleep as much as
+   * after a start, because they may have to connect again. A silent server gets it once, because
+   * otherwise a view leader that often stands still would never find a dead one.
    */
   readWall(now: number, wallMs: number): void {
-    const stoodStill = now - this.readMs >= this.settings.downAfterMs / 2;
+    const { downAfterMs, startupGraceMs } = this.settings;
+    // At most half of `downAfterMs` between two readings counts as silence.
+    const lostMs = Math.max(0, now - this.readMs - downAfterMs / 2);
     this.readMs = now;
-    if (!this.sleeps.read(now, wallMs, this.settings.downAfterMs) && !stoodStill) return;
-    for (const server of this.heardMs.keys()) this.expect(server, this.downMs.has(server), now);
+    const hasSlept = this.sleeps.read(now, wallMs, downAfterMs);
+    if (!hasSlept && lostMs === 0) return;
+    const graceMs = hasSlept ? startupGraceMs : Math.min(startupGraceMs, downAfterMs + lostMs);
+    for (const [server, heardMs] of this.heardMs) {
+      this.heardMs.set(server, heardMs + lostMs);
+      if (!this.expected.has(server)) this.wait(server, now + graceMs);
+    }
+    for (const [server, downMs] of this.downMs) this.downMs.set(server, downMs + lostMs);
+  }
+
+  /** The server is not down before `untilMs`. */
+  private wait(server: Ordinal, untilMs: number): void {
+    const heardMs = this.heardMs.get(server) ?? -Infinity;
+    this.heardMs.set(server, Math.max(heardMs, untilMs - this.settings.downAfterMs));
+    this.expected.add(server);
   }
 
   heard(server: Ordinal, now: number): void {
     this.heardMs.set(server, Math.max(now, this.heardMs.get(server) ?? now));
     this.downMs.delete(server);
+    this.expected.delete(server);
   }
 
   markDown(server: Ordinal, now: number): void {

@@ -7,7 +7,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { MemberState } from '../../../src/core/view/view.js';
 import { Cluster, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
-import { founded } from '../leader-harness.js';
+import { founded, type LeaderHarness } from '../leader-harness.js';
 
 const ALL = [1, 2, 3];
 const KEY = keyIn(1, 'session');
@@ -101,4 +101,45 @@ describe('after a sleep of the machine', () => {
     harness.pass(10_000);
     expect(harness.state(2)).toBe(MemberState.Down);
   });
+});
+
+describe('a view leader that is interrupted every two seconds', () => {
+  const interruptions: [string, (harness: LeaderHarness) => void][] = [
+    ['stands still for 0.6 s', (harness) => (harness.now += 600)],
+    ['stands still for a minute', (harness) => (harness.now += 60_000)],
+    ['sleeps', (harness) => harness.sleep(60_000)],
+  ];
+
+  test.each(interruptions)('and %s replaces a dead server, and no other', (_, interrupt) => {
+    const harness = founded(4);
+    harness.pass(100);
+    harness.alive.delete(2);
+    const rounds = (count: number): void => {
+      for (let round = 0; round < count; round += 1) {
+        interrupt(harness);
+        // The clock is read before the heartbeats that have arrived meanwhile.
+        harness.leader.tick(harness.now, harness.wallMs);
+        harness.pass(2000);
+      }
+    };
+    rounds(7);
+    expect(harness.state(2)).toBe(MemberState.Down);
+    rounds(16);
+    const { Up, Replaced } = MemberState;
+    expect([1, 2, 3, 4].map((server) => harness.state(server))).toEqual([Up, Replaced, Up, Up]);
+  });
+});
+
+test.each([
+  [600, 1500],
+  [60_000, 10_500],
+])('after a stall of %d ms, a dead server is down within %d ms', (stallMs, withinMs) => {
+  const harness = founded(4);
+  harness.pass(100);
+  harness.alive.delete(2);
+  harness.now += stallMs;
+  harness.pass(withinMs - 700);
+  expect(harness.state(2)).toBe(MemberState.Up);
+  harness.pass(700);
+  expect(harness.state(2)).toBe(MemberState.Down);
 });
