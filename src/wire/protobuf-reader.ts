@@ -111,11 +111,11 @@ export class HotReader {
   }
 
   /**
-   * Lets the values up to `end` share the memory of the buffer, if they are at least an eighth of
+   * Lets the values up to `end` share the memory of the buffer, if they are at least 1/16 of
    * it. For the many values of one answer, which the receiver keeps or drops together.
    */
   share(): void {
-    if (this.lends || (this.end - this.at) * 8 < this.memory.byteLength) return;
+    if (this.lends || (this.end - this.at) * 16 < this.memory.byteLength) return;
     this.piece = this.memory;
     this.shift = this.offset;
     this.pieceStart = this.at;

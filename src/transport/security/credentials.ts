@@ -1,11 +1,12 @@
 import { Buffer } from 'node:buffer';
-import { connect as connectPlain, isIP, type Socket } from 'node:net';
+import { isIP, type Socket } from 'node:net';
 import { checkServerIdentity, connect as connectTls } from 'node:tls';
 
 import { type ChannelCredentials, credentials, Metadata } from '@grpc/grpc-js';
 
 import { parseAddress } from '../address.js';
 import { KvsError } from '../kvs-error.js';
+import { connectPlain } from '../plain-socket.js';
 import { CertificateFiles } from './certificate-files.js';
 
 /** How a process connects to others and proves its identity. */
@@ -58,7 +59,7 @@ export const PLAIN: Credentials = {
   name: '',
   authorization: '',
   version: 0,
-  connect: (host, port) => connectPlain({ host, port, noDelay: true }),
+  connect: connectPlain,
   channel: () => credentials.createInsecure(),
 };
 
