@@ -20,7 +20,7 @@ const EMPTY = Buffer.alloc(0);
 /** Time that a server has to end a stream after the client has ended it. */
 const LINGER_MS = 5000;
 
-/** When to ping a silent connection, and how long to wait for connections and replies. */
+/** When to ping a server that is silent after a write, and how long to wait for it. */
 export interface Patience {
   readonly connectMs: number;
   readonly pingMs: number;
@@ -50,7 +50,10 @@ export class DirectCall extends EventEmitter {
   private readonly stream: Stream;
   private readonly reader: MessageReader;
   private isOver = false;
+  private wroteMs = 0;
   private pingedMs = 0;
+  /** Runs only until the server is heard after the last write, so an idle client is not woken. */
+  private pinger: NodeJS.Timeout | null = null;
 
   constructor(
     address: string,
@@ -112,11 +115,13 @@ export class DirectCall extends EventEmitter {
    * bytes before the message; the frame head is written there if it fits.
    */
   write(message: Buffer, written?: Written, headroom = 0): boolean {
+    this.expectLife();
     return this.stream.write(frameFor(message, headroom), written ?? ignore);
   }
 
   /** Like `write`, for several messages that leave at once; each has its prefix (`writePrefix`). */
   writeAll(messages: Buffer, written?: Written, headroom = 0): boolean {
+    this.expectLife();
     return this.stream.write(withRoom(messages, HEAD_BYTES, headroom), written ?? ignore);
   }
 
@@ -141,8 +146,7 @@ export class DirectCall extends EventEmitter {
 
   private onBegun(): void {
     this.socket.setTimeout(0);
-    const pinger = setInterval(() => this.look(), this.patience.pingMs).unref();
-    this.socket.once('close', () => clearInterval(pinger));
+    this.socket.once('close', () => this.stopPinger());
     this.emit('open');
   }
 
@@ -153,12 +157,24 @@ export class DirectCall extends EventEmitter {
     this.close(code, details === '' ? 'the server closed the stream' : details);
   }
 
+  private expectLife(): void {
+    this.wroteMs = performance.now();
+    if (this.socket.destroyed) return;
+    this.pinger ??= setInterval(() => this.look(), this.patience.pingMs).unref();
+  }
+
+  private stopPinger(): void {
+    if (this.pinger !== null) clearInterval(this.pinger);
+    this.pinger = null;
+  }
+
   /** Sends pings, because the system does not close a connection that was cut silently. */
   private look(): void {
     const now = performance.now();
     const { pingMs, answerMs } = this.patience;
     const { heardMs } = this.connection;
-    if (heardMs > this.pingedMs) {
+    if (heardMs > this.wroteMs && heardMs > this.pingedMs) this.stopPinger();
+    else if (heardMs > this.pingedMs) {
       if (now - heardMs < pingMs) return;
       this.pingedMs = now;
       this.connection.ping();

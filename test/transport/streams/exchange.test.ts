@@ -11,7 +11,7 @@ import {
   status,
   type UntypedServiceImplementation,
 } from '@grpc/grpc-js';
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import { DirectCall } from '../../../src/transport/grpc/client-call.js';
 import { PREFIX_BYTES, writePrefix } from '../../../src/transport/grpc/message-reader.js';
@@ -148,8 +148,23 @@ describe('a direct stream', () => {
       const { port } = silent.address() as AddressInfo;
       const patience = { connectMs: 100, pingMs: 10, answerMs: 20 };
       const stream = new DirectCall(`127.0.0.1:${port}`, EXCHANGE.path, patience);
+      stream.once('open', () => stream.write(Buffer.alloc(0)));
       expect((await endOf(stream)).details).toBe(why);
     }
+  });
+
+  test('has no timer once the server has answered its last write', async () => {
+    const address = await listen((listener) => listener.addService(KEY_VALUE_METHODS, ECHO));
+    const patience = { connectMs: 20_000, pingMs: 10, answerMs: 20_000 };
+    const stream = new DirectCall(address, EXCHANGE.path, patience);
+    undo.push(() => stream.cancel());
+    await once(stream, 'open');
+    const [begun, ended] = [jest.spyOn(global, 'setInterval'), jest.spyOn(global, 'clearInterval')];
+    undo.push(() => jest.restoreAllMocks());
+    stream.write(Buffer.alloc(0));
+    const pinger: unknown = begun.mock.results[0]?.value;
+    expect(pinger).toBeDefined();
+    await until(() => ended.mock.calls.some(([timer]) => timer === pinger));
   });
 });
 
