@@ -119,7 +119,9 @@ export class KvsClient extends Locks {
     this.transactions = new Transactions(factory, outcome, timeoutMs);
     this.locked = new LockedWrites(this, this.transactions, views, timeoutMs);
     const ask: AskSpace = (prefix, ordered) => {
-      const parts = { context: factory.viewContext, ordered };
+      const leastMs = 'waitMs' in ordered ? 2 * ordered.waitMs : 0;
+      const context = factory.viewContext;
+      const parts = { context, ordered, timeoutMs: Math.max(timeoutMs, leastMs) };
       return this.ask(this.operation(kindOf(ordered), prefix, null, parts), asItIs);
     };
     const askKey: AskKey = (kind, key, value, read) => {

@@ -27,9 +27,11 @@ export function momentNow(): Moment {
  * that is set forward ends it, too.
  */
 export class LeaseTime {
-  private readonly lost = new AbortController();
-  /** Beside the signal, which is slow to read: all leases are checked every second. */
+  /** Made on first use, because the first abort of a process delays a release by half a ms. */
+  private lost: AbortController | null = null;
   private isEnded = false;
+  /** Called when the lease may have ended. */
+  onEnd: (() => void) | null = null;
   /** When the last renewal was sent, by the monotonic clock. It may be unconfirmed. */
   sentMs: number;
 
@@ -43,6 +45,8 @@ export class LeaseTime {
   }
 
   get signal(): AbortSignal {
+    this.lost ??= new AbortController();
+    if (this.isEnded && !this.lost.signal.aborted) this.lost.abort(ended());
     return this.lost.signal;
   }
 
@@ -66,7 +70,8 @@ export class LeaseTime {
   end(): void {
     if (this.isEnded) return;
     this.isEnded = true;
-    this.lost.abort(ended());
+    this.lost?.abort(ended());
+    this.onEnd?.();
   }
 }
 
@@ -218,6 +223,11 @@ export class Lease {
     readonly granted: Revision = 0,
     private readonly stopRenewals: () => void = () => undefined,
   ) {}
+
+  /** Sets the one function that is called when the lease may have ended; null removes it. */
+  static onEnd({ time }: Lease, call: (() => void) | null): void {
+    time.onEnd = call;
+  }
 
   get id(): LeaseId {
     return this.time.lease;

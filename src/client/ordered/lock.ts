@@ -1,10 +1,11 @@
 import { hostname } from 'node:os';
 import process from 'node:process';
 
+import { LIMITS } from '../../core/common/limits.js';
 import type { Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import { keyFrom } from '../arguments.js';
-import type { Lease } from './lease.js';
+import { Lease } from './lease.js';
 import type {
   Condition,
   LockOptions,
@@ -19,6 +20,8 @@ import type {
 import type { Bytes, Scan } from '../types.js';
 
 const TTL_MS = 10_000;
+/** Longest wait of a request for changes, ms. Its timeout is twice its wait. */
+export const QUIET_MS = LIMITS.timeoutMs / 2;
 /** All queues have this prefix. A permission for it allows to take and to list locks. */
 export const LOCKS = 'lock/';
 
@@ -28,7 +31,11 @@ export interface Space {
   lease(ttlMs: number): Promise<Lease>;
   transact(transaction: Transaction): Promise<Outcome>;
   scan(options: ReadRangeOptions): Pick<Scan<OrderedValue>, 'toArray' | 'revision'>;
-  watch(selection: Selection, options: WatchOptions): AsyncIterable<ResumableChange>;
+  watch(
+    selection: Selection,
+    options: WatchOptions,
+    quietMs?: number,
+  ): AsyncIterable<ResumableChange>;
 }
 
 /** Returns what the keys of a lock's queue begin with: no queue contains another one. */
@@ -98,16 +105,19 @@ export class Lock {
     const queue = queueOf(name);
     signal?.throwIfAborted();
     const lease = await space.lease(ttlMs);
-    // `AbortSignal.any` does not keep an `AbortSignal.timeout` from being collected as garbage.
-    const timeout = new AbortController();
+    const waiting = new AbortController();
+    const stop = (): void => waiting.abort();
     let timer: NodeJS.Timeout | undefined;
     try {
       const key = Buffer.concat([queue, Buffer.from(`${placeOf(lease.granted)}/${lease.id}`)]);
       const { revision } = await space.transact({ do: [{ set: key, value, lease: lease.id }] });
       const lock = new Lock(lease, key, space.name, revision);
-      if (waitMs < Infinity) timer = setTimeout(() => timeout.abort(), waitMs);
-      const ends = AbortSignal.any([lock.signal, timeout.signal, ...(signal ? [signal] : [])]);
-      const isFirst = await lock.waitForTurn(space, queue, holders, ends);
+      if (waitMs < Infinity) timer = setTimeout(stop, waitMs);
+      Lease.onEnd(lease, stop);
+      if (!lease.held) stop();
+      const ends = signal ? AbortSignal.any([waiting.signal, signal]) : waiting.signal;
+      const quietMs = Math.min(ttlMs, waitMs, QUIET_MS);
+      const isFirst = await lock.waitForTurn(space, queue, holders, quietMs, ends);
       signal?.throwIfAborted();
       // If the lease has ended meanwhile, others may have the lock.
       if (isFirst && lock.held) return lock;
@@ -118,14 +128,19 @@ export class Lock {
       throw error;
     } finally {
       clearTimeout(timer);
+      Lease.onEnd(lease, null);
     }
   }
 
-  /** Resolves when fewer than `holders` older keys are in the queue; false: aborted before. */
+  /**
+   * Resolves when fewer than `holders` older keys are in the queue; false: aborted before.
+   * `quietMs`: time between the requests of a waiter that is not next. There may be hundreds.
+   */
   private async waitForTurn(
     space: Space,
     queue: Buffer,
     holders: number,
+    quietMs: number,
     signal: AbortSignal,
   ): Promise<boolean> {
     for (;;) {
@@ -139,9 +154,10 @@ export class Lock {
       // the other learns that it is the next one.
       const last = older.toSorted((one, other) => other.created - one.created);
       const watched = holders > 1 ? last : last.slice(0, 2);
-      const isGone = await isAnyGone(space, watched, scan.revision, signal);
+      const isNext = older.length === holders;
+      const isGone = await isAnyGone(space, watched, scan.revision, isNext ? 0 : quietMs, signal);
       // No other key can become an older one.
-      if (isGone && older.length === holders) return true;
+      if (isGone && isNext) return true;
       // Another scan could take long while no server answers.
       if (signal.aborted) return false;
     }
@@ -185,12 +201,13 @@ async function isAnyGone(
   space: Space,
   keys: readonly OrderedValue[],
   after: Revision,
+  quietMs: number,
   signal: AbortSignal,
 ): Promise<boolean> {
   const names = new Set(keys.map(({ key }) => key.toString('latin1')));
   const range = spanOf(keys.map(({ key }) => key));
   try {
-    for await (const { changes } of space.watch(range, { after, signal })) {
+    for await (const { changes } of space.watch(range, { after, signal }, quietMs)) {
       for (const change of changes) {
         if ('deleted' in change && names.has(change.key.toString('latin1'))) return true;
       }

@@ -44,6 +44,7 @@ import {
   LEASE,
   LEASE_MS,
   PUT_OPTIONS,
+  QUIET,
   READ_OPTIONS,
   READ_RANGE_OPTIONS,
   REMOVE_KEY_OPTIONS,
@@ -241,19 +242,23 @@ export class OrderedNamespace extends Locks {
   /**
    * Yields every transaction that changes the selected keys, in order, without gaps, also across
    * failures of servers. Throws `COMPACTED` if the history does not go back to `after` any more;
-   * then begin anew with a `snapshot`.
+   * then begin anew with a `snapshot`. `quietMs` is for locks: a server may stay silent for that
+   * long, up to 30 s. That wakes the process less often, but a silent failure shows later.
    */
   async *watch(
     selection: WatchSelection = {},
     options: WatchOptions = {},
+    quietMs = 0,
   ): AsyncGenerator<ResumableChange> {
     check('selection', selection, WATCH_SELECTION);
     check('options', options, WATCH_OPTIONS);
+    check('quietMs', quietMs, QUIET);
     if (selection.key?.length === 0) throw KvsError.ofCode(Code.Invalid, 'the key is empty');
     const { tokens } = this;
     const { from, signal, snapshot = false, previous = false, progressMs = 0 } = options;
     const range = rangeOf(selection);
-    const waitMs = progressMs > 0 ? Math.min(progressMs, this.progressMs) : this.progressMs;
+    const mostMs = Math.max(quietMs, this.progressMs);
+    const waitMs = progressMs > 0 ? Math.min(progressMs, mostMs) : mostMs;
     const insist: Send = (request) => untilAnswered(request, signal);
     try {
       let after = from === undefined ? options.after : tokens.revisionIn(from);

@@ -4,7 +4,7 @@ import { runInNewContext } from 'node:vm';
 
 import { expect, test } from '@jest/globals';
 
-import type { Lease } from '../../../src/client/ordered/lease.js';
+import { Lease, LeaseTime, momentNow } from '../../../src/client/ordered/lease.js';
 import { Lock, type Space } from '../../../src/client/ordered/lock.js';
 import type { OrderedValue } from '../../../src/client/ordered/ordered-types.js';
 
@@ -17,14 +17,16 @@ const older: OrderedValue = {
   lease: 1,
 };
 
+function leaseAt(revision: number): Lease {
+  return new Lease(new LeaseTime(2, 3_600_000, momentNow()), () => Promise.resolve(), revision);
+}
+
 test('the wait for a lock ends in time after many others were taken', async () => {
   let isFree = true;
   let revision = 1;
-  const lease = () =>
-    ({ granted: revision, id: 2, held: true, revoke: () => Promise.resolve() }) as Partial<Lease>;
   const space: Space = {
     name: 'locks',
-    lease: () => Promise.resolve({ ...lease(), signal: new AbortController().signal } as Lease),
+    lease: () => Promise.resolve(leaseAt(revision)),
     transact: () => Promise.resolve({ succeeded: true, revision: ++revision, results: [] }),
     scan: () => ({ revision, toArray: () => Promise.resolve(isFree ? [] : [older]) }),
     async *watch(_, { signal }) {
@@ -41,4 +43,43 @@ test('the wait for a lock ends in time after many others were taken', async () =
   const outcome = await Promise.race([taken, late]);
   clearInterval(collecting);
   expect(outcome).toBe('LOCK_TIMEOUT');
+});
+
+/** A lock that `ahead` others wait for or hold. Its watches end only by their signal. */
+function busySpace(lease: Lease, ahead: number, onWatch: (quietMs?: number) => void): Space {
+  const queue = Array.from({ length: ahead }, () => older);
+  return {
+    name: 'locks',
+    lease: () => Promise.resolve(lease),
+    transact: () => Promise.resolve({ succeeded: true, revision: 2, results: [] }),
+    scan: () => ({ revision: 2, toArray: () => Promise.resolve(queue) }),
+    async *watch(_, { signal }, quietMs) {
+      const aborted = new Promise((resolve) => signal?.addEventListener('abort', resolve));
+      onWatch(quietMs);
+      await aborted;
+      yield* [];
+    },
+  };
+}
+
+test.each([
+  [1, {}, 0],
+  [2, {}, 10_000],
+  [2, { waitMs: 4000 }, 4000],
+  [2, { ttlMs: 3_600_000 }, 30_000],
+])('behind %d with %j, a server may be silent for %d ms', async (ahead, options, wantedMs) => {
+  const lease = leaseAt(1);
+  const seen: unknown[] = [];
+  const space = busySpace(lease, ahead, (quietMs) => {
+    seen.push(quietMs);
+    lease.abandon();
+  });
+  await expect(Lock.take(space, 'a', options)).rejects.toThrow('the lease ended while waiting');
+  expect(seen).toEqual([wantedMs]);
+});
+
+test('the signal of a lease is aborted also if it is first read after the end', () => {
+  const lease = leaseAt(1);
+  lease.abandon();
+  expect(lease.signal.reason).toMatchObject({ code: 'LEASE_ENDED' });
 });
