@@ -89,7 +89,6 @@ export class CatchUpSender {
   onState(from: Ordinal, message: LearnState): void {
     const follower = this.primary.followers.get(from);
     if (follower?.mode !== 'probe' || message.ballot !== this.primary.ballot) return;
-    follower.probes = 0;
     const { commitPoint, last } = this.primary.state;
     // It may have a later commit point than a restarted primary, but our log has all of that.
     if (message.commitPoint > last) return;
@@ -120,6 +119,7 @@ export class CatchUpSender {
     if (follower.mode !== 'log' || follower.reading) return;
     if (follower.next > primary.state.commitPoint) {
       follower.mode = 'replicate';
+      follower.probes = 0;
       this.freePermit(follower);
       primary.sendPrepared(follower);
       // A commit may wait only for entries that the follower already has.
@@ -145,6 +145,7 @@ export class CatchUpSender {
       follower.bytesSent += sizeOf(records);
     }
     transfer.attempts = 0;
+    follower.probes = 0;
     if (!chunk.last) {
       this.readChunk(follower, transfer);
       return;
@@ -241,7 +242,11 @@ export class CatchUpSender {
     return row !== undefined && onlyMoves(row);
   }
 
-  /** Probes a silent learner again, at growing intervals. It holds no permit in between. */
+  /**
+   * Probes a silent learner again, at growing intervals. It holds no permit in between. Only
+   * progress resets the interval: each probe voids the transfer number of the former answer, so a
+   * learner that answers later than the interval would never accept a snapshot.
+   */
   private probeAgain(follower: FollowerProgress): void {
     this.freePermit(follower);
     const { now, settings } = this.host;

@@ -35,7 +35,7 @@ export class FollowerProgress {
   resendMs: number;
   /** True while it holds a transfer permit, from the probe until it gets every new entry. */
   permit = false;
-  /** Probes since the last answer. */
+  /** Probes since the learner last acknowledged a chunk, or reached the end of the log. */
   probes = 0;
   /** True while entries are being read from the log. */
   reading = false;
