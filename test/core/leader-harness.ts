@@ -171,6 +171,12 @@ export class LeaderHarness implements LeaderOutbox {
     this.sleptMs += ms;
   }
 
+  /** The view leader stands still, and then reads the clock before the heartbeats. */
+  stall(ms: number): void {
+    this.now += ms;
+    this.leader.tick(this.now, this.wallMs);
+  }
+
   pass(ms: number): void {
     for (let passed = 0; passed < ms; passed += 50) {
       this.now += 50;

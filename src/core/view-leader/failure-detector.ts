@@ -49,8 +49,8 @@ const LEAST_WINDOW_MS = 5000;
 export class FailureDetector {
   private readonly heardMs = new Map<Ordinal, number>();
   private readonly downMs = new Map<Ordinal, number>();
-  /** Servers that were given time to come back, and have sent no heartbeat since. */
-  private readonly expected = new Set<Ordinal>();
+  /** Time to come back that a server was given since its last heartbeat, ms. */
+  private readonly givenMs = new Map<Ordinal, number>();
   private readonly sleeps = new SleepDetector();
   /** When the clocks were last read, monotonic ms. */
   private readMs = Infinity;
@@ -61,7 +61,7 @@ export class FailureDetector {
 
   /** Gives a server that was known before this process started time to come back. */
   expect(server: Ordinal, down: boolean, now: number): void {
-    this.wait(server, now + this.settings.startupGraceMs);
+    this.wait(server, this.settings.startupGraceMs, now);
     if (down) this.downMs.set(server, now);
   }
 
@@ -69,35 +69,40 @@ export class FailureDetector {
    * Takes the wall clock, read together with the monotonic one. Call before `look`. While the view
    * leader's machine slept, or its process stood still, it received no heartbeats. That says
    * nothing about the servers, so they get more time: after a long stall or a sleep as much as
-   * after a start, because they may have to connect again. A silent server gets it once, because
-   * otherwise a view leader that often stands still would never find a dead one.
+   * after a start, because they may have to connect again. A silent server gets it again only after
+   * a far longer stall, because a view leader that often stands still must find dead servers, too.
+   * Returns the time that does not count as silence, ms.
    */
-  readWall(now: number, wallMs: number): void {
+  readWall(now: number, wallMs: number): number {
     const { downAfterMs, startupGraceMs } = this.settings;
     // At most half of `downAfterMs` between two readings counts as silence.
     const lostMs = Math.max(0, now - this.readMs - downAfterMs / 2);
     this.readMs = now;
     const hasSlept = this.sleeps.read(now, wallMs, downAfterMs);
-    if (!hasSlept && lostMs === 0) return;
+    if (!hasSlept && lostMs === 0) return 0;
     const graceMs = hasSlept ? startupGraceMs : Math.min(startupGraceMs, downAfterMs + lostMs);
     for (const [server, heardMs] of this.heardMs) {
-      this.heardMs.set(server, heardMs + lostMs);
-      if (!this.expected.has(server)) this.wait(server, now + graceMs);
+      const givenMs = this.givenMs.get(server) ?? 0;
+      if (givenMs > 0) this.heardMs.set(server, Math.min(heardMs + lostMs, now + givenMs));
+      if (graceMs >= 2 * givenMs) this.wait(server, graceMs, now);
     }
-    for (const [server, downMs] of this.downMs) this.downMs.set(server, downMs + lostMs);
+    for (const [server, downMs] of this.downMs) {
+      this.downMs.set(server, Math.min(now, downMs + lostMs));
+    }
+    return lostMs;
   }
 
-  /** The server is not down before `untilMs`. */
-  private wait(server: Ordinal, untilMs: number): void {
+  /** The server is not down within `graceMs`. */
+  private wait(server: Ordinal, graceMs: number, now: number): void {
     const heardMs = this.heardMs.get(server) ?? -Infinity;
-    this.heardMs.set(server, Math.max(heardMs, untilMs - this.settings.downAfterMs));
-    this.expected.add(server);
+    this.heardMs.set(server, Math.max(heardMs, now + graceMs - this.settings.downAfterMs));
+    this.givenMs.set(server, graceMs);
   }
 
   heard(server: Ordinal, now: number): void {
     this.heardMs.set(server, Math.max(now, this.heardMs.get(server) ?? now));
     this.downMs.delete(server);
-    this.expected.delete(server);
+    this.givenMs.delete(server);
   }
 
   markDown(server: Ordinal, now: number): void {

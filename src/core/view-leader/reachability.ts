@@ -88,6 +88,14 @@ export class Reachability {
     for (const other of unheard) this.contactOf(other, now).silenceMs = now;
   }
 
+  /** The view leader could not receive heartbeats for `lostMs`, so that time is no silence. */
+  stoodStill(lostMs: number, now: number): void {
+    if (lostMs === 0) return;
+    for (const contact of this.contacts.values()) {
+      contact.heardMs = Math.min(now, contact.heardMs + lostMs);
+    }
+  }
+
   /** Servers that receive nothing from `server`, as of their last heartbeats. */
   missing(server: Ordinal): Ordinal[] {
     return Array.from(this.unheard).flatMap(([from, others]) => (others.has(server) ? [from] : []));

@@ -208,7 +208,7 @@ export class ViewLeader {
 
   /** Call every 20–100 ms, with both clocks read at the same moment. */
   tick(now: number, wallMs: number): void {
-    this.detector.readWall(now, wallMs);
+    this.reachability.stoodStill(this.detector.readWall(now, wallMs), now);
     this.detect(now);
     const isDue = this.planner.isDue(now) && this.brake === '';
     if (isDue && !this.reachability.isUndecided(now)) this.planner.act(now);

@@ -105,8 +105,9 @@ describe('after a sleep of the machine', () => {
 
 describe('a view leader that is interrupted every two seconds', () => {
   const interruptions: [string, (harness: LeaderHarness) => void][] = [
-    ['stands still for 0.6 s', (harness) => (harness.now += 600)],
-    ['stands still for a minute', (harness) => (harness.now += 60_000)],
+    ['stands still for 0.6 s', (harness) => harness.stall(600)],
+    ['stands still for a minute', (harness) => harness.stall(60_000)],
+    ['reads heartbeats first after a minute', (harness) => (harness.now += 60_000)],
     ['sleeps', (harness) => harness.sleep(60_000)],
   ];
 
@@ -117,8 +118,6 @@ describe('a view leader that is interrupted every two seconds', () => {
     const rounds = (count: number): void => {
       for (let round = 0; round < count; round += 1) {
         interrupt(harness);
-        // The clock is read before the heartbeats that have arrived meanwhile.
-        harness.leader.tick(harness.now, harness.wallMs);
         harness.pass(2000);
       }
     };
@@ -142,4 +141,24 @@ test.each([
   expect(harness.state(2)).toBe(MemberState.Up);
   harness.pass(700);
   expect(harness.state(2)).toBe(MemberState.Down);
+});
+
+test('a server that dies after a long stall is down as soon as after a start', () => {
+  const harness = founded(4);
+  harness.pass(100);
+  harness.now += 3_600_000;
+  harness.pass(100);
+  harness.alive.delete(2);
+  harness.pass(10_500);
+  expect(harness.state(2)).toBe(MemberState.Down);
+});
+
+test('a short stall does not use up the time that servers need after a long one', () => {
+  const harness = founded(4);
+  harness.pass(100);
+  harness.alive.delete(2);
+  harness.stall(600);
+  harness.stall(60_000);
+  harness.pass(5000);
+  expect(harness.state(2)).toBe(MemberState.Up);
 });

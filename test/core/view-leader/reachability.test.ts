@@ -216,3 +216,14 @@ test('a server reports a cut link although epochs come more often than every two
   }
   expect([unheard(1), unheard(2), unheard(3)]).toEqual([[3], [], [1]]);
 });
+
+test('stalls of the view leader do not keep an unreachable server from being replaced', () => {
+  const harness = founded(4);
+  deafen(harness, 2);
+  for (let round = 0; round < 5; round += 1) {
+    harness.pass(10_000);
+    harness.stall(2000);
+  }
+  harness.pass(100);
+  expect(harness.state(2)).toBe(MemberState.Replaced);
+});

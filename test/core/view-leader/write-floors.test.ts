@@ -140,3 +140,13 @@ test('the removal of one server does not end the waiting for another', () => {
   harness.pass(100);
   expect(harness.view.rows[0]!.floor).toBe(2);
 });
+
+test('stalls of the view leader do not begin the wait for a lower floor anew', () => {
+  const harness = pair();
+  harness.alive.delete(2);
+  for (let round = 0; round < 5; round += 1) {
+    harness.pass(10_000);
+    harness.stall(2000);
+  }
+  expect(writable(harness)).toBe(32);
+});
