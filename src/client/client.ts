@@ -478,5 +478,7 @@ export async function connect(options: ClientOptions): Promise<KvsClient> {
     views.close();
     throw error;
   }
-  return new KvsClient(views, new Router(views, views.gateways, credentials), timeoutMs);
+  const router = new Router(views, views.gateways, credentials);
+  views.watch((view) => router.onView(view));
+  return new KvsClient(views, router, timeoutMs);
 }

@@ -149,6 +149,22 @@ export class Router implements CallKeeper {
     this.wakeAt(dueOf(call), now);
   }
 
+  /**
+   * Call with each new view. Repeats the watches that wait at a server which is not the primary any
+   * more, because a server that lost its power would leave them unanswered for their whole wait.
+   */
+  onView(view: View): void {
+    if (this.gateways.length > 0) return;
+    const now = performance.now();
+    for (const [, call] of this.calls.entries()) {
+      if (call.open === 0 || call.patienceMs === ATTEMPT_MS) continue;
+      if (call.address === this.addressFor(this.bucketOf(call.operation, view), view, 0, ''))
+        continue;
+      call.retryMs = now;
+      this.wakeAt(now, now);
+    }
+  }
+
   close(): void {
     this.closed = true;
     for (const [, call] of this.calls.entries()) this.giveUp(call, CLOSED);

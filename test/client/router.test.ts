@@ -1,5 +1,7 @@
 import { afterEach, describe, expect, test } from '@jest/globals';
 
+import { Numbering } from '../../src/client/numbering.js';
+import { OperationFactory } from '../../src/client/operation-factory.js';
 import { Router, type Views } from '../../src/client/router.js';
 import { NO_CONTEXT } from '../../src/core/common/session-context.js';
 import { keyIn, Mode, type Namespace } from '../../src/core/view/namespace.js';
@@ -17,6 +19,7 @@ import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
 import { ExchangeServer } from '../../src/transport/streams/exchange.js';
 import { type FrameCall } from '../../src/transport/streams/frame-call.js';
 import { rowOf, viewOf } from '../core/views.js';
+import { until } from '../transport/support.js';
 
 const undo: (() => unknown)[] = [];
 
@@ -261,3 +264,20 @@ describe('the router', () => {
     expect([Code.OutcomeUnknown, Code.Unavailable]).toContain((await waiting).code);
   });
 });
+
+test('a watch that waits at a silent server goes to the new primary with the view', async () => {
+  let isWaiting = false;
+  const silent = await serverOf(() => (isWaiting = true));
+  const next = await serverOf((_, answer) => answer(resultOf(Code.Ok)));
+  const { router, views } = routerOf(silent, next);
+  const range = { start: 'a', end: 'b' };
+  // Longer than the test may take.
+  const ordered = { type: 'changes', range, after: 1, waitMs: 60_000, previous: false } as const;
+  const factory = new OperationFactory(new Numbering(), 120_000, false, () => 1);
+  const answer = ask(router, factory.make(OperationKind.OrderedRead, 'k', null, { ordered }));
+  await until(() => isWaiting);
+  const view = { ...views.view!, epoch: 2, rows: viewOf(2, rowOf(2, [2]), [1, 2]).rows };
+  Object.assign(views, { view });
+  router.onView(view);
+  expect(await answer).toMatchObject({ code: Code.Ok });
+}, 30_000);

@@ -125,6 +125,16 @@ export class DirectCall extends EventEmitter {
     return this.stream.write(withRoom(messages, HEAD_BYTES, headroom), written ?? ignore);
   }
 
+  /**
+   * Pings the server unless it is heard soon. Each write does that. Call it, too, when messages
+   * wait for room, because a dead connection would otherwise never be written to again.
+   */
+  expectLife(): void {
+    this.wroteMs = performance.now();
+    if (this.socket.destroyed) return;
+    this.pinger ??= setInterval(() => this.look(), this.patience.pingMs).unref();
+  }
+
   /** Ends the client's side; the server then ends the stream. */
   end(): void {
     this.stream.end(EMPTY);
@@ -155,12 +165,6 @@ export class DirectCall extends EventEmitter {
     const code = Number(valueOf(fields, 'grpc-status') ?? status.UNKNOWN);
     const details = unescape(valueOf(fields, 'grpc-message') ?? '');
     this.close(code, details === '' ? 'the server closed the stream' : details);
-  }
-
-  private expectLife(): void {
-    this.wroteMs = performance.now();
-    if (this.socket.destroyed) return;
-    this.pinger ??= setInterval(() => this.look(), this.patience.pingMs).unref();
   }
 
   private stopPinger(): void {

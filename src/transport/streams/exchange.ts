@@ -115,6 +115,7 @@ export class FrameClient {
       outflow.writeFrom(this.out);
     }
     this.sorted = this.queue.length;
+    if (this.queue.length > 0) this.stream?.expectLife();
   }
 
   /** Groups the operations that arrived since the last frames by client, behind older ones (U3). */

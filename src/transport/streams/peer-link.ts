@@ -92,7 +92,9 @@ export class PeerLink {
       start = this.writeFrame(outflow, start);
     }
     this.gathered = start === gathered.length ? [] : gathered.slice(start);
-    if (this.gathered.length > 0 && this.isTooMuch()) this.gathered = [];
+    if (this.gathered.length === 0) return;
+    this.stream?.expectLife();
+    if (this.isTooMuch()) this.gathered = [];
   }
 
   /** Writes a frame of the messages from `start` on. Returns the index of the next message. */

@@ -2,7 +2,7 @@ import { EventEmitter, once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 
 import { credentials, status } from '@grpc/grpc-js';
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import { Inbound } from '../../../src/server/inbound.js';
 import type { Driver } from '../../../src/server/driver.js';
@@ -10,10 +10,11 @@ import { Operation, OperationKind, Result } from '../../../src/core/common/opera
 import { Beacon, type PeerMessage } from '../../../src/core/protocol/messages.js';
 import { PeerLink, servePeer } from '../../../src/transport/streams/peer-link.js';
 import { PEER_METHODS, type PeerHandlers } from '../../../src/transport/methods.js';
+import { Setting, settingsOf, windowUpdate } from '../../../src/transport/http2/frame.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { Role } from '../../../src/transport/security/identity.js';
 import { Listener } from '../../../src/transport/listener.js';
-import { CLIENT_PATIENCE } from '../../../src/transport/limits.js';
+import { CLIENT_PATIENCE, STREAM_LIMITS } from '../../../src/transport/limits.js';
 import { FrameClient } from '../../../src/transport/streams/exchange.js';
 import { type FrameCall } from '../../../src/transport/streams/frame-call.js';
 import {
@@ -319,4 +320,32 @@ describe('a listener', () => {
       exitCode: 2,
     });
   });
+});
+
+test('a link that may not send more finds out that its server is dead', async () => {
+  const { outstandingBytes } = STREAM_LIMITS;
+  let [received, isDead] = [0, false];
+  // Answers no operation, but shows that it lives until the test ends that.
+  const server = createServer((socket) => {
+    undo.push(() => socket.destroy());
+    socket.on('error', () => undefined);
+    socket.write(settingsOf([[Setting.InitialWindowSize, 4 * outstandingBytes]]));
+    socket.write(windowUpdate(0, 4 * outstandingBytes));
+    socket.on('data', (chunk) => {
+      received += chunk.length;
+      if (!isDead) socket.write(windowUpdate(0, 1));
+    });
+  });
+  undo.push(() => server.close());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const patience = { connectMs: 20_000, pingMs: 20, answerMs: 3000 };
+  const client = new FrameClient(`127.0.0.1:${(server.address() as AddressInfo).port}`, patience);
+  const ended = jest.spyOn(global, 'clearInterval');
+  undo.push(() => client.close());
+  undo.push(() => ended.mockRestore());
+  void ask(client, set('k', new Uint8Array(outstandingBytes)));
+  // The pings end, because the server is heard after the last write.
+  await until(() => received > outstandingBytes && ended.mock.calls.length > 0);
+  isDead = true;
+  expect(await ask(client, get('k'))).toEqual({ sent: false, why: 'no answer to a ping' });
 });
