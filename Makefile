@@ -3,6 +3,7 @@
 SHELL := /bin/bash
 BIN := node_modules/.bin
 INSTALLED := node_modules/.install-stamp
+LONG_TESTS := test/e2e/(faults/|view-changes/|backup|deploy|documents|namespaces|package)
 SIM_FLAGS = $(strip $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED_FROM),--seed-from $(SEED_FROM)) \
   $(if $(SEED),--seed $(SEED)) $(if $(CAUSAL),--causal $(CAUSAL)) \
   $(if $(ORDERED),--ordered $(ORDERED)) $(if $(WATCHERS),--watchers $(WATCHERS)) \
@@ -22,9 +23,10 @@ build: $(INSTALLED) ## Compile src to dist
 	node scripts/bundle.mjs
 
 .PHONY: test
-test: build ## All tests (TEST=pattern: only files whose path matches)
+test: build ## The tests except the long ones (ALL=1: all; TEST=pattern: files whose path matches; STALLS=1: processes often stand still)
 	NODE_OPTIONS='--experimental-vm-modules --disable-warning=ExperimentalWarning' \
-	  $(BIN)/jest --maxWorkers=2 $(if $(TEST),'$(TEST)')
+	  $(if $(STALLS),node scripts/stall.mjs) $(BIN)/jest --maxWorkers=2 \
+	  $(if $(TEST),'$(TEST)',$(if $(ALL),,--testPathIgnorePatterns='$(LONG_TESTS)'))
 
 .PHONY: sim
 sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys)
