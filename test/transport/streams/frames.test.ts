@@ -347,5 +347,8 @@ test('a link that may not send more finds out that its server is dead', async ()
   // The pings end, because the server is heard after the last write.
   await until(() => received > outstandingBytes && ended.mock.calls.length > 0);
   isDead = true;
+  // A client repeats operations that get no answer.
+  const again = setInterval(() => void ask(client, get('k')), 100);
+  undo.push(() => clearInterval(again));
   expect(await ask(client, get('k'))).toEqual({ sent: false, why: 'no answer to a ping' });
 });
