@@ -28,9 +28,9 @@ import {
   type AskKey,
   type OrderedNamespace,
   progressFor,
-  untilAnswered,
   type WriteUnder,
 } from './ordered/ordered-namespace.js';
+import { untilAnswered } from './ordered/until.js';
 import { type AskSpace, OrderedSpaces } from './ordered/ordered-spaces.js';
 import { rangeOf } from './ordered/requests.js';
 import type { ReadRangeOptions, WatchSelection } from './ordered/ordered-types.js';

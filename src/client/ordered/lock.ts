@@ -1,6 +1,7 @@
 import { hostname } from 'node:os';
 import process from 'node:process';
 
+import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
@@ -17,9 +18,12 @@ import type {
   Transaction,
   WatchOptions,
 } from './ordered-types.js';
+import { untilAborted } from './until.js';
 import type { Bytes, Scan } from '../types.js';
 
 const TTL_MS = 10_000;
+/** A waiter that gives up waits this long for its key to be deleted, ms. */
+const LEAVE_MS = 1000;
 /** Longest wait of a request for changes, ms. Its timeout is twice its wait. */
 export const QUIET_MS = LIMITS.timeoutMs / 2;
 /** All queues have this prefix. A permission for it allows to take and to list locks. */
@@ -40,6 +44,7 @@ export interface Space {
 
 /** Returns what the keys of a lock's queue begin with: no queue contains another one. */
 function queueOf(name: Bytes): Buffer {
+  if (name.length === 0) throw KvsError.ofCode(Code.Invalid, 'the name of the lock is empty');
   const escaped = keyFrom(name, 'name').replaceAll('%', '%25').replaceAll('/', '%2F');
   return Buffer.from(`${LOCKS}${escaped}/`, 'latin1');
 }
@@ -104,31 +109,34 @@ export class Lock {
     const { ttlMs = TTL_MS, waitMs = Infinity, holders = 1, signal } = options;
     const queue = queueOf(name);
     signal?.throwIfAborted();
-    const lease = await space.lease(ttlMs);
+    const granted = space.lease(ttlMs);
     const waiting = new AbortController();
     const stop = (): void => waiting.abort();
     let timer: NodeJS.Timeout | undefined;
     try {
+      const lease = await untilAborted(granted, signal);
       const key = Buffer.concat([queue, Buffer.from(`${placeOf(lease.granted)}/${lease.id}`)]);
-      const { revision } = await space.transact({ do: [{ set: key, value, lease: lease.id }] });
+      const queued = space.transact({ do: [{ set: key, value, lease: lease.id }] });
+      const { revision } = await untilAborted(queued, signal);
       const lock = new Lock(lease, key, space.name, revision);
       if (waitMs < Infinity) timer = setTimeout(stop, waitMs);
       Lease.onEnd(lease, stop);
       if (!lease.held) stop();
       const ends = signal ? AbortSignal.any([waiting.signal, signal]) : waiting.signal;
       const quietMs = Math.min(ttlMs, waitMs, QUIET_MS);
-      const isFirst = await lock.waitForTurn(space, queue, holders, quietMs, ends);
+      const turn = lock.waitForTurn(space, queue, holders, quietMs, ends);
+      const isFirst = await untilAborted(turn, signal);
+      Lease.onEnd(lease, null);
       signal?.throwIfAborted();
       // If the lease has ended meanwhile, others may have the lock.
       if (isFirst && lock.held) return lock;
       throw notInTime(lock.held);
     } catch (error) {
-      await lease.revoke().catch(() => undefined);
+      await leave(granted);
       signal?.throwIfAborted();
       throw error;
     } finally {
       clearTimeout(timer);
-      Lease.onEnd(lease, null);
     }
   }
 
@@ -162,6 +170,14 @@ export class Lock {
       if (signal.aborted) return false;
     }
   }
+}
+
+/** Revokes the lease of a waiter, also one that is granted later. Resolves within `LEAVE_MS`. */
+async function leave(granted: Promise<Lease>): Promise<void> {
+  let timer: NodeJS.Timeout | undefined;
+  const late = new Promise((resolve) => (timer = setTimeout(resolve, LEAVE_MS)));
+  await Promise.race([granted.then((lease) => lease.revoke()).catch(() => undefined), late]);
+  clearTimeout(timer);
 }
 
 /** Yields the oldest key of a lock's queue whenever it is another one; null: the queue is empty. */
@@ -227,5 +243,6 @@ function spanOf(keys: readonly Buffer[]): Selection {
 
 function notInTime(isHeld: boolean): KvsError {
   const why = isHeld ? 'the lock was not free in time' : 'the lease ended while waiting';
-  return new KvsError('LOCK_TIMEOUT', why, 'try again, or wait longer', 5, true, 'not-done');
+  const hint = `try again, or ${isHeld ? 'wait longer' : 'choose a longer time to live'}`;
+  return new KvsError('LOCK_TIMEOUT', why, hint, 5, true, 'not-done');
 }

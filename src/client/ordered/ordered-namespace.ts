@@ -1,5 +1,3 @@
-import { setMaxListeners } from 'node:events';
-
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
 import {
@@ -81,6 +79,7 @@ import { OrderedPages } from '../scan/ordered-pages.js';
 import { Paged } from '../scan/paged.js';
 import { ScanPosition } from '../scan/position.js';
 import type { Bytes, Scan } from '../types.js';
+import { untilAnswered } from './until.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
 
 /** Carries out a request to the namespace. */
@@ -443,35 +442,6 @@ export class OrderedNamespace extends Locks {
 /** Returns the longest time that a watch of a client with this timeout waits for a change, ms. */
 export function progressFor(timeoutMs: number): number {
   return Math.max(1, Math.min(PROGRESS_MS, Math.floor(timeoutMs / 2)));
-}
-
-/** Repeats a request until it is answered or refused. Rejects when the signal is aborted. */
-export async function untilAnswered<T>(
-  request: () => Promise<T>,
-  signal: AbortSignal | undefined,
-): Promise<T> {
-  for (;;) {
-    signal?.throwIfAborted();
-    try {
-      return await untilAborted(request(), signal);
-    } catch (error) {
-      if (!(error instanceof KvsError && error.retryable)) throw error;
-    }
-  }
-}
-
-/** Settles as the promise does, or rejects at once when the signal is aborted. */
-function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-  if (signal === undefined) return promise;
-  // One signal may end many watches, each with requests to many logs. Node.js warns of eleven.
-  setMaxListeners(0, signal);
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal.reason);
-    if (signal.aborted) abort();
-    signal.addEventListener('abort', abort, { once: true });
-    const settled = (): void => signal.removeEventListener('abort', abort);
-    void promise.then(resolve, reject).then(settled);
-  });
 }
 
 function lockLost(): KvsError {

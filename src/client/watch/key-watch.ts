@@ -17,7 +17,7 @@ import type { LogRow, View } from '../../core/view/view.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import { asBuffer } from '../../wire/binary.js';
 import type { BucketReads } from '../bucket-reads.js';
-import { untilAnswered } from '../ordered/ordered-namespace.js';
+import { untilAnswered } from '../ordered/until.js';
 import type { KeyChange, KeyWatchOptions, KeysChanged, RecordRead } from '../types.js';
 import { WatchTokens } from './watch-tokens.js';
 

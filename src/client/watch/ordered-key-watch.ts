@@ -1,6 +1,7 @@
 import type { Revision } from '../../core/common/ordered.js';
 import type { KeyChange, KeysChanged, KeyWatchOptions } from '../types.js';
-import { type OrderedNamespace, untilAnswered } from '../ordered/ordered-namespace.js';
+import type { OrderedNamespace } from '../ordered/ordered-namespace.js';
+import { untilAnswered } from '../ordered/until.js';
 import type { ChangedValue, WatchSelection } from '../ordered/ordered-types.js';
 
 /** Watches an ordered namespace with the elements that `KvsClient.watch` has everywhere. */

@@ -1,4 +1,6 @@
 // A program that ends its wait for a lock gets an answer at once, also while no server answers.
+import { EventEmitter, once } from 'node:events';
+
 import { expect, test } from '@jest/globals';
 
 import { OrderedNamespace } from '../../../src/client/ordered/ordered-namespace.js';
@@ -31,4 +33,33 @@ test('the wait for a lock can be ended during an outage', async () => {
   const error = await taken;
 
   expect(error).toEqual(new Error('ended by the user'));
+});
+
+test.each(['grant', 'transact', 'read', 'changes'])(
+  'a signal ends the wait while %s gets no answer, and the lease is revoked later',
+  async (silent) => {
+    const end = new AbortController();
+    const types: string[] = [];
+    const back = new EventEmitter();
+    const key = 'lock/a/0000000000000000/1';
+    const versions = [{ key, value: null, created: 1, modified: 1, writes: 1, lease: 1 }];
+    const ask = async ({ type }: OrderedRequest) => {
+      types.push(type);
+      if (type === silent) end.abort(new Error('ended by the user'));
+      if (end.signal.aborted) await once(back, 'answers');
+      const results = type === 'read' ? [{ versions, count: 1 }] : [];
+      return { ...answerAt(9, { results, succeeded: true }), hasMore: false };
+    };
+    const space = new OrderedNamespace(ask, () => new Promise(() => undefined), TIMEOUT_MS);
+    await expect(space.lock('a', { signal: end.signal })).rejects.toThrow('ended by the user');
+    back.emit('answers');
+    await new Promise((resolve) => setImmediate(resolve));
+    expect(types.at(-1)).toBe('revoke');
+  },
+);
+
+test('a lock needs a name', async () => {
+  const never = () => new Promise<never>(() => undefined);
+  const space = new OrderedNamespace(never, never, TIMEOUT_MS);
+  await expect(space.lock('')).rejects.toMatchObject({ code: 'INVALID' });
 });
