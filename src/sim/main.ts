@@ -26,6 +26,7 @@ interface Flags {
   readonly shrink?: true;
   readonly endless?: true;
   readonly steps?: true;
+  readonly slow?: true;
   readonly faults?: readonly number[];
   readonly chaosMs?: number;
   readonly clients?: number;
@@ -174,7 +175,7 @@ function runSteps(sabotage: Sabotage): boolean {
   return failed === 0;
 }
 
-function limitsOf({ faults, chaosMs, clients, causal, ordered, watchers }: Flags): Limits {
+function limitsOf({ faults, chaosMs, clients, causal, ordered, watchers, slow }: Flags): Limits {
   return {
     ...(faults !== undefined && { faults }),
     ...(chaosMs !== undefined && { chaosMs }),
@@ -182,6 +183,7 @@ function limitsOf({ faults, chaosMs, clients, causal, ordered, watchers }: Flags
     ...(causal !== undefined && { causal }),
     ...(ordered !== undefined && { ordered }),
     ...(watchers !== undefined && { watchers }),
+    ...(slow !== undefined && { slow }),
   };
 }
 
@@ -200,6 +202,7 @@ async function main(): Promise<boolean> {
     .option('--causal <n>', 'with so many clients of a causal namespace', whole)
     .option('--ordered <n>', 'with so many clients of an ordered namespace', whole)
     .option('--watchers <n>', 'with so many clients that watch hashed keys', whole)
+    .option('--slow', 'links or disks stay slow for the whole run')
     .option('--sabotage <name>', 'break the code on purpose; all: each must be caught')
     .parse();
   const { seed, sabotage = '', shrink: shrinks = false, ...asked } = command.opts<Flags>();
@@ -212,7 +215,8 @@ async function main(): Promise<boolean> {
   const flags = { ...asked, causal, ordered, watchers };
   if (flags.steps === true) return runSteps(broken);
   if (seed !== undefined) return runOne(seed, broken, limitsOf(flags), shrinks);
-  const task = { from: seedFrom, sabotage, shrinks: true, causal, ordered, watchers };
+  const { slow = false } = asked;
+  const task = { from: seedFrom, sabotage, shrinks: true, causal, ordered, watchers, slow };
   return runRange(task, endless ? Infinity : seeds);
 }
 

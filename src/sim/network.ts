@@ -34,6 +34,8 @@ const STORM = 1_000_000;
  */
 export class Network {
   weather: Weather = CALM;
+  /** Delay of a link that `calm` does not end, ms. */
+  lastingMs: (from: Node, to: Node) => number = () => 0;
   sent = 0;
   lost = 0;
   /** For faults: called when a message arrives. */
@@ -133,7 +135,8 @@ export class Network {
     const { minDelayMs, maxDelayMs } = weather;
     const far = random.chance(weather.tail) ? maxDelayMs * 10 : maxDelayMs;
     const link = `${from}>${to}`;
-    const delayMs = random.between(minDelayMs, far) + (this.slow.get(link) ?? 0);
+    const extraMs = (this.slow.get(link) ?? 0) + this.lastingMs(from, to);
+    const delayMs = random.between(minDelayMs, far) + extraMs;
     if (!this.ordered) return delayMs;
     const arrivalMs = Math.max(clock.now + delayMs, this.lastArrivalMs.get(link) ?? 0);
     this.lastArrivalMs.set(link, arrivalMs);

@@ -47,6 +47,7 @@ function commandOf({ seed, limits }: Outcome, sabotage: string): string {
     ...(causal === 0 ? [] : ['--causal', String(causal)]),
     ...(ordered === 0 ? [] : ['--ordered', String(ordered)]),
     ...(watchers === 0 ? [] : ['--watchers', String(watchers)]),
+    ...(limits.slow === true ? ['--slow'] : []),
   ];
   if (flags.length === 0) return `make sim SEED=${seed}`;
   return `node dist/sim/main.js --seed ${seed} ${flags.join(' ')}`;

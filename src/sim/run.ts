@@ -30,7 +30,7 @@ import { changeLoads } from './faults/loads.js';
 import { History, type Violation } from '../checkers/history.js';
 import { Prng } from '../checkers/prng.js';
 import { HONEST, type Sabotage } from './sabotage/sabotage.js';
-import { drawSettings, type Settings } from './settings.js';
+import { drawSettings, type Settings, withSlowness } from './settings.js';
 import {
   BALANCE,
   byBucket,
@@ -90,6 +90,8 @@ export interface Limits {
   readonly ordered?: number;
   /** Number of clients that watch hashed keys. */
   readonly watchers?: number;
+  /** Keeps links or disks slow for the whole run: see `withSlowness`. */
+  readonly slow?: boolean;
   /** Runs without lost disks and without replica counts of namespaces, for older recorded seeds. */
   readonly early?: boolean;
 }
@@ -132,7 +134,8 @@ class Run {
   ) {
     this.random = new Prng(seed);
     const any = drawSettings(this.random.fork('settings'), limits.early);
-    const drawn = sabotage.settings?.(any) ?? any;
+    const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
+    const drawn = sabotage.settings?.(paced) ?? paced;
     const { chaosMs = drawn.chaosMs, clients = drawn.clients } = limits;
     this.settings = { ...drawn, chaosMs, clients };
     this.world = new World(this.settings, this.random.fork('world'), sabotage);

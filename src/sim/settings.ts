@@ -1,8 +1,8 @@
-import type { ServerSettings } from '../core/protocol/server-context.js';
+import { DEFAULT_SERVER_SETTINGS, type ServerSettings } from '../core/protocol/server-context.js';
 import type { LeaderSettings } from '../core/view-leader/view-leader.js';
 import type { ViewParameters } from '../core/view/view.js';
 import type { DiskSpeed } from './log.js';
-import type { Weather } from './network.js';
+import type { Node, Weather } from './network.js';
 import type { Prng } from '../checkers/prng.js';
 
 /** All settings that a seed determines before the run starts. Times in milliseconds. */
@@ -38,6 +38,16 @@ export interface Settings {
   readonly faultEveryMs: number;
   readonly thinkMs: number;
   readonly attemptMs: number;
+  readonly slowness?: Slowness;
+}
+
+/** Slowness that lasts for the whole run, also after the faults have healed. */
+export interface Slowness {
+  /** Machines of the slow servers. */
+  readonly nodes: readonly Node[];
+  /** Added to each message from or to one of them, ms. */
+  readonly linkMs: number;
+  readonly disk: DiskSpeed;
 }
 
 /** Clocks may differ by less than grace / lease - 1; see `replication/lease.ts`. */
@@ -61,6 +71,32 @@ export function twoReplicas(drawn: Settings): Settings {
  */
 function fewReplicas(drawn: Settings): Settings {
   return { ...twoReplicas(drawn), checkpointEveryMs: 60_000 };
+}
+
+/**
+ * Makes the links or the disks of one server or of all slower than `resendMs` for the whole run.
+ * The lease and the timeouts are long enough for such a cluster.
+ */
+export function withSlowness(drawn: Settings, random: Prng): Settings {
+  const all = Array.from({ length: drawn.servers + drawn.joinsLater }, (_, at) => at + 1);
+  const nodes = random.chance(0.3) ? all : [random.pick(all)];
+  const linkMs = random.chance(0.6) ? random.whole(120, 250) : 0;
+  const sound = { ...drawn.disk, stall: 0 };
+  const disk = linkMs > 0 ? sound : { minFlushMs: 250, maxFlushMs: 500, stall: 0 };
+  const { heartbeatIntervalMs, resendMs, intentAgeMs, chunkBytes, windowBytes } =
+    DEFAULT_SERVER_SETTINGS;
+  const server = { heartbeatIntervalMs, resendMs, intentAgeMs, chunkBytes, windowBytes };
+  return {
+    ...drawn,
+    slowness: { nodes, linkMs, disk },
+    disk: sound,
+    view: { ...drawn.view, leaseMs: 1000, graceMs: 1000 * GRACE, rebalanceRateBytes: 0 },
+    server: { ...drawn.server, ...server },
+    leader: { ...drawn.leader, downAfterMs: 2000, startupGraceMs: 4000 },
+    chaosMs: drawn.chaosMs * 3,
+    faultEveryMs: drawn.faultEveryMs * 3,
+    attemptMs: 5000,
+  };
 }
 
 /** Share of the runs with few replicas. They found most of the bugs that lose data. */

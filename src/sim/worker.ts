@@ -19,6 +19,8 @@ export interface Task {
   readonly ordered: number;
   /** Number of clients that watch hashed keys. */
   readonly watchers: number;
+  /** True if links or disks stay slow for the whole run. */
+  readonly slow?: boolean;
 }
 
 /** The report of a worker on one seed. */
@@ -31,7 +33,7 @@ export interface Told {
   readonly failure: string;
 }
 
-const { sabotage: name, shrinks, causal, ordered, watchers } = workerData as Task;
+const { sabotage: name, shrinks, causal, ordered, watchers, slow = false } = workerData as Task;
 const sabotage = SABOTAGES.find((known) => known.name === name) ?? HONEST;
 
 function tell(failed: Outcome): string {
@@ -39,7 +41,7 @@ function tell(failed: Outcome): string {
 }
 
 parentPort?.on('message', (seed: number) => {
-  const outcome = run(seed, sabotage, { causal, ordered, watchers });
+  const outcome = run(seed, sabotage, { causal, ordered, watchers, slow });
   const told: Told = {
     seed,
     operations: outcome.history.calls.length + outcome.namespaceOperations,

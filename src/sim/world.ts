@@ -210,6 +210,10 @@ export class World {
     this.codec = codecOf(settings);
     this.network = new Network(this.clock, random.fork('network'), this.trace, orderedLinks);
     this.network.weather = settings.weather;
+    if (settings.slowness !== undefined) {
+      const { nodes, linkMs } = settings.slowness;
+      this.network.lastingMs = (...ends) => (ends.some((end) => nodes.includes(end)) ? linkMs : 0);
+    }
     this.leader = this.newLeader();
     for (let node = 1; node <= settings.servers + settings.joinsLater; node++) {
       const own = random.fork(`server ${node}`);
@@ -327,7 +331,9 @@ export class World {
   private newDisk(node: Node, random: Prng): Disk {
     const life = String(this.lost.size).padStart(3, '0');
     const id = `00000000-0000-4000-8${life}-${String(node).padStart(12, '0')}`;
-    return new Disk(this.clock, random.fork('disk'), this.settings.disk, id);
+    const { disk, slowness } = this.settings;
+    const speed = slowness?.nodes.includes(node) === true ? slowness.disk : disk;
+    return new Disk(this.clock, random.fork('disk'), speed, id);
   }
 
   private newLeader(): LeaderProcess {
