@@ -20,6 +20,8 @@ import { ChangePhase, isUp, onlyMoves } from '../view/view.js';
 /** A learner this close to the end of the log begins to count for commits. */
 const NEAR_ENTRIES = 256;
 const LOG_READ_BYTES = 512 * 1024;
+/** The log is read for a learner only while fewer bytes than this are unacknowledged. */
+const LOG_AHEAD_BYTES = LOG_READ_BYTES / 2;
 const CHUNK_RECORDS = 2048;
 const CHUNK_ATTEMPTS = 5;
 /**
@@ -126,8 +128,10 @@ export class CatchUpSender {
       primary.tryCommit();
       return;
     }
-    if (follower.match + 1 < follower.next) return;
-    this.readLog(follower);
+    // Reading continues before the acknowledgement, because a log that grows during each round trip
+    // would otherwise stay ahead of the learner forever.
+    const { windowBytes } = this.host.settings;
+    if (follower.unacknowledged < Math.min(LOG_AHEAD_BYTES, windowBytes)) this.readLog(follower);
   }
 
   onChunkAck(from: Ordinal, message: SnapshotAck): void {
@@ -287,7 +291,9 @@ export class CatchUpSender {
       }
       const { commitPoint } = primary.state;
       const committed = completion.entries.filter((entry) => entry.sequence <= commitPoint);
-      if (committed.length > 0) primary.sendEntries(follower, EntryRun.of(committed), false);
+      if (committed.length === 0) return;
+      primary.sendEntries(follower, EntryRun.of(committed), false);
+      this.advance(follower);
     });
     host.outbox.readLog(token, primary.state.id, next, LOG_READ_BYTES);
   }
