@@ -121,6 +121,7 @@ export class CatchUpSender {
     if (follower.mode !== 'log' || follower.reading) return;
     if (follower.next > primary.state.commitPoint) {
       follower.mode = 'replicate';
+      follower.liveFrom = primary.state.last;
       follower.probes = 0;
       this.freePermit(follower);
       primary.sendPrepared(follower);
@@ -179,7 +180,9 @@ export class CatchUpSender {
       if (!isUp(host.view, follower.ordinal)) continue;
       if (!follower.counted) {
         if (this.wouldEndWrites(follower)) continue;
-        if (state.last - follower.match > NEAR_ENTRIES) continue;
+        // A learner with a long round trip is never near a busy log, but it has no backlog either.
+        const hasBacklog = follower.match < follower.liveFrom;
+        if (hasBacklog && state.last - follower.match > NEAR_ENTRIES) continue;
         follower.counted = true;
         follower.countedFrom = state.last;
       }

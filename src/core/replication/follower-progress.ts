@@ -24,6 +24,8 @@ export class FollowerProgress {
   counted: boolean;
   /** End of the log when the learner began to count. It is in sync once `match` reaches this. */
   countedFrom: Sequence = 0;
+  /** End of the log when the learner last began to get every new entry. */
+  liveFrom: Sequence = 0;
   /** Commit point sent last, or -1 if none was sent under this ballot. */
   toldCommit: Sequence = -1;
   /** Last entry that the follower reported as applied. */

@@ -32,3 +32,7 @@ function isProposed(delayMs: number, writesPerTick: number): boolean {
 test.each([60, 300, 600])('a learner whose answers take %d ms reaches a growing log', (delayMs) => {
   expect(isProposed(delayMs, 1)).toBe(true);
 });
+
+test('a learner is counted although over 256 entries are written in each round trip', () => {
+  expect(isProposed(300, 20)).toBe(true);
+});
