@@ -27,7 +27,10 @@ import { isGivenUp } from '../view/view.js';
 
 /** Bytes of records in one message. The last record may exceed them. */
 const PART_BYTES = 512 * 1024;
-/** Attempts to send a message before the comparison is given up. */
+/**
+ * Attempts to send a message before the comparison is given up. The pause doubles after each one,
+ * because an answer needs flushes on both servers, and a new comparison ignores a late answer.
+ */
 const ATTEMPTS = 5;
 
 /** A comparison that this server began. */
@@ -127,7 +130,8 @@ export class RecordComparison {
   tick(): void {
     const { now, settings } = this.host;
     for (const [bucket, round] of this.rounds) {
-      if (round.asked === null || now - round.sentMs < settings.resendMs) continue;
+      const pauseMs = settings.resendMs * 2 ** (round.attempts - 1);
+      if (round.asked === null || now - round.sentMs < pauseMs) continue;
       if (round.attempts >= ATTEMPTS) this.rounds.delete(bucket);
       else this.ask(round, round.asked);
     }

@@ -48,4 +48,27 @@ describe('the comparison of a causal bucket', () => {
     expect(sizes.get('causalStamps')).toBeGreaterThan(0);
     expect(Array.from(sizes).filter(([, bytes]) => bytes > MOST_BYTES)).toEqual([]);
   });
+
+  test.each([1200, 2500])('ends although each answer takes %d ms', (delayMs) => {
+    const carts = new Carts([1], [2]);
+    const { cluster } = carts;
+    new Session(carts, 'anna').set(1, 'k', 'v');
+    // After a restart only a comparison brings the write.
+    cluster.restart(1, 2);
+    const dueMs = new Map<(typeof cluster.packets)[number], number>();
+    cluster.lost = (packet) => {
+      const isAnswer = ['causalStamps', 'causalRecords'].includes(packet.message.type);
+      if (!isAnswer || dueMs.delete(packet)) return false;
+      dueMs.set(packet, cluster.now + delayMs);
+      return true;
+    };
+    cluster.adopt(viewOfCarts(2, [1], [1, 2]));
+    for (let step = 0; step < 1000; step += 1) {
+      for (const [packet, atMs] of dueMs) if (atMs <= cluster.now) cluster.packets.push(packet);
+      cluster.pass(20);
+    }
+    expect(cluster.node(1).toLeaderMessages).toContainEqual(
+      expect.objectContaining({ type: 'reconfigure', admit: 2 }),
+    );
+  });
 });
