@@ -7,7 +7,7 @@ LONG_TESTS := test/e2e/(faults/|view-changes/|backup|deploy|documents|namespaces
 SIM_FLAGS = $(strip $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED_FROM),--seed-from $(SEED_FROM)) \
   $(if $(SEED),--seed $(SEED)) $(if $(CAUSAL),--causal $(CAUSAL)) \
   $(if $(ORDERED),--ordered $(ORDERED)) $(if $(WATCHERS),--watchers $(WATCHERS)) \
-  $(if $(SABOTAGE),--sabotage $(SABOTAGE)))
+  $(if $(SLOW),--slow) $(if $(SABOTAGE),--sabotage $(SABOTAGE)))
 
 .PHONY: help
 help: ## List the targets
@@ -29,7 +29,7 @@ test: build ## The tests except the long ones (ALL=1: all; TEST=pattern: files w
 	  $(if $(TEST),'$(TEST)',$(if $(ALL),,--testPathIgnorePatterns='$(LONG_TESTS)'))
 
 .PHONY: sim
-sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys)
+sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys; SLOW=1: links or disks stay slow)
 	node dist/sim/main.js $(SIM_FLAGS)
 
 .PHONY: sim-nightly
