@@ -62,6 +62,7 @@ export const CAUSAL: readonly Sabotage[] = [
   },
   {
     name: 'told-before-durable',
+    seedFrom: 507,
     breaks: 'D5: a write is answered, seen and sent on before it is durable anywhere',
     causal: CLIENTS,
     install: () =>
@@ -79,7 +80,7 @@ export const CAUSAL: readonly Sabotage[] = [
   {
     name: 'tombstones-dropped-early',
     breaks: 'D5: a tombstone goes before every holder has seen it',
-    seedFrom: 148,
+    seedFrom: 305,
     causal: CLIENTS,
     install: () => replace(CausalGossip.prototype, { allKnow: { value: () => true } }),
   },

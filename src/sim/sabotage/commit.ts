@@ -38,7 +38,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'vote-before-durable',
     breaks: 'D3: a participant votes yes before its intent is on every replica',
-    seedFrom: 44,
+    seedFrom: 56,
     install: () =>
       wrap<{ voteYes(intent: Entry): void }>(
         Participant.prototype,
@@ -53,7 +53,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'answer-before-decision',
     breaks: 'D3: the client hears of a commit before the decision is on every replica',
-    seedFrom: 106,
+    seedFrom: 181,
     install: () =>
       wrap<{
         host: ServerContext;

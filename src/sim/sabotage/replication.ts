@@ -62,7 +62,7 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'accept-stale-epoch',
     breaks: 'V1: a replica follows whoever sends a prepare, under whatever bucket epoch',
-    seedFrom: 44,
+    seedFrom: 54,
     install: () =>
       wrap<RolesWithHost>(Replicas.prototype, 'onPrepare', (_, self, args) => {
         const [from, prepare] = args as [number, Prepare];

@@ -30,7 +30,7 @@ export const STORAGE: readonly Sabotage[] = [
   {
     name: 'lose-pieces',
     breaks: 'D4: of the state beside the records only the first piece reaches a new replica',
-    seedFrom: 125,
+    seedFrom: 135,
     install: () =>
       wrap(CatchUpReceiver.prototype, 'onChunk', (original, _, [message, host]) => {
         const {
