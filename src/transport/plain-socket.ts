@@ -11,7 +11,7 @@ const ROOMS = 3;
  *
  * The socket reads into consecutive parts of large blocks, which are never written again. Node.js
  * would allocate 64 KiB for each read, and so divide most large answers, which must then be copied.
- * Scans gain about 12 % (`make bench BENCH=ordered`).
+ * `make bench BENCH=ordered ARGS='--only scans'` measures the scans that gain from it.
  */
 export function connectPlain(host: string, port: number): Socket {
   let free = Buffer.alloc(0);

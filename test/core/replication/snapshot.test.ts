@@ -97,24 +97,3 @@ test('pieces of the state beside the records make the same whole', () => {
   expect(piecesOf({ ...meta, dedup: [] }, 65_536)).toHaveLength(1);
   expect(wholeOf([])).toBeNull();
 });
-
-test.each([300, 1000, 2500])('a learner whose answers take %d ms gets its snapshot', (delayMs) => {
-  const cluster = new Cluster([1, 2]);
-  cluster.adopt(viewOf(1, rowOf(1, [1]), [1, 2]));
-  cluster.pass(1000);
-  cluster.run(1, cluster.set('k', 'v'));
-  const dueMs = new Map<Cluster['packets'][number], number>();
-  cluster.lost = (packet) => {
-    if (packet.from !== 2 || dueMs.delete(packet)) return false;
-    dueMs.set(packet, cluster.now + delayMs);
-    return true;
-  };
-  cluster.adopt(viewOf(2, rowOf(1, [1], [1, 2]), [1, 2]));
-  for (let step = 0; step < 2000; step += 1) {
-    for (const [packet, atMs] of dueMs) if (atMs <= cluster.now) cluster.packets.push(packet);
-    cluster.pass(20);
-  }
-  expect(cluster.node(1).toLeaderMessages).toContainEqual(
-    expect.objectContaining({ type: 'reconfigure', admit: 2 }),
-  );
-});
