@@ -68,6 +68,7 @@ export function applyCommitted(
   const end = Math.min(state.committed, state.matched, before + most);
   state.commitUpTo(end, host.store, (entry) => {
     if (entry.kind === EntryKind.Digest) host.onDigestEntry(state, entry);
+    else if (entry.client !== '') host.throttle.delay.hasClients = true;
   });
   return state.commitPoint - before;
 }

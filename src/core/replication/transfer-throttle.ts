@@ -16,8 +16,6 @@ const JUDGE_MS = 100;
 const DELAY = { low: 3, high: 6 } as const;
 /** Growth of the rate at one interval, with clients and without. */
 const FASTER = { busy: 1.05, quiet: 1.15 } as const;
-/** A server without operations for this time is quiet, ms. */
-const QUIET_MS = 500;
 const SLOWER = 0.5;
 
 /**
@@ -34,8 +32,6 @@ export class TransferThrottle {
   private rate: number = RATE.least;
   private tickMs: number;
   private judgedMs: number;
-  /** When the last operation of a client was seen. */
-  private clientMs = -Infinity;
   /** Longest delay that a receiver has reported since the rate was last judged. */
   private theirs = 0;
   /** True when the budget was used up since then. */
@@ -91,7 +87,6 @@ export class TransferThrottle {
   }
 
   tick(now: number, parameters: ViewParameters): void {
-    if (this.delay.hasClients) this.clientMs = now;
     this.delay.tick(now);
     if (now - this.judgedMs >= JUDGE_MS) this.judge(now);
     const rate = this.rateOf(parameters);
@@ -108,7 +103,7 @@ export class TransferThrottle {
     const delayMs = Math.max(this.delay.ms, this.theirs);
     if (delayMs > DELAY.high) this.rate = Math.max(RATE.least, this.rate * SLOWER);
     else if (delayMs < DELAY.low && this.isBinding) {
-      const faster = now - this.clientMs < QUIET_MS ? FASTER.busy : FASTER.quiet;
+      const faster = this.delay.isQuiet ? FASTER.quiet : FASTER.busy;
       this.rate = Math.min(RATE.most, this.rate * faster);
     }
     this.judgedMs = now;

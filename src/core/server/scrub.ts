@@ -4,6 +4,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import { type Difference, DigestReport } from '../protocol/messages.js';
 import type { ServedPrimary } from '../operations/serving.js';
+import { ChangePhase } from '../view/view.js';
 
 /** The last comparison of one bucket, at its primary. */
 interface Round {
@@ -17,6 +18,16 @@ interface Round {
 
 /** Maximum number of damaged buckets, and of differences, in a heartbeat. */
 const REPORTED = 32;
+
+/**
+ * What is checked in one interval, on average. Each figure takes a replica about 0.2 s of processor
+ * time. A larger bucket is followed by a longer pause, so the cost does not grow with the data.
+ */
+const PER_INTERVAL = { records: 20_000, bytes: 64 * 2 ** 20 } as const;
+/** Pauses are this many times as long while data moves, which needs the same disks and cores. */
+const WHILE_MOVING = 10;
+/** Its multiples are spread evenly between whole numbers (Knuth, TAOCP 3, section 6.4). */
+const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
 const NO_REQUEST = { client: '', clientSequence: 0, resolvedBelow: 0 };
 
@@ -33,15 +44,18 @@ export class Scrub {
   private readonly damage = new Map<BucketId, string>();
   private readonly rounds = new Map<BucketId, Round>();
   private readonly different = new Map<string, Difference>();
-  private nextMs: number;
-  /** The bucket digested last. */
-  private last: BucketId = -1;
+  /** When the last digest began, and the number of intervals until the next one. */
+  private lastMs: number;
+  private intervals = 1;
+  /** The bucket digested last; null before the first one. */
+  private last: BucketId | null = null;
 
   constructor(
     private readonly host: ReplicationContext,
+    private readonly incarnation: number,
     private readonly primaryOf: (bucket: BucketId) => ServedPrimary | null | undefined,
   ) {
-    this.nextMs = host.now + host.settings.digestEveryMs;
+    this.lastMs = host.now;
   }
 
   /** Buckets with a record that failed its checksum here, and that are not repaired yet. */
@@ -81,20 +95,29 @@ export class Scrub {
   }
 
   tick(primaries: ReadonlySet<ServedPrimary>): void {
-    const { now, settings } = this.host;
-    if (now < this.nextMs) return;
-    this.nextMs = now + settings.digestEveryMs;
+    const { now, store } = this.host;
+    if (now - this.lastMs < this.pauseMs) return;
+    this.lastMs = now;
+    this.intervals = 1;
     const next = this.choose(primaries);
     if (next === undefined) return;
     const { primary, bucket } = next;
     this.last = bucket;
     if (!primary.ready || !primary.writable) return;
+    const { records, bytes } = store.counts(bucket);
+    this.intervals = Math.max(1, records / PER_INTERVAL.records, bytes / PER_INTERVAL.bytes);
     const { ballot, serving } = primary;
     const { version } = primary.state;
     // The field for the replaced version has the bucket.
     const named: number = bucket;
     const { sequence } = serving.log(EntryKind.Digest, version, named, NO_REQUEST, '', null, null);
     this.rounds.set(bucket, { sequence, ballot, own: null, others: new Map() });
+  }
+
+  private get pauseMs(): number {
+    const { settings, view } = this.host;
+    const isMoving = view.change.phase === ChangePhase.Move && !view.parameters.rebalancePaused;
+    return settings.digestEveryMs * this.intervals * (isMoving ? WHILE_MOVING : 1);
   }
 
   /** Digests the records after a digest entry was applied, before later entries change them. */
@@ -168,8 +191,13 @@ export class Scrub {
     return next;
   }
 
-  /** Buckets after the last one come first. */
+  /**
+   * Buckets after the last one come first. Each process begins at another bucket, because a round
+   * over much data may take longer than the process lives.
+   */
   private turn(bucket: BucketId): number {
-    return bucket > this.last ? bucket - this.last : bucket + 2 ** 20;
+    const share = ((this.incarnation - 1) * GOLDEN_RATIO) % 1;
+    const last = this.last ?? Math.floor(share * this.host.view.rows.length) - 1;
+    return bucket > last ? bucket - last : bucket + 2 ** 20;
   }
 }

@@ -112,7 +112,7 @@ export class StorageServer implements ReplicationContext {
     this.parking = new ParkedOperations(this, settings.parkedAtOnce);
     this.view = NO_VIEW;
     this.views = new ViewExchange(this, recovered.view ?? this.view);
-    this.scrub = new Scrub(this, (bucket) => this.primaryOf(logOf(bucket, this.view)));
+    this.scrub = new Scrub(this, this.incarnation, (one) => this.primaryOf(logOf(one, this.view)));
     this.replicas = new Replicas(this, this.incarnation, recovered, this.scrub);
     this.reporter = new HeartbeatSender(this, this.incarnation, this.scrub);
     this.multiReads = new SnapshotReads(this);
