@@ -4,6 +4,9 @@ import { DigestReport, Heartbeat } from '../../../src/core/protocol/messages.js'
 import { Code } from '../../../src/core/common/codes.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
+import { ChangePhase, NO_CHANGE, type View } from '../../../src/core/view/view.js';
+import type { BucketId } from '../../../src/core/common/ids.js';
+import type { RecordCounts } from '../../../src/core/protocol/outbox.js';
 import { Cluster, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 
@@ -54,6 +57,44 @@ describe('comparison of replicas', () => {
     expect(alarms.map(({ server }) => server)).toEqual([3]);
     machine.peer(2, report, cluster.now, cluster.node(1));
     expect(alarms.map(({ server }) => server)).toEqual([3, 2]);
+  });
+});
+
+/** One server whose buckets have this size. Returns the buckets that it checks in 1,000 s. */
+function checked(size: RecordCounts, change: Partial<View> = {}, incarnation = 1): BucketId[] {
+  const cluster = new Cluster([1]);
+  cluster.restart(1, incarnation);
+  const buckets = Array.from({ length: 64 }, (_, bucket) => bucket);
+  const view = viewOf(1, { ...rowOf(1, [1]), buckets }, [1]);
+  const members = new Map([[1, { ...view.members.get(1)!, incarnation }]]);
+  cluster.adopt({ ...view, members, ...change });
+  cluster.pass(200);
+  const node = cluster.node(1);
+  const digested: BucketId[] = [];
+  node.store.counts = () => size;
+  node.digest = (_token, bucket) => void digested.push(bucket);
+  cluster.pass(1_000_000);
+  return digested;
+}
+
+describe('the pace of comparisons', () => {
+  const SMALL = { records: 100, bytes: 10_000 };
+
+  test('is one bucket in an interval, and slower with many records or bytes', () => {
+    expect(checked(SMALL)).toHaveLength(100);
+    expect(checked({ ...SMALL, records: 200_000 })).toHaveLength(10);
+    expect(checked({ ...SMALL, bytes: 640 * 2 ** 20 })).toHaveLength(10);
+  });
+
+  test('is slower while data moves, but they do not stop (M1)', () => {
+    const change = { ...NO_CHANGE, phase: ChangePhase.Move };
+    expect(checked(SMALL, { change })).toHaveLength(10);
+  });
+
+  test('lets a server that often starts again reach all buckets (D7)', () => {
+    const large = { ...SMALL, records: 200_000 };
+    const lives = Array.from({ length: 13 }, (_, life) => checked(large, {}, life + 2));
+    expect(new Set(lives.flat()).size).toBe(64);
   });
 });
 
