@@ -7,7 +7,7 @@ import process from 'node:process';
 import { MAX_INCARNATION } from '../core/common/ids.js';
 import { checkPlatform, realFiles } from './log/files.js';
 import { type Lock, takeLock } from './lock.js';
-import { StorageError, systemCode, toError } from './storage-error.js';
+import { remedyFor, StorageError, systemCode, toError } from './storage-error.js';
 
 /** The kind of process that owns a directory. */
 export type DirectoryKind = 'server' | 'viewleader';
@@ -190,6 +190,6 @@ function explained(path: string, error: unknown): StorageError {
       'Give this user the right to read and write there.';
     return new StorageError('NO_ACCESS', message, { cause });
   }
-  const message = `${path} cannot be opened: ${cause.message}. Check the disk.`;
+  const message = `${path} cannot be opened: ${cause.message}. ${remedyFor(cause)}`;
   return new StorageError('FAILED', message, { cause });
 }

@@ -173,7 +173,11 @@ function openError(path: string, error: unknown): ViewStoreError {
     const hint = 'make room on the disk, then start the view leader again';
     return new ViewStoreError('DISK_FULL', `cannot open ${path}: ${why}`, hint, error);
   }
-  if (/ermission|not a directory|No such|exists/i.test(why)) {
+  if (/too many open files|cannot allocate memory/i.test(why)) {
+    const hint = 'raise the limit of the process (`ulimit`), then start the view leader again';
+    return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
+  }
+  if (/ermission|not a directory|No such|exists|read-only/i.test(why)) {
     const hint = 'name a directory that this user may write with --data-dir';
     return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
   }

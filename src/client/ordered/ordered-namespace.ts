@@ -304,7 +304,7 @@ export class OrderedNamespace extends Locks {
     const sent = momentNow();
     const { leases } = await this.ask({ type: 'renew', leases: [id] });
     const { ttlMs = 0 } = leases[0] ?? {};
-    if (ttlMs === 0) throw ended(`lease ${id} has ended, and the keys that it held are deleted`);
+    if (ttlMs === 0) throw ended(`lease ${id} has ended with its keys, or never existed`);
     return this.leaseOf(id, ttlMs, sent);
   }
 

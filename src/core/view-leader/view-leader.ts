@@ -480,7 +480,7 @@ export class ViewLeader {
       if (change === null) continue;
       if (this.shrunk(row, change) !== change) waits = true;
       else {
-        this.draft.setRow(row, change, 'primaries balanced');
+        this.draft.setRow(row, change, 'primaries are as planned');
         swaps += 1;
       }
     }

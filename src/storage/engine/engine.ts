@@ -25,7 +25,7 @@ import { Counts, NO_COUNTS, StoredRows } from './stored-rows.js';
 import { BlockFiles } from './block-files.js';
 import { Checkpoint } from './checkpoint.js';
 import { type NewerRecords, Snapshots } from './snapshots.js';
-import { StorageError, toError } from '../storage-error.js';
+import { remedyFor, StorageError, toError } from '../storage-error.js';
 
 export interface EngineSettings {
   /** Memory for rows that were recently read or written, in bytes. See `RowMemory`. */
@@ -486,7 +486,7 @@ export class Engine implements StateStore {
     if (this.failure !== null) return this.failure;
     const message =
       `Writing the state engine failed: ${cause.message}. What was acknowledged is in the log. ` +
-      'Check the disk (space, health), then start the server again.';
+      remedyFor(cause);
     this.failure = new StorageError('FAILED', message, { cause });
     for (const waiter of this.waiting) waiter.reject(this.failure);
     this.waiting = [];

@@ -19,7 +19,7 @@ import {
   recordRange,
 } from './rows.js';
 import type { CountsRow } from './rows.js';
-import { StorageError, toError } from '../storage-error.js';
+import { isShortage, remedyFor, StorageError, toError } from '../storage-error.js';
 
 /** Largest size of a new table. Every compaction of any range merges all new tables. */
 const NEW_TABLE_BYTES = 16 * 1024 * 1024;
@@ -57,7 +57,11 @@ export async function markClosed(database: Database): Promise<void> {
   await database.del(OPEN_KEY, { sync: true });
 }
 
-async function openDatabase(database: Database, directory: string): Promise<void> {
+/** Throws StorageError. */
+export async function openDatabase(
+  database: { open(): Promise<void> },
+  directory: string,
+): Promise<void> {
   try {
     await database.open();
   } catch (error) {
@@ -68,9 +72,14 @@ async function openDatabase(database: Database, directory: string): Promise<void
         'Stop that process first.';
       throw new StorageError('IN_USE', message, { cause });
     }
+    const failure =
+      `The state engine in ${directory} cannot be opened: ${cause.message}. ` +
+      'Nothing was changed.';
+    if (isShortage(cause)) {
+      throw new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
+    }
     const message =
-      `The state engine in ${directory} cannot be opened: ${cause.message}. Nothing was changed. ` +
-      'Move this data directory away and start the server with an empty one: ' +
+      `${failure} Move this data directory away and start the server with an empty one: ` +
       'it copies from its replicas.';
     throw new StorageError('DAMAGED', message, { cause });
   }

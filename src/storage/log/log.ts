@@ -14,7 +14,7 @@ import type { Segment } from './scan.js';
 import { FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, frameMark } from './segment.js';
 import type { LogRecord } from '../../core/protocol/outbox.js';
 import { headOf, readRecord, writeRecord } from '../codec/record-codec.js';
-import { StorageError, toError } from '../storage-error.js';
+import { remedyFor, StorageError, toError } from '../storage-error.js';
 
 export interface LogSettings {
   /** Size of a segment file. */
@@ -365,7 +365,7 @@ export class Log {
     this.nextCallbacks = [];
     const message =
       `Writing ${this.last.path} failed: ${cause.message}. What was acknowledged is kept. ` +
-      'Check the disk (space, health), then start the server again.';
+      remedyFor(cause);
     this.ports.onFatal(new StorageError('FAILED', message, { cause }));
   }
 }
