@@ -40,12 +40,12 @@ const CATCH_UP_WINDOW_BYTES = 64 * 1024;
 const REPLAY_WINDOW_BYTES = 4 * 1024 * 1024;
 /** Groups up to this size have a write or two. */
 const LONE_BYTES = 1024;
-/**
- * After a blocking write that took longer than `QUICK_MS`, none follows for this multiple of its
- * time.
- */
-const POOL_FACTOR = 100;
+/** A blocking write may take this long, ms. The time beyond it is its excess. */
 const QUICK_MS = 1;
+/** Excess may take one part in this many of the time. Then groups go to the thread pool. */
+const POOL_FACTOR = 20;
+/** Excess that is forgiven after a quick period, because fast disks are late at times, too, ms. */
+const FORGIVEN_MS = 20;
 
 /**
  * The log of a server. Records are written in groups. One write and one flush are under way at a
@@ -324,8 +324,9 @@ export class Log {
     const beganMs = performance.now();
     if (group.length > LONE_BYTES || beganMs < this.poolUntilMs) return false;
     if (file.writeNow?.(group, 0, group.length, offset) !== group.length) return false;
-    const tookMs = performance.now() - beganMs;
-    if (tookMs > QUICK_MS) this.poolUntilMs = beganMs + tookMs * POOL_FACTOR;
+    const excessMs = Math.max(0, performance.now() - beganMs - QUICK_MS);
+    const fromMs = Math.max(this.poolUntilMs, beganMs - FORGIVEN_MS * POOL_FACTOR);
+    this.poolUntilMs = fromMs + excessMs * POOL_FACTOR;
     return true;
   }
 

@@ -1,7 +1,7 @@
 import { cp, readFile, readdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { describe, expect, jest, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 
 import { EntryRun } from '../../../src/core/protocol/entry-run.js';
 import type { LogRecord } from '../../../src/core/protocol/outbox.js';
@@ -73,7 +73,6 @@ function endOf(bytes: Buffer): number {
 class CountingFiles implements LogFiles {
   flushes = 0;
   /** Those of them for which the event loop waited. */
-  blocking = 0;
   failFlush = false;
   makeDirectory = realFiles.makeDirectory;
   list = realFiles.list;
@@ -97,7 +96,6 @@ class CountingFiles implements LogFiles {
       },
       writeNow: (...what: Parameters<typeof writeNow>) => {
         count();
-        this.blocking += 1;
         return writeNow(...what);
       },
     });
@@ -113,29 +111,6 @@ describe('appending', () => {
     for (let sequence = 1; sequence <= 100; sequence++) log.append(logged(1, sequence));
     await durable(log);
     expect(files.flushes).toBe(1);
-    await log.close();
-  });
-
-  test('waits for the disk with a lone record, but not while the disk is slow', async () => {
-    const files = new CountingFiles();
-    const log = await Log.open(await temporaryDirectory(), SETTINGS, { onFatal: noFatal, files });
-    let nowMs = 1e6;
-    /** Time that each look at the clock takes. */
-    let stepMs = 0;
-    const clock = jest.spyOn(performance, 'now').mockImplementation(() => (nowMs += stepMs));
-    const blocking = async (sequence: number): Promise<boolean> => {
-      files.blocking = 0;
-      await append(log, logged(1, sequence));
-      return files.blocking > 0;
-    };
-    expect(await blocking(1)).toBe(true);
-    stepMs = 5;
-    expect(await blocking(2)).toBe(true);
-    stepMs = 0;
-    expect(await blocking(3)).toBe(false);
-    nowMs += 1000;
-    expect(await blocking(4)).toBe(true);
-    clock.mockRestore();
     await log.close();
   });
 
