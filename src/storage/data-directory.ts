@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer';
 import { randomUUID } from 'node:crypto';
+import { accessSync, existsSync } from 'node:fs';
 import { access, constants, mkdir, open, readFile, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -27,6 +28,8 @@ export interface Identity {
 const FORMAT = 6;
 const IDENTITY = 'identity.json';
 const LOCK = 'lock';
+/** Directory of a server's state engine. */
+export const ENGINE = 'engine';
 /** Files that an interrupted first start or a file system may leave in a new directory. */
 const MAY_BE_THERE = new Set([LOCK, `${IDENTITY}.new`, 'lost+found']);
 
@@ -51,6 +54,7 @@ export class DataDirectory {
       await access(path, constants.R_OK | constants.W_OK | constants.X_OK);
       const lock = await takeLock(join(path, LOCK), path);
       try {
+        await checkFiles(join(path, ENGINE));
         const directory = new DataDirectory(path, kind, lock, await readIdentity(path, kind));
         await directory.countOpening();
         return directory;
@@ -116,6 +120,15 @@ async function checkContents(path: string): Promise<void> {
     `${path} holds other things (${foreign.slice(0, 3).join(', ')}) and no ${IDENTITY}, so it is ` +
     'not a data directory. Nothing was changed. Name an empty or a new directory.';
   throw new StorageError('NOT_A_DATA_DIRECTORY', message);
+}
+
+/**
+ * Throws if a file of the engine cannot be read. LevelDB would skip such a write-ahead file, and
+ * then delete it.
+ */
+async function checkFiles(path: string): Promise<void> {
+  if (!existsSync(path)) return;
+  for (const name of await readdir(path)) accessSync(join(path, name), constants.R_OK);
 }
 
 async function readIdentity(path: string, kind: DirectoryKind): Promise<Identity> {

@@ -42,24 +42,20 @@ export function systemCode(error: unknown): string {
   return '';
 }
 
-/** Failures that do not mean damage, by the system's text, because the engine gives no code. */
+/** Remedies by the system's text, because the engine gives no code. */
 const REMEDIES: readonly (readonly [RegExp, string])[] = [
   [/too many open files/i, 'Raise the limit of open files (`ulimit -n`, or `LimitNOFILE`)'],
+  [/file too large/i, 'Raise the limit of file sizes (`ulimit -f`)'],
   [/no space left|quota exceeded/i, 'Make room on the disk'],
-  [/permission denied|read-only file system/i, 'Give this user the right to read and write there'],
+  [/permission denied|not permitted|read-only/i, 'Let this user read and write there'],
   [/cannot allocate memory|not enough memory/i, 'Give the process more memory'],
 ];
-
-/** True if a call failed for lack of a resource or a right, so the stored data may be intact. */
-export function isShortage({ message }: Error): boolean {
-  return REMEDIES.some(([text]) => text.test(message));
-}
 
 /** Returns the sentence that tells an operator what to do after a failed call. */
 export function remedyFor({ message }: Error): string {
   const [, remedy = 'Check the disk (space, health)'] =
     REMEDIES.find(([text]) => text.test(message)) ?? [];
-  return `${remedy}, then start the process again.`;
+  return `${remedy}, then start the server again.`;
 }
 
 export function toError(error: unknown): Error {

@@ -8,7 +8,7 @@ import type { Place } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import type { View } from '../core/view/view.js';
 import { checkFormerView } from './codec/record-codec.js';
-import { DataDirectory } from './data-directory.js';
+import { DataDirectory, ENGINE } from './data-directory.js';
 import type { Identity } from './data-directory.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
 import type { EngineSettings } from './engine/engine.js';
@@ -65,7 +65,7 @@ export async function openStorage(
   try {
     const directory = await DataDirectory.open(path, 'server');
     opened.push(directory);
-    const store = await Engine.open(join(path, 'engine'), settings.engine, { onFatal });
+    const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal });
     opened.push(store);
     const replayFrom = store.saved.loadReplayFrom();
     const log = await Log.open(join(path, 'log'), settings.log, { ...ports, onFatal }, replayFrom);

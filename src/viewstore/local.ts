@@ -1,4 +1,6 @@
 import { Buffer } from 'node:buffer';
+import { existsSync } from 'node:fs';
+import { access, constants, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 
@@ -54,6 +56,9 @@ export class LocalViewStore implements ViewStore {
     path: string,
     onRoom: (isFull: boolean) => void = () => undefined,
   ): Promise<LocalViewStore> {
+    await checkFiles(path).catch((error: unknown) => {
+      throw openError(path, { cause: error });
+    });
     const options = { keyEncoding: 'utf8', valueEncoding: 'buffer' } as const;
     const database = new ClassicLevel<string, Buffer>(path, options);
     try {
@@ -145,6 +150,13 @@ export class LocalViewStore implements ViewStore {
   }
 }
 
+/** Throws if a write-ahead file cannot be read. LevelDB would skip it, and then delete it. */
+async function checkFiles(path: string): Promise<void> {
+  for (const name of existsSync(path) ? await readdir(path) : []) {
+    if (name.endsWith('.log')) await access(join(path, name), constants.R_OK);
+  }
+}
+
 /** True if an error was caused by a full disk. The engine reports that only in its text. */
 function isForRoom(error: unknown): boolean {
   const { code, message, cause } = error as { code?: string; message?: string; cause?: unknown };
@@ -173,12 +185,12 @@ function openError(path: string, error: unknown): ViewStoreError {
     const hint = 'make room on the disk, then start the view leader again';
     return new ViewStoreError('DISK_FULL', `cannot open ${path}: ${why}`, hint, error);
   }
-  if (/too many open files|cannot allocate memory/i.test(why)) {
-    const hint = 'raise the limit of the process (`ulimit`), then start the view leader again';
+  if (/ermission|permitted|not a directory|No such|exists|read-only/i.test(why)) {
+    const hint = 'name a directory that this user may write with --data-dir';
     return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
   }
-  if (/ermission|not a directory|No such|exists|read-only/i.test(why)) {
-    const hint = 'name a directory that this user may write with --data-dir';
+  if (!/^Corruption|Input\/output error|EIO/.test(why)) {
+    const hint = 'the view may be intact: remove this cause, then start the view leader again';
     return new ViewStoreError('NO_ACCESS', `cannot open ${path}: ${why}`, hint, error);
   }
   const hint = 'restore the directory from a copy; an empty one would found another cluster';

@@ -4,7 +4,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import { type Difference, DigestReport } from '../protocol/messages.js';
 import type { ServedPrimary } from '../operations/serving.js';
-import { ChangePhase } from '../view/view.js';
+import { ChangePhase, isUp, learnersOf } from '../view/view.js';
 
 /** The last comparison of one bucket, at its primary. */
 interface Round {
@@ -95,8 +95,10 @@ export class Scrub {
   }
 
   tick(primaries: ReadonlySet<ServedPrimary>): void {
-    const { now, store } = this.host;
-    if (now - this.lastMs < this.pauseMs) return;
+    const { now, store, settings } = this.host;
+    const pauseMs = settings.digestEveryMs * this.intervals;
+    if (now - this.lastMs < pauseMs) return;
+    if (now - this.lastMs < pauseMs * WHILE_MOVING && this.isMoving) return;
     this.lastMs = now;
     this.intervals = 1;
     const next = this.choose(primaries);
@@ -114,10 +116,12 @@ export class Scrub {
     this.rounds.set(bucket, { sequence, ballot, own: null, others: new Map() });
   }
 
-  private get pauseMs(): number {
-    const { settings, view } = this.host;
-    const isMoving = view.change.phase === ChangePhase.Move && !view.parameters.rebalancePaused;
-    return settings.digestEveryMs * this.intervals * (isMoving ? WHILE_MOVING : 1);
+  /** True while a learner can take a copy. A view change that only waits slows nothing. */
+  private get isMoving(): boolean {
+    const { view, room } = this.host;
+    if (view.change.phase !== ChangePhase.Move || view.parameters.rebalancePaused) return false;
+    const learners = Array.from(view.logs.values()).flatMap(learnersOf);
+    return learners.some((learner) => isUp(view, learner) && !room.isFull(learner));
   }
 
   /** Digests the records after a digest entry was applied, before later entries change them. */

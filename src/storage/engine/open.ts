@@ -19,10 +19,12 @@ import {
   recordRange,
 } from './rows.js';
 import type { CountsRow } from './rows.js';
-import { isShortage, remedyFor, StorageError, toError } from '../storage-error.js';
+import { remedyFor, StorageError, toError } from '../storage-error.js';
 
 /** Largest size of a new table. Every compaction of any range merges all new tables. */
 const NEW_TABLE_BYTES = 16 * 1024 * 1024;
+/** The engine's texts for lost or changed bytes. After other failures the data may be intact. */
+const DAMAGE = /^Corruption|does not exist|No such file|Input\/output error/;
 const NEW_TABLES = 'leveldb.num-files-at-level0';
 
 export type Database = ClassicLevel<Buffer, Buffer>;
@@ -57,11 +59,7 @@ export async function markClosed(database: Database): Promise<void> {
   await database.del(OPEN_KEY, { sync: true });
 }
 
-/** Throws StorageError. */
-export async function openDatabase(
-  database: { open(): Promise<void> },
-  directory: string,
-): Promise<void> {
+async function openDatabase(database: Database, directory: string): Promise<void> {
   try {
     await database.open();
   } catch (error) {
@@ -75,7 +73,7 @@ export async function openDatabase(
     const failure =
       `The state engine in ${directory} cannot be opened: ${cause.message}. ` +
       'Nothing was changed.';
-    if (isShortage(cause)) {
+    if (!DAMAGE.test(cause.message)) {
       throw new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
     }
     const message =

@@ -4,11 +4,17 @@ import { DigestReport, Heartbeat } from '../../../src/core/protocol/messages.js'
 import { Code } from '../../../src/core/common/codes.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
-import { ChangePhase, NO_CHANGE, type View } from '../../../src/core/view/view.js';
+import {
+  ChangePhase,
+  MemberState,
+  NO_CHANGE,
+  tableOf,
+  type View,
+} from '../../../src/core/view/view.js';
 import type { BucketId } from '../../../src/core/common/ids.js';
 import type { RecordCounts } from '../../../src/core/protocol/outbox.js';
 import { Cluster, text } from '../cluster.js';
-import { rowOf, viewOf } from '../views.js';
+import { LOG, rowOf, viewOf } from '../views.js';
 
 /** Three servers that hold one bucket, with some keys. */
 function three(): Cluster {
@@ -61,20 +67,32 @@ describe('comparison of replicas', () => {
 });
 
 /** One server whose buckets have this size. Returns the buckets that it checks in 1,000 s. */
-function checked(size: RecordCounts, change: Partial<View> = {}, incarnation = 1): BucketId[] {
+function checked(size: RecordCounts, change = (view: View) => view, incarnation = 1): BucketId[] {
   const cluster = new Cluster([1]);
   cluster.restart(1, incarnation);
   const buckets = Array.from({ length: 64 }, (_, bucket) => bucket);
   const view = viewOf(1, { ...rowOf(1, [1]), buckets }, [1]);
   const members = new Map([[1, { ...view.members.get(1)!, incarnation }]]);
-  cluster.adopt({ ...view, members, ...change });
+  cluster.adopt({ ...view, members });
   cluster.pass(200);
+  cluster.adopt(change({ ...view, members, epoch: 2 }));
   const node = cluster.node(1);
   const digested: BucketId[] = [];
   node.store.counts = () => size;
   node.digest = (_token, bucket) => void digested.push(bucket);
   cluster.pass(1_000_000);
   return digested;
+}
+
+/** Begins a view change in which server 2, in this state, is to get a copy. */
+function moving(state: MemberState, rebalancePaused: boolean): (view: View) => View {
+  return (view) => ({
+    ...view,
+    ...tableOf([{ ...view.logs.get(LOG)!, target: [2] }]),
+    change: { ...NO_CHANGE, phase: ChangePhase.Move },
+    members: new Map(view.members).set(2, { ...view.members.get(1)!, ordinal: 2, state }),
+    parameters: { ...view.parameters, rebalancePaused },
+  });
 }
 
 describe('the pace of comparisons', () => {
@@ -87,13 +105,14 @@ describe('the pace of comparisons', () => {
   });
 
   test('is slower while data moves, but they do not stop (M1)', () => {
-    const change = { ...NO_CHANGE, phase: ChangePhase.Move };
-    expect(checked(SMALL, { change })).toHaveLength(10);
+    expect(checked(SMALL, moving(MemberState.Up, false))).toHaveLength(10);
+    expect(checked(SMALL, moving(MemberState.Up, true))).toHaveLength(100);
+    expect(checked(SMALL, moving(MemberState.Down, false))).toHaveLength(100);
   });
 
   test('lets a server that often starts again reach all buckets (D7)', () => {
     const large = { ...SMALL, records: 200_000 };
-    const lives = Array.from({ length: 13 }, (_, life) => checked(large, {}, life + 2));
+    const lives = Array.from({ length: 13 }, (_, life) => checked(large, undefined, life + 2));
     expect(new Set(lives.flat()).size).toBe(64);
   });
 });
