@@ -8,10 +8,14 @@ export interface Row {
   readonly figures: string;
 }
 
-/** A row of the table in the documentation. `date`: when it was measured, `YYYY-MM-DD`. */
-export interface KeptRow extends Row {
+/** When a row was measured (`YYYY-MM-DD`), and on which processor. */
+interface Occasion {
   readonly date: string;
+  readonly processor: string;
 }
+
+/** A row of the table in the documentation. */
+export type KeptRow = Row & Occasion;
 
 /** Returns the rows that the directory of the documentation has. */
 export function keptRows(docs: string): KeptRow[] {
@@ -20,16 +24,16 @@ export function keptRows(docs: string): KeptRow[] {
 }
 
 /** Replaces rows that were measured again, and adds the others. */
-export function keepRows(docs: string, rows: readonly Row[], date: string): void {
+export function keepRows(docs: string, rows: readonly Row[], occasion: Occasion): void {
   const kept = new Map(keptRows(docs).map((row) => [row.what, row]));
-  for (const row of rows) kept.set(row.what, { ...row, date });
+  for (const row of rows) kept.set(row.what, { ...row, ...occasion });
   writeFileSync(fileIn(docs), `${JSON.stringify(Array.from(kept.values()), null, 1)}\n`);
 }
 
 /** Returns the rows as a table in Markdown. */
 export function keptTable(rows: readonly KeptRow[]): string[] {
-  const lines = rows.map(({ what, result, figures, date }) => {
-    return `| ${what} | ${result} | ${figures} | ${date} |`;
+  const lines = rows.map(({ what, result, figures, date, processor }) => {
+    return `| ${what} | ${result} | ${figures} | ${date}, ${processor} |`;
   });
   return lines.length === 0 ? [] : ['| | result | figures | |', '|---|---|---|---|', ...lines, ''];
 }

@@ -59,7 +59,8 @@ export async function measureGrowth(
       report(`${name} failed: ${(error as Error).message}`);
     }
   }
-  if (docs !== null) keepRows(docs, rows, new Date().toISOString().slice(0, 10));
+  const date = new Date().toISOString().slice(0, 10);
+  if (docs !== null) keepRows(docs, rows, { date, processor });
   say(tableOf(rows));
   say('');
   say(`${processor}, ${cores} cores. Processes that wanted a core in the minute before: ${load}.`);
