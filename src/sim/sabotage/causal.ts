@@ -80,7 +80,7 @@ export const CAUSAL: readonly Sabotage[] = [
   {
     name: 'tombstones-dropped-early',
     breaks: 'D5: a tombstone goes before every holder has seen it',
-    seedFrom: 305,
+    seedFrom: 460,
     causal: CLIENTS,
     install: () => replace(CausalGossip.prototype, { allKnow: { value: () => true } }),
   },

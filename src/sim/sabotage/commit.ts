@@ -53,7 +53,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'answer-before-decision',
     breaks: 'D3: the client hears of a commit before the decision is on every replica',
-    seedFrom: 181,
+    seedFrom: 308,
     install: () =>
       wrap<{
         host: ServerContext;

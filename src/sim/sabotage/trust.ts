@@ -21,7 +21,7 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-own-commit-point',
     breaks: 'D2: a new primary gives a replica only what it knows to be committed',
-    seedFrom: 285,
+    seedFrom: 440,
     settings: twoReplicas,
     faults: [cutPower],
     install: () =>
@@ -54,6 +54,7 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'forget-proposals',
     breaks: 'D2: a primary that starts again does not know that it had proposed a learner',
+    seedFrom: 530,
     settings: twoReplicas,
     faults: [restartBeforeAnswer, restartBeforeAnswer, changeView, crashOne],
     install: () => wrap(CatchUpSender.prototype, 'mayPropose', () => true),
