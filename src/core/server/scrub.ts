@@ -20,8 +20,8 @@ interface Round {
 const REPORTED = 32;
 
 /**
- * What is checked in one interval, on average. Each figure takes a replica about 0.2 s of processor
- * time. A larger bucket is followed by a longer pause, so the cost does not grow with the data.
+ * What is checked in one interval, on average. A larger bucket is followed by a longer pause, so
+ * the cost does not grow with the data.
  */
 const PER_INTERVAL = { records: 20_000, bytes: 64 * 2 ** 20 } as const;
 /** Pauses are this many times as long while data moves, which needs the same disks and cores. */

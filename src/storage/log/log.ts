@@ -42,7 +42,7 @@ const REPLAY_WINDOW_BYTES = 4 * 1024 * 1024;
 const LONE_BYTES = 1024;
 /** A blocking write may take this long, ms. The time beyond it is its excess. */
 const QUICK_MS = 1;
-/** Excess may take one part in this many of the time. Then groups go to the thread pool. */
+/** For each ms of excess, groups go to the thread pool for this many ms. */
 const POOL_FACTOR = 20;
 /** Excess that is forgiven after a quick period, because fast disks are late at times, too, ms. */
 const FORGIVEN_MS = 20;
