@@ -202,6 +202,14 @@ describe('a fault in one call ends no process (R1)', () => {
   });
 });
 
+describe('no directory is removed under a running server', () => {
+  test('temporary clusters come from withClusters, which waits for their processes', () => {
+    // The demo can leave its cluster running.
+    const others = src.filter(({ path }) => path !== 'src/demo/main.ts');
+    expect(matches(others, /\bnew LocalCluster\(/, 'code')).toEqual([]);
+  });
+});
+
 describe('words', () => {
   test('nothing is left for later', () => {
     expect(matches(src, /\b(?:TODO|FIXME)\b/, 'text')).toEqual([]);

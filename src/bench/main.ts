@@ -7,7 +7,7 @@ import { MemoryCell } from '../harness/memory-cell.js';
 import type { LocalCluster, LocalClusterOptions, Place } from '../harness/local-cluster.js';
 import { parseSize } from '../cli/options.js';
 import { connect, type KvsClient } from '../client/index.js';
-import { withClusters } from './lib/clusters.js';
+import { withClusters } from '../harness/temporary-clusters.js';
 import { DOCS } from './lib/docs.js';
 import { measureCommits } from './scenarios/commits.js';
 import { measureFailover } from './scenarios/failover.js';

@@ -1,11 +1,9 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import process from 'node:process';
 
 import { loadBuilt } from './lib/built.js';
 import { makeCertificates } from '../harness/certificates.js';
 import type { LocalCluster as Cluster } from '../harness/local-cluster.js';
+import { type NewCluster, withClusters } from '../harness/temporary-clusters.js';
 import { type Mix, READS, UPDATES } from '../harness/workload/mix.js';
 import type { Crew } from './lib/load-processes.js';
 import { quantile } from './lib/load.js';
@@ -35,18 +33,22 @@ interface Side {
  * Runs clusters of several builds at the same time and loads them in turns, because the speed of
  * the machine changes from minute to minute. Prints the medians.
  */
-export async function measureInTurns(
+export function measureInTurns(
+  builds: readonly Build[],
+  turns: Turns,
+  say: (line: string) => void,
+): Promise<void> {
+  return withClusters((create, directory) => measure(create, directory, builds, turns, say));
+}
+
+async function measure(
+  create: NewCluster,
+  directory: string,
   builds: readonly Build[],
   { buckets, rounds, seconds, work }: Turns,
   say: (line: string) => void,
 ): Promise<void> {
   const mix: Mix = { ...(work === 'read' ? READS : UPDATES), skew: UNIFORM };
-  const clusters: Cluster[] = [];
-  const directory = mkdtempSync(join(tmpdir(), 'kvs-bench-'));
-  const end = (): void => {
-    for (const { daemons } of clusters) for (const daemon of daemons) daemon.signal('SIGKILL');
-  };
-  process.once('exit', end);
   const sides: Side[] = [];
   try {
     for (const { name, directory: built, hasTls = false } of builds) {
@@ -60,9 +62,8 @@ export async function measureInTurns(
       );
       const leaderOptions = ['--buckets', String(buckets)];
       const identity = hasTls ? { certsDir: makeCertificates(join(directory, 'certs')) } : {};
-      const options = { directory: join(directory, name), leaderOptions, ...identity };
-      const cluster = new LocalCluster(options);
-      clusters.push(cluster);
+      const options = { leaderOptions, ...identity };
+      const cluster = create(options, LocalCluster);
       await cluster.start(SERVERS);
       await cluster.settled(SERVERS);
       const pids = cluster.daemons.map(({ pid }) => pid);
@@ -88,9 +89,6 @@ export async function measureInTurns(
     }
   } finally {
     for (const { crew } of sides) await crew.stop();
-    for (const cluster of clusters) await cluster.killAll();
-    process.off('exit', end);
-    rmSync(directory, { recursive: true, force: true });
   }
 }
 

@@ -4,7 +4,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
-import { LocalCluster } from '../harness/local-cluster.js';
+import type { NewCluster } from '../harness/temporary-clusters.js';
 import { connect, Mode } from '../client/index.js';
 import type { Errand, Held, Wrote } from './islander.js';
 import { Islands } from './islands.js';
@@ -50,15 +50,14 @@ class Islander {
  * if a write fails, or if the replicas do not become equal in time and with few bytes.
  */
 export async function cutInTwo(
-  directory: string,
+  create: NewCluster,
   seconds: number,
   say: (line: string) => void,
   /** Checks time and bytes until the replicas are equal, which needs a quiet machine. */
   timed: boolean,
 ): Promise<void> {
   const islands = new Islands(3);
-  const cluster = new LocalCluster({
-    directory,
+  const cluster = create({
     leaderOptions: ['--replicas', '2', '--buckets', '64'],
     place: (name) => {
       const island = Number(/^server-(\d)$/.exec(name)?.[1] ?? 3);

@@ -1,12 +1,11 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
 
 import { Command } from 'commander';
 
-import { LocalCluster, type LocalClusterOptions } from '../harness/local-cluster.js';
+import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster.js';
 import { makeCertificates } from '../harness/certificates.js';
+import { withClusters } from '../harness/temporary-clusters.js';
 import { ATTACKS } from './attacks.js';
 import { failPoints, killCoordinators } from './coordinators.js';
 import { cutInTwo } from './cut.js';
@@ -24,6 +23,10 @@ function say(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
+function sayKept(directory: string): void {
+  say(`data and logs: ${directory}`);
+}
+
 // Exit regularly on signals, because only then are the servers stopped, too.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130));
 
@@ -31,32 +34,21 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => 
 const PATIENT = ['--down-after', '3s', '--lease', '2s'];
 
 /** Runs a scenario on a new cluster. Its data and logs are kept if a promise is broken. */
-async function run(
+function run(
   harm: (cluster: LocalCluster, directory: string) => Promise<void>,
   leaderOptions: readonly string[] = [],
   place?: LocalClusterOptions['place'],
   hasTls = false,
 ): Promise<void> {
-  const directory = mkdtempSync(join(tmpdir(), 'kvs-chaos-'));
-  const cluster = new LocalCluster({
-    directory,
-    leaderOptions,
-    serverNodeOptions: failPoints(directory),
-    ...(place === undefined ? {} : { place }),
-    ...(hasTls && { certsDir: makeCertificates(join(directory, 'certs')) }),
-  });
-  process.once('exit', () => {
-    for (const daemon of cluster.daemons) daemon.signal('SIGKILL');
-  });
-  try {
-    await harm(cluster, directory);
-    rmSync(directory, { recursive: true, force: true });
-  } catch (error) {
-    say(`data and logs: ${directory}`);
-    throw error;
-  } finally {
-    await cluster.killAll();
-  }
+  return withClusters((create, directory) => {
+    const cluster = create({
+      leaderOptions,
+      serverNodeOptions: failPoints(directory),
+      ...(place === undefined ? {} : { place }),
+      ...(hasTls && { certsDir: makeCertificates(join(directory, 'certs')) }),
+    });
+    return harm(cluster, directory);
+  }, sayKept);
 }
 
 const program = new Command('chaos')
@@ -178,13 +170,6 @@ program
       say(`not run: ${obstacle}`);
       return;
     }
-    const directory = mkdtempSync(join(tmpdir(), 'kvs-chaos-'));
-    try {
-      await cutInTwo(directory, seconds, say, !untimed);
-      rmSync(directory, { recursive: true, force: true });
-    } catch (error) {
-      say(`data and logs: ${directory}`);
-      throw error;
-    }
+    await withClusters((create) => cutInTwo(create, seconds, say, !untimed), sayKept);
   });
 await program.parseAsync();

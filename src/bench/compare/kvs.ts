@@ -1,6 +1,4 @@
-import { join } from 'node:path';
-
-import { LocalCluster } from '../../harness/local-cluster.js';
+import { withClusters } from '../../harness/temporary-clusters.js';
 import { type Mix, READS as READ, UPDATES } from '../../harness/workload/mix.js';
 import { connect } from '../../client/index.js';
 import { Crew } from '../lib/load-processes.js';
@@ -30,7 +28,7 @@ const READS: Mix = { ...READ, skew: WRITES.skew };
 /** Measures three servers with default settings. All three replicas flush before the answer. */
 export async function measureKvs(options: RoundOptions, withUnary: boolean): Promise<void> {
   const { seconds, emit } = options;
-  await onCluster(options.directory, SERVERS, [], async (leader, pids) => {
+  await onCluster(SERVERS, [], async (leader, pids) => {
     const crew = await loadedCrew(leader, pids);
     const point = pointOf(seconds);
     const measureUnary = async (work: 'read' | 'write') =>
@@ -78,8 +76,8 @@ async function measureWrites(
 }
 
 /** Measures one server with one replica, for comparison with a bare log. */
-export async function measureSingle({ seconds, directory, emit }: RoundOptions): Promise<void> {
-  await onCluster(directory, 1, ['--replicas', '1'], async (leader, pids) => {
+export async function measureSingle({ seconds, emit }: RoundOptions): Promise<void> {
+  await onCluster(1, ['--replicas', '1'], async (leader, pids) => {
     const crew = await loadedCrew(leader, pids);
     try {
       await warm(crew, WRITES, FIRST_WARM.writes);
@@ -126,27 +124,18 @@ async function primaryOf(leader: string, key: string): Promise<string> {
 }
 
 /** `pids`: process ids of the servers and of the view leader. */
-async function onCluster(
-  directory: string,
+function onCluster(
   servers: number,
   leaderOptions: readonly string[],
   measure: (leader: string, pids: readonly number[]) => Promise<void>,
 ): Promise<void> {
-  const cluster = new LocalCluster({ directory: join(directory, 'kvs'), leaderOptions });
-  const end = (): void => {
-    for (const daemon of cluster.daemons) daemon.signal('SIGKILL');
-  };
-  // Runs before the listener that removes their directory.
-  process.prependOnceListener('exit', end);
-  try {
+  return withClusters(async (create) => {
+    const cluster = create({ leaderOptions });
     await cluster.start(servers);
     await cluster.settled(servers);
     await measure(
       cluster.leaderAddress,
       cluster.daemons.map(({ pid }) => pid),
     );
-  } finally {
-    await cluster.killAll();
-    process.off('exit', end);
-  }
+  });
 }

@@ -2,7 +2,7 @@ import { InvalidArgumentError } from 'commander';
 
 import { spreadText, threeDigits } from '../compare/page.js';
 import { count } from '../../cli/output.js';
-import type { NewCluster } from '../lib/clusters.js';
+import type { NewCluster } from '../../harness/temporary-clusters.js';
 import type { Row } from './kept-rows.js';
 import { type Pair, ratioOf } from './turns.js';
 

@@ -1,11 +1,11 @@
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { Session } from 'node:inspector/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
 
 import { loadBuilt } from '../lib/built.js';
 import type { LocalCluster as Cluster } from '../../harness/local-cluster.js';
+import { withClusters } from '../../harness/temporary-clusters.js';
 import { count } from '../../cli/output.js';
 import { type Mix, READS, UPDATES } from '../../harness/workload/mix.js';
 import { run } from '../../harness/workload/run.js';
@@ -62,17 +62,14 @@ export async function measureProfile(build: Build, seconds: number): Promise<Poi
     'harness/local-cluster.js',
   );
   const { connect } = await loadBuilt<{ connect: typeof Connect }>(built, 'client/index.js');
-  const directory = mkdtempSync(join(tmpdir(), 'kvs-bench-'));
-  const profiles = join(directory, 'profiles');
-  const serverNodeOptions = [
-    '--cpu-prof',
-    `--cpu-prof-interval=${SAMPLE_US}`,
-    `--cpu-prof-dir=${profiles}`,
-  ];
-  const cluster = new LocalCluster({ directory: join(directory, 'kvs'), serverNodeOptions });
-  const end = (): void => cluster.daemons.forEach((daemon) => daemon.signal('SIGKILL'));
-  process.once('exit', end);
-  try {
+  return withClusters(async (create, directory) => {
+    const profiles = join(directory, 'profiles');
+    const serverNodeOptions = [
+      '--cpu-prof',
+      `--cpu-prof-interval=${SAMPLE_US}`,
+      `--cpu-prof-dir=${profiles}`,
+    ];
+    const cluster = create({ serverNodeOptions }, LocalCluster);
     await settle(cluster);
     const watch = new Watch(cluster.servers.map(({ pid }) => pid));
     const client = await connect({ leader: cluster.leaderAddress, timeoutMs: SETTLE_MS });
@@ -101,11 +98,7 @@ export async function measureProfile(build: Build, seconds: number): Promise<Poi
       (name) => JSON.parse(readFileSync(join(profiles, name), 'utf8')) as CpuProfile,
     );
     return watch.points(ofServers);
-  } finally {
-    await cluster.killAll();
-    process.off('exit', end);
-    rmSync(directory, { recursive: true, force: true });
-  }
+  });
 }
 
 async function settle(cluster: Cluster): Promise<void> {

@@ -8,7 +8,7 @@ import { measurePeers } from '../growth/peers.js';
 import { measureRecords } from '../growth/records.js';
 import { measureServers } from '../growth/servers.js';
 import { chosenFrom, type Part, tableOf } from '../growth/table.js';
-import { withClusters } from '../lib/clusters.js';
+import { withClusters } from '../../harness/temporary-clusters.js';
 import { measurePlacement } from './scale.js';
 
 const SERVERS = 1000;

@@ -1,0 +1,53 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import process from 'node:process';
+
+import { LocalCluster, type LocalClusterOptions } from './local-cluster.js';
+
+/** Returns a new cluster that is not started yet. `Cluster` may be the class of another build. */
+export type NewCluster = (
+  options?: Omit<LocalClusterOptions, 'directory'>,
+  Cluster?: typeof LocalCluster,
+) => LocalCluster;
+
+/** An exit listener cannot wait for killed processes, which may still write for a moment. */
+const AT_EXIT = { recursive: true, force: true, maxRetries: 10, retryDelay: 100 };
+
+/**
+ * Runs `work` with new clusters in a temporary directory. Afterwards kills them, waits until every
+ * process has ended, and only then removes the directory, because a running server creates files.
+ * Also cleans up if this process exits early.
+ *
+ * With `onKept`, the directory stays unless `work` succeeds, and `onKept` receives its path.
+ */
+export async function withClusters<T>(
+  work: (create: NewCluster, directory: string) => Promise<T>,
+  onKept?: (directory: string) => void,
+): Promise<T> {
+  const directory = mkdtempSync(join(tmpdir(), 'kvs-clusters-'));
+  const clusters: LocalCluster[] = [];
+  const create: NewCluster = (options, Cluster = LocalCluster) => {
+    const own = join(directory, String(clusters.length + 1));
+    const cluster = new Cluster({ ...options, directory: own });
+    clusters.push(cluster);
+    return cluster;
+  };
+  const atExit = (): void => {
+    for (const { daemons } of clusters) for (const daemon of daemons) daemon.signal('SIGKILL');
+    if (onKept === undefined) rmSync(directory, AT_EXIT);
+    else onKept(directory);
+  };
+  process.once('exit', atExit);
+  let hasSucceeded = false;
+  try {
+    const result = await work(create, directory);
+    hasSucceeded = true;
+    return result;
+  } finally {
+    await Promise.all(clusters.map((cluster) => cluster.killAll()));
+    process.off('exit', atExit);
+    if (hasSucceeded || onKept === undefined) rmSync(directory, { recursive: true, force: true });
+    else onKept(directory);
+  }
+}
