@@ -30,7 +30,7 @@ import { changeLoads } from './faults/loads.js';
 import { History, type Violation } from '../checkers/history.js';
 import { Prng } from '../checkers/prng.js';
 import { HONEST, type Sabotage } from './sabotage/sabotage.js';
-import { drawSettings, type Settings, withSlowness } from './settings.js';
+import { answeredWithinMs, drawSettings, type Settings, withSlowness } from './settings.js';
 import {
   BALANCE,
   byBucket,
@@ -50,8 +50,6 @@ const HEALING_MS = 3_000;
 const HEARD_MS = 4_000;
 /** Causal clients continue for this time after the last fault, ms. */
 const CAUSAL_HEALING_MS = 6_000;
-/** An operation that began after the last fault gets a definite answer within this time, ms. */
-const ANSWERED_WITHIN_MS = 30_000;
 /** Time for remaining work to finish, ms. */
 const REST_MS = 3_000;
 /** A view change ends within this time if no server leaves and returns, ms. */
@@ -289,7 +287,7 @@ class Run {
 
   private patience(): Patience {
     const { attemptMs } = this.settings;
-    if (this.healing) return { attemptMs, deadlineMs: ANSWERED_WITHIN_MS, once: 0 };
+    if (this.healing) return { attemptMs, deadlineMs: answeredWithinMs(this.settings), once: 0 };
     return { attemptMs, deadlineMs: attemptMs * 4, once: 0.3 };
   }
 
@@ -355,7 +353,7 @@ class Run {
   /** D5: waits until every tombstone is gone. */
   private untilBuried(): void {
     const { world, recordsOf } = this;
-    const untilMs = world.clock.now + ANSWERED_WITHIN_MS;
+    const untilMs = world.clock.now + answeredWithinMs(this.settings);
     const isLeft = (): boolean => checkTombstones(world.view, recordsOf).length > 0;
     while (world.clock.now < untilMs && isLeft()) world.clock.run(world.clock.now + 100);
   }
@@ -366,7 +364,7 @@ class Run {
   /** V4: waits until the view change ends, which it must without further faults. */
   private untilMoved(): void {
     const { world } = this;
-    const untilMs = world.clock.now + ANSWERED_WITHIN_MS;
+    const untilMs = world.clock.now + answeredWithinMs(this.settings);
     const runs = (): boolean =>
       world.view.change.phase === ChangePhase.Prime || world.view.change.phase === ChangePhase.Move;
     let upSinceMs = -Infinity;
@@ -387,7 +385,7 @@ class Run {
 
   private untilIdle(): void {
     const { clock } = this.world;
-    const untilMs = clock.now + ANSWERED_WITHIN_MS * 2;
+    const untilMs = clock.now + answeredWithinMs(this.settings) * 2;
     const { ordered } = this;
     const { clients, sessions, briefs } = this;
     const watchers = [...this.watchers, ...(this.previous?.all ?? [])];
@@ -445,7 +443,7 @@ class Run {
       .filter((call) => call.invokedMs > settings.chaosMs)
       .filter(({ result }) => result === null || CODES[result.code].retryable)
       .map((call) => {
-        const what = `not answered ${ANSWERED_WITHIN_MS} ms after the last fault`;
+        const what = `not answered ${answeredWithinMs(settings)} ms after the last fault`;
         return { promise: 'liveness', what: `${what}: ${call.describe()}`, keys: call.keys };
       });
   }

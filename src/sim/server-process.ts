@@ -20,6 +20,8 @@ import type { World } from './world.js';
 
 const TICK_MS = 20;
 const MOST_ENTRIES = 20;
+/** Extra time for a forward in a slow cluster. A late answer alone breaks no real stream. */
+const SLOW_ANSWER_MS = 2000;
 
 /**
  * One incarnation of one storage server. Drives the state machine as the real driver does, on the
@@ -220,7 +222,8 @@ export class ServerProcess implements Outbox {
       this.input(() => this.forwards.get(forward)?.(result));
     });
     // A stream that lost a message is eventually found to be broken.
-    this.world.clock.after(this.random.between(100, 1000), () => {
+    const slowMs = this.world.settings.slowness === undefined ? 0 : SLOW_ANSWER_MS;
+    this.world.clock.after(slowMs + this.random.between(100, 1000), () => {
       this.input(() => this.forwards.get(forward)?.(null));
     });
   }

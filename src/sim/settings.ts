@@ -99,6 +99,14 @@ export function withSlowness(drawn: Settings, random: Prng): Settings {
   };
 }
 
+/**
+ * Returns the time within which a healed cluster answers every operation and every watcher catches
+ * up, ms. A slow cluster gets more, because its attempts and round trips are longer.
+ */
+export function answeredWithinMs({ slowness }: Settings): number {
+  return slowness === undefined ? 30_000 : 90_000;
+}
+
 /** Share of the runs with few replicas. They found most of the bugs that lose data. */
 const FEW_REPLICAS = 0.25;
 

@@ -20,10 +20,9 @@ import type { LogRow, View } from '../../core/view/view.js';
 import type { Prng } from '../../checkers/prng.js';
 import { copyOf, type WatchedStretch, type WatchHistory } from '../../checkers/watches.js';
 import { CLIENTS } from '../network.js';
+import { answeredWithinMs } from '../settings.js';
 import type { World } from '../world.js';
 
-/** A watcher has everything this time after the last fault, ms. */
-const PATIENCE_MS = 30_000;
 /** A transaction is answered when it is decided. Without faults all logs have it after this, ms. */
 const RESOLVED_MS = 2000;
 /** Probability that another client continues with the token, for each answer. */
@@ -207,7 +206,7 @@ export class KeyWatcher {
     if (isThere) {
       this.stretch.wholeMs = this.endMs;
       this.idle = true;
-    } else if (now - this.endMs > PATIENCE_MS) {
+    } else if (now - this.endMs > answeredWithinMs(world.settings)) {
       this.history.violated(`watcher ${this.index} is silent`);
       this.idle = true;
     }

@@ -1,6 +1,6 @@
 import { NO_CONTEXT } from '../../core/common/session-context.js';
 import type { Key } from '../../core/common/ids.js';
-import { keyIn } from '../../core/view/namespace.js';
+import { keyIn, Mode } from '../../core/view/namespace.js';
 import { Operation, OperationKind, type Result } from '../../core/common/operation.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import { Code } from '../../core/common/codes.js';
@@ -47,7 +47,8 @@ export class LoneWriter {
   }
 
   private isHeld(key: Key, view: View, by: 'replicas' | 'target'): boolean {
-    if (!view.namespaces.has(CAUSAL_NAMESPACE)) return false;
+    // In a run without causal clients, a strong namespace may have this number.
+    if (view.namespaces.get(CAUSAL_NAMESPACE)?.mode !== Mode.Causal) return false;
     return view.rows[bucketOf(key, view)]?.[by].includes(this.process.machine.self) === true;
   }
 

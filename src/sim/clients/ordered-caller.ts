@@ -28,10 +28,8 @@ import type { OrderedHistory } from '../../checkers/ordered.js';
 import type { OrderedCall } from '../../checkers/ordered-model.js';
 import type { Prng } from '../../checkers/prng.js';
 import { CLIENTS } from '../network.js';
+import { answeredWithinMs } from '../settings.js';
 import type { World } from '../world.js';
-
-/** Calls that begin after the last fault are answered within this time, ms. */
-const ANSWERED_WITHIN_MS = 30_000;
 
 const NO_BYTES = new Uint8Array(0);
 /** A hashed key that is only written under the lock. */
@@ -62,9 +60,9 @@ export class OrderedCaller {
   /** Sends a request, and records its outcome in the history. */
   call(request: OrderedRequest, isCalm: boolean, done: (call: OrderedCall) => void): void {
     const { world, history } = this;
-    const { clock, settings } = world;
+    const { clock } = world;
     const call = history.begin(this.name, request, clock.now);
-    const forMs = isCalm ? ANSWERED_WITHIN_MS : settings.attemptMs * 4;
+    const forMs = this.patienceMs(isCalm);
     const onMore = ({ ordered }: Result): void => {
       // Each attempt of a read may see another state.
       if (ordered !== null && changesNamespace(request)) history.answeredAgain(call, ordered);
@@ -89,7 +87,7 @@ export class OrderedCaller {
     const { seen: floor } = history;
     const { attemptMs } = world.settings;
     const operation = this.operationOn(key, OperationKind.Get, null, attemptMs);
-    this.repeat(operation, isCalm ? ANSWERED_WITHIN_MS : attemptMs * 4, ignore, (result) => {
+    this.repeat(operation, this.patienceMs(isCalm), ignore, (result) => {
       if (result?.code === Code.Ok) {
         const { found, value, version: modified, lineage } = result;
         const { created = 0, writes = 0, lease = 0 } = lineage ?? {};
@@ -113,7 +111,7 @@ export class OrderedCaller {
     };
     const call = history.begin(this.name, request, clock.now);
     const operation = this.operationOn(key, OperationKind.Set, value, settings.attemptMs);
-    const forMs = isCalm ? ANSWERED_WITHIN_MS : settings.attemptMs * 4;
+    const forMs = this.patienceMs(isCalm);
     const onMore = ({ version }: Result): void => history.answeredAgain(call, answerAt(version));
     this.repeat(operation, forMs, onMore, (result, sends) => {
       if (result?.code === Code.Ok) history.wrote(call, result.version, result.previous, clock.now);
@@ -179,7 +177,7 @@ export class OrderedCaller {
       { key: keyIn(FIRST_ORDERED, 'never there'), value: null, ...free },
     ];
     const { attemptMs } = this.world.settings;
-    const forMs = isCalm ? ANSWERED_WITHIN_MS : attemptMs * 4;
+    const forMs = this.patienceMs(isCalm);
     this.repeat(this.commitOf(writes, attemptMs), forMs, ignore, done);
   }
 
@@ -235,7 +233,7 @@ export class OrderedCaller {
     const { clock, settings } = world;
     const call = history.begin(this.name, request, clock.now);
     const operation = this.commitOf(writes, settings.attemptMs);
-    const forMs = isCalm ? ANSWERED_WITHIN_MS : settings.attemptMs * 4;
+    const forMs = this.patienceMs(isCalm);
     this.repeat(operation, forMs, onMore, (result, sends) => {
       const { code = Code.OutcomeUnknown } = result ?? {};
       if (result?.code === Code.Ok) {
@@ -253,7 +251,7 @@ export class OrderedCaller {
     const floor = history.locked.newest;
     const get = this.operationOn('', OperationKind.Get, null, attemptMs);
     const operation = Object.assign(get, { key: LOCKED_KEY });
-    this.repeat(operation, isCalm ? ANSWERED_WITHIN_MS : attemptMs * 4, ignore, (result) => {
+    this.repeat(operation, this.patienceMs(isCalm), ignore, (result) => {
       if (result?.code === Code.Ok) history.locked.read(name, floor, result.version);
       done();
     });
@@ -320,6 +318,12 @@ export class OrderedCaller {
       clock.after(attemptMs * 1.2, () => next(null));
     };
     attempt();
+  }
+
+  /** Returns the time for which a call is repeated. A call after the last fault must succeed. */
+  private patienceMs(isCalm: boolean): number {
+    const { settings } = this.world;
+    return isCalm ? answeredWithinMs(settings) : settings.attemptMs * 4;
   }
 
   private operationOn(

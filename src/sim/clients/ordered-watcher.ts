@@ -1,10 +1,9 @@
 import { Code } from '../../core/common/codes.js';
 import type { KeyRange, Revision } from '../../core/common/ordered.js';
 import type { Prng } from '../../checkers/prng.js';
+import { answeredWithinMs } from '../settings.js';
 import type { OrderedCaller } from './ordered-caller.js';
 
-/** A watcher has everything this time after the last fault, ms. */
-const PATIENCE_MS = 30_000;
 const ALL: KeyRange = { start: '', end: '' };
 
 /**
@@ -40,6 +39,7 @@ export class OrderedWatcher {
     const previous = random.chance(0.5);
     const request = { type: 'changes', range, after, waitMs, previous } as const;
     const { attemptMs } = world.settings;
+    const patienceMs = answeredWithinMs(world.settings);
     caller.send(request, attemptMs, ignore, (result) => {
       const answer = result?.code === Code.Ok ? result.ordered : null;
       if (answer !== null) {
@@ -52,7 +52,7 @@ export class OrderedWatcher {
         history.checkCompacted(caller.name, after);
         this.restart();
       } else if (hadAll && this.after >= seen && answer?.changes.length === 0) this.idle = true;
-      else if (hadAll && clock.now - this.silentMs > PATIENCE_MS) this.giveUp();
+      else if (hadAll && clock.now - this.silentMs > patienceMs) this.giveUp();
       else clock.after(random.between(0, 5), () => this.watch());
     });
   }
