@@ -65,13 +65,22 @@ export class RebalanceProgress {
     const { draft } = this;
     const { change } = draft;
     if (change.phase !== ChangePhase.Prime || this.uncounted(reports).size > 0) return;
-    const counts = Array.from(reports.values()).flatMap(({ transfers }) => transfers);
+    const counts = Array.from(this.vectors(reports).values()).flat();
     const sum = (of: (count: TransferCount) => number): number =>
       counts.reduce((all, count) => all + of(count), 0);
     const recordsExpected = change.recordsSent + sum(({ recordsPlanned }) => recordsPlanned);
     const bytesExpected = change.bytesSent + sum(({ bytesPlanned }) => bytesPlanned);
     draft.setChange({ ...change, phase: ChangePhase.Move, recordsExpected, bytesExpected });
     draft.because(`view change ${change.number} starts: ${recordsExpected} records`);
+  }
+
+  /**
+   * Returns what each server still has to send. The last report of a server that is down does not
+   * count, because the new primaries of its buckets report the same records.
+   */
+  vectors(reports: ReadonlyMap<Ordinal, Heartbeat>): Map<Ordinal, readonly TransferCount[]> {
+    const current = Array.from(reports).filter(([server]) => this.draft.isUp(server));
+    return new Map(current.map(([server, { transfers }]) => [server, transfers]));
   }
 
   /** Servers whose count is missing. */

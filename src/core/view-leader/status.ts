@@ -272,6 +272,7 @@ function storageWarnings(view: View, { reports }: StatusInputs): string[] {
 
 function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
   const { reports, silentMs, isUnreachable, isLive, change } = inputs;
+  const vectors = change.vectors(reports);
   return Array.from(view.members.values(), (member) => {
     const { ordinal, state } = member;
     const report = state === MemberState.Up ? reports.get(ordinal) : undefined;
@@ -285,7 +286,7 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
       silentMs: Math.round(silentMs(ordinal)),
       isUnreachable: isUnreachable(ordinal),
       isSilent: state === MemberState.Up && !isLive(ordinal),
-      ...work(ordinal, reports, change),
+      ...work(ordinal, vectors, change),
     };
   });
 }
@@ -293,7 +294,7 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
 /** Sums up what a server has sent and taken, and its row and column of the message vectors. */
 function work(
   server: Ordinal,
-  reports: StatusInputs['reports'],
+  vectors: ReadonlyMap<Ordinal, readonly TransferCount[]>,
   change: RebalanceProgress,
 ): Pick<
   MemberStatus,
@@ -307,7 +308,7 @@ function work(
     recordsToGet: handedOver.recordsTaken,
     recordsGot: handedOver.recordsTaken,
   };
-  for (const [from, { transfers }] of reports) {
+  for (const [from, transfers] of vectors) {
     for (const { to, recordsPlanned, recordsSent, bytesSent } of transfers) {
       if (from === server) {
         sum.recordsToSend += recordsPlanned;
@@ -349,7 +350,7 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
   const { reports, waiting, wallMs } = inputs;
   const { change, parameters } = view;
   const missing = view.rows.some((row) => learnersOf(row).length > 0);
-  const vectors = Array.from(reports.values()).flatMap(({ transfers }) => transfers);
+  const vectors = Array.from(inputs.change.vectors(reports).values()).flat();
   const sum = (of: (count: TransferCount) => number): number =>
     missing ? vectors.reduce((all, count) => all + of(count), 0) : 0;
   const bytesMoved = change.bytesSent + sum(({ bytesSent }) => bytesSent);

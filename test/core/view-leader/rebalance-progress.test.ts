@@ -59,6 +59,22 @@ describe('a counted view change (V4)', () => {
     expect(harness.view.change.phase).toBe(ChangePhase.Move);
   });
 
+  test('leaves out what a server counted before it went down, as its successors count it', () => {
+    const harness = planned();
+    const count = { to: 5, recordsSent: 0, bytesSent: 0 };
+    harness.vectors.set(1, [{ ...count, recordsPlanned: 100, bytesPlanned: 1000 }]);
+    harness.vectors.set(3, [{ ...count, recordsPlanned: 50, bytesPlanned: 500 }]);
+    harness.pass(500);
+    for (const server of [1, 2, 4]) harness.behind.delete(server);
+    harness.alive.delete(3);
+    harness.pass(5000);
+    expect(harness.view.change).toMatchObject({ recordsExpected: 100, bytesExpected: 1000 });
+    const { viewChange, members } = harness.leader.status(harness.now);
+    expect(viewChange).toMatchObject({ recordsPlanned: 100, bytesPlanned: 1000 });
+    expect(members.map(({ recordsToSend }) => recordsToSend)).toEqual([100, 0, 0, 0, 0]);
+    expect(members.map(({ recordsToGet }) => recordsToGet)).toEqual([0, 0, 0, 0, 100]);
+  });
+
   test('hands nothing over of which the receiver has counted less than the sender', () => {
     const harness = planned();
     start(harness);
