@@ -49,17 +49,25 @@ async function show(cluster: LocalCluster, directory: string, keep: boolean): Pr
     if (!leave) for (const daemon of cluster.daemons) daemon.signal('SIGKILL');
   });
   const interrupted = new Promise<'interrupted'>((resolve) => {
-    process.once('SIGINT', () => resolve('interrupted'));
-    process.once('SIGTERM', () => resolve('interrupted'));
+    // The listeners stay, so that a second signal does not end the cleanup.
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) {
+      process.on(signal, () => resolve('interrupted'));
+    }
   });
   const demo = new Demo(
     cluster,
     (leader) => connect({ leader, timeoutMs: 30_000 }),
     join(ROOT, 'data', 'navaids.csv'),
   );
+  const run = async (): Promise<void> => {
+    await demo.run();
+    if (!keep) await stopCleanly(cluster);
+  };
   try {
-    const end = await Promise.race([demo.run(), interrupted]);
+    const end = await Promise.race([run(), interrupted]);
     if (end === 'interrupted') {
+      // After SIGHUP the terminal is gone, and a failed write must not end the cleanup.
+      for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
       process.stderr.write('\ninterrupted; stopping the cluster\n');
       await cluster.killAll();
       rmSync(directory, { recursive: true, force: true });
@@ -70,7 +78,6 @@ async function show(cluster: LocalCluster, directory: string, keep: boolean): Pr
       farewell(cluster, directory);
       return Exit.Done;
     }
-    await stopCleanly(cluster);
     rmSync(directory, { recursive: true, force: true });
     return Exit.Done;
   } catch (error) {

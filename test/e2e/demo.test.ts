@@ -1,0 +1,47 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import process from 'node:process';
+import { fileURLToPath } from 'node:url';
+
+import { expect, test } from '@jest/globals';
+
+import { Exit } from '../../src/cli/exit-code.js';
+import { waitFor } from '../../src/harness/local-cluster.js';
+import { afterTest } from './support.js';
+
+const root = fileURLToPath(new URL('../..', import.meta.url));
+const DAEMONS = 4;
+
+function directories(): string[] {
+  const runs = join(root, '.kvs-run');
+  return existsSync(runs) ? readdirSync(runs) : [];
+}
+
+function isRunning(pid: number): boolean {
+  try {
+    return process.kill(pid, 0);
+  } catch {
+    return false;
+  }
+}
+
+// With --keep the daemons do not receive the terminal's signals, so the demo must stop them.
+test.each(['SIGINT', 'SIGHUP'] as const)('%s ends the demo and leaves nothing', async (signal) => {
+  const before = directories();
+  const demo = spawn(process.execPath, [join(root, 'dist/demo/main.js'), '--keep']);
+  const ended = once(demo, 'exit');
+  let said = '';
+  demo.stdout.on('data', (chunk) => (said += String(chunk)));
+  const pids = (): number[] => Array.from(said.matchAll(/: pid (\d+)/g), ([, pid]) => Number(pid));
+  afterTest(() => {
+    demo.kill('SIGTERM');
+    for (const pid of pids().filter(isRunning)) process.kill(pid, 'SIGKILL');
+  });
+  await waitFor('the cluster of the demo', 50_000, () => pids().length === DAEMONS);
+  demo.kill(signal);
+  expect(await ended).toEqual([Exit.Interrupted, null]);
+  expect(pids().filter(isRunning)).toEqual([]);
+  expect(directories()).toEqual(before);
+});
