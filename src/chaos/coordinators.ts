@@ -36,6 +36,8 @@ export async function killCoordinators(
   directory: string,
   times: number,
   say: (line: string) => void,
+  /** Checks `ENDED_WITHIN_MS`, which needs a quiet machine. The client's timeout always holds. */
+  timed: boolean,
 ): Promise<void> {
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
@@ -53,7 +55,10 @@ export async function killCoordinators(
           `commits under way, ${committed} committed, ${endings.length - committed} aborted, ` +
           `each alike on its ${KEYS} keys, the slowest in ${worstMs.toFixed(0)} ms`,
       );
-      if (worstMs > ENDED_WITHIN_MS) throw new Error(`a setr took ${worstMs.toFixed(0)} ms`);
+      if (worstMs === Infinity) throw new Error('a setr had no outcome before its timeout');
+      if (timed && worstMs > ENDED_WITHIN_MS) {
+        throw new Error(`a setr took ${worstMs.toFixed(0)} ms`);
+      }
     }
   } finally {
     client.close();

@@ -36,6 +36,8 @@ export class Islands {
   /** Creates `count` islands, numbered from 1 on. */
   constructor(count: number) {
     const { tag } = this;
+    // Islands that stay would take the traffic of the next ones, which have the same addresses.
+    process.once('exit', this.remove);
     this.add(this.hub);
     ip('-n', this.hub, 'link', 'add', 'bridge', 'type', 'bridge');
     ip('-n', this.hub, 'link', 'set', 'bridge', 'up');
@@ -118,9 +120,10 @@ export class Islands {
     return (link?.stats64.rx.bytes ?? 0) + (link?.stats64.tx.bytes ?? 0);
   }
 
-  remove(): void {
+  readonly remove = (): void => {
+    process.off('exit', this.remove);
     for (const space of this.made.splice(0)) spawnSync('ip', ['netns', 'del', space]);
-  }
+  };
 
   private get hub(): string {
     return `${this.tag}-hub`;

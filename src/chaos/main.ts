@@ -114,8 +114,9 @@ program
   .command('setr')
   .description('kill -9 of the coordinator of a setr, before and after its decision')
   .option('--times <n>', 'how often at each point', Number, 20)
-  .action(({ times }: { times: number }) =>
-    run((cluster, directory) => killCoordinators(cluster, directory, times, say)),
+  .option('--untimed', 'transactions may take long: the machine is busy')
+  .action(({ times, untimed = false }: { times: number; untimed?: boolean }) =>
+    run((cluster, directory) => killCoordinators(cluster, directory, times, say, !untimed)),
   );
 program
   .command('move')

@@ -1,3 +1,4 @@
+import { MemberState } from '../core/view/view.js';
 import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
 import { connect, type KvsClient } from '../client/index.js';
 
@@ -98,6 +99,10 @@ async function takeOut(cluster: LocalCluster, client: KvsClient, server: Daemon)
     return members.find(({ member }) => member?.id === id)?.buckets === 0;
   });
   await server.stop();
+  // A view leader that stood still has missed the server's leave.
+  await cluster.waitForStatus(`${server.name} to be down`, SETTLE_MS, ({ members }) => {
+    return members.some(({ member }) => member?.id === id && member.state !== MemberState.Up);
+  });
   await client.admin.removeServer(id);
   await cluster.settled(SERVERS);
 }

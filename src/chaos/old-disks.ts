@@ -1,10 +1,11 @@
-import { cpSync, renameSync, rmSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { Daemon } from '../harness/local-cluster.js';
+import { type Daemon, waitFor } from '../harness/local-cluster.js';
 import { type Scenario, workGoesOn } from './scenarios.js';
 
 const SERVERS = 4;
+const STOP_MS = 30_000;
 
 /**
  * Copies a server's disk while it runs, and restores the copy later, after `kill -9` of that
@@ -15,7 +16,7 @@ export function oldDisks(times: number): Scenario {
     for (let time = 1; time <= times; time += 1) {
       const victim = cluster.servers[(time - 1) % cluster.servers.length];
       if (victim === undefined) throw new Error('there is no server');
-      const copy = snapshot(victim);
+      const copy = await snapshot(victim);
       await workGoesOn(cluster, answered);
       const isPowerCut = time % 2 === 0;
       const killed = isPowerCut ? cluster.servers : [victim];
@@ -32,10 +33,21 @@ export function oldDisks(times: number): Scenario {
   };
 }
 
-function snapshot(server: Daemon): string {
+async function snapshot(server: Daemon): Promise<string> {
   const copy = join(server.directory, 'copy');
   server.signal('SIGSTOP');
+  // A thread that still runs can remove a file during the copy.
+  await waitFor(`${server.name} to stand still`, STOP_MS, () => standsStill(server.pid));
   cpSync(join(server.directory, 'data'), copy, { recursive: true });
   server.signal('SIGCONT');
   return copy;
+}
+
+/** True if every thread of the process is stopped, or if the system does not report threads. */
+function standsStill(pid: number): boolean {
+  const threads = `/proc/${pid}/task`;
+  if (!existsSync(threads)) return true;
+  return readdirSync(threads).every((thread) =>
+    /^State:\s+T/m.test(readFileSync(join(threads, thread, 'status'), 'utf8')),
+  );
 }

@@ -11,8 +11,22 @@ export type NewCluster = (
   Cluster?: typeof LocalCluster,
 ) => LocalCluster;
 
-/** An exit listener cannot wait for killed processes, which may still write for a moment. */
-const AT_EXIT = { recursive: true, force: true, maxRetries: 10, retryDelay: 100 };
+const REMOVALS = 10;
+
+/**
+ * Removes a directory in an exit listener, which cannot wait for killed processes. They may still
+ * create a file, and the retries of `rmSync` do not list the directory again.
+ */
+export function removeAtExit(directory: string): void {
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      rmSync(directory, { recursive: true, force: true });
+      return;
+    } catch (error) {
+      if (attempt === REMOVALS) throw error;
+    }
+  }
+}
 
 /**
  * Runs `work` with new clusters in a temporary directory. Afterwards kills them, waits until every
@@ -35,7 +49,7 @@ export async function withClusters<T>(
   };
   const atExit = (): void => {
     for (const { daemons } of clusters) for (const daemon of daemons) daemon.signal('SIGKILL');
-    if (onKept === undefined) rmSync(directory, AT_EXIT);
+    if (onKept === undefined) removeAtExit(directory);
     else onKept(directory);
   };
   process.once('exit', atExit);

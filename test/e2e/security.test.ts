@@ -221,7 +221,7 @@ test('no other certificate can take over the identity of a server', async () => 
   await createNode(['localhost', HOST], other, { caDir: certsDir });
   const thief = cluster.servers[0]!;
   await thief.stop();
-  const stolen = temporaryDirectory();
+  const stolen = join(thief.directory, 'stolen');
   cpSync(join(thief.directory, 'data'), stolen, { recursive: true });
   thief.spawn(['--certs-dir', other, '--data-dir', stolen]);
   await waitFor('the refusal', 30_000, () => /WRONG_CERTIFICATE/.test(thief.logTail()));

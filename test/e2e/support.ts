@@ -10,7 +10,16 @@ import { connect, type KvsClient } from '../../src/client/index.js';
 const undo: (() => void | Promise<void>)[] = [];
 
 afterEach(async () => {
-  for (const step of undo.splice(0).toReversed()) await step();
+  // Every step runs, because a skipped one would leave processes behind.
+  const failures: unknown[] = [];
+  for (const step of undo.splice(0).toReversed()) {
+    try {
+      await step();
+    } catch (error) {
+      failures.push(error);
+    }
+  }
+  if (failures.length > 0) throw failures[0];
 });
 
 /** Does this when the test is over. */

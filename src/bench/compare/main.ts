@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -7,6 +7,7 @@ import process from 'node:process';
 import { Command } from 'commander';
 
 import { wholeNumber } from '../../cli/options.js';
+import { removeAtExit } from '../../harness/temporary-clusters.js';
 import { measureEcho, measureLog } from './stream-ceiling.js';
 import { svgOf } from './chart.js';
 import { chartsOf } from './charts.js';
@@ -139,9 +140,7 @@ function tell({ round, system, work, inFlight, figures }: Sample): void {
 
 async function inDirectory(work: (directory: string) => Promise<void>): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'kvs-peers-'));
-  // Killed servers may still write for a moment.
-  const removal = { recursive: true, force: true, maxRetries: 10, retryDelay: 100 };
-  const remove = (): void => rmSync(directory, removal);
+  const remove = (): void => removeAtExit(directory);
   process.once('exit', remove);
   try {
     await work(directory);

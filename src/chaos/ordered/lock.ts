@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import { setTimeout as pause } from 'node:timers/promises';
 
 import { connect, Mode, type OrderedNamespace } from '../../client/index.js';
 import { ClientProcess, sharedMs } from '../../harness/client-process.js';
@@ -111,19 +112,16 @@ class HandOvers {
     let harm: Harm = 'release';
     let stopped: Contender | null = null;
     let last: Taken | null = null;
-    const waiting = new Map(this.queue.map((one) => [one, one.taken.then(() => one)]));
+    const holders = this.queue.map(({ taken }) => taken.then(ifHolds));
     for (const [index, contender] of this.queue.entries()) {
-      const first = await Promise.race(waiting.values());
-      if (first !== contender) throw new Error(`L1: process ${index} was overtaken in the queue`);
-      waiting.delete(contender);
-      const taken = await contender.taken;
+      const taken = await this.turnOf(index, holders.slice(index + 1));
       if (taken === null) {
         this.gaveUp += 1;
         continue;
       }
       this.check(taken, last, letGoMs, harm);
       await this.write(contender, index);
-      if (stopped !== null) await this.resume(stopped, index);
+      if (stopped !== null) await this.resume(stopped);
       stopped = null;
       last = taken;
       harm = harmAt(index);
@@ -143,6 +141,24 @@ class HandOvers {
         (this.gaveUp === 0 ? '' : `, ${this.gaveUp} gave up because their lease ended`) +
         `; from a release to the next holder: p50 ${p50} ms, p99 ${p99} ms`,
     );
+  }
+
+  /**
+   * Waits until process `index` has the lock; null if its lease ended before. Throws if a later
+   * process gets the lock, unless that is because this one gave up.
+   */
+  private async turnOf(
+    index: number,
+    later: readonly Promise<'overtaken'>[],
+  ): Promise<Taken | null> {
+    const { taken } = this.queue[index]!;
+    const first = await Promise.race([taken, ...later]);
+    if (first !== 'overtaken') return first;
+    // A process that stood still reports the end of its lease late.
+    if ((await Promise.race([taken, pause(TIMEOUT_MS, first, { ref: false })])) === null) {
+      return null;
+    }
+    throw new Error(`L1: process ${index} was overtaken in the queue`);
   }
 
   /** Compares a holder with the one before it. */
@@ -170,18 +186,25 @@ class HandOvers {
     if (held && refusal !== '') throw new Error(`L1: a holder cannot write: ${refusal}`);
   }
 
-  /** Lets a former holder go on, which tries to write while process `index` has the lock. */
-  private async resume({ process: former }: Contender, index: number): Promise<void> {
+  /** Lets a former holder go on, which tries to write after the next one got the lock. */
+  private async resume({ process: former }: Contender): Promise<void> {
     former.signal('SIGCONT');
     const task = { do: 'write', key: KEY, value: 'too late' } as const;
     const { held, refusal } = await former.ask<Attempt>(task);
     const value = (await this.space.get(KEY))?.value.toString();
-    if (held || refusal !== 'LOCK_LOST' || value !== `${index}`) {
+    if (held || refusal !== 'LOCK_LOST' || value === task.value) {
       const what = `held ${held}, refusal "${refusal}", the key has the value ${value}`;
       throw new Error(`L1: a former holder could write: ${what}`);
     }
     this.say('it was resumed: its lock is not held any more, and its write is refused');
   }
+}
+
+/** Never settles for a process that gave up. */
+function ifHolds(taken: Taken | null): Promise<'overtaken'> {
+  return new Promise((resolve) => {
+    if (taken !== null) resolve('overtaken');
+  });
 }
 
 function memoryOf(processes: readonly ClientProcess<Task>[]): string {
