@@ -1,8 +1,6 @@
 // Ways in which a cluster can be unwell that need processes to show: what `kvs-client status`,
 // /readyz and the error of a client say (U1). The table is that of docs/operating.md; states that
 // the view leader alone can tell are in test/core/view-leader/unwell.test.ts.
-import { once } from 'node:events';
-import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { text as textOf } from 'node:stream/consumers';
@@ -10,6 +8,7 @@ import { text as textOf } from 'node:stream/consumers';
 import { expect, jest, test } from '@jest/globals';
 
 import { processSurroundings, run } from '../../../src/cli/client-main.js';
+import { freePort } from '../../../src/harness/free-port.js';
 import { waitFor } from '../../../src/harness/local-cluster.js';
 import { type ClientOptions, connect } from '../../../src/client/index.js';
 import { insecure } from '../../../src/transport/channel.js';
@@ -55,12 +54,7 @@ async function errorOf(options: ClientOptions, operation: 'get' | 'set' = 'set')
 }
 
 async function freeAddress(): Promise<string> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as { port: number };
-  server.close();
-  await once(server, 'close');
-  return `127.0.0.1:${port}`;
+  return `127.0.0.1:${await freePort()}`;
 }
 
 test('addresses that are of no use, and what is there instead', async () => {
@@ -122,9 +116,16 @@ test('a server whose view leader does not run', async () => {
   const cluster = newCluster(temporaryDirectory(), [], ['--http', http]);
   cluster.leader.ports = { listen: leader, http: '', id: '', pid: 0 };
   const start = cluster.addServer().catch(() => undefined);
-  await waitFor('the HTTP port', 30_000, () => readyz(http).then(Boolean, () => false));
+  // Its first answers may say that it starts.
+  let said = '';
   const waits = `503 not ready: it waits for the view leader at ${leader}: `;
-  expect(await readyz(http)).toContain(waits);
+  await waitFor('the server to wait for its view leader', 30_000, async () => {
+    said = await readyz(http).catch((error: Error) => String(error.cause ?? error));
+    return said.includes(waits);
+  }).catch((error: Error) => {
+    throw new Error(`${error.message}; it says: ${said}\n${cluster.servers[0]?.logTail()}`);
+  });
+  expect(said).toContain(waits);
   await cluster.killAll();
   await start;
 });
