@@ -7,7 +7,7 @@ import { MemoryCell } from '../harness/memory-cell.js';
 import type { LocalCluster, LocalClusterOptions, Place } from '../harness/local-cluster.js';
 import { parseSize } from '../cli/options.js';
 import { connect, type KvsClient } from '../client/index.js';
-import { withClusters } from '../harness/temporary-clusters.js';
+import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
 import { DOCS } from './lib/docs.js';
 import { measureCommits } from './scenarios/commits.js';
 import { measureFailover } from './scenarios/failover.js';
@@ -36,8 +36,7 @@ function note(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
-// Exit regularly on signals, because only then are the servers stopped, too.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130));
+exitOnInterrupt();
 
 /** Runs one measurement on a new cluster and removes it afterwards. */
 function onCluster(

@@ -5,7 +5,7 @@ import { Command } from 'commander';
 
 import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster.js';
 import { makeCertificates } from '../harness/certificates.js';
-import { withClusters } from '../harness/temporary-clusters.js';
+import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
 import { ATTACKS } from './attacks.js';
 import { failPoints, killCoordinators } from './coordinators.js';
 import { cutInTwo } from './cut.js';
@@ -27,8 +27,7 @@ function sayKept(directory: string): void {
   say(`data and logs: ${directory}`);
 }
 
-// Exit regularly on signals, because only then are the servers stopped, too.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130));
+exitOnInterrupt();
 
 /** For scenarios with many processes, which delay each other's heartbeats. */
 const PATIENT = ['--down-after', '3s', '--lease', '2s'];

@@ -7,6 +7,7 @@ import { connect } from '../client/index.js';
 import { Demo } from './demo.js';
 import { CommandError, Exit, failureLine } from '../cli/exit-code.js';
 import { LocalCluster } from '../harness/local-cluster.js';
+import { onInterrupt } from '../harness/temporary-clusters.js';
 import { makeProgram } from '../cli/options.js';
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
@@ -49,10 +50,7 @@ async function show(cluster: LocalCluster, directory: string, keep: boolean): Pr
     if (!leave) for (const daemon of cluster.daemons) daemon.signal('SIGKILL');
   });
   const interrupted = new Promise<'interrupted'>((resolve) => {
-    // The listeners stay, so that a second signal does not end the cleanup.
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) {
-      process.on(signal, () => resolve('interrupted'));
-    }
+    onInterrupt(() => resolve('interrupted'));
   });
   const demo = new Demo(
     cluster,

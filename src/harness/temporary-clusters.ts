@@ -12,6 +12,20 @@ export type NewCluster = (
 ) => LocalCluster;
 
 const REMOVALS = 10;
+const EXIT_INTERRUPTED = 130;
+
+/**
+ * Calls `listener` after Ctrl-C, SIGTERM or a closed terminal. The listener stays, so that a second
+ * signal does not end the cleanup.
+ */
+export function onInterrupt(listener: () => void): void {
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, listener);
+}
+
+/** Makes an interruption run the exit listeners, which stop the servers. */
+export function exitOnInterrupt(): void {
+  onInterrupt(() => process.exit(EXIT_INTERRUPTED));
+}
 
 /**
  * Removes a directory in an exit listener, which cannot wait for killed processes. They may still

@@ -7,7 +7,7 @@ import process from 'node:process';
 import { Command } from 'commander';
 
 import { wholeNumber } from '../../cli/options.js';
-import { removeAtExit } from '../../harness/temporary-clusters.js';
+import { exitOnInterrupt, removeAtExit } from '../../harness/temporary-clusters.js';
 import { measureEcho, measureLog } from './stream-ceiling.js';
 import { svgOf } from './chart.js';
 import { chartsOf } from './charts.js';
@@ -177,8 +177,7 @@ function write(results: Results, docs: string): void {
   say(`written: ${join(docs, 'benchmarks.md')}`);
 }
 
-// Exit regularly on signals, because only then are the servers stopped, too.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130));
+exitOnInterrupt();
 
 await new Command('bench-peers')
   .description('Measures kvs beside etcd, Redis and its own parts, turn about; writes a page.')
