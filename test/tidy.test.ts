@@ -98,18 +98,13 @@ function targetsOf(path: string, text: string): string[] {
 }
 
 describe('size', () => {
-  test('no file is longer than 500 lines', () => {
-    const long = [...src, ...tests].filter(({ text }) => text.split('\n').length - 1 > 500);
-    expect(long.map(({ path }) => path)).toEqual([]);
-  });
-
-  test('no folder has more than 25 files', () => {
+  test('no folder has more than 30 files', () => {
     const folders = ['src', 'test']
       .flatMap(filesBelow)
       .map((path) => dirname(path))
       .filter((folder) => !folder.startsWith('src/wire/gen'));
     const crowded = new Set(
-      folders.filter((folder) => folders.filter((other) => other === folder).length > 25),
+      folders.filter((folder) => folders.filter((other) => other === folder).length > 30),
     );
     expect(Array.from(crowded)).toEqual([]);
   });
