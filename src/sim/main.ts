@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { availableParallelism } from 'node:os';
 import process from 'node:process';
 import { Worker } from 'node:worker_threads';
@@ -69,33 +70,29 @@ function runOne(seed: number, sabotage: Sabotage, limits: Limits, shrinks: boole
   return !failed;
 }
 
-/** Gives seeds to the workers until all are done or `onTold` returns false. */
-async function runMany(task: Task, count: number, onTold: (told: Told) => boolean): Promise<void> {
-  let next = task.from;
-  const end = task.from + count;
+/** Runs one seed in a worker thread. */
+type RunSeed = (task: Task, seed: number) => Promise<Told>;
+
+/**
+ * Runs `work` once for each worker thread. A thread serves many seeds, because its first 30 take
+ * three times as long as later ones.
+ */
+async function withWorkers(work: (runSeed: RunSeed) => Promise<void>): Promise<void> {
   await Promise.all(
     Array.from({ length: WORKERS }, async () => {
-      const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: task });
-      await new Promise<void>((resolve, reject) => {
-        const more = (): void => {
-          // oxlint-disable-next-line unicorn/require-post-message-target-origin -- no window
-          if (next < end) worker.postMessage(next++);
-          else resolve();
-        };
-        worker.on('error', reject);
-        worker.on('message', (told: Told) => {
-          if (!onTold(told)) next = end;
-          more();
-        });
-        more();
+      const worker = new Worker(new URL('./worker.js', import.meta.url));
+      await work(async (task, seed) => {
+        // oxlint-disable-next-line unicorn/require-post-message-target-origin -- no window
+        worker.postMessage({ ...task, seed });
+        const [told] = (await once(worker, 'message')) as [Told];
+        return told;
       });
       await worker.terminate();
     }),
   );
 }
 
-async function runRange(task: Task, count: number): Promise<boolean> {
-  const { from } = task;
+async function runRange(task: Task, from: number, count: number): Promise<boolean> {
   const startedMs = performance.now();
   let seeds = 0;
   let failed = 0;
@@ -116,43 +113,47 @@ async function runRange(task: Task, count: number): Promise<boolean> {
         `${(virtualMs / 3_600_000 / minutes).toFixed(1)} simulated hours per minute`,
     );
   };
-  await runMany(task, count, (told) => {
-    seeds += 1;
-    operations += told.operations;
-    undecided += told.undecided;
-    virtualMs += told.virtualMs;
-    if (told.failure !== '') {
-      failed += 1;
-      say(told.failure);
+  let next = from;
+  const hasMore = (): boolean => next < from + count && !interrupted;
+  await withWorkers(async (runSeed) => {
+    while (hasMore()) {
+      const told = await runSeed(task, next++);
+      seeds += 1;
+      operations += told.operations;
+      undecided += told.undecided;
+      virtualMs += told.virtualMs;
+      if (told.failure !== '') {
+        failed += 1;
+        say(told.failure);
+      }
+      if (performance.now() - saidMs > SAY_EVERY_MS) sayTotal();
     }
-    if (performance.now() - saidMs > SAY_EVERY_MS) sayTotal();
-    return !interrupted;
   });
   sayTotal();
   return failed === 0;
 }
 
-/** Returns the number of seeds that it took to catch a sabotage; null if it was missed. */
-async function catchOne(sabotage: Sabotage, from: number): Promise<number | null> {
-  let first: number | null = null;
-  const { name, causal = 0, ordered = 0, watchers = 0 } = sabotage;
-  const task = { from, sabotage: name, shrinks: false, causal, ordered, watchers };
-  await runMany(task, CATCH_WITHIN, (told) => {
-    if (told.failure !== '') first = Math.min(first ?? Infinity, told.seed - from + 1);
-    return first === null;
-  });
-  return first;
+/** Returns true if one of `CATCH_WITHIN` seeds catches the sabotage, and prints that seed. */
+async function catchOne(sabotage: Sabotage, offset: number, runSeed: RunSeed): Promise<boolean> {
+  const { name, breaks, seedFrom = 1, causal = 0, ordered = 0, watchers = 0 } = sabotage;
+  const task = { sabotage: name, shrinks: false, limits: { causal, ordered, watchers } };
+  for (let tried = 0; tried < CATCH_WITHIN; tried += 1) {
+    const { seed, failure } = await runSeed(task, offset + seedFrom + tried);
+    if (failure === '') continue;
+    say(`caught ${name} after ${tried + 1} seeds, at seed ${seed}`);
+    return true;
+  }
+  say(`MISSED ${name} (${breaks})`);
+  return false;
 }
 
 async function catchAll(from: number): Promise<boolean> {
+  // Shared by the workers, so that each sabotage is taken once.
+  const left = SABOTAGES.values();
   let missed = 0;
-  for (const sabotage of SABOTAGES) {
-    const { seedFrom = 1 } = sabotage;
-    const seeds = await catchOne(sabotage, from + seedFrom - 1);
-    if (seeds === null) missed += 1;
-    const { name, breaks } = sabotage;
-    say(seeds === null ? `MISSED ${name} (${breaks})` : `caught ${name} after ${seeds} seeds`);
-  }
+  await withWorkers(async (runSeed) => {
+    for (const sabotage of left) if (!(await catchOne(sabotage, from - 1, runSeed))) missed += 1;
+  });
   return missed === 0;
 }
 
@@ -215,9 +216,8 @@ async function main(): Promise<boolean> {
   const flags = { ...asked, causal, ordered, watchers };
   if (flags.steps === true) return runSteps(broken);
   if (seed !== undefined) return runOne(seed, broken, limitsOf(flags), shrinks);
-  const { slow = false } = asked;
-  const task = { from: seedFrom, sabotage, shrinks: true, causal, ordered, watchers, slow };
-  return runRange(task, endless ? Infinity : seeds);
+  const task = { sabotage, shrinks: true, limits: limitsOf(flags) };
+  return runRange(task, seedFrom, endless ? Infinity : seeds);
 }
 
 process.exitCode = (await main()) ? 0 : 1;

@@ -1,26 +1,18 @@
-import { parentPort, workerData } from 'node:worker_threads';
+import { parentPort } from 'node:worker_threads';
 
 import { tellFailure, tellShrunk } from './report.js';
-import { type Outcome, run } from './run.js';
+import { type Limits, run } from './run.js';
 import { SABOTAGES } from './sabotage/all.js';
 import { HONEST } from './sabotage/sabotage.js';
 import { shrink } from './shrink.js';
 
-/** The task of a worker. */
+/** How a worker runs a seed. */
 export interface Task {
-  readonly from: number;
   /** '' if there is none. */
   readonly sabotage: string;
   /** True if failed runs are made smaller before they are reported. */
   readonly shrinks: boolean;
-  /** Number of clients of a causal namespace. */
-  readonly causal: number;
-  /** Number of clients of an ordered namespace. */
-  readonly ordered: number;
-  /** Number of clients that watch hashed keys. */
-  readonly watchers: number;
-  /** True if links or disks stay slow for the whole run. */
-  readonly slow?: boolean;
+  readonly limits: Limits;
 }
 
 /** The report of a worker on one seed. */
@@ -33,21 +25,17 @@ export interface Told {
   readonly failure: string;
 }
 
-const { sabotage: name, shrinks, causal, ordered, watchers, slow = false } = workerData as Task;
-const sabotage = SABOTAGES.find((known) => known.name === name) ?? HONEST;
-
-function tell(failed: Outcome): string {
-  return shrinks ? tellShrunk(failed, shrink(failed, sabotage), name) : tellFailure(failed, name);
-}
-
-parentPort?.on('message', (seed: number) => {
-  const outcome = run(seed, sabotage, { causal, ordered, watchers, slow });
+parentPort?.on('message', ({ seed, sabotage: name, shrinks, limits }: Task & { seed: number }) => {
+  const sabotage = SABOTAGES.find((known) => known.name === name) ?? HONEST;
+  const outcome = run(seed, sabotage, limits);
+  const tell = (): string =>
+    shrinks ? tellShrunk(outcome, shrink(outcome, sabotage), name) : tellFailure(outcome, name);
   const told: Told = {
     seed,
     operations: outcome.history.calls.length + outcome.namespaceOperations,
     undecided: outcome.undecided.length,
     virtualMs: outcome.virtualMs,
-    failure: outcome.violations.length === 0 ? '' : tell(outcome),
+    failure: outcome.violations.length === 0 ? '' : tell(),
   };
   // oxlint-disable-next-line unicorn/require-post-message-target-origin -- no window
   parentPort?.postMessage(told);

@@ -15,7 +15,8 @@ export function replace<T extends object>(
   }
   return () => {
     for (const [name, descriptor] of old) {
-      if (descriptor !== undefined) Object.defineProperty(prototype, name, descriptor);
+      if (descriptor === undefined) Reflect.deleteProperty(prototype, name);
+      else Object.defineProperty(prototype, name, descriptor);
     }
   };
 }
