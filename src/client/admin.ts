@@ -37,6 +37,7 @@ import {
   PERMISSION,
   REMOVE_OPTIONS,
   REVOKED_PERMISSION,
+  REVOKED_TOKEN,
   SERVER_COUNT,
   SETTINGS,
   SHARD,
@@ -209,10 +210,14 @@ export class Admin {
   }
 
   /**
-   * Creates the bearer token of a user, which has at most one. The cluster stores only its hash, so
-   * it cannot be shown again. It expires after `ttlMs`; by default never.
+   * Creates a bearer token. The user's other tokens stay valid; it may have 8. The cluster stores
+   * only the hash, so the token cannot be shown again. It expires after `ttlMs`; by default never.
    */
-  async createToken(name: string, options: { readonly ttlMs?: number } = {}): Promise<string> {
+  async createToken(
+    name: string,
+    ...given: [options?: { readonly ttlMs?: number }]
+  ): Promise<string> {
+    const options = optionsOf(given);
     check('name', name, NAME);
     check('options', options, TOKEN_OPTIONS);
     const token = `${name}.${randomBytes(TOKEN_BYTES).toString('base64url')}`;
@@ -223,10 +228,19 @@ export class Admin {
     return token;
   }
 
-  /** Ends the token of a user at once. The user keeps its permissions. */
-  async revokeToken(name: string): Promise<RevokeTokenResponse> {
+  /**
+   * Ends the token with the `id` that `listUsers` shows, or all tokens of the user, at once. The
+   * user keeps its permissions.
+   */
+  async revokeToken(
+    name: string,
+    ...given: [options?: { readonly id?: string }]
+  ): Promise<RevokeTokenResponse> {
+    const options = optionsOf(given);
     check('name', name, NAME);
-    return this.ask((leader, deliver) => leader.revokeToken({ name }, ...deliver), USERS);
+    check('options', options, REVOKED_TOKEN);
+    const request = { name, id: options.id };
+    return this.ask((leader, deliver) => leader.revokeToken(request, ...deliver), USERS);
   }
 
   /** Returns the clients that have permissions or a token. */
@@ -243,6 +257,11 @@ export class Admin {
   ): Promise<R> {
     return this.views.askLeader(start, hint);
   }
+}
+
+/** Unlike a default parameter, keeps an `undefined` that was passed, so that it is refused. */
+function optionsOf<T extends object>(given: readonly [options?: T]): Partial<T> {
+  return given.length === 0 ? {} : given[0]!;
 }
 
 function accessRequest(

@@ -163,6 +163,18 @@ export function withCondition(kind: Kind): Kind {
   };
 }
 
+/** Refuses fields that are present but undefined, for options whose absence means "unlimited". */
+function defined(kind: Kind): Kind {
+  return (value) => {
+    const problem = kind(value);
+    if (problem !== null) return problem;
+    const [name] = Object.entries(value as object).find(([, one]) => one === undefined) ?? [];
+    if (name === undefined) return null;
+    const hint = `leave \`${name}\` out if that is meant`;
+    return { path: `.${name}`, is: 'is of type undefined', accepted: 'a value', hint };
+  };
+}
+
 const setrWrite = withCondition(
   fields<SetrWrite>({
     ...CONDITIONS,
@@ -229,9 +241,12 @@ const PERMISSION_FIELDS = {
   write: IS_SET,
   admin: IS_SET,
 };
-export const PERMISSION = fields<Permission>(PERMISSION_FIELDS);
-export const REVOKED_PERMISSION = fields<RevokedPermission>({ ...PERMISSION_FIELDS, all: IS_SET });
-export const TOKEN_OPTIONS = fields<{ ttlMs?: number }>({ ttlMs: TTL_MS });
+export const PERMISSION = defined(fields<Permission>(PERMISSION_FIELDS));
+export const REVOKED_PERMISSION = defined(
+  fields<RevokedPermission>({ ...PERMISSION_FIELDS, all: IS_SET }),
+);
+export const TOKEN_OPTIONS = defined(fields<{ ttlMs?: number }>({ ttlMs: TTL_MS }));
+export const REVOKED_TOKEN = defined(fields<{ id?: string }>({ id: optional(NAME) }));
 export const SETTINGS = fields<SettingsChange>({
   replicas: optional(REPLICAS),
   minInSync: optional(REPLICAS),

@@ -86,6 +86,14 @@ export class LeaderDriver implements LeaderOutbox {
   }
 
   /**
+   * The users by which calls are authorised. A revocation counts before it is durable, because its
+   * user could otherwise undo it in that time.
+   */
+  get newestUsers(): View['users'] {
+    return this.machine.users.all;
+  }
+
+  /**
    * Registers a server. Resolves when the resulting change is durable. `certificate`: name of its
    * certificate; null if the cluster has none.
    */

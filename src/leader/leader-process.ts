@@ -79,7 +79,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   let driver: LeaderDriver | null = null;
   const guard = guardOf(
     options,
-    () => driver?.view.users ?? new Map(),
+    () => driver?.newestUsers ?? new Map(),
     (what) => log.warn(what),
     audit?.refuse,
   );

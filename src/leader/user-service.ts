@@ -1,6 +1,7 @@
 import type { sendUnaryData, ServiceError } from '@grpc/grpc-js';
 
-import { Right, type User } from '../core/view/access.js';
+import { Right, tokenIdOf, type User } from '../core/view/access.js';
+import { unchanged } from '../core/view-leader/operator-refusal.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import type { View } from '../core/view/view.js';
 import { preconditionError } from '../transport/kvs-error.js';
@@ -35,15 +36,18 @@ export function userService(
   };
   return {
     grantAccess: ({ request }, done) =>
-      change(done, (users) => users.grant(request.name, accessOf(request))),
+      change(done, (users) => ambiguityOf(request) ?? users.grant(request.name, accessOf(request))),
     revokeAccess: ({ request }, done) =>
       change(done, (users) => {
+        const ambiguity = ambiguityOf(request);
+        if (ambiguity !== null) return ambiguity;
         if (request.all) return users.remove(request.name);
         return users.revoke(request.name, accessOf(request));
       }),
     createToken: ({ request: { name, hash, expiresMs } }, done) =>
       change(done, (users) => users.createToken(name, hash.toString('hex'), expiresMs, Date.now())),
-    revokeToken: ({ request }, done) => change(done, (users) => users.revokeToken(request.name)),
+    revokeToken: ({ request }, done) =>
+      change(done, (users) => users.revokeToken(request.name, request.id ?? null)),
     listUsers: (_call, done) => {
       const driver = ready(done);
       if (driver === null) return;
@@ -51,6 +55,14 @@ export function userService(
       done(null, { users: Array.from(users.values(), (user) => userToWire(user, namespaces)) });
     },
   };
+}
+
+/** Refuses a request that names keys and also everything, because it would do more than it says. */
+function ambiguityOf(request: GrantAccessRequest & { all?: boolean }): UserAnswer | null {
+  const { admin, all = false, namespace, prefix, read, write } = request;
+  const hasScope = namespace !== '' || prefix.length > 0 || read || write;
+  if ([admin, all, hasScope].filter(Boolean).length <= 1) return null;
+  return unchanged('AMBIGUOUS', 'give only one of `admin`, `all` and a permission for keys');
 }
 
 function accessOf({ prefix, ...access }: GrantAccessRequest): Parameters<UserCommands['grant']>[1] {
@@ -73,7 +85,6 @@ function userToWire(user: User, namespaces: View['namespaces']): UserAccess {
     name: user.name,
     admin: user.isAdmin,
     grants: Array.from(scopes.values()),
-    hasToken: user.tokenHash !== '',
-    tokenExpiresMs: user.tokenExpiresMs,
+    tokens: user.tokens.map(({ hash, expiresMs }) => ({ id: tokenIdOf(hash), expiresMs })),
   };
 }

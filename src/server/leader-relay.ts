@@ -10,7 +10,7 @@ import {
 import { NOT_LEADER } from '../core/view-leader/registration.js';
 import { preconditionError, unavailableError } from '../transport/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
-import { ADDRESS_FIELD, USER_FIELD } from '../transport/security/guard.js';
+import { ADDRESS_FIELD, TOKEN_FIELD, USER_FIELD } from '../transport/security/guard.js';
 import { Role } from '../transport/security/identity.js';
 import { type LeaderServiceClient, LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 
@@ -37,10 +37,11 @@ export function leaderRelay(
       else if (client === null) done(unavailableError('UNAVAILABLE', 'this server just starts'));
       else {
         const metadata = new Metadata();
-        const { role, name: user, address } = senderOf(call);
+        const { role, name: user, address, tokenHash } = senderOf(call);
         if (role === Role.User) {
           metadata.set(USER_FIELD, user);
           metadata.set(ADDRESS_FIELD, address);
+          if (tokenHash !== undefined) metadata.set(TOKEN_FIELD, tokenHash);
         }
         client.makeUnaryRequest(
           method.path,

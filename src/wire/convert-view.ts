@@ -98,8 +98,10 @@ function usersToWire(users: View['users']): wire.User[] {
     grants: user.grants.map(({ namespace, prefix, right }) => {
       return { namespace, prefix: fromBinary(prefix), right: right as number };
     }),
-    tokenHash: Buffer.from(user.tokenHash, 'hex'),
-    tokenExpiresMs: user.tokenExpiresMs,
+    tokens: user.tokens.map(({ hash, expiresMs }) => ({
+      hash: Buffer.from(hash, 'hex'),
+      expiresMs,
+    })),
   }));
 }
 
@@ -107,14 +109,16 @@ function usersFromWire(list: readonly wire.User[]): View['users'] {
   return new Map(list.map((user) => [user.name, userFromWire(user)]));
 }
 
-function userFromWire({ name, admin, grants, tokenHash, tokenExpiresMs }: wire.User): User {
+function userFromWire({ name, admin, grants, tokens }: wire.User): User {
   const known = grants.map(({ namespace, prefix, right: number }) => {
     const right = Object.values(Right).find((one) => one === (number as number));
     if (right === undefined) throw new WireError(`a permission has the unknown right ${number}`);
     return { namespace, prefix: toBinary(prefix), right };
   });
-  const hash = Buffer.from(tokenHash).toString('hex');
-  return { name, isAdmin: admin, grants: known, tokenHash: hash, tokenExpiresMs };
+  const hashed = tokens.map(({ hash, expiresMs }) => {
+    return { hash: Buffer.from(hash).toString('hex'), expiresMs };
+  });
+  return { name, isAdmin: admin, grants: known, tokens: hashed };
 }
 
 /** Throws WireError if the parts of the view are inconsistent. */

@@ -188,9 +188,9 @@ const VIEW = {
   User: {
     name: USER,
     grants: many(LIMITS.grants),
-    tokenHash: { ...size(HASH_BYTES, HASH_BYTES), isOptional: true },
-    tokenExpiresMs: WALL,
+    tokens: many(LIMITS.tokens),
   },
+  Token: { hash: size(HASH_BYTES, HASH_BYTES), expiresMs: WALL },
   UserList: { users: many(LIMITS.users) },
   View: {
     clusterId: ID_OR_NONE,
@@ -341,7 +341,10 @@ const LEADER = {
   GrantAccessRequest: { name: USER, ...SCOPE },
   RevokeAccessRequest: { name: USER, ...SCOPE },
   CreateTokenRequest: { name: USER, hash: size(HASH_BYTES, HASH_BYTES), expiresMs: WALL },
-  RevokeTokenRequest: { name: USER },
+  RevokeTokenRequest: {
+    name: USER,
+    id: { ...size(LIMITS.tokenIdBytes, LIMITS.tokenIdBytes), isOptional: true },
+  },
   ListUsersRequest: {},
 } as const satisfies Partial<Ranges>;
 

@@ -12,15 +12,16 @@ const ANN: UserAccess = {
     { namespace: 'carts', prefix: Buffer.alloc(0), read: true, write: false },
     { namespace: '', prefix: Buffer.from([0xff]), read: false, write: true },
   ],
-  hasToken: false,
-  tokenExpiresMs: 0,
+  tokens: [],
 };
 const ROBOT: UserAccess = {
   name: 'robot',
   admin: true,
   grants: [],
-  hasToken: true,
-  tokenExpiresMs: Date.UTC(2030, 0, 1),
+  tokens: [
+    { id: 'aaaaaaaaaaaa', expiresMs: Date.UTC(2029, 0, 1) },
+    { id: 'bbbbbbbbbbbb', expiresMs: Date.UTC(2030, 0, 1) },
+  ],
 };
 
 /** Runs a command, and returns what it sent to the view leader, too. */
@@ -47,7 +48,7 @@ async function run(...argv: string[]): Promise<Told & { readonly calls: readonly
 
 test('scopes name a namespace, a prefix, or both', async () => {
   const argv = ['user', 'grant', 'ann', '--read', 'carts', 'carts/eu/x', '/', '--write', '/a', '/'];
-  const { calls, code } = await run(...argv);
+  const { calls, code } = await run(...argv, '--all-keys');
   expect(code).toBe(0);
   const permission = (namespace: string, prefix: string, read: boolean, write: boolean) => {
     return ['grant', 'ann', { namespace, prefix, read, write } satisfies Permission];
@@ -67,7 +68,13 @@ test('administrators need no scope, and nothing else does without', async () => 
   expect((await run('user', 'revoke', 'ann', '--all')).calls).toEqual([
     ['revoke', 'ann', { all: true }],
   ]);
-  for (const more of [[], ['--admin', '--read', 'carts'], ['--read', '']]) {
+  for (const more of [
+    [],
+    ['--admin', '--read', 'carts'],
+    ['--read', ''],
+    ['--read', 'carts/'],
+    ['--write', '/'],
+  ]) {
     expect(await run('user', 'grant', 'ann', ...more)).toMatchObject({ code: 2, calls: [] });
   }
 });
@@ -93,7 +100,9 @@ test('lists show what each user may do', async () => {
     ],
     expires: null,
   });
-  expect((await run('token', 'list')).stdout).not.toMatch(/ann/);
+  expect((await run('token', 'list')).stdout).toMatch(
+    /^NAME.*\nrobot +a{12} +2029.*\nrobot +b{12} +2030.*\n$/,
+  );
 });
 
 test('a token is printed alone, and only once', async () => {
@@ -101,5 +110,7 @@ test('a token is printed alone, and only once', async () => {
   expect(stdout).toBe('ann.secret\n');
   expect(stderr).toMatch(/not shown again/);
   expect(calls).toEqual([['create', 'ann', { ttlMs: 3_600_000 }]]);
-  expect((await run('token', 'revoke', 'ann')).calls).toEqual([['end', 'ann']]);
+  expect((await run('token', 'revoke', 'ann')).calls).toEqual([['end', 'ann', {}]]);
+  const one = await run('token', 'revoke', 'ann', '--id', 'abc');
+  expect(one.calls).toEqual([['end', 'ann', { id: 'abc' }]]);
 });

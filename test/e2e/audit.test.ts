@@ -43,7 +43,7 @@ test('changes and refusals are recorded once, without reads and values', async (
   const keys = Array.from({ length: 20 }, (_, index) => `key ${index}`);
   await expect(client.get('k')).rejects.toThrow('alice may not read the key "k"');
   await expect(client.set('k', 'hidden')).rejects.toThrow('alice may not write the key "k"');
-  expect(await run('user', 'grant', 'alice', '--write', '/')).toBe(0);
+  expect(await run('user', 'grant', 'alice', '--write', '/', '--all-keys')).toBe(0);
   await client.setr(keys.map((key) => ({ key, value: 'hidden' })));
   await client.delete(Buffer.of(0xfe));
   expect(await cluster.stopAll()).toEqual([]);

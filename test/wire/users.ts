@@ -22,8 +22,10 @@ export const users = fc
         }),
         { maxLength: 3 },
       ),
-      tokenHash: fc.constantFrom('', '0123456789abcdef'.repeat(4)),
-      tokenExpiresMs: fc.nat(2 ** 30),
+      tokens: fc.array(
+        fc.record({ hash: fc.constant('0123456789abcdef'.repeat(4)), expiresMs: fc.nat(2 ** 30) }),
+        { maxLength: 2 },
+      ),
     }),
     { maxLength: 3 },
   )

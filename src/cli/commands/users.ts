@@ -1,8 +1,10 @@
+import { createHash } from 'node:crypto';
 import { open, rm } from 'node:fs/promises';
 
 import { type Command, Option } from 'commander';
 
 import type { KvsClient, Permission } from '../../client/index.js';
+import { tokenIdOf } from '../../core/view/access.js';
 import type { UserAccess } from '../../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { parseDuration } from '../options.js';
@@ -19,10 +21,11 @@ interface ScopeOptions {
   readonly read?: readonly string[];
   readonly write?: readonly string[];
   readonly admin?: boolean;
+  readonly allKeys?: boolean;
 }
 
 const SCOPES =
-  '\nA scope is NAMESPACE or NAMESPACE/PREFIX; for keys without a namespace / or /PREFIX.';
+  '\nA scope is NAMESPACE or NAMESPACE/PREFIX; for keys without a namespace /PREFIX, or / with\n--all-keys.';
 
 /** Options that name permissions. `verb`: what the command does with them. */
 function rightOptions(verb: string): Option[] {
@@ -30,6 +33,7 @@ function rightOptions(verb: string): Option[] {
   return [
     new Option('--read <scope...>', `${verb} reading of these keys`),
     new Option('--write <scope...>', `${verb} writing of these keys, which includes no reading`),
+    new Option('--all-keys', 'accept a scope whose prefix is empty, such as /'),
     admin.conflicts(['read', 'write']),
   ];
 }
@@ -48,7 +52,7 @@ export function addUserCommands(program: Command, session: Session): void {
     .description('take permissions back, or remove a user')
     .argument('<name>')
     .addOption(
-      new Option('--all', 'remove the user with all permissions and its token').conflicts([
+      new Option('--all', 'remove the user with all permissions and tokens').conflicts([
         'read',
         'write',
         'admin',
@@ -63,7 +67,7 @@ export function addUserCommands(program: Command, session: Session): void {
   user
     .command('list')
     .description('list the clients that have permissions or tokens')
-    .action(() => list(session, () => true));
+    .action(() => list(session));
   addTokenCommands(program, session);
 }
 
@@ -73,7 +77,7 @@ function addTokenCommands(program: Command, session: Session): void {
     .description('bearer tokens, for clients without a certificate');
   token
     .command('create')
-    .description('create the token of a user and print it')
+    .description('create a token and print it; other tokens of the user stay valid')
     .argument('<name>', 'name of the user, who gets permissions with `user grant`')
     .addOption(
       new Option('--expires <duration>', 'time until it expires; default: never').argParser(
@@ -88,14 +92,15 @@ function addTokenCommands(program: Command, session: Session): void {
     .action((name: string, options: CreateOptions) => create(session, name, options));
   token
     .command('list')
-    .description('list the users that have a token')
-    .action(() => list(session, ({ hasToken }) => hasToken));
+    .description('list the tokens with their ids')
+    .action(() => listTokens(session));
   token
     .command('revoke')
-    .description('end the token of a user at once')
+    .description('end all tokens of a user, or one of them, at once')
     .argument('<name>')
+    .option('--id <id>', 'end only this token; `token list` shows the ids')
     .addHelpText('after', '\nExample:\n  $ kvs-client token revoke shop')
-    .action((name: string) => revokeToken(session, name));
+    .action((name: string, options: { id?: string }) => revokeToken(session, name, options));
 }
 
 /** Grants or revokes one permission after the other, then prints what the user has. */
@@ -155,31 +160,34 @@ async function create(
       if (path !== undefined) await rm(path, { force: true });
       throw error;
     }
+    const id = tokenIdOf(createHash('sha256').update(token).digest('hex'));
     if (file !== null) {
       await file.writeFile(`${token}\n`);
       await file.close();
-      await session.output.result({ name, file: path }, `wrote ${path}`);
+      await session.output.result({ name, id, file: path }, `wrote ${path}`);
       return;
     }
-    await session.output.result({ name, token }, token);
-    session.output.note('keep this token: it is not shown again');
+    await session.output.result({ name, id, token }, token);
+    session.output.note(`keep this token: it is not shown again; its id is ${id}`);
   });
 }
 
-async function revokeToken(session: Session, name: string): Promise<void> {
+async function revokeToken(session: Session, name: string, { id }: { id?: string }): Promise<void> {
+  const only = id === undefined ? {} : { id };
   await session.withClient(async (client) => {
-    const { epoch } = await client.admin.revokeToken(name);
-    await session.output.result({ name, revoked: true, epoch }, `token of ${name} revoked`);
+    const { epoch } = await client.admin.revokeToken(name, only);
+    const text = `${id === undefined ? 'all tokens' : `token ${id}`} of ${name} revoked`;
+    await session.output.result({ name, ...only, revoked: true, epoch }, text);
     session.output.note(
       `${name} keeps its permissions; \`kvs-client user revoke ${name} --all\` removes them`,
     );
   });
 }
 
-async function list(session: Session, isShown: (user: UserAccess) => boolean): Promise<void> {
+async function list(session: Session): Promise<void> {
   await session.withClient(async (client: KvsClient) => {
     const { output } = session;
-    const users = (await client.admin.listUsers()).filter(isShown).map(fieldsOf);
+    const users = (await client.admin.listUsers()).map(fieldsOf);
     if (output.json) for (const user of users) await output.result(user, '');
     else {
       const rows = users.map((user) => {
@@ -190,31 +198,60 @@ async function list(session: Session, isShown: (user: UserAccess) => boolean): P
   });
 }
 
-/** Returns one permission for each scope, with both rights if both are named. */
-function permissionsOf({ read = [], write = [], admin = false }: ScopeOptions): Permission[] {
-  if (admin) return [{ admin }];
-  return Array.from(new Set([...read, ...write]), (scope) => {
-    return { ...parseScope(scope), read: read.includes(scope), write: write.includes(scope) };
+async function listTokens(session: Session): Promise<void> {
+  await session.withClient(async (client: KvsClient) => {
+    const { output } = session;
+    const tokens = (await client.admin.listUsers()).flatMap(({ name, tokens: own }) =>
+      own.map(({ id, expiresMs }) => ({ name, id, expires: expiryOf(expiresMs) })),
+    );
+    if (output.json) for (const token of tokens) await output.result(token, '');
+    else {
+      const rows = tokens.map(({ name, id, expires }) => [name, id, expires ?? '-']);
+      await output.result({}, table(['NAME', 'ID', 'EXPIRES'], rows));
+    }
   });
 }
 
-function parseScope(scope: string): Permission {
-  const [namespace = '', ...rest] = scope.split('/');
-  if (scope !== '') return { namespace, prefix: rest.join('/') };
-  throw CommandError.usage('a scope is empty', 'write / for all keys without a namespace');
+function expiryOf(expiresMs: number): string | null {
+  return expiresMs === 0 ? null : new Date(expiresMs).toISOString();
 }
 
-const NOTHING = { admin: false, grants: [], hasToken: false, tokenExpiresMs: 0 };
+/** Returns one permission for each scope, with both rights if both are named. */
+function permissionsOf(options: ScopeOptions): Permission[] {
+  const { read = [], write = [], admin = false, allKeys = false } = options;
+  if (admin) return [{ admin }];
+  return Array.from(new Set([...read, ...write]), (scope) => {
+    return {
+      ...parseScope(scope, allKeys),
+      read: read.includes(scope),
+      write: write.includes(scope),
+    };
+  });
+}
+
+/** Refuses an empty prefix, because `carts/$TENANT` has one if the variable is not set. */
+function parseScope(scope: string, allKeys: boolean): Permission {
+  const [namespace = '', ...rest] = scope.split('/');
+  const prefix = rest.join('/');
+  const forAll = 'for all keys without a namespace write / and add --all-keys';
+  if (scope === '') throw CommandError.usage('a scope is empty', forAll);
+  if (rest.length === 0 || prefix !== '' || allKeys) return { namespace, prefix };
+  const hint = namespace === '' ? forAll : `for all its keys write ${namespace} without the /`;
+  throw CommandError.usage(`the scope ${scope} has an empty prefix`, hint);
+}
+
+const NOTHING = { admin: false, grants: [], tokens: [] };
 
 type UserFields = {
   readonly name: string;
   readonly kind: 'certificate' | 'token';
   readonly grants: readonly Readonly<Record<string, string>>[];
-  /** ISO 8601; null: never. */
+  /** When its last token expires, ISO 8601; null: never. */
   readonly expires: string | null;
 };
 
-function fieldsOf({ name, admin, grants, hasToken, tokenExpiresMs }: UserAccess): UserFields {
+function fieldsOf({ name, admin, grants, tokens }: UserAccess): UserFields {
+  const ends = tokens.map(({ expiresMs }) => expiresMs);
   const scopes = grants.flatMap(({ namespace, prefix, read, write }) => {
     const isWhole = prefix.length === 0 && namespace !== '';
     const start = Buffer.from(isWhole ? namespace : `${namespace}/`);
@@ -224,9 +261,9 @@ function fieldsOf({ name, admin, grants, hasToken, tokenExpiresMs }: UserAccess)
   });
   return {
     name,
-    kind: hasToken ? 'token' : 'certificate',
+    kind: tokens.length > 0 ? 'token' : 'certificate',
     grants: [...(admin ? [{ right: 'admin' }] : []), ...scopes],
-    expires: tokenExpiresMs === 0 ? null : new Date(tokenExpiresMs).toISOString(),
+    expires: ends.includes(0) ? null : expiryOf(Math.max(0, ...ends)),
   };
 }
 

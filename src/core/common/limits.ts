@@ -34,6 +34,10 @@ export const LIMITS = {
   users: 1000,
   /** Permissions of a client. */
   grants: 100,
+  /** Tokens of one user. */
+  tokens: 8,
+  /** Hexadecimal digits of the id of a token. */
+  tokenIdBytes: 12,
   userNameBytes: 64,
   /** Longest prefix of a permission, because each server keeps all of them. */
   grantPrefixBytes: 256,

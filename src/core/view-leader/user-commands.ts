@@ -2,7 +2,16 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { NextView } from './next-view.js';
 import { type OperatorRefusal, unchanged } from './operator-refusal.js';
-import { type Grant, isUserName, Right, ROOT, type User, type Users } from '../view/access.js';
+import {
+  type Grant,
+  isExpired,
+  isUserName,
+  Right,
+  ROOT,
+  tokenIdOf,
+  type User,
+  type Users,
+} from '../view/access.js';
 
 export type UserAnswer = { readonly ok: true } | OperatorRefusal;
 
@@ -20,11 +29,17 @@ export interface Access {
 const DONE: UserAnswer = { ok: true };
 /** Upper limits of the encoded sizes without name and prefix. */
 const USER_BYTES = 64;
+const TOKEN_BYTES = 48;
 const GRANT_BYTES = 16;
 
 /** Commands for users, which are in the view so that every server knows their permissions. */
 export class UserCommands {
   constructor(private readonly draft: NextView) {}
+
+  /** The users after all commands so far, including those that are not durable yet. */
+  get all(): Users {
+    return this.draft.users;
+  }
 
   /** Adds permissions. Changes nothing if the user has them already. */
   grant(name: string, access: Access): UserAnswer {
@@ -64,36 +79,37 @@ export class UserCommands {
     return this.change({ ...user, grants }, reason);
   }
 
-  /** Removes a user with all its permissions and its token. */
+  /** Removes a user with all its permissions and tokens. */
   remove(name: string): UserAnswer {
     if (!this.draft.users.has(name)) return unchanged('NOT_FOUND', `there is no user ${name}`);
     return this.change({ ...NOTHING, name }, `user ${name} removed`);
   }
 
-  /**
-   * Stores the hash of a token. Refused while the user has another token that is valid at `wallMs`.
-   */
+  /** Adds a token to those of the user, and drops the ones that have expired at `wallMs`. */
   createToken(name: string, hash: string, expiresMs: number, wallMs: number): UserAnswer {
     if (!isUserName(name)) return badName(name);
     const user = this.userNamed(name);
     // A client repeats a command that was not answered.
-    if (user.tokenHash === hash) return DONE;
-    if (hasToken(user, wallMs)) {
-      return unchanged('EXISTS', `${name} has a token already, which must be revoked first`);
-    }
-    const token = { tokenHash: hash, tokenExpiresMs: expiresMs };
-    if (!hasToken({ ...user, ...token }, wallMs)) {
+    if (user.tokens.some((one) => one.hash === hash)) return DONE;
+    const token = { hash, expiresMs };
+    if (isExpired(token, wallMs)) {
       return unchanged('BAD_EXPIRY', 'the token would have expired already');
     }
-    return this.change({ ...user, ...token }, `token of ${name} created`);
+    const valid = user.tokens.filter((one) => !isExpired(one, wallMs));
+    if (valid.length >= LIMITS.tokens) {
+      return unchanged('TOO_MANY', `${name} has ${valid.length} tokens; revoke one of them first`);
+    }
+    return this.change({ ...user, tokens: [...valid, token] }, `token of ${name} created`);
   }
 
-  /** Ends the token of a user at once. */
-  revokeToken(name: string): UserAnswer {
+  /** Ends the token with this id at once, or all tokens of the user if `id` is null. */
+  revokeToken(name: string, id: string | null): UserAnswer {
     const user = this.userNamed(name);
-    if (user.tokenHash === '') return unchanged('NOT_FOUND', `${name} has no token`);
-    const { tokenHash, tokenExpiresMs } = NOTHING;
-    return this.change({ ...user, tokenHash, tokenExpiresMs }, `token of ${name} revoked`);
+    const tokens = user.tokens.filter(({ hash }) => id !== null && tokenIdOf(hash) !== id);
+    if (tokens.length === user.tokens.length) {
+      return unchanged('NOT_FOUND', `${name} has no token${id === null ? '' : ` ${id}`}`);
+    }
+    return this.change({ ...user, tokens }, `token of ${name} revoked`);
   }
 
   private userNamed(name: string): User {
@@ -141,12 +157,12 @@ export function withoutNamespace(users: Users, namespace: number): Users | null 
   return next === users ? null : next;
 }
 
-const NOTHING = { isAdmin: false, grants: [], tokenHash: '', tokenExpiresMs: 0 } as const;
+const NOTHING = { isAdmin: false, grants: [], tokens: [] } as const;
 
 /** Returns the users with this one changed, or without it if nothing is left of it. */
 function withUser(users: Users, user: User): Users {
   const next = new Map(users);
-  const isUsed = user.isAdmin || user.grants.length > 0 || user.tokenHash !== '';
+  const isUsed = user.isAdmin || user.grants.length > 0 || user.tokens.length > 0;
   if (isUsed) next.set(user.name, user);
   else next.delete(user.name);
   return next;
@@ -155,15 +171,11 @@ function withUser(users: Users, user: User): Users {
 /** Upper limit of the encoded size in bytes. */
 function sizeOf(users: Users): number {
   let bytes = 0;
-  for (const { name, grants } of users.values()) {
-    bytes += USER_BYTES + name.length;
+  for (const { name, grants, tokens } of users.values()) {
+    bytes += USER_BYTES + name.length + tokens.length * TOKEN_BYTES;
     for (const { prefix } of grants) bytes += GRANT_BYTES + prefix.length;
   }
   return bytes;
-}
-
-function hasToken({ tokenHash, tokenExpiresMs }: User, wallMs: number): boolean {
-  return tokenHash !== '' && (tokenExpiresMs === 0 || wallMs < tokenExpiresMs);
 }
 
 function has(user: User, grant: Grant): boolean {

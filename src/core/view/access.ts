@@ -29,10 +29,25 @@ export interface User {
   /** An administrator may do everything. */
   readonly isAdmin: boolean;
   readonly grants: readonly Grant[];
-  /** SHA-256 of its bearer token in hexadecimal; '' if it has none. */
-  readonly tokenHash: string;
-  /** Wall clock at which the token expires, ms since 1970; 0: never. */
-  readonly tokenExpiresMs: number;
+  /** Oldest first. Several are valid at once, so that programs can change to a new one. */
+  readonly tokens: readonly Token[];
+}
+
+/** A bearer token, as far as the cluster knows it. */
+export interface Token {
+  /** SHA-256 of the token in hexadecimal. */
+  readonly hash: string;
+  /** Wall clock at which it expires, ms since 1970; 0: never. */
+  readonly expiresMs: number;
+}
+
+/** Returns the id by which operators name a token: the beginning of its hash. */
+export function tokenIdOf(hash: string): string {
+  return hash.slice(0, LIMITS.tokenIdBytes);
+}
+
+export function isExpired({ expiresMs }: Token, wallMs: number): boolean {
+  return expiresMs > 0 && expiresMs <= wallMs;
 }
 
 /** Users by name. */

@@ -1,11 +1,10 @@
-import { Buffer } from 'node:buffer';
-import { constants, createHash, timingSafeEqual } from 'node:crypto';
+import { constants, createHash } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { Server as TlsServer, TlsOptions, TLSSocket } from 'node:tls';
 
 import { type ServiceError, status } from '@grpc/grpc-js';
 
-import { isAdmin, type Users } from '../../core/view/access.js';
+import { isAdmin, isExpired, type Users } from '../../core/view/access.js';
 import { isLoopback, parseAddress } from '../address.js';
 import { type Fields, valueOf } from '../http2/hpack.js';
 import { KvsError, refusalError } from '../kvs-error.js';
@@ -27,6 +26,8 @@ const BEARER = 'Bearer ';
 export const USER_FIELD = 'kvs-user';
 /** Field with the address of that user. */
 export const ADDRESS_FIELD = 'kvs-address';
+/** Field with the hash of that user's token, because the server's view may be out of date. */
+export const TOKEN_FIELD = 'kvs-token-hash';
 /** Interval at which servers look for changed certificates, ms. */
 const RENEW_MS = 1000;
 /** Time for a TLS handshake, ms. */
@@ -179,7 +180,11 @@ export class TlsGuard implements Guard {
     if (peer.role === Role.Server) {
       const name = valueOf(fields, USER_FIELD);
       const address = valueOf(fields, ADDRESS_FIELD) ?? peer.address;
-      return name === undefined ? peer : userCalled(name, address);
+      if (name === undefined) return peer;
+      const hash = valueOf(fields, TOKEN_FIELD);
+      if (hash === undefined) return userCalled(name, address, peer.isOver);
+      const user = this.bearer(name, hash, address);
+      return { ...user, isOver: () => user.isOver() || peer.isOver() };
     }
     const authorization = valueOf(fields, 'authorization');
     return authorization === undefined ? peer : this.identityOfToken(authorization, peer.address);
@@ -188,21 +193,23 @@ export class TlsGuard implements Guard {
   private identityOfToken(authorization: string, address: string): Identity {
     const token = authorization.startsWith(BEARER) ? authorization.slice(BEARER.length) : '';
     const name = token.slice(0, Math.max(0, token.lastIndexOf('.')));
-    const hash = createHash('sha256').update(token).digest();
+    return this.bearer(name, createHash('sha256').update(token).digest('hex'), address);
+  }
+
+  /** Returns the sender of a token with this hash. */
+  private bearer(name: string, hash: string, address: string): Identity {
     const problem = this.problemOfToken(name, hash);
     if (problem !== '') return unknown(address, problem, this.users().has(name) ? name : '');
-    return userCalled(name, address, () => this.problemOfToken(name, hash) !== '');
+    return userCalled(name, address, () => this.problemOfToken(name, hash) !== '', hash);
   }
 
   /** Returns why a token is refused; '' if it is valid. */
-  private problemOfToken(name: string, hash: Buffer): string {
-    const { tokenHash = '', tokenExpiresMs = 0 } = this.users().get(name) ?? {};
-    const expected = Buffer.from(tokenHash, 'hex');
-    if (expected.length !== hash.length || !timingSafeEqual(hash, expected)) {
-      return 'the token is not valid';
+  private problemOfToken(name: string, hash: string): string {
+    // The time of the comparison could reveal a hash at most, from which no token can be computed.
+    for (const token of this.users().get(name)?.tokens ?? []) {
+      if (token.hash === hash) return isExpired(token, Date.now()) ? 'the token has expired' : '';
     }
-    const isExpired = tokenExpiresMs > 0 && tokenExpiresMs <= Date.now();
-    return isExpired ? 'the token has expired' : '';
+    return 'the token is not valid';
   }
 
   refusal(rule: Rule, sender: Identity, method: string): Partial<ServiceError> | null {

@@ -22,6 +22,8 @@ export interface Identity {
   readonly problem: string;
   /** True when the certificate or token of the sender is not accepted any more. */
   readonly isOver: () => boolean;
+  /** SHA-256 of the sender's token in hexadecimal; absent if it has sent none. */
+  readonly tokenHash?: string | undefined;
 }
 
 const never = (): boolean => false;
@@ -36,8 +38,13 @@ export function unknown(address: string, problem: string, name = ''): Identity {
   return { role: Role.Unknown, name, address, problem, isOver: never };
 }
 
-export function userCalled(name: string, address: string, isOver = never): Identity {
-  return { role: Role.User, name, address, problem: '', isOver };
+export function userCalled(
+  name: string,
+  address: string,
+  isOver = never,
+  tokenHash?: string,
+): Identity {
+  return { role: Role.User, name, address, problem: '', isOver, tokenHash };
 }
 
 /**

@@ -81,8 +81,11 @@ export const FIELDS = {
     name: [1, 'string'],
     admin: [2, 'bool'],
     grants: [3, 'Grant', 'repeated'],
-    tokenHash: [4, 'bytes'],
-    tokenExpiresMs: [5, 'uint64'],
+    tokens: [6, 'Token', 'repeated'],
+  },
+  Token: {
+    hash: [1, 'bytes'],
+    expiresMs: [2, 'uint64'],
   },
   UserList: {
     users: [1, 'User', 'repeated'],
@@ -595,6 +598,7 @@ export const FIELDS = {
   },
   RevokeTokenRequest: {
     name: [1, 'string'],
+    id: [2, 'string'],
   },
   RevokeTokenResponse: {
     epoch: [1, 'uint64'],
@@ -608,8 +612,11 @@ export const FIELDS = {
     name: [1, 'string'],
     admin: [2, 'bool'],
     grants: [3, 'GrantedScope', 'repeated'],
-    hasToken: [4, 'bool'],
-    tokenExpiresMs: [5, 'uint64'],
+    tokens: [4, 'ListedToken', 'repeated'],
+  },
+  ListedToken: {
+    id: [1, 'string'],
+    expiresMs: [2, 'uint64'],
   },
   GrantedScope: {
     namespace: [1, 'string'],

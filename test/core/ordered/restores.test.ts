@@ -60,7 +60,7 @@ test('all rights for a namespace do not allow to restore it', () => {
     right,
   }));
   for (const isAdmin of [false, true]) {
-    const user = { name: 'ann', isAdmin, grants, tokenHash: '', tokenExpiresMs: 0 };
+    const user = { name: 'ann', isAdmin, grants, tokens: [] };
     expect(mayCarryOut(new Map([['ann', user]]), 'ann', part())).toBe(isAdmin);
   }
 });

@@ -17,7 +17,7 @@ function as(identity: string, operation: Operation, more: Partial<Operation> = {
 
 function reader(name: string, prefix: string): [string, User] {
   const grants = [{ namespace: 0, prefix, right: Right.Read }];
-  return [name, { name, isAdmin: false, grants, tokenHash: '', tokenExpiresMs: 0 }];
+  return [name, { name, isAdmin: false, grants, tokens: [] }];
 }
 
 function viewWith(epoch: number, users: Users) {

@@ -79,7 +79,7 @@ test('a guard needs the right to read its key', () => {
     { namespace: FIRST_ORDERED, prefix: 'own', right: Right.Write },
     { namespace: FIRST_ORDERED, prefix: 'shown', right: Right.Read },
   ];
-  const ann = { name: 'ann', isAdmin: false, grants, tokenHash: '', tokenExpiresMs: 0 };
+  const ann = { name: 'ann', isAdmin: false, grants, tokens: [] };
   const allowed = ['', 'shown', 'secret'].filter((key) => {
     const operation = setr(cluster, [write(`${PREFIX}own`), guard(PREFIX + key)]);
     return mayCarryOut(new Map([['ann', ann]]), 'ann', operation);

@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { LIMITS } from '../../../src/core/common/limits.js';
-import { Right, type User } from '../../../src/core/view/access.js';
+import { Right, tokenIdOf, type User } from '../../../src/core/view/access.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import type { View } from '../../../src/core/view/view.js';
 import type { Access, UserCommands } from '../../../src/core/view-leader/user-commands.js';
@@ -107,9 +107,8 @@ describe('permissions', () => {
       const prefix = `${at}`.padEnd(LIMITS.grantPrefixBytes);
       return { namespace: 0, prefix, right: Right.Read };
     });
-    const token = { tokenHash: '', tokenExpiresMs: 0 };
     const users = Array.from({ length: 154 }, (_, at): [string, User] => {
-      return [`user-${at}`, { name: `user-${at}`, isAdmin: false, grants, ...token }];
+      return [`user-${at}`, { name: `user-${at}`, isAdmin: false, grants, tokens: [] }];
     });
     leader['draft'].setUsers(new Map(users), '');
     const [first = access()] = grants.map(({ prefix }) => access({ prefix }));
@@ -122,28 +121,41 @@ describe('permissions', () => {
 });
 
 describe('a token', () => {
-  test('is the only one of its user, and ends at once', () => {
+  test('overlaps with its successor, and ends alone or with all others', () => {
     const harness = founded(1);
     harness.leader.users.grant('ann', access());
     const made = run(harness, (users) => users.createToken('ann', HASH, 5000, 1000));
-    expect(made.users.get('ann')).toMatchObject({ tokenHash: HASH, tokenExpiresMs: 5000 });
+    expect(made.users.get('ann')?.tokens).toEqual([{ hash: HASH, expiresMs: 5000 }]);
     // The client may repeat the command.
     const repeated = run(harness, (users) => users.createToken('ann', HASH, 5000, 1000));
     expect(repeated).toMatchObject({ answer: DONE, isNewEpoch: false });
+    const both = run(harness, (users) => users.createToken('ann', OTHER, 0, 4999));
+    expect(both.users.get('ann')?.tokens).toMatchObject([{ hash: HASH }, { hash: OTHER }]);
     const { users } = harness.leader;
-    expect(users.createToken('ann', OTHER, 0, 4999)).toMatchObject({ code: 'EXISTS' });
-    // It has expired.
-    expect(users.createToken('ann', OTHER, 0, 5000)).toEqual(DONE);
-    const ended = run(harness, (all) => all.revokeToken('ann'));
-    expect(ended.users.get('ann')).toMatchObject({ tokenHash: '', grants: [{ prefix: '' }] });
-    expect(users.revokeToken('ann')).toMatchObject({ code: 'NOT_FOUND' });
+    expect(users.revokeToken('ann', '')).toMatchObject({ code: 'NOT_FOUND' });
+    const one = run(harness, (all) => all.revokeToken('ann', tokenIdOf(HASH)));
+    expect(one.users.get('ann')?.tokens).toMatchObject([{ hash: OTHER }]);
+    users.createToken('ann', HASH, 0, 0);
+    const ended = run(harness, (all) => all.revokeToken('ann', null));
+    expect(ended.users.get('ann')).toMatchObject({ tokens: [], grants: [{ prefix: '' }] });
+    expect(users.revokeToken('ann', null)).toMatchObject({ code: 'NOT_FOUND' });
     expect(users.createToken('ann', HASH, 1000, 1000)).toMatchObject({ code: 'BAD_EXPIRY' });
+  });
+
+  test('is refused beyond the limit, toward which expired ones do not count', () => {
+    const { users } = founded(1).leader;
+    for (let at = 0; at < LIMITS.tokens; at += 1) {
+      expect(users.createToken('ann', `${at}`.padEnd(64, 'f'), 5000, 0)).toEqual(DONE);
+    }
+    expect(users.createToken('ann', HASH, 0, 4999)).toMatchObject({ code: 'TOO_MANY' });
+    expect(users.createToken('ann', HASH, 0, 5000)).toEqual(DONE);
+    expect(users.all.get('ann')?.tokens).toHaveLength(1);
   });
 
   test('may exist before the permissions, and goes with its user', () => {
     const harness = founded(1);
     const made = run(harness, (users) => users.createToken('bob', HASH, 0, 0));
-    expect(made.users.get('bob')).toMatchObject({ grants: [], tokenHash: HASH });
+    expect(made.users.get('bob')).toMatchObject({ grants: [], tokens: [{ hash: HASH }] });
     expect(run(harness, (users) => users.remove('bob')).users.size).toBe(0);
     expect(harness.leader.users.remove('bob')).toMatchObject({ code: 'NOT_FOUND' });
   });

@@ -27,7 +27,7 @@ const { Add, Get, ConfirmedGet, GetR, Set, Delete, SetR, Scan, Count, Keep } = O
 const { Follow } = OperationKind;
 
 function usersWith(grants: readonly Grant[], more: Partial<User> = {}): Users {
-  const user = { name: 'ann', isAdmin: false, grants, tokenHash: '', tokenExpiresMs: 0, ...more };
+  const user = { name: 'ann', isAdmin: false, grants, tokens: [], ...more };
   return new Map([[user.name, user]]);
 }
 

@@ -14,5 +14,6 @@ export function userOf(
   tokenExpiresMs = 0,
   isAdmin = false,
 ): [string, User] {
-  return [name, { name, isAdmin, grants: [], tokenHash, tokenExpiresMs }];
+  const tokens = tokenHash === '' ? [] : [{ hash: tokenHash, expiresMs: tokenExpiresMs }];
+  return [name, { name, isAdmin, grants: [], tokens }];
 }

@@ -235,7 +235,7 @@ export interface RemoveShardResponse {
 export interface GrantAccessRequest {
   /** Name of the client: of its certificate, or of its token. */
   name: string;
-  /** Make it an administrator. The other fields are not used then. */
+  /** Make it an administrator. Refused together with the fields below. */
   admin: boolean;
   /** Name of the namespace; empty: keys without one. */
   namespace: string;
@@ -256,7 +256,7 @@ export interface RevokeAccessRequest {
   prefix: Buffer;
   read: boolean;
   write: boolean;
-  /** Remove the user with all permissions and its token. The other fields are not used then. */
+  /** Remove the user with all permissions and tokens. Refused together with the fields above. */
   all: boolean;
 }
 
@@ -278,6 +278,8 @@ export interface CreateTokenResponse {
 
 export interface RevokeTokenRequest {
   name: string;
+  /** Id of the token, as in ListUsers; absent: all tokens of the user. */
+  id?: string | undefined;
 }
 
 export interface RevokeTokenResponse {
@@ -295,10 +297,15 @@ export interface UserAccess {
   name: string;
   admin: boolean;
   grants: GrantedScope[];
-  /** It has a bearer token, which may have expired. */
-  hasToken: boolean;
-  /** When the token expires, in milliseconds since 1970; 0: never. */
-  tokenExpiresMs: number;
+  /** Its bearer tokens, oldest first. Some may have expired. */
+  tokens: ListedToken[];
+}
+
+export interface ListedToken {
+  /** The first 12 hexadecimal digits of the token's SHA-256. */
+  id: string;
+  /** When it expires, in milliseconds since 1970; 0: never. */
+  expiresMs: number;
 }
 
 /** Permission for all keys of a namespace that begin with a prefix. */
@@ -3091,13 +3098,16 @@ export const CreateTokenResponse: MessageFns<CreateTokenResponse> = {
 };
 
 function createBaseRevokeTokenRequest(): RevokeTokenRequest {
-  return { name: "" };
+  return { name: "", id: undefined };
 }
 
 export const RevokeTokenRequest: MessageFns<RevokeTokenRequest> = {
   encode(message: RevokeTokenRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.name !== "") {
       writer.uint32(10).string(message.name);
+    }
+    if (message.id !== undefined) {
+      writer.uint32(18).string(message.id);
     }
     return writer;
   },
@@ -3123,6 +3133,14 @@ export const RevokeTokenRequest: MessageFns<RevokeTokenRequest> = {
             message.name = reader.string();
             continue;
           }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3141,6 +3159,7 @@ export const RevokeTokenRequest: MessageFns<RevokeTokenRequest> = {
   fromPartial(object: DeepPartial<RevokeTokenRequest>): RevokeTokenRequest {
     const message = createBaseRevokeTokenRequest();
     message.name = object.name ?? "";
+    message.id = object.id ?? undefined;
     return message;
   },
 };
@@ -3299,7 +3318,7 @@ export const ListUsersResponse: MessageFns<ListUsersResponse> = {
 };
 
 function createBaseUserAccess(): UserAccess {
-  return { name: "", admin: false, grants: [], hasToken: false, tokenExpiresMs: 0 };
+  return { name: "", admin: false, grants: [], tokens: [] };
 }
 
 export const UserAccess: MessageFns<UserAccess> = {
@@ -3313,11 +3332,8 @@ export const UserAccess: MessageFns<UserAccess> = {
     for (const v of message.grants) {
       GrantedScope.encode(v!, writer.uint32(26).fork()).join();
     }
-    if (message.hasToken !== false) {
-      writer.uint32(32).bool(message.hasToken);
-    }
-    if (message.tokenExpiresMs !== 0) {
-      writer.uint32(40).uint64(message.tokenExpiresMs);
+    for (const v of message.tokens) {
+      ListedToken.encode(v!, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -3360,19 +3376,11 @@ export const UserAccess: MessageFns<UserAccess> = {
             continue;
           }
           case 4: {
-            if (tag !== 32) {
+            if (tag !== 34) {
               break;
             }
 
-            message.hasToken = reader.bool();
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.tokenExpiresMs = longToNumber(reader.uint64());
+            message.tokens.push(ListedToken.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -3395,8 +3403,74 @@ export const UserAccess: MessageFns<UserAccess> = {
     message.name = object.name ?? "";
     message.admin = object.admin ?? false;
     message.grants = object.grants?.map((e) => GrantedScope.fromPartial(e)) || [];
-    message.hasToken = object.hasToken ?? false;
-    message.tokenExpiresMs = object.tokenExpiresMs ?? 0;
+    message.tokens = object.tokens?.map((e) => ListedToken.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseListedToken(): ListedToken {
+  return { id: "", expiresMs: 0 };
+}
+
+export const ListedToken: MessageFns<ListedToken> = {
+  encode(message: ListedToken, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.expiresMs !== 0) {
+      writer.uint32(16).uint64(message.expiresMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ListedToken {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseListedToken();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.expiresMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ListedToken>): ListedToken {
+    return ListedToken.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ListedToken>): ListedToken {
+    const message = createBaseListedToken();
+    message.id = object.id ?? "";
+    message.expiresMs = object.expiresMs ?? 0;
     return message;
   },
 };
@@ -6215,7 +6289,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: CreateTokenResponse): Buffer => Buffer.from(CreateTokenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateTokenResponse => CreateTokenResponse.decode(value),
   },
-  /** Ends a token at once. */
+  /** Ends one token of a user, or all of them, at once. */
   revokeToken: {
     path: "/kvs.v1.LeaderService/RevokeToken" as const,
     requestStream: false as const,
@@ -6275,7 +6349,7 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   revokeAccess: handleUnaryCall<RevokeAccessRequest, RevokeAccessResponse>;
   /** Stores the hash of a bearer token. Only the client that made the token has the token itself. */
   createToken: handleUnaryCall<CreateTokenRequest, CreateTokenResponse>;
-  /** Ends a token at once. */
+  /** Ends one token of a user, or all of them, at once. */
   revokeToken: handleUnaryCall<RevokeTokenRequest, RevokeTokenResponse>;
   /** The clients that have permissions or tokens. */
   listUsers: handleUnaryCall<ListUsersRequest, ListUsersResponse>;
@@ -6581,7 +6655,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: CreateTokenResponse) => void,
   ): ClientUnaryCall;
-  /** Ends a token at once. */
+  /** Ends one token of a user, or all of them, at once. */
   revokeToken(
     request: RevokeTokenRequest,
     callback: (error: ServiceError | null, response: RevokeTokenResponse) => void,

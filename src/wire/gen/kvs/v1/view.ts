@@ -186,10 +186,15 @@ export interface User {
   /** An administrator may do everything. */
   admin: boolean;
   grants: Grant[];
-  /** SHA-256 of its bearer token; empty: it has none. */
-  tokenHash: Buffer;
-  /** When the token expires, in milliseconds since 1970; 0: never. */
-  tokenExpiresMs: number;
+  /** Its bearer tokens, oldest first. */
+  tokens: Token[];
+}
+
+export interface Token {
+  /** SHA-256 of the token. */
+  hash: Buffer;
+  /** When it expires, in milliseconds since 1970; 0: never. */
+  expiresMs: number;
 }
 
 export interface UserList {
@@ -1405,7 +1410,7 @@ export const Grant: MessageFns<Grant> = {
 };
 
 function createBaseUser(): User {
-  return { name: "", admin: false, grants: [], tokenHash: Buffer.alloc(0), tokenExpiresMs: 0 };
+  return { name: "", admin: false, grants: [], tokens: [] };
 }
 
 export const User: MessageFns<User> = {
@@ -1419,11 +1424,8 @@ export const User: MessageFns<User> = {
     for (const v of message.grants) {
       Grant.encode(v!, writer.uint32(26).fork()).join();
     }
-    if (message.tokenHash.length !== 0) {
-      writer.uint32(34).bytes(message.tokenHash);
-    }
-    if (message.tokenExpiresMs !== 0) {
-      writer.uint32(40).uint64(message.tokenExpiresMs);
+    for (const v of message.tokens) {
+      Token.encode(v!, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -1465,20 +1467,12 @@ export const User: MessageFns<User> = {
             message.grants.push(Grant.decode(reader, reader.uint32()));
             continue;
           }
-          case 4: {
-            if (tag !== 34) {
+          case 6: {
+            if (tag !== 50) {
               break;
             }
 
-            message.tokenHash = Buffer.from(reader.bytes());
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.tokenExpiresMs = longToNumber(reader.uint64());
+            message.tokens.push(Token.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -1501,8 +1495,74 @@ export const User: MessageFns<User> = {
     message.name = object.name ?? "";
     message.admin = object.admin ?? false;
     message.grants = object.grants?.map((e) => Grant.fromPartial(e)) || [];
-    message.tokenHash = object.tokenHash ?? Buffer.alloc(0);
-    message.tokenExpiresMs = object.tokenExpiresMs ?? 0;
+    message.tokens = object.tokens?.map((e) => Token.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseToken(): Token {
+  return { hash: Buffer.alloc(0), expiresMs: 0 };
+}
+
+export const Token: MessageFns<Token> = {
+  encode(message: Token, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.hash.length !== 0) {
+      writer.uint32(10).bytes(message.hash);
+    }
+    if (message.expiresMs !== 0) {
+      writer.uint32(16).uint64(message.expiresMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Token {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseToken();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.hash = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.expiresMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Token>): Token {
+    return Token.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Token>): Token {
+    const message = createBaseToken();
+    message.hash = object.hash ?? Buffer.alloc(0);
+    message.expiresMs = object.expiresMs ?? 0;
     return message;
   },
 };
