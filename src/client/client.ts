@@ -63,7 +63,7 @@ import { Locks } from './ordered/locks.js';
 import { locationOf } from './location.js';
 import { LockedWrites } from './locked-writes.js';
 import type { LogSnapshot } from './log-snapshot.js';
-import { Numbering } from './numbering.js';
+import type { Numbering } from './numbering.js';
 import { OperationFactory } from './operation-factory.js';
 import { Paged } from './scan/paged.js';
 import { type Outcome, Router } from './router.js';
@@ -94,7 +94,7 @@ import {
 export class KvsClient extends Locks {
   /** Operator commands, such as removing servers or steering the rebalance. */
   readonly admin: Admin;
-  private readonly numbering = new Numbering();
+  private readonly numbering: Numbering;
   private readonly factory: OperationFactory;
   private readonly reads: BucketReads;
   private readonly transactions: Transactions;
@@ -111,6 +111,7 @@ export class KvsClient extends Locks {
   ) {
     super();
     this.admin = new Admin(views);
+    this.numbering = router.numbering;
     const epoch = (): Epoch => views.view?.epoch ?? 0;
     this.factory = new OperationFactory(this.numbering, timeoutMs, space !== null, epoch);
     this.reads = this.readsWith((request) => request());

@@ -1,11 +1,38 @@
+import { randomBytes } from 'node:crypto';
+
+import type { ClientId } from '../core/common/ids.js';
+
+/** Most client ids of closed connections that a process keeps for its next connections. */
+const MOST_UNUSED = 4096;
+const unused: Numbering[] = [];
+
 /**
  * Numbers a client's writes, and tracks the number below which all are resolved: answered or
  * abandoned. Servers drop remembered results below that mark (D4).
  */
 export class Numbering {
-  private last = 0;
-  private floor = 1;
+  private floor: number;
   private readonly resolvedAbove = new Set<number>();
+
+  constructor(
+    readonly id: ClientId = randomBytes(16).toString('latin1'),
+    private last = 0,
+  ) {
+    this.floor = last + 1;
+  }
+
+  /**
+   * Continues the numbering of a closed connection, if there is one. Servers keep each client id for
+   * ten minutes, so a program that connects for each request must not use a new one each time (R2).
+   */
+  static take(): Numbering {
+    return unused.pop() ?? new Numbering();
+  }
+
+  /** Passes the id on to a later connection. Call once, when no more writes can be sent. */
+  release(): void {
+    if (unused.length < MOST_UNUSED) unused.push(new Numbering(this.id, this.last));
+  }
 
   /** Returns a number for a new write. */
   next(): number {

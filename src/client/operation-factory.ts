@@ -1,5 +1,3 @@
-import { randomBytes } from 'node:crypto';
-
 import type { BucketId, Epoch, Key } from '../core/common/ids.js';
 import { LIMITS } from '../core/common/limits.js';
 import {
@@ -34,7 +32,6 @@ interface OperationParts {
 
 /** Makes the operations of one client. */
 export class OperationFactory {
-  private readonly id = randomBytes(16).toString('latin1');
   /** The context of the last operation. */
   private context = NO_CONTEXT;
 
@@ -61,7 +58,7 @@ export class OperationFactory {
       value,
       condition,
       ifVersion,
-      this.id,
+      this.numbering.id,
       reads ? 0 : this.numbering.next(),
       this.numbering.resolvedBelow,
       options.writes ?? null,

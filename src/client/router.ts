@@ -19,6 +19,7 @@ import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import type { Asker, LinkBroken } from '../transport/streams/exchange.js';
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
+import { Numbering } from './numbering.js';
 import { closedError } from './views.js';
 
 /** Time for the answer of a server, before others are tried. */
@@ -114,6 +115,8 @@ export interface Views {
  * means that no attempt can have taken effect.
  */
 export class Router implements CallKeeper {
+  /** All handles of a connection write under one client id. */
+  readonly numbering = Numbering.take();
   private readonly links: Links;
   private readonly calls = new WindowMap<Call>();
   private lastCall = 0;
@@ -166,6 +169,7 @@ export class Router implements CallKeeper {
   }
 
   close(): void {
+    if (!this.closed) this.numbering.release();
     this.closed = true;
     for (const [, call] of this.calls.entries()) this.giveUp(call, CLOSED);
     if (this.timer !== null) clearTimeout(this.timer);
