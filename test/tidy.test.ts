@@ -197,6 +197,43 @@ describe('a fault in one call ends no process (R1)', () => {
   });
 });
 
+/** A search in the text of an error, or its comparison with anything but the empty text. */
+const TEXT = String.raw`(?:\b(?:message|details?|reason|why|hint)|\bString\((?:error|cause)\))`;
+const READS_TEXT = new RegExp(
+  [
+    String.raw`${TEXT}\)?\??\.(?:includes|startsWith|endsWith|match|matchAll|search|indexOf)\(`,
+    String.raw`\.(?:test|exec)\((?:[\w.?]|\(\w+ as \w+\))*${TEXT}(?![.\w])`,
+    String.raw`${TEXT} [!=]== (?:[A-Z][A-Z_]+\b|' )`,
+  ].join('|'),
+);
+
+describe('no decision is made from the text of an error', () => {
+  /** Files that choose words for people from texts of libraries that have no code for the cause. */
+  const TRANSLATORS = [
+    'src/cli/call/request-json.ts', // JSON.parse
+    'src/cli/options.ts', // Commander
+    'src/client/causes.ts', // grpc-js
+    'src/storage/storage-error.ts', // LevelDB
+    'src/transport/kvs-error.ts', // grpc-js
+    'src/viewstore/local.ts', // LevelDB
+  ];
+
+  test('outcomes, retries and refusals follow from codes and facts', () => {
+    const others = src.filter(({ path }) => !TRANSLATORS.includes(path));
+    expect(matches(others, READS_TEXT, 'code')).toEqual([]);
+  });
+
+  test.each([
+    'if (/dropped/.test(error.details)) retry();',
+    'return message.includes(hasEnded(lease));',
+    'const isLost = detail === LOCK_LOST;',
+    "if (String(error).startsWith('no')) return;",
+    "if (result.detail !== 'aborted') return;",
+  ])('the rule sees %s', (line) => {
+    expect(codeOnly(line)).toMatch(READS_TEXT);
+  });
+});
+
 describe('no directory is removed under a running server', () => {
   test('temporary clusters come from withClusters, which waits for their processes', () => {
     // The demo can leave its cluster running.

@@ -15,7 +15,7 @@ import type {
   WriteOptions,
   Written,
 } from '../client/index.js';
-import type { Action, Condition, LeaseId, Revision } from '../client/index.js';
+import type { Action, Condition, LeaseId, Revision, Selection } from '../client/index.js';
 import { Code } from '../core/common/codes.js';
 import { KvsError } from '../transport/kvs-error.js';
 import { CommandError } from './exit-code.js';
@@ -117,8 +117,8 @@ class OrderedKeys implements Keys {
     for await (const found of this.space.scan({ prefix })) yield recordOf(found);
   }
 
-  count(): Promise<number> {
-    return this.space.count();
+  count(selection?: Selection): Promise<number> {
+    return this.space.count(selection);
   }
 
   private async write(writes: readonly SetrWrite[], lease = 0): Promise<Outcome> {

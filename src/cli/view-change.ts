@@ -66,10 +66,11 @@ export async function follow(
       answeredMs = performance.now();
       return text;
     } catch (error) {
-      const { code, message, exitCode } = failureOf(error);
+      const { code, message } = failureOf(error);
       if (performance.now() - answeredMs < SILENT_MS) return `${message}; still trying`;
       const hint = 'what was begun goes on; `kvs-client status` shows it';
-      throw new CommandError(code, message, hint, exitCode);
+      // The command has taken effect, so no exit code that means "nothing changed" fits.
+      throw new CommandError(code, message, hint, Exit.Unknown);
     }
   };
   for (;;) {

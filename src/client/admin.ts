@@ -46,6 +46,7 @@ import {
 } from './arguments.js';
 import type { Deliver, ViewSource } from './views.js';
 
+const SERVERS = '`kvs-client members` lists the servers';
 const NAMESPACES = '`kvs-client namespace list` shows the namespaces and their settings';
 const USERS = '`kvs-client user list` shows the users and their permissions';
 const SCOPES = '`kvs-client namespace list` shows the namespaces';
@@ -69,7 +70,11 @@ export class Admin {
     check('options', options, REMOVE_OPTIONS);
     const { acceptDataLoss = false, dryRun = false } = options;
     const request = { id, acceptDataLoss, dryRun };
-    return this.ask((leader, deliver) => leader.removeServer(request, ...deliver));
+    return this.ask(
+      (leader, deliver) => leader.removeServer(request, ...deliver),
+      SERVERS,
+      request.dryRun,
+    );
   }
 
   /**
@@ -83,7 +88,11 @@ export class Admin {
     check('servers', servers, NAMES);
     check('options', options, DRY_RUN);
     const request = { servers: [...servers], dryRun: options.dryRun === true };
-    return this.ask((leader, deliver) => leader.changeView(request, ...deliver));
+    return this.ask(
+      (leader, deliver) => leader.changeView(request, ...deliver),
+      SERVERS,
+      request.dryRun,
+    );
   }
 
   /** Moves all data off a server, which serves until that is done. `undo` cancels it. */
@@ -137,7 +146,11 @@ export class Admin {
     check('wanted', wanted, SETTINGS);
     check('options', options, DRY_RUN);
     const request = { ...wanted, dryRun: options.dryRun === true };
-    return this.ask((leader, deliver) => leader.changeSettings(request, ...deliver));
+    return this.ask(
+      (leader, deliver) => leader.changeSettings(request, ...deliver),
+      SERVERS,
+      request.dryRun,
+    );
   }
 
   /** Pauses, resumes or cancels a rebalance, or changes its rate. Resolves when in force. */
@@ -155,13 +168,19 @@ export class Admin {
     check('added', added, SERVER_COUNT);
     check('without', without, NAMES);
     const request = { added, without: [...without] };
-    return this.ask((leader, deliver) => leader.previewPlacement(request, ...deliver));
+    return this.ask(
+      (leader, deliver) => leader.previewPlacement(request, ...deliver),
+      SERVERS,
+      true,
+    );
   }
 
   /** Returns the shards of a cluster with the policy `shards`, their servers and key counts. */
   async shards(): Promise<Shard[]> {
-    const { shards } = await this.ask<ListShardsResponse>((leader, deliver) =>
-      leader.listShards({}, ...deliver),
+    const { shards } = await this.ask<ListShardsResponse>(
+      (leader, deliver) => leader.listShards({}, ...deliver),
+      SERVERS,
+      true,
     );
     return shards;
   }
@@ -181,7 +200,11 @@ export class Admin {
     check('shards', shards, SHARD);
     check('options', options, DRY_RUN);
     const request = { shards, dryRun: options.dryRun === true };
-    return this.ask((leader, deliver) => leader.reshard(request, ...deliver));
+    return this.ask(
+      (leader, deliver) => leader.reshard(request, ...deliver),
+      SERVERS,
+      request.dryRun,
+    );
   }
 
   /** Drains the servers of a shard. Its data moves to the other shards. */
@@ -245,17 +268,20 @@ export class Admin {
 
   /** Returns the clients that have permissions or a token. */
   async listUsers(): Promise<UserAccess[]> {
-    const { users } = await this.ask<ListUsersResponse>((leader, deliver) =>
-      leader.listUsers({}, ...deliver),
+    const { users } = await this.ask<ListUsersResponse>(
+      (leader, deliver) => leader.listUsers({}, ...deliver),
+      USERS,
+      true,
     );
     return users;
   }
 
   private ask<R>(
     start: (leader: LeaderServiceClient, deliver: Deliver<R>) => unknown,
-    hint = '`kvs-client members` lists the servers',
+    hint = SERVERS,
+    isRead = false,
   ): Promise<R> {
-    return this.views.askLeader(start, hint);
+    return this.views.askLeader(start, hint, isRead);
   }
 }
 

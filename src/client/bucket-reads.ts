@@ -90,10 +90,9 @@ export class BucketReads {
     return null;
   }
 
-  /** Counts the records of the namespace, without expired and deleted ones. */
-  async count(): Promise<number> {
+  /** Counts the records whose key starts with `prefix`, without expired and deleted ones. */
+  async count(prefix: Key): Promise<number> {
     const buckets = await this.buckets();
-    const prefix = keyIn(this.namespace, '');
     let records = 0;
     const countOn = async (): Promise<void> => {
       for (let bucket = buckets.pop(); bucket !== undefined; bucket = buckets.pop()) {

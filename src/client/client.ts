@@ -22,7 +22,7 @@ import { Code } from '../core/common/codes.js';
 import { kindOf, objection } from '../core/view/validate-operation.js';
 import type { Follow } from '../core/common/ordered.js';
 import { KeyWatch } from './watch/key-watch.js';
-import { WATCH_OPTIONS, WATCH_SELECTION } from './ordered/ordered-arguments.js';
+import { SELECTION, WATCH_OPTIONS, WATCH_SELECTION } from './ordered/ordered-arguments.js';
 import { watchOrdered } from './watch/ordered-key-watch.js';
 import {
   type AskKey,
@@ -33,7 +33,7 @@ import {
 import { untilAnswered } from './ordered/until.js';
 import { type AskSpace, OrderedSpaces } from './ordered/ordered-spaces.js';
 import { rangeOf } from './ordered/requests.js';
-import type { ReadRangeOptions, WatchSelection } from './ordered/ordered-types.js';
+import type { ReadRangeOptions, Selection, WatchSelection } from './ordered/ordered-types.js';
 import { NO_VIEW, type View } from '../core/view/view.js';
 import { credentialsOf } from '../transport/security/credentials.js';
 import { KvsError } from '../transport/kvs-error.js';
@@ -354,9 +354,21 @@ export class KvsClient extends Locks {
     return this.reads.kept(buckets, snapshot);
   }
 
-  /** Counts the records of the namespace, without expired and deleted ones. */
-  count(): Promise<number> {
-    return this.reads.count();
+  /** Counts the selected records, without expired and deleted ones. Default: all of them. */
+  async count(selection: Selection = NOTHING): Promise<number> {
+    check('selection', selection, SELECTION);
+    if (this.space?.history !== undefined)
+      return this.orderedSpaces.of(this.space).count(selection);
+    const { prefix = '', start, end } = selection;
+    if (start === undefined && end === undefined) {
+      const name = this.keyOf(prefix, 'prefix');
+      if (prefix.length > 0) this.checkKey(name);
+      return this.reads.count(name);
+    }
+    // Servers count only prefixes.
+    let records = 0;
+    for await (const _ of this.scan({ ...selection, keysOnly: true })) records += 1;
+    return records;
   }
 
   /** Returns the view leader's report on the cluster. */

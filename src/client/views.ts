@@ -1,4 +1,4 @@
-import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
+import { type CallOptions, Metadata, type ServiceError, status } from '@grpc/grpc-js';
 
 import type { Epoch } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
@@ -6,7 +6,8 @@ import type { Namespace } from '../core/view/namespace.js';
 import { applyDelta, type View } from '../core/view/view.js';
 import { parseAddresses } from '../transport/address.js';
 import { viewChannelOptions } from '../transport/channel.js';
-import { codeOf, denialIn, KvsError, mayHaveArrived, reasonOf } from '../transport/kvs-error.js';
+import { Delivery } from '../transport/grpc/delivery.js';
+import { codeOf, denialIn, KvsError, reasonOf } from '../transport/kvs-error.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import { WireError } from '../wire/binary.js';
 import { viewFromWire, viewUpdateFromWire } from '../wire/convert-view.js';
@@ -38,7 +39,7 @@ type Done<T> = (error: ServiceError | null, response: T) => void;
 /** The arguments of a unary call after its request. */
 export type Deliver<R> = [
   metadata: Metadata,
-  options: { deadline: number },
+  options: CallOptions,
   done: (error: ServiceError | null, response: R) => void,
 ];
 
@@ -177,19 +178,20 @@ export class ViewSource {
 
   /**
    * Sends a command to the view leader through the first address that answers. `hint`: what to do
-   * next if it is refused.
+   * next if it is refused. `isRead`: the command changes nothing, so it may be sent again.
    */
   async askLeader<R>(
     start: (leader: LeaderServiceClient, deliver: Deliver<R>) => unknown,
     hint: string,
+    isRead = false,
   ): Promise<R> {
     for (const address of this.relays) {
       this.assertOpen();
+      const delivery = new Delivery(Date.now() + this.timeoutMs);
       const answer = await new Promise<{ response: R } | ServiceError>((resolve) => {
-        const options = { deadline: Date.now() + this.timeoutMs };
         const done = (error: ServiceError | null, response: R): void =>
           resolve(error ?? { response });
-        start(this.clientOf(address), [new Metadata(), options, done]);
+        start(this.clientOf(address), [new Metadata(), delivery.options, done]);
       });
       if (!(answer instanceof Error)) return answer.response;
       const denial = denialIn(answer);
@@ -202,7 +204,7 @@ export class ViewSource {
       }
       const cause = causeOf(reasonOf(answer), address);
       this.problems.set(address, cause);
-      if (mayHaveArrived(answer)) throw unanswered(cause);
+      if (!isRead && delivery.mayHaveEffect(answer)) throw unanswered(cause);
     }
     throw this.unreachable('the view leader does not answer');
   }

@@ -29,7 +29,7 @@ interface Moved {
 /** The steps of the demonstration. Each throws if its claim is not true. */
 export class Demo {
   private readonly startMs = performance.now();
-  private readonly epochs: { readonly epoch: number; readonly reason: string }[] = [];
+  private readonly epochs: View[] = [];
   private expected: Records = new Map();
 
   constructor(
@@ -47,7 +47,7 @@ export class Demo {
       cluster.daemons.map(({ name, pid, listen }) => `${name}: pid ${pid}, ${listen}`).join('\n'),
     );
     const client = await this.connect(cluster.leaderAddress);
-    client.watchView(({ epoch, reason }) => this.epochs.push({ epoch, reason }));
+    client.watchView((view) => this.epochs.push(view));
     try {
       await this.load();
       const joined = await this.join(client);
@@ -71,7 +71,7 @@ export class Demo {
 
   private async join(client: KvsClient): Promise<Moved> {
     title('A fourth server joins: buckets move to it while the cluster serves');
-    const before = await client.view();
+    const before = await this.newestView(client);
     await this.cluster.addServer();
     const moved = await this.follow(client, before, (status) => settled(status, SERVERS + 1));
     await this.waitForCopies(SERVERS + 1);
@@ -84,7 +84,7 @@ export class Demo {
     const [victim] = this.cluster.servers;
     assert(victim !== undefined);
     title(`kill -9 of ${victim.name}: a new epoch without it, then new copies elsewhere`);
-    const before = await client.view();
+    const before = await this.newestView(client);
     await victim.kill();
     const down = await this.cluster.waitForStatus('the new epoch', WAIT_MS, (status) => {
       return status.epoch > before.epoch && stateOf(status, victim) === MemberState.Down;
@@ -134,7 +134,7 @@ export class Demo {
     const status = await this.waitForCopies(SERVERS);
     const copies = totalCopies(status);
     const seconds = (performance.now() - this.startMs) / 1000;
-    const { epoch } = await client.view();
+    const { epoch } = await this.newestView(client);
     title('Summary');
     say(history(this.epochs));
     const rows = [
@@ -156,12 +156,12 @@ export class Demo {
   ): Promise<Moved> {
     const progress = new Progress(process.stderr, '  ');
     const keys = [...this.expected.keys()];
-    let [reads, planned, moved, least, elapsedMs] = [0, 0, 0, 0, 0];
+    let [reads, moved, least, elapsedMs] = [0, 0, 0, 0];
     await this.cluster.waitForStatus('the end of the view change', WAIT_MS, async (status) => {
       const change = status.viewChange;
-      if (change !== undefined) {
+      // Until this change begins, the status has the figures of the one before.
+      if (change !== undefined && change.number > before.epoch) {
         progress.update(() => changeLine(change));
-        planned = Math.max(planned, change.recordsPlanned);
         moved = Math.max(moved, change.recordsMoved);
         least = Math.max(least, change.replicasLeast);
         elapsedMs = Math.max(elapsedMs, change.elapsedMs);
@@ -172,11 +172,19 @@ export class Demo {
       return over(status);
     });
     progress.end();
-    const after = await client.view();
+    const after = await this.newestView(client);
     const replicas = newReplicas(before, after);
     const result = { replicas, records: moved, least, seconds: elapsedMs / 1000, reads };
     say(`moved: ${movedLine(result)}`);
     return result;
+  }
+
+  /** Returns the view leader's view. The client may receive it later than a status. */
+  private async newestView(client: KvsClient): Promise<View> {
+    await this.cluster.waitForStatus('the view at the client', WAIT_MS, async ({ epoch }) => {
+      return (await client.view()).epoch >= epoch;
+    });
+    return client.view();
   }
 
   /** Waits until every record has the required number of copies, as the servers count them. */
@@ -258,7 +266,7 @@ function movedLine({ replicas, records, least, seconds, reads }: Moved): string 
 }
 
 /** Prints one line per epoch. Epochs that only moved buckets share one. */
-function history(epochs: readonly { readonly epoch: number; readonly reason: string }[]): string {
+function history(views: readonly View[]): string {
   const lines: string[] = [];
   let moves: number[] = [];
   const endMoves = (): void => {
@@ -267,8 +275,10 @@ function history(epochs: readonly { readonly epoch: number; readonly reason: str
     if (first !== undefined) lines.push(`epoch ${span}: buckets moved`);
     moves = [];
   };
-  for (const { epoch, reason } of epochs) {
-    if (reason.split('; ').every((part) => part.startsWith('moved buckets'))) moves.push(epoch);
+  for (const [at, { epoch, reason, change }] of views.entries()) {
+    const before = views[at - 1]?.change;
+    const isSame = change.number === before?.number && change.phase === before.phase;
+    if (isSame && change.replicasMoved > before.replicasMoved) moves.push(epoch);
     else {
       endMoves();
       lines.push(`epoch ${epoch}: ${reason}`);

@@ -17,7 +17,7 @@ const ATTEMPT_MS = 1000;
 const MOST_ATTEMPTS = 32;
 
 /** Receives the result of an attempt: `why` it failed, or ''. */
-type OnResult = (server: Ordinal, address: string, why: string) => void;
+type OnResult = (server: Ordinal, address: string, why: string, hasBadCertificate: boolean) => void;
 
 /**
  * Connects to servers as their peers do, to check if they are reachable. Opens a stream and ends it
@@ -44,7 +44,7 @@ export class Connector {
       if (calls.get(server) !== call) return;
       calls.delete(server);
       call.cancel();
-      if (why !== null) this.onResult(server, address, why);
+      if (why !== null) this.onResult(server, address, why, call.hasBadCertificate);
     };
     const timer = setTimeout(() => end(`no answer within ${ATTEMPT_MS} ms`), ATTEMPT_MS);
     call.once('open', () => {

@@ -25,7 +25,6 @@ import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-comma
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import type { View, ViewDelta } from '../core/view/view.js';
 import type { ViewStore } from '../viewstore/port.js';
-import { isCertificateError } from '../transport/kvs-error.js';
 import { type Guard, OpenGuard } from '../transport/security/guard.js';
 import { certificateWarnings } from './certificate-ends.js';
 import { Connector } from './connector.js';
@@ -71,8 +70,7 @@ export class LeaderDriver implements LeaderOutbox {
     private readonly hasRoom: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
   ) {
-    this.connector = new Connector(guard.credentials, (server, address, why) => {
-      const isBad = isCertificateError(why);
+    this.connector = new Connector(guard.credentials, (server, address, why, isBad) => {
       this.machine.onTriedToConnect(server, address, why, performance.now(), isBad);
     });
     this.machine = new ViewLeader(settings, recovered, clusterId, performance.now());

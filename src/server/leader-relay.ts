@@ -7,8 +7,16 @@ import {
   type UntypedServiceImplementation,
 } from '@grpc/grpc-js';
 
+import { Code, CODES } from '../core/common/codes.js';
 import { NOT_LEADER } from '../core/view-leader/registration.js';
-import { preconditionError, unavailableError } from '../transport/kvs-error.js';
+import { Delivery } from '../transport/grpc/delivery.js';
+import {
+  hasCode,
+  preconditionError,
+  reasonOf,
+  refusalError,
+  unavailableError,
+} from '../transport/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { ADDRESS_FIELD, TOKEN_FIELD, USER_FIELD } from '../transport/security/guard.js';
 import { Role } from '../transport/security/identity.js';
@@ -16,6 +24,8 @@ import { type LeaderServiceClient, LeaderServiceService } from '../wire/gen/kvs/
 
 /** Methods for servers only, which are not forwarded. */
 const DIRECT: ReadonlySet<string> = new Set(['register', 'heartbeat', 'watchView']);
+/** A forwarded call ends this long before its deadline, so that the caller learns the outcome. */
+const ANSWER_MS = 100;
 
 /**
  * The view leader's service as offered by every server, which forwards the call and returns the
@@ -43,16 +53,17 @@ export function leaderRelay(
           metadata.set(ADDRESS_FIELD, address);
           if (tokenHash !== undefined) metadata.set(TOKEN_FIELD, tokenHash);
         }
+        const delivery = new Delivery(Number(call.getDeadline()) - ANSWER_MS);
         client.makeUnaryRequest(
           method.path,
           method.requestSerialize as (value: unknown) => Buffer,
           method.responseDeserialize,
           call.request,
           metadata,
-          { deadline: call.getDeadline() },
+          delivery.options,
           (error: ServiceError | null, response?: unknown) => {
             if (error === null) done(null, response);
-            else done(withReason(error));
+            else done(relayed(error, delivery));
           },
         );
       }
@@ -65,10 +76,11 @@ function notLeader(): Partial<ServiceError> {
   return preconditionError(NOT_LEADER, 'this is a server; name its view leader');
 }
 
-function withReason({ code, details, metadata }: ServiceError): {
-  code: number;
-  details: string;
-  metadata: Metadata;
-} {
-  return { code, details: `view leader: ${details}`, metadata };
+/** Passes a refusal on. Any other failure gets the code that states whether the call was sent. */
+function relayed(error: ServiceError, delivery: Delivery): Partial<ServiceError> {
+  const { code, details, metadata } = error;
+  if (hasCode(error)) return { code, details: `view leader: ${details}`, metadata };
+  const why = `view leader: ${reasonOf(error)}`;
+  const { name } = CODES[delivery.mayHaveEffect(error) ? Code.OutcomeUnknown : Code.Unavailable];
+  return refusalError(code, name, why);
 }

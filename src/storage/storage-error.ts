@@ -42,6 +42,14 @@ export function systemCode(error: unknown): string {
   return '';
 }
 
+/**
+ * True if the engine reports lost or changed bytes. After other failures the data may be intact.
+ * The engine has one code for all failed system calls, so only its text has the cause.
+ */
+export function isDamage({ message }: Error): boolean {
+  return /^Corruption|does not exist|No such file|Input\/output error/.test(message);
+}
+
 /** Remedies by the system's text, because the engine gives no code. */
 const REMEDIES: readonly (readonly [RegExp, string])[] = [
   [/too many open files/i, 'Raise the limit of open files (`ulimit -n`, or `LimitNOFILE`)'],

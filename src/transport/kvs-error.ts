@@ -90,9 +90,9 @@ export function codeOf(error: ServiceError): string {
   return String(error.metadata.get(CODE_KEY)[0] ?? status[error.code]);
 }
 
-/** True if the request had left when the connection or the time of the call ended. */
-export function mayHaveArrived({ details }: Pick<ServiceError, 'details'>): boolean {
-  return /remote_addr=|dropped/.test(details);
+/** True if a kvs process sent the error. Other errors are those of the gRPC library. */
+export function hasCode(error: ServiceError): boolean {
+  return error.metadata.get(CODE_KEY).length > 0;
 }
 
 /** Returns the cause of a failed call, without the text that the gRPC library adds. */
@@ -101,11 +101,6 @@ export function reasonOf({ details }: Pick<ServiceError, 'details'>): string {
   if (details.startsWith('Deadline exceeded')) return 'no answer in time';
   const reason = /Last error: (?:Error: )?(.*?)\.? Resolution note/.exec(details)?.[1] ?? details;
   return TLS_REASONS.find(([pattern]) => pattern.test(reason))?.[1] ?? reason;
-}
-
-/** True for a reason of `reasonOf` that says why the certificate of the other end is refused. */
-export function isCertificateError(reason: string): boolean {
-  return reason.startsWith('its certificate');
 }
 
 /** Plain words for errors of connections of which one end, or neither, trusts the other. */

@@ -237,9 +237,9 @@ function refuse(stream: Stream, answer: Buffer): StreamOwner {
   return IGNORES;
 }
 
-function bindError(address: string, error: Error): KvsError {
-  if (/EADDRINUSE/.test(error.message)) return inUse(address);
-  if (/EACCES/.test(error.message)) {
+function bindError(address: string, error: NodeJS.ErrnoException): KvsError {
+  if (error.code === 'EADDRINUSE') return inUse(address);
+  if (error.code === 'EACCES') {
     const hint = 'choose a port above 1023';
     return KvsError.ofProcess('NO_ACCESS', `may not listen on ${address}`, hint, error);
   }

@@ -1,3 +1,4 @@
+import type { Code } from '../core/common/codes.js';
 import { Entry, EntryKind, type TransactionBody } from '../core/protocol/entry.js';
 import { EntryRun } from '../core/protocol/entry-run.js';
 import type { Sequence } from '../core/common/ids.js';
@@ -92,6 +93,7 @@ function bodyToWire(body: TransactionBody): wire.TransactionBody {
     })),
     commit: body.commit,
     detail: body.detail,
+    refusal: (body.refusal ?? 0) as number,
   };
 }
 
@@ -105,6 +107,7 @@ function bodyFromWire(body: wire.TransactionBody): TransactionBody {
     })),
     commit: body.commit,
     detail: body.detail,
+    ...(body.refusal > 0 && { refusal: body.refusal as number as Code }),
   };
 }
 

@@ -392,6 +392,7 @@ const PEERS = {
     participants: PARTICIPANTS,
     writes: ROWS,
     detail: TEXT,
+    refusal: NAMED_OR_NONE,
   },
   Prepare: {
     ...ROLE,

@@ -34,6 +34,8 @@ export function writeTransaction(out: HotWriter, tag: number, body: TransactionB
   out.reserve(small);
   out.boolean(32, commit);
   out.bytes(Tag.detail, detail);
+  // Refusals are rare, so `readTransaction` leaves them to the generated code.
+  out.number(48, body.refusal ?? 0);
   out.end(start, guess);
 }
 

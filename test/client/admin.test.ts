@@ -1,15 +1,17 @@
 // What is known of a command to the view leader that got no answer (U1).
-import { type sendUnaryData } from '@grpc/grpc-js';
-import { afterEach, expect, test } from '@jest/globals';
+import { connect as connectTo, createServer } from 'node:net';
+
+import { credentials, type sendUnaryData } from '@grpc/grpc-js';
+import { afterEach, describe, expect, test } from '@jest/globals';
 
 import { Admin } from '../../src/client/admin.js';
 import { ViewSource } from '../../src/client/views.js';
 import { Mode } from '../../src/core/view/namespace.js';
+import { leaderRelay } from '../../src/server/leader-relay.js';
+import { channelOptions } from '../../src/transport/channel.js';
+import { preconditionError, unavailableError } from '../../src/transport/kvs-error.js';
 import { Listener } from '../../src/transport/listener.js';
-import {
-  type CreateNamespaceResponse,
-  LeaderServiceService,
-} from '../../src/wire/gen/kvs/v1/leader.js';
+import { LeaderServiceClient, LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
 
 const undo: (() => unknown)[] = [];
 
@@ -17,27 +19,82 @@ afterEach(async () => {
   for (const step of undo.splice(0).toReversed()) await step();
 });
 
-type Done = sendUnaryData<CreateNamespaceResponse>;
+type Serve = (done: sendUnaryData<object>, listener: Listener) => void;
 
-async function create(serve: (done: Done, listener: Listener) => void): Promise<void> {
+function listening(handlersOf: (listener: Listener) => object): Promise<string> {
   const listener = new Listener([]);
   undo.push(() => listener.cut());
-  const handlers = { createNamespace: (_: unknown, done: Done) => serve(done, listener) };
-  listener.addService(LeaderServiceService, handlers as never);
-  const views = new ViewSource(await listener.listen('127.0.0.1:0'), '', 2000);
-  undo.push(() => views.close());
-  await new Admin(views).createNamespace('carts', Mode.Causal);
+  listener.addService(LeaderServiceService, handlersOf(listener) as never);
+  return listener.listen('127.0.0.1:0');
 }
 
-test('a command that was not answered may have taken effect', async () => {
-  const unknown = { code: 'OUTCOME_UNKNOWN', outcome: 'unknown' };
-  await expect(create(() => undefined)).rejects.toMatchObject(unknown);
-  await expect(create((_, listener) => listener.cut())).rejects.toMatchObject(unknown);
-});
+function leaderThat(serve: Serve): Promise<string> {
+  return listening((listener) => {
+    const handle = (_: unknown, done: sendUnaryData<object>): void => serve(done, listener);
+    return { createNamespace: handle, listUsers: handle, reshard: handle };
+  });
+}
 
-test('a command that did not reach the view leader had no effect', async () => {
-  const views = new ViewSource('127.0.0.1:1', '', 500);
-  undo.push(() => views.close());
-  const created = new Admin(views).createNamespace('carts', Mode.Causal);
-  await expect(created).rejects.toMatchObject({ code: 'UNAVAILABLE', outcome: 'not-done' });
+/** Returns the address of a view leader whose connection is reset when a command has arrived. */
+async function resettingLeader(): Promise<string> {
+  let reset = (): unknown => null;
+  const [host, port] = (await leaderThat(() => reset())).split(':');
+  const proxy = createServer((near) => {
+    const far = connectTo(Number(port), host);
+    for (const socket of [near, far]) socket.on('error', () => undefined);
+    near.pipe(far).pipe(near);
+    reset = () => near.resetAndDestroy();
+  });
+  undo.push(() => proxy.close());
+  await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve));
+  return `127.0.0.1:${(proxy.address() as { port: number }).port}`;
+}
+
+function relayTo(leader: string): Promise<string> {
+  const client = new LeaderServiceClient(leader, credentials.createInsecure(), channelOptions());
+  undo.push(() => client.close());
+  return listening(() => leaderRelay(() => client));
+}
+
+const UNKNOWN = { code: 'OUTCOME_UNKNOWN', outcome: 'unknown', exitCode: 6 };
+const UNAVAILABLE = { code: 'UNAVAILABLE', outcome: 'not-done', exitCode: 5 };
+/** Words that the gRPC library uses for calls that were sent. */
+const MISLEADING = 'connection dropped, remote_addr=127.0.0.1:1';
+
+describe.each([
+  ['directly', (leader: string) => Promise.resolve(leader)],
+  ['through a server', relayTo],
+])('a command that is sent %s', (_, route) => {
+  async function adminOf(leader: string): Promise<Admin> {
+    const views = new ViewSource(await route(leader), '', 1500);
+    undo.push(() => views.close());
+    return new Admin(views);
+  }
+
+  test.each<[string, () => Promise<string>, object]>([
+    ['does not answer', () => leaderThat(() => undefined), UNKNOWN],
+    ['closes the connection', () => leaderThat((__, listener) => listener.cut()), UNKNOWN],
+    ['resets the connection', resettingLeader, UNKNOWN],
+    ['fails while it works', () => leaderThat((done) => done({ code: 13 })), UNKNOWN],
+    ['does not run', () => Promise.resolve('127.0.0.1:1'), UNAVAILABLE],
+    [
+      'has no view yet',
+      () => leaderThat((done) => done(unavailableError('RECOVERING', MISLEADING))),
+      UNAVAILABLE,
+    ],
+    [
+      'refuses',
+      () => leaderThat((done) => done(preconditionError('EXISTS', MISLEADING))),
+      { code: 'EXISTS', outcome: 'not-done', exitCode: 1 },
+    ],
+  ])('to a view leader that %s', async (__, start, expected) => {
+    const admin = await adminOf(await start());
+    await expect(admin.createNamespace('carts', Mode.Causal)).rejects.toMatchObject(expected);
+  });
+
+  test('has no unknown outcome if it only reads', async () => {
+    const admin = await adminOf(await resettingLeader());
+    await expect(admin.listUsers()).rejects.toMatchObject(UNAVAILABLE);
+    await expect(admin.reshard(2, { dryRun: true })).rejects.toMatchObject(UNAVAILABLE);
+  });
 });

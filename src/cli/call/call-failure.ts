@@ -2,7 +2,7 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { causeOf } from '../../client/causes.js';
 import { Code, CODES } from '../../core/common/codes.js';
-import { codeOf, denialIn, KvsError, mayHaveArrived, reasonOf } from '../../transport/kvs-error.js';
+import { codeOf, denialIn, hasCode, KvsError, reasonOf } from '../../transport/kvs-error.js';
 import { Exit } from '../exit-code.js';
 
 /** Exit codes of refusals that have no row in `CODES`. All others end with `Exit.Refused`. */
@@ -14,9 +14,13 @@ const EXIT_CODES: ReadonlyMap<status, number> = new Map([
 ]);
 
 /** Converts the gRPC error of any method of the process at `address`. */
-export function failureOfCall(error: ServiceError, address: string): KvsError {
+export function failureOfCall(
+  error: ServiceError,
+  address: string,
+  mayHaveEffect: boolean,
+): KvsError {
   const name = codeOf(error);
-  const isOfProcess = name !== status[error.code];
+  const isOfProcess = hasCode(error);
   const row = Object.values(CODES).find((one) => one.name === name);
   if (isOfProcess && row !== undefined) {
     const { hint, exitCode, retryable, noEffect } = row;
@@ -27,7 +31,7 @@ export function failureOfCall(error: ServiceError, address: string): KvsError {
   }
   const denial = denialIn(error);
   if (denial !== null) return denial;
-  if (!isOfProcess && mayHaveArrived(error)) {
+  if (!isOfProcess && mayHaveEffect) {
     const { what } = causeOf(reasonOf(error), address);
     const hint = 'it may have taken effect, or may do so later: read what it changes';
     return KvsError.ofCode(Code.OutcomeUnknown, what, hint);

@@ -7,9 +7,10 @@ import {
   toBinary,
 } from '@bufbuild/protobuf';
 import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt';
-import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
+import { Metadata, type ServiceError } from '@grpc/grpc-js';
 
 import { leaderChannelOptions } from '../../transport/channel.js';
+import { Delivery } from '../../transport/grpc/delivery.js';
 import type { Credentials } from '../../transport/security/credentials.js';
 import {
   type ServerReflectionRequest,
@@ -64,12 +65,13 @@ export class ReflectedProcess {
     requests: AsyncIterable<Message> | Iterable<Message>,
     interrupted: AbortSignal,
   ): AsyncGenerator<Message> {
+    const delivery = new Delivery(methodKind === 'unary' ? Date.now() + this.timeoutMs : Infinity);
     const stream = this.client.makeBidiStreamRequest(
       `/${parent.typeName}/${name}`,
       (message: Message) => Buffer.from(toBinary(input, message)),
       (bytes: Buffer): Message => fromBinary(output, bytes),
       new Metadata(),
-      methodKind === 'unary' ? { deadline: Date.now() + this.timeoutMs } : {},
+      delivery.options,
     );
     const cancel = (): void => stream.cancel();
     interrupted.addEventListener('abort', cancel);
@@ -88,7 +90,8 @@ export class ReflectedProcess {
     try {
       for await (const message of stream) yield message as Message;
     } catch (error) {
-      throw fault ?? failureOfCall(error as ServiceError, this.address);
+      const failure = error as ServiceError;
+      throw fault ?? failureOfCall(failure, this.address, delivery.mayHaveEffect(failure));
     } finally {
       interrupted.removeEventListener('abort', cancel);
       cancel();
@@ -110,9 +113,7 @@ export class ReflectedProcess {
       });
       stream.on('error', (error: ServiceError) => {
         // No reflection changes anything, so a late answer is no unknown outcome.
-        const isLate = error.code === status.DEADLINE_EXCEEDED;
-        const plain = isLate ? { ...error, code: status.UNAVAILABLE, details: 'no answer' } : error;
-        reject(failureOfCall(plain, this.address));
+        reject(failureOfCall(error, this.address, false));
       });
       stream.write({ host: '', messageRequest: question });
     });

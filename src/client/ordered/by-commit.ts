@@ -1,19 +1,13 @@
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { ConditionalWrite } from '../../core/common/operation.js';
-import {
-  answerAt,
-  hasEnded,
-  type OrderedAnswer,
-  type OrderedRequest,
-} from '../../core/common/ordered.js';
+import { answerAt, type OrderedAnswer, type OrderedRequest } from '../../core/common/ordered.js';
 import type { Transaction } from '../../core/ordered/evaluate.js';
 import { type FixedWrites, fixedWritesOf, readsFor } from '../../core/ordered/fixed-writes.js';
 import { sizeOfResults } from '../../core/ordered/page.js';
 import { transactionObjection } from '../../core/view/validate-operation.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import { untilUndisturbed } from '../locked-writes.js';
-import { leaseErrorFrom } from './lease.js';
 
 /**
  * Carries out a transaction under the lock of another namespace: see `fixed-writes.ts`. `commit`
@@ -33,11 +27,7 @@ export async function transactByCommit(
     checkSize(fixed);
     // If the commit fails, these leases end by themselves.
     for (const grant of fixed.grants) await ask({ type: 'grant', ...grant });
-    try {
-      await commit(fixed.writes);
-    } catch (error) {
-      throw isAboutLease(error, transaction) ? leaseErrorFrom(error) : error;
-    }
+    await commit(fixed.writes);
     return answerAt(0, fixed);
   });
 }
@@ -52,12 +42,4 @@ function checkSize({ results, writes }: FixedWrites): void {
   const why = `under the lock of another namespace, a transaction with ranges changes ${most}`;
   const hint = 'nothing was changed; use smaller ranges, or a lock of the same namespace';
   throw KvsError.ofCode(Code.TooLarge, why, hint);
-}
-
-/** True if a lease that the caller named has ended. That has the code of a changed key. */
-function isAboutLease(error: unknown, { success, failure }: Transaction): boolean {
-  const { message } = error as Error;
-  return [...success, ...failure].some((step) => {
-    return step.type === 'put' && message.includes(hasEnded(step.lease));
-  });
 }

@@ -376,14 +376,8 @@ export class OrderedNamespace extends Locks {
     lock: Lock,
   ): Promise<WrittenKey> {
     const before = value === null ? await this.get(Buffer.from(key, 'latin1')) : null;
-    try {
-      await this.writeUnder(
-        [{ key, value, condition: ConditionKind.None, ifVersion: 0, lease }],
-        lock,
-      );
-    } catch (error) {
-      throw leaseErrorFrom(error);
-    }
+    const write = { key, value, condition: ConditionKind.None, ifVersion: 0, lease };
+    await this.writeUnder([write], lock);
     return { revision: 0, previous: before?.modified ?? 0 };
   }
 

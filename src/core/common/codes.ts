@@ -18,6 +18,7 @@ export const Code = {
   CannotAdd: 16,
   Compacted: 17,
   LockLost: 18,
+  LeaseEnded: 30,
   StaleClock: 60,
 } as const;
 
@@ -178,6 +179,14 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     false,
     true,
     'stop what needs the lock, and take it again',
+  ),
+  [Code.LeaseEnded]: row(
+    'LEASE_ENDED',
+    GRPC.failedPrecondition,
+    4,
+    false,
+    true,
+    'stop what needs it, and take a new one',
   ),
   [Code.NotAllowed]: row(
     'NOT_ALLOWED',

@@ -314,8 +314,9 @@ export function refused(
  * a refusal holds for every attempt (D3).
  */
 export function isRecordedAbort(operation: Operation, code: Code): boolean {
-  const { Conflict, ConditionNotMet, LockLost } = Code;
-  const aborted = code === Conflict || code === ConditionNotMet || code === LockLost;
+  const { Conflict, ConditionNotMet, LeaseEnded, LockLost } = Code;
+  const aborted =
+    code === Conflict || code === ConditionNotMet || code === LockLost || code === LeaseEnded;
   return aborted && operation.kind === OperationKind.SetR;
 }
 

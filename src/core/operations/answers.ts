@@ -4,7 +4,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, Key, Version } from '../common/ids.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { toDecimal } from '../common/decimal.js';
-import { LOCK_LOST, NO_RECORDS, OperationKind, Result } from '../common/operation.js';
+import { NO_RECORDS, OperationKind, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { bare } from '../protocol/stored-value.js';
 
@@ -54,8 +54,7 @@ export function writtenBy(
   const { kind, version, transaction } = entry;
   const bucket = log.bucketOf(key);
   if (kind === EntryKind.Commit && transaction !== null) {
-    const { commit, detail, participants } = transaction;
-    const refusal = detail === LOCK_LOST ? Code.LockLost : Code.ConditionNotMet;
+    const { commit, detail, participants, refusal = Code.ConditionNotMet } = transaction;
     const code = commit ? Code.Ok : refusal;
     return resultFrom(host, bucket, code, false, null, version, 0, detail, participants.length);
   }

@@ -1,7 +1,12 @@
 import { Code } from '../common/codes.js';
-import { unmetIn } from '../common/condition.js';
+import { type Unmet, unmetIn } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
-import { changesOf, LOCK_LOST, type Operation } from '../common/operation.js';
+import {
+  changesOf,
+  type ConditionalWrite,
+  LOCK_LOST,
+  type Operation,
+} from '../common/operation.js';
 import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -61,21 +66,32 @@ export class Commits {
     }
     serving.endWhatIsDue(asked.map(({ key }) => key));
     const ordered = serving.unmetOrdered(asked);
-    if (ordered !== null && ordered.code !== Code.ConditionNotMet) {
+    if (ordered !== null && ordered.code !== Code.LeaseEnded) {
       this.host.refuse(request, state.id, ordered.code, ordered.detail);
       return;
     }
     // The end of a lease is committed before the refusal, because it was logged before.
-    const unmet = unmetIn(asked, (key) => serving.current(key)) || (ordered?.detail ?? '');
-    const detail = serving.hasLost(operation) ? LOCK_LOST : unmet;
-    const commit = detail === '';
+    const abort = this.abortOf(operation, asked) ?? ordered;
+    const commit = abort === null;
     const writes = commit ? serving.stored(asked) : [];
     const version = state.version + 1;
     const home = state.bucketOf(operation.key);
-    const body = { coordinatorBucket: home, participants: [home], writes, commit, detail };
+    const plain = { coordinatorBucket: home, participants: [home], writes, commit, detail: '' };
+    const body = commit ? plain : { ...plain, detail: abort.detail, refusal: abort.code };
     const entry = serving.log(EntryKind.Commit, version, 0, operation, operation.key, null, body);
     serving.awaits(entry.sequence, request, operation, 'written');
     serving.notePending(entry);
     serving.noteOrdered(entry);
+  }
+
+  /** Returns the refusal because of the lock or a condition; null if there is none. */
+  private abortOf(
+    operation: Operation,
+    asked: readonly ConditionalWrite[],
+  ): Pick<Unmet, 'code' | 'detail'> | null {
+    const { serving } = this;
+    if (serving.hasLost(operation)) return { code: Code.LockLost, detail: LOCK_LOST };
+    const detail = unmetIn(asked, (key) => serving.current(key));
+    return detail === '' ? null : { code: Code.ConditionNotMet, detail };
   }
 }

@@ -103,7 +103,7 @@ export class OutsideWrites {
       const row = rows.leaseOf(space, lease);
       if (row === null) {
         const sequence = rows.pendingAt(space, leaseRow(lease));
-        return { code: Code.ConditionNotMet, detail: hasEnded(lease), sequence };
+        return { code: Code.LeaseEnded, detail: hasEnded(lease), sequence };
       }
       // One entry must be able to delete all of its keys.
       if (row.heldBytes + bytes > LIMITS.orderedBytes) {

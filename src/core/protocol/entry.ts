@@ -1,3 +1,4 @@
+import type { Code } from '../common/codes.js';
 import type { Ballot, BucketId, ClientId, Key, Sequence, Version } from '../common/ids.js';
 import { NO_RECORDS, sizeOf, type StoredRecord } from '../common/operation.js';
 
@@ -51,6 +52,8 @@ export interface TransactionBody {
   readonly commit: boolean;
   /** Reason of a decision or commit that aborts, for people. */
   readonly detail: string;
+  /** Answer to a commit that aborts; absent in all other entries. */
+  readonly refusal?: Code;
 }
 
 /**

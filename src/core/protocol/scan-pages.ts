@@ -92,13 +92,14 @@ export function walk(
         return;
       }
       const { records, more } = completion;
-      const end = records.findIndex(({ key }) => !key.startsWith(prefix));
-      const goesOn = page(end < 0 ? records : records.slice(0, end));
+      const goesOn = page(records.filter(({ key }) => key.startsWith(prefix)));
       const last = records.at(-1);
-      if (!goesOn || end >= 0 || !more || last === undefined) done(goesOn);
+      const isPast = last === undefined || (last.key > prefix && !last.key.startsWith(prefix));
+      if (!goesOn || !more || isPast) done(goesOn);
       else next(last.key);
     });
     host.outbox.scan(token, bucket, after, PAGE_RECORDS, PAGE_BYTES);
   };
-  next(prefix);
+  // The prefix may be a key itself.
+  next(justBefore(prefix));
 }

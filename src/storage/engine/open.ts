@@ -19,12 +19,10 @@ import {
   recordRange,
 } from './rows.js';
 import type { CountsRow } from './rows.js';
-import { remedyFor, StorageError, toError } from '../storage-error.js';
+import { isDamage, remedyFor, StorageError, toError } from '../storage-error.js';
 
 /** Largest size of a new table. Every compaction of any range merges all new tables. */
 const NEW_TABLE_BYTES = 16 * 1024 * 1024;
-/** The engine's texts for lost or changed bytes. After other failures the data may be intact. */
-const DAMAGE = /^Corruption|does not exist|No such file|Input\/output error/;
 const NEW_TABLES = 'leveldb.num-files-at-level0';
 
 export type Database = ClassicLevel<Buffer, Buffer>;
@@ -73,7 +71,7 @@ async function openDatabase(database: Database, directory: string): Promise<void
     const failure =
       `The state engine in ${directory} cannot be opened: ${cause.message}. ` +
       'Nothing was changed.';
-    if (!DAMAGE.test(cause.message)) {
+    if (!isDamage(cause)) {
       throw new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
     }
     const message =

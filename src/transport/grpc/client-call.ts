@@ -102,6 +102,11 @@ export class DirectCall extends EventEmitter {
     else wait();
   }
 
+  /** True if this process has refused the certificate of the server. */
+  get hasBadCertificate(): boolean {
+    return this.socket instanceof TLSSocket && Boolean(this.socket.authorizationError);
+  }
+
   /** When the certificate of the server ends, ms since 1970; null if it has none. */
   get certificateEndsMs(): number | null {
     const { socket } = this;

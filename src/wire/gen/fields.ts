@@ -851,6 +851,7 @@ export const FIELDS = {
     writes: [3, 'EntryWrite', 'repeated'],
     commit: [4, 'bool'],
     detail: [5, 'string'],
+    refusal: [6, 'ResultCode'],
   },
   Prepare: {
     log: [1, 'uint32'],
@@ -1105,7 +1106,7 @@ export const ENUMS = {
   Relation: [0, 1, 2, 3, 4],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14],
   ConditionKind: [0, 1, 2, 3, 4, 5],
-  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 60],
+  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 60],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
 } as const;
 

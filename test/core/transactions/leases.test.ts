@@ -113,7 +113,7 @@ describe.each(['here', 'home', 'far'] as const)('a lease of a namespace that is 
   test('refuses keys once it has ended, or was never granted', () => {
     const space = spaceIn(place);
     const { cluster } = space;
-    const refusal = { code: Code.ConditionNotMet, detail: expect.stringContaining('has ended') };
+    const refusal = { code: Code.LeaseEnded, detail: expect.stringContaining('has ended') };
     expect(space.after(300, cluster.submit(1, space.leased('a')))).toMatchObject(refusal);
     space.ask({ type: 'grant', lease: LEASE, ttlMs: 500 });
     cluster.pass(1000);
@@ -135,10 +135,10 @@ describe.each(['here', 'home', 'far'] as const)('a lease of a namespace that is 
     cluster.pass(5000);
     expect(cluster.results.get(revoked)?.code).toBe(Code.Ok);
     // The client repeats a conflict.
-    const code = place === 'here' ? Code.ConditionNotMet : Code.Conflict;
+    const code = place === 'here' ? Code.LeaseEnded : Code.Conflict;
     expect(cluster.results.get(written)?.code).toBe(code);
     const again = space.after(300, cluster.submit(1, space.leased('a')));
-    expect(again?.code).toBe(Code.ConditionNotMet);
+    expect(again?.code).toBe(Code.LeaseEnded);
     expect(space.changes()).toEqual([]);
   });
 
@@ -186,5 +186,5 @@ test('only a key that is set in an ordered namespace can have a lease', () => {
   };
   expect(codeOf('a', value)).toBe(Code.Invalid);
   expect(codeOf(`${PREFIX}a`, null)).toBe(Code.Invalid);
-  expect(codeOf(`${PREFIX}a`, value)).toBe(Code.ConditionNotMet);
+  expect(codeOf(`${PREFIX}a`, value)).toBe(Code.LeaseEnded);
 });

@@ -120,6 +120,8 @@ export enum ResultCode {
   RESULT_CODE_COMPACTED = 17,
   /** RESULT_CODE_LOCK_LOST - The writer's lock is lost, so nothing was written. */
   RESULT_CODE_LOCK_LOST = 18,
+  /** RESULT_CODE_LEASE_ENDED - A write of a setr names a lease that has ended, so nothing was written. */
+  RESULT_CODE_LEASE_ENDED = 30,
   /** RESULT_CODE_STALE_CLOCK - A write in a causal namespace needs a clock later than `version`. This attempt changed nothing. */
   RESULT_CODE_STALE_CLOCK = 60,
 }

@@ -142,6 +142,8 @@ export interface TransactionBody {
   writes: EntryWrite[];
   commit: boolean;
   detail: string;
+  /** Answer to a commit that aborts. */
+  refusal: ResultCode;
 }
 
 export interface Prepare {
@@ -1538,7 +1540,7 @@ export const EntryWrite: MessageFns<EntryWrite> = {
 };
 
 function createBaseTransactionBody(): TransactionBody {
-  return { coordinatorBucket: 0, participants: [], writes: [], commit: false, detail: "" };
+  return { coordinatorBucket: 0, participants: [], writes: [], commit: false, detail: "", refusal: 0 };
 }
 
 export const TransactionBody: MessageFns<TransactionBody> = {
@@ -1561,6 +1563,9 @@ export const TransactionBody: MessageFns<TransactionBody> = {
     }
     if (message.detail !== "") {
       writer.uint32(42).string(message.detail);
+    }
+    if (message.refusal !== 0) {
+      writer.uint32(48).int32(message.refusal);
     }
     return writer;
   },
@@ -1628,6 +1633,14 @@ export const TransactionBody: MessageFns<TransactionBody> = {
             message.detail = reader.string();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.refusal = reader.int32() as any;
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1650,6 +1663,7 @@ export const TransactionBody: MessageFns<TransactionBody> = {
     message.writes = object.writes?.map((e) => EntryWrite.fromPartial(e)) || [];
     message.commit = object.commit ?? false;
     message.detail = object.detail ?? "";
+    message.refusal = object.refusal ?? 0;
     return message;
   },
 };
