@@ -16,7 +16,7 @@ import type { HistorySearch, ReplicationContext } from '../replication/replicati
 import type { ReplicaState } from '../replication/replica-state.js';
 import { NO_LOG } from '../view/log-layout.js';
 import { storedRange } from '../view/namespace.js';
-import { isUp } from '../view/view.js';
+import { isUp, MemberState } from '../view/view.js';
 import { intentFor, shown, versionsIn } from './entry-changes.js';
 import { followed } from './log-feed.js';
 
@@ -26,6 +26,8 @@ const READ_BYTES = 1024 * 1024;
 const READS_AT_ONCE = 8;
 /** Time for the answer of another server, ms. */
 const ANSWER_MS = 1000;
+/** Time in which a server that is down may return with the changes that a watcher needs, ms. */
+const RETURN_MS = 30_000;
 
 interface Found {
   readonly changes: readonly Change[];
@@ -46,8 +48,8 @@ interface Search {
   readonly follow: Follow;
   readonly place: LogPlace;
   readonly left: Ordinal[];
-  /** A server that did not answer, although it may have them. */
-  silent: Ordinal;
+  /** Servers that did not answer, although they may have them. */
+  readonly silent: Ordinal[];
 }
 
 /**
@@ -59,6 +61,8 @@ export class ChangeHistory implements HistorySearch {
   private reads = 0;
   /** In the order of their arrival. */
   private readonly waiting = new Set<Wanted>();
+  /** When a search first missed each server that is down. */
+  private readonly missed = new Map<Ordinal, { incarnation: number; sinceMs: number }>();
 
   constructor(
     private readonly host: ReplicationContext,
@@ -79,7 +83,7 @@ export class ChangeHistory implements HistorySearch {
       const { view, self } = this.host;
       const servers = new Set([...(view.rows[bucket]?.replicas ?? []), ...view.members.keys()]);
       const left = Array.from(servers).filter((one) => one !== self && isUp(view, one));
-      this.askNext({ request, operation, follow, place, left, silent: 0 });
+      this.askNext({ request, operation, follow, place, left, silent: [] });
     });
   }
 
@@ -93,8 +97,12 @@ export class ChangeHistory implements HistorySearch {
       return;
     }
     this.read(log, after, bucket, storedRange(key, follow.range), (found) => {
-      if (found === null) host.refuse(request, NO_LOG, Code.Compacted, 'the log is not kept here');
-      else host.answer(request, followed(host, [bucket], found.upTo, changesFor(follow, found)));
+      const { commitPoint = 0, last = 0 } = this.heldLog(log) ?? {};
+      if (found !== null) {
+        host.answer(request, followed(host, [bucket], found.upTo, changesFor(follow, found)));
+      } else if (commitPoint <= after && after < last) {
+        host.refuse(request, NO_LOG, Code.Unavailable, 'the entries are not committed here yet');
+      } else host.refuse(request, NO_LOG, Code.Compacted, 'the log is not kept here');
     });
   }
 
@@ -103,12 +111,14 @@ export class ChangeHistory implements HistorySearch {
     const { request, operation, follow, place, left, silent } = search;
     const server = left.shift();
     if (server === undefined) {
-      const isLost = silent === 0 || !isUp(host.view, silent);
-      const code = isLost ? Code.Compacted : Code.Unavailable;
-      const why = isLost
-        ? 'no server has the changes after this position any more'
-        : `server ${silent}, which may have the changes, did not answer`;
-      host.refuse(request, NO_LOG, code, why);
+      const awaited = silent.find((one) => isUp(host.view, one)) ?? this.awaitedServer();
+      if (awaited === undefined) {
+        const why = 'no server that is up has the changes after this position any more';
+        host.refuse(request, NO_LOG, Code.Compacted, why);
+      } else {
+        const why = `server ${awaited}, which may have the changes, did not answer`;
+        host.refuse(request, NO_LOG, Code.Unavailable, why);
+      }
       return;
     }
     const part = host.expectResult((result) => this.onAnswer(search, server, result));
@@ -117,13 +127,30 @@ export class ChangeHistory implements HistorySearch {
     host.outbox.forward(server, part, partOf(operation, asked, host));
   }
 
+  /** Returns a server that is down and may only be restarting. */
+  private awaitedServer(): Ordinal | undefined {
+    const { view, now } = this.host;
+    let awaited: Ordinal | undefined;
+    for (const { ordinal, state, givenUp, incarnation } of view.members.values()) {
+      if (state !== MemberState.Down || givenUp > 0) {
+        this.missed.delete(ordinal);
+        continue;
+      }
+      const known = this.missed.get(ordinal);
+      const sinceMs = known?.incarnation === incarnation ? known.sinceMs : now;
+      this.missed.set(ordinal, { incarnation, sinceMs });
+      if (now - sinceMs < RETURN_MS) awaited = ordinal;
+    }
+    return awaited;
+  }
+
   private onAnswer(search: Search, server: Ordinal, { code, ordered }: Result): void {
     if (code === Code.Ok && ordered !== null) {
       const { changes, revision: upTo } = ordered;
       this.answer(search.request, search.place, { changes, upTo });
       return;
     }
-    if (CODES[code].retryable) search.silent = server;
+    if (CODES[code].retryable) search.silent.push(server);
     this.askNext(search);
   }
 

@@ -10,11 +10,6 @@ import { expiryOf, withExpiry } from '../protocol/stored-value.js';
 /** Deletes that one sweep of a bucket logs. */
 const SWEEP_DELETES = 512;
 const AGAIN_MS = 1000;
-/**
- * While values wait to expire, the log records its clock at this interval. If all replicas stop at
- * the same time, the next primary continues from there.
- */
-const TIME_EVERY_MS = 5000;
 
 /**
  * Expires values of strong namespaces. The primary compares with the clock of the log (`LogClock`),
@@ -71,8 +66,7 @@ export class Expiry {
     const { primary, host } = this;
     if (!primary.holdsLease || !primary.writable) return false;
     const { clockMs, state: log } = primary;
-    const isTold = clockMs - log.clockMs < TIME_EVERY_MS;
-    if (!isTold && Math.min(...this.dueMs.values()) < Infinity) primary.logTime();
+    if (Math.min(...this.dueMs.values()) < Infinity) primary.keepTime();
     const bucket = this.mostOverdue(log.buckets);
     if (bucket === undefined || clockMs < this.dueIn(bucket)) return false;
     this.sweeping.add(bucket);

@@ -71,6 +71,11 @@ export class LogFeed {
     const founded = host.view.rows[bucket]?.founded ?? 0;
     const place = epoch < founded ? null : placeAfter(state, bucket, after);
     if (place === null || place.after > state.commitPoint) {
+      if (epoch > host.view.epoch) {
+        const why = 'the position is from a newer view, in which the bucket may have another log';
+        host.refuse(request, state.id, Code.Unavailable, why);
+        return;
+      }
       host.refuse(request, state.id, Code.Compacted, `bucket ${bucket} has no history from there`);
       return;
     }

@@ -86,6 +86,10 @@ export class OrderedAccess implements OrderedLog {
     return this.known;
   }
 
+  keepTime(): void {
+    this.primary.keepTime();
+  }
+
   isLocked(prefix: Key): boolean {
     return this.serving.participant.locks.holder(prefix) !== undefined;
   }

@@ -25,6 +25,10 @@ export class LeaseTimers {
     this.first = Math.floor(nowMs / PERIOD_MS);
   }
 
+  get any(): boolean {
+    return this.timers.size > 0;
+  }
+
   has(lease: LeaseId): boolean {
     return this.timers.has(lease);
   }

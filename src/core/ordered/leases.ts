@@ -1,5 +1,5 @@
 import { Code } from '../common/codes.js';
-import type { Key } from '../common/ids.js';
+import type { Key, Sequence } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
 import {
@@ -16,9 +16,11 @@ import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
 import {
+  ENDED_LEASE,
   heldKeyIn,
   heldRow,
   leaseIn,
+  type LeaseRow,
   leaseRow,
   packLease,
   Row,
@@ -29,19 +31,30 @@ import type { SpaceWriter } from './space-writer.js';
 
 /** Leases that end one after the other while writes wait. */
 const ENDED_AT_ONCE = 64;
+/** A lease gets a checkpoint when it was not renewed for this time or half of its own, ms. */
+const CHECKPOINT_MS = 5000;
+/** Checkpoints that one entry sets or clears. A row may have a key of the largest size. */
+const CHECKPOINTS_AT_ONCE = 256;
 
 /** The leases of one namespace at the primary. */
 interface Table {
   readonly space: Space;
   readonly timers: LeaseTimers;
+  /** The leases without a checkpoint, which are due when they should get one. */
+  readonly unlogged: LeaseTimers;
+  /** The last entry that cleared checkpoints. */
+  clearedAt: Sequence;
   /** The number with which the namespace is reserved to end leases, if some are due. */
   ending: { readonly holder: number; isReading: boolean } | null;
 }
 
 /**
- * Leases of ordered namespaces (L1). The store has their times to live, and the primary counts the
- * time. A new primary begins each time to live anew, so no lease ends early. The keys of an ended
- * lease are deleted by one transaction.
+ * Leases of ordered namespaces (L1). The primary counts the time, and one transaction deletes the
+ * keys of an ended lease.
+ *
+ * A lease that is new or was not renewed lately has a checkpoint in the log, as in etcd, from which
+ * the next primary continues. A renewal is acknowledged only when the committed state has no
+ * checkpoint, so no lease ends early, and frequent renewals are not logged.
  */
 export class Leases {
   private readonly tables = new Map<Key, Table>();
@@ -90,9 +103,7 @@ export class Leases {
    * failed between the two entries; then its time begins anew.
    */
   provide(space: Space, grant: LeaseGrant): void {
-    const row = this.spaces.rows.leaseOf(space, grant.lease);
-    if (row === null) this.create(null, space, grant);
-    else this.start(space, grant.lease, row.ttlMs);
+    this.create(null, space, grant, this.spaces.rows.leaseOf(space, grant.lease));
   }
 
   /** Ends leases that are due, because adds can create more of them than the ticks end. */
@@ -100,10 +111,18 @@ export class Leases {
     this.host.guarded(() => this.endSmall(space, this.tableOf(space)));
   }
 
-  private create(operation: Operation | null, space: Space, { lease, ttlMs }: LeaseGrant): Entry {
+  private create(
+    operation: Operation | null,
+    space: Space,
+    { lease, ttlMs: wantedMs }: LeaseGrant,
+    former: LeaseRow | null = null,
+  ): Entry {
+    const row = former ?? { ...ENDED_LEASE, ttlMs: wantedMs };
+    const { ttlMs } = row;
     this.start(space, lease, ttlMs);
+    this.tableOf(space).unlogged.delete(lease);
     const { revision } = this.spaces.rows.stateOf(space, false);
-    const value = packLease({ ttlMs, heldBytes: 0, keys: 0, key: '' });
+    const value = packLease({ ...row, endMs: this.checkpointIn(ttlMs) });
     const written = [{ key: leaseRow(lease), value }];
     const answer = answerAt(revision, { leases: [{ lease, ttlMs }] });
     return this.spaces.logRows(operation, space, written, answer);
@@ -115,11 +134,24 @@ export class Leases {
    */
   renew(request: number, operation: Operation, space: Space, leases: readonly LeaseId[]): void {
     const { rows } = this.spaces;
-    const known = leases.flatMap((lease) => this.renewed(space, lease) ?? []);
+    const table = this.tableOf(space);
+    const states = leases.flatMap((lease) => this.renewed(space, lease) ?? []);
+    const renewed = states.filter(({ ttlMs }) => ttlMs > 0).map(({ lease }) => lease);
+    this.clearCheckpoints(table, renewed);
+    if (this.log.mayAct && renewed.some((lease) => this.isClearing(table, lease))) {
+      this.log.awaits(table.clearedAt, request, operation, 'again');
+      return;
+    }
+    const known = states.filter(({ lease, ttlMs }) => {
+      return ttlMs === 0 || (table.unlogged.has(lease) && !this.isClearing(table, lease));
+    });
     const [first] = leases;
     if (known.length > 0 || first === undefined) {
       const { revision } = rows.stateOf(space, true);
       this.spaces.answer(request, space, answerAt(revision, { leases: known }));
+    } else if (renewed.length > 0) {
+      const why = `lease ${first} cannot be renewed while the namespace takes no writes`;
+      this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, space.prefix);
     } else if (rows.committed(space, leaseRow(first)) === null) {
       this.log.awaits(rows.pendingAt(space, leaseRow(first)), request, operation, 'again');
     } else this.awaitEnd(request, operation, space, first);
@@ -144,6 +176,69 @@ export class Leases {
     return { lease, ttlMs };
   }
 
+  /** Removes the checkpoints of renewed leases, if the log takes entries, and delays the next. */
+  private clearCheckpoints(table: Table, leases: readonly LeaseId[]): void {
+    const { space, timers, unlogged } = table;
+    const cleared = new Map<LeaseId, LeaseRow>();
+    for (const lease of leases) {
+      const row = unlogged.has(lease) ? null : this.spaces.rows.leaseOf(space, lease);
+      if (row !== null && row.endMs > 0) {
+        if (!this.log.mayAct) continue;
+        cleared.set(lease, { ...row, endMs: 0 });
+      }
+      unlogged.start(lease, Math.min(CHECKPOINT_MS, timers.get(lease)!.ttlMs / 2), this.host.now);
+    }
+    if (cleared.size > 0) table.clearedAt = this.logLeases(space, Array.from(cleared));
+  }
+
+  /** True if the entry that clears the checkpoint of the lease may be uncommitted. */
+  private isClearing({ space, clearedAt }: Table, lease: LeaseId): boolean {
+    const { commitPoint } = this.log;
+    return clearedAt > commitPoint && this.spaces.rows.pendingAt(space, leaseRow(lease)) > 0;
+  }
+
+  /** Logs the ends of leases that were not renewed lately. */
+  private setCheckpoints(table: Table): void {
+    const { space, timers, unlogged } = table;
+    const { now } = this.host;
+    // The intent of a distributed commit may have these rows, too.
+    if (this.log.isLocked(space.prefix)) return;
+    const changed: [LeaseId, LeaseRow][] = [];
+    for (let left = CHECKPOINTS_AT_ONCE; left > 0; left -= 1) {
+      const lease = unlogged.due(now);
+      // A renewal that waits for its entry must find the lease without a checkpoint.
+      if (lease === null || this.isClearing(table, lease)) break;
+      const row = this.spaces.rows.leaseOf(space, lease);
+      unlogged.delete(lease);
+      const leftMs = (timers.get(lease)?.endMs ?? 0) - now;
+      if (row === null || leftMs <= 0) continue;
+      changed.push([lease, { ...row, endMs: this.checkpointIn(leftMs) }]);
+    }
+    this.logLeases(space, changed);
+  }
+
+  /** Returns the sequence of the last entry, or 0 without leases. */
+  private logLeases(space: Space, leases: readonly (readonly [LeaseId, LeaseRow])[]): Sequence {
+    const answer = answerAt(this.spaces.rows.stateOf(space, false).revision);
+    const written = leases.map(([lease, row]) => ({ key: leaseRow(lease), value: packLease(row) }));
+    let last = 0;
+    for (let at = 0; at < written.length; at += CHECKPOINTS_AT_ONCE) {
+      const part = written.slice(at, at + CHECKPOINTS_AT_ONCE);
+      last = this.spaces.logRows(null, space, part, answer).sequence;
+    }
+    return last;
+  }
+
+  /** Returns the clock of the log after `ms`, rounded up. The clock itself is rounded, too. */
+  private checkpointIn(ms: number): number {
+    return this.log.clockMs + Math.ceil(ms) + 1;
+  }
+
+  /** Returns the time that a stored lease has left. Joining logs may set their clock back. */
+  private leftOf({ ttlMs, endMs }: LeaseRow): number {
+    return endMs === 0 ? ttlMs : Math.min(ttlMs, endMs - this.log.clockMs);
+  }
+
   /** Answers with the state of a lease, without renewing it. Waits while it is being ended. */
   timeToLive(request: number, operation: Operation, space: Space, lease: LeaseId): void {
     if (this.isEnding(space, lease)) {
@@ -160,8 +255,9 @@ export class Leases {
     const row = this.spaces.rows.committed(space, leaseRow(lease));
     if (row === null || !this.isThere(space, lease)) return null;
     const { now } = this.host;
-    const { ttlMs, keys } = unpackLease(row);
-    const { endMs = now + ttlMs } = this.tableOf(space).timers.get(lease) ?? {};
+    const stored = unpackLease(row);
+    const { ttlMs, keys } = stored;
+    const { endMs = now + this.leftOf(stored) } = this.tableOf(space).timers.get(lease) ?? {};
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
@@ -219,7 +315,12 @@ export class Leases {
   }
 
   tick(spaces: readonly Space[]): void {
-    for (const space of spaces) this.endNext(space, this.tableOf(space));
+    for (const space of spaces) {
+      const table = this.tableOf(space);
+      this.endNext(space, table);
+      this.setCheckpoints(table);
+      if (table.timers.any) this.log.keepTime();
+    }
   }
 
   /** Call when no other operation has reserved the namespace any more. */
@@ -236,7 +337,7 @@ export class Leases {
     if (table !== undefined && table.ending !== null) this.endNext(table.space, table);
   }
 
-  /** Stops the timers of a namespace. Its next use begins each time to live anew. */
+  /** Stops the timers of a namespace. Its next use loads them from the store. */
   suspend({ prefix }: Space): void {
     this.tables.delete(prefix);
   }
@@ -260,8 +361,8 @@ export class Leases {
     this.host.parking.add(request, operation, id, code, why, space.prefix);
   }
 
-  private start(space: Space, lease: LeaseId, ttlMs: number): void {
-    this.tableOf(space).timers.start(lease, ttlMs, this.host.now);
+  private start(space: Space, lease: LeaseId, ttlMs: number, leftMs = ttlMs): void {
+    this.tableOf(space).timers.start(lease, ttlMs, this.host.now - (ttlMs - leftMs));
   }
 
   private tableOf(space: Space): Table {
@@ -270,6 +371,8 @@ export class Leases {
     const table: Table = {
       space,
       timers: new LeaseTimers(this.host.now),
+      unlogged: new LeaseTimers(this.host.now),
+      clearedAt: 0,
       ending: null,
     };
     this.tables.set(space.prefix, table);
@@ -282,14 +385,15 @@ export class Leases {
     this.reader.page(space, after, (rows, hasMore) => {
       // The role has ended.
       if (this.tables.get(space.prefix) !== table) return;
-      for (const { name, bytes } of rows ?? []) {
+      for (const { name } of rows ?? []) {
         if (!name.startsWith(Row.lease)) return;
         const lease = leaseIn(name);
         // It may have ended since the page was read.
-        const isThere = this.spaces.rows.newest(space, name) !== null;
-        if (isThere && !table.timers.has(lease)) {
-          this.start(space, lease, unpackLease(bytes).ttlMs);
-        }
+        const row = this.spaces.rows.leaseOf(space, lease);
+        if (row === null || table.timers.has(lease)) continue;
+        this.start(space, lease, row.ttlMs, this.leftOf(row));
+        // At once, so that primaries that fail in quick succession do not prolong the lease.
+        if (row.endMs === 0) table.unlogged.start(lease, 0, this.host.now);
       }
       // Damaged rows are mended from another replica, which then leads.
       const last = rows?.at(-1);
@@ -366,6 +470,7 @@ export class Leases {
     if (deleted.length > 0) this.spaces.write(null, space, deleted, {}, end);
     else this.spaces.logRows(null, space, end, answerAt(modified - 1));
     timers.delete(lease);
+    this.tableOf(space).unlogged.delete(lease);
   }
 
   /** Reads the `count` keys that a lease holds. `done` gets null if they are damaged. */

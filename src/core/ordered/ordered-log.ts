@@ -22,6 +22,8 @@ export interface OrderedLog {
   readonly holdsLease: boolean;
   /** True while entries may be logged that no client asked for. */
   readonly mayAct: boolean;
+  /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
+  keepTime(): void;
   /** True while a distributed commit may change the namespace. */
   isLocked(prefix: Key): boolean;
   /** Returns false if the write was answered, refused, or waits. */

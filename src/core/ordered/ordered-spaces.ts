@@ -133,11 +133,13 @@ export class OrderedSpaces implements SpaceWriter {
       case 'transact':
         this.transactions.submit(request, operation, space, ordered);
         break;
-      case 'changes':
-        if (this.reads.isReadable(request, operation, space, ordered.after)) {
-          this.feed.watch(request, operation, space, ordered);
+      case 'changes': {
+        const after = this.feed.startOf(space, ordered);
+        if (this.reads.isReadable(request, operation, space, after)) {
+          this.feed.watch(request, operation, space, ordered, after);
         }
         break;
+      }
       case 'grant':
         if (!this.log.admitWrite(request, operation)) return;
         this.leases.grant(request, operation, space, ordered.lease, ordered.ttlMs);

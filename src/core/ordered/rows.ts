@@ -80,6 +80,8 @@ export const NO_STATE: SpaceState = {
 
 export interface LeaseRow {
   readonly ttlMs: number;
+  /** Checkpoint: the end by the clock of the log. 0 while renewals are not logged. */
+  readonly endMs: number;
   /** Upper bound of the bytes of the entry that deletes its keys. */
   readonly heldBytes: number;
   /** Number of its keys. */
@@ -89,7 +91,7 @@ export interface LeaseRow {
 }
 
 /** Stands for a lease that only restored keys name. Its row is removed with its last key. */
-export const ENDED_LEASE: LeaseRow = { ttlMs: 0, heldBytes: 0, keys: 0, key: '' };
+export const ENDED_LEASE: LeaseRow = { ttlMs: 0, endMs: 0, heldBytes: 0, keys: 0, key: '' };
 
 /** Name of the row of a key. A first zero byte becomes 00 01. */
 export function newestRow(key: Key): string {
@@ -180,14 +182,15 @@ export function heldKeyIn(row: string): Key {
   return row.slice(KIND_BYTES + NUMBER_BYTES);
 }
 
-export function packLease({ ttlMs, heldBytes, keys, key }: LeaseRow): Uint8Array {
-  return packer.stamp().number(ttlMs).number(heldBytes).number(keys).text(key).take();
+export function packLease({ ttlMs, endMs, heldBytes, keys, key }: LeaseRow): Uint8Array {
+  return packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys).text(key).take();
 }
 
 export function unpackLease(bytes: Uint8Array): LeaseRow {
   const from = new Unpacker(bytes);
-  const [ttlMs, heldBytes, keys] = [from.number(), from.number(), from.number()];
-  return { ttlMs, heldBytes, keys, key: from.text() };
+  const [ttlMs, endMs] = [from.number(), from.number()];
+  const [heldBytes, keys] = [from.number(), from.number()];
+  return { ttlMs, endMs, heldBytes, keys, key: from.text() };
 }
 
 export function packState(state: SpaceState): Uint8Array {

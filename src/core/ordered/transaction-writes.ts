@@ -139,7 +139,7 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
     if (row === null) return;
     const sign = isHeld ? 1 : -1;
     held.set(lease, {
-      ttlMs: row.ttlMs,
+      ...row,
       heldBytes: row.heldBytes + sign * bytesToDelete(key),
       keys: row.keys + sign,
       key: isHeld && row.keys === 0 ? key : '',

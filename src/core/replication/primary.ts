@@ -31,6 +31,8 @@ const MESSAGE_BYTES = 1024 * 1024;
 const RESEND_CAP_MS = 2000;
 /** More versions than a replica set assigns while another copy of its bucket lags behind. */
 const VERSIONS_SKIPPED = 2 ** 32;
+/** If all replicas stop at the same time, the clock of the log loses at most this, ms. */
+const TIME_EVERY_MS = 5000;
 /** A gap reported within this time after a rewind belongs to a message sent before it. */
 const GAP_PAUSE_MS = 20;
 
@@ -211,6 +213,11 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Logs an entry that only carries the clock. */
   logTime(version = this.state.version): void {
     if (!this.state.ended) this.serving.note(EntryKind.Begin, version);
+  }
+
+  /** Logs the clock, unless a recent entry has it. Call while values or leases wait to end. */
+  keepTime(): void {
+    if (this.clockMs - this.state.clockMs >= TIME_EVERY_MS) this.logTime();
   }
 
   /** Appends an entry. It is logged, here and on the followers, at the end of the batch. */

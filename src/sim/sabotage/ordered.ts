@@ -237,6 +237,16 @@ export const ORDERED: readonly Sabotage[] = [
       ),
   },
   {
+    name: 'checkpoint-kept',
+    breaks: 'L1: a renewal leaves the checkpoint in the log, and the next primary ends the lease',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(Leases.prototype, 'logLeases', (original, _, [space, leases]) => {
+        const set = (leases as [number, { endMs: number }][]).filter(([, row]) => row.endMs > 0);
+        return original(space, set);
+      }),
+  },
+  {
     name: 'lease-restarted',
     breaks: 'L1: a lease that had ended lives again at a new primary',
     ordered: CLIENTS,

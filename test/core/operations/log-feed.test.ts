@@ -7,7 +7,7 @@ import type { Follow } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { keyIn, Mode, plainKey } from '../../../src/core/view/namespace.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
-import type { View } from '../../../src/core/view/view.js';
+import { MemberState, type View } from '../../../src/core/view/view.js';
 import { type Cluster, threeServers } from '../cluster.js';
 import { resolving, two, write } from '../transactions/two-logs.js';
 
@@ -159,6 +159,28 @@ describe('a history that is gone', () => {
     expect(cluster.run(2, follow(0, position))?.code).toBe(Code.Compacted);
     cluster.node(3).forgets = false;
     expect(keysIn(cluster.run(2, follow(0, position)))).toEqual(['a']);
+  });
+
+  test('is refused only when a server that is down had time to return with it', () => {
+    const cluster = threeServers();
+    const position = present(cluster, 1, 0);
+    cluster.run(1, cluster.set('a', '1'));
+    for (const one of [1, 2]) cluster.node(one).forgets = true;
+    change(cluster, { replicas: [2, 1], target: [2, 1] });
+    const { view } = cluster.node(1).machine;
+    const members = new Map(view.members);
+    members.set(3, { ...members.get(3)!, state: MemberState.Down });
+    cluster.adopt({ ...view, epoch: view.epoch + 1, members });
+    expect(cluster.run(2, follow(0, position))?.code).toBe(Code.Unavailable);
+    cluster.pass(31_000);
+    expect(cluster.run(2, follow(0, position))?.code).toBe(Code.Compacted);
+  });
+
+  test('is not reported by a primary whose view is older than the position', () => {
+    const cluster = threeServers();
+    const { after, epoch } = present(cluster, 1, 0);
+    const later = { after: after + 9, epoch: epoch + 1 };
+    expect(cluster.run(1, follow(0, later))?.code).toBe(Code.Unavailable);
   });
 
   test('is refused after a loss that an operator accepted', () => {

@@ -117,3 +117,20 @@ test('reads that follow each other decode a former transaction once, until they 
   decoded.mockRestore();
   expect(counts).toEqual([1, 0, 0, 1]);
 });
+
+test('a watcher is refused only if the removed transactions may have changed its keys', () => {
+  const cluster = ordered();
+  const watch = (start: string): Code | undefined => {
+    const range = { start, end: `${start}\0` };
+    const request = { type: 'changes', range, after: 1, waitMs: 20, previous: false } as const;
+    const waiting = cluster.submit(1, asked(request));
+    cluster.pass(200);
+    return cluster.results.get(waiting)?.code;
+  };
+  cluster.run(1, asked(transaction([put('busy', '1')])));
+  expect(['quiet', 'busy'].map(watch)).toEqual([Code.Ok, Code.Ok]);
+  for (const value of ['2', '3']) cluster.run(1, asked(transaction([put('busy', value)])));
+  cluster.run(1, asked({ type: 'compact', revision: 3 }));
+  const codes = ['quiet', 'busy', 'unknown'].map(watch);
+  expect(codes).toEqual([Code.Ok, Code.Compacted, Code.Compacted]);
+});

@@ -29,6 +29,7 @@ test('the keys of a lease disappear in one step, not before its time is over', (
 test('one request renews many leases, and does not wait for one that is being ended', () => {
   const cluster = ordered();
   for (const lease of [1, 2]) cluster.run(1, asked({ type: 'grant', lease, ttlMs: 1000 }));
+  renew(cluster, 1, 2);
   cluster.lost = ({ message }) => message.type === 'prepare';
   cluster.submit(1, asked({ type: 'revoke', lease: 1 }));
   expect(renew(cluster, 1, 2, 3)).toEqual([
@@ -116,4 +117,67 @@ test('a query of the time to live does not renew the lease', () => {
   expect(query()).toEqual([{ lease: LEASE, ttlMs: 1000, remainingMs: 400, keys: 0 }]);
   cluster.pass(600);
   expect(query()).toEqual([{ lease: LEASE, ttlMs: 0 }]);
+});
+
+function remainingMs(cluster: Cluster, at: number): number {
+  const answer = answerOf(cluster, at, asked({ type: 'timeToLive', lease: LEASE }));
+  return answer!.ordered!.leases[0]!.remainingMs ?? 0;
+}
+
+/** Makes another server the primary, and waits until it serves. */
+function handOver(cluster: Cluster, to: number): void {
+  const { view } = cluster.node(to).machine;
+  const epoch = view.epoch + 1;
+  const replicas = [to, ...[1, 2, 3].filter((one) => one !== to)];
+  const row = { ...view.rows[0]!, epoch, replicas, target: replicas };
+  cluster.adopt({ ...view, epoch, rows: [row], logs: new Map([[row.log, row]]) });
+  cluster.pass(1500);
+}
+
+test.each([0, 1])('the next primary continues a lease that was renewed %d times', (renewals) => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
+  if (renewals > 0) renew(cluster, LEASE);
+  cluster.run(1, asked(transaction([put('a', '1', LEASE)])));
+  cluster.pass(20_000);
+  handOver(cluster, 2);
+  expect(remainingMs(cluster, 2) / 1000).toBeCloseTo(38.5, 0);
+});
+
+test('a restart of all servers costs a lease at most 5 s of its count', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
+  cluster.pass(22_000);
+  for (const one of [1, 2, 3]) cluster.restart(one, 2);
+  cluster.register();
+  handOver(cluster, 1);
+  expect(remainingMs(cluster, 1)).toBeGreaterThan(36_000);
+  expect(remainingMs(cluster, 1)).toBeLessThan(43_000);
+});
+
+test('primaries that change in quick succession do not keep a lease alive', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 10_000 }));
+  renew(cluster, LEASE);
+  for (const to of [2, 3, 1, 2, 3, 1, 2, 3, 1]) handOver(cluster, to);
+  expect(remainingMs(cluster, 1)).toBe(0);
+});
+
+test('a renewal waits until its checkpoint is cleared, and the next ones log nothing', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
+  cluster.pass(20_000);
+  cluster.lost = ({ message }) => message.type === 'prepare';
+  const renewals = [1, 2].map(() => cluster.submit(1, asked({ type: 'renew', leases: [LEASE] })));
+  const codes = (): unknown[] => renewals.map((one) => cluster.results.get(one)?.code);
+  cluster.pass(200);
+  expect(codes()).toEqual([undefined, undefined]);
+  cluster.lost = () => false;
+  cluster.pass(2000);
+  expect(codes()).toEqual([Code.Ok, Code.Ok]);
+  const logged = cluster.node(1).log.length;
+  expect(renew(cluster, LEASE)).toEqual([{ lease: LEASE, ttlMs: 60_000 }]);
+  expect(cluster.node(1).log).toHaveLength(logged);
+  handOver(cluster, 2);
+  expect(remainingMs(cluster, 2)).toBeGreaterThan(58_000);
 });

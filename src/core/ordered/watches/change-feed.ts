@@ -18,6 +18,8 @@ import type { Place, Space } from '../rows.js';
 import type { SpaceWriter } from '../space-writer.js';
 import { changeIn, countedBytes, type Watcher, Watchers } from './watchers.js';
 
+type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
+
 /** Memory for replaced versions, and that of one beside keys and values, in bytes. */
 const REPLACED_BYTES = 8 * 1024 * 1024;
 const VERSION_BYTES = 600;
@@ -82,12 +84,23 @@ export class ChangeFeed {
     for (const { request, operation } of all) this.host.route(request, operation);
   }
 
+  /**
+   * Returns the revision after which a watcher needs the history. That is later than its position
+   * if the removed transactions are known not to have changed its keys.
+   */
+  startOf(space: Space, { range, after }: ChangesRequest): Revision {
+    const { compacted } = this.spaces.rows.stateOf(space, true);
+    const noted = after < compacted ? this.watchers.noted({ space, range, after }) : null;
+    return noted !== null && (noted[0] ?? Infinity) > compacted ? compacted : after;
+  }
+
   /** Answers with the next changes after a revision, or waits for them. */
   watch(
     request: number,
     operation: Operation,
     space: Space,
-    { range, after, waitMs, previous }: Extract<OrderedRequest, { type: 'changes' }>,
+    { range, waitMs, previous }: ChangesRequest,
+    after: Revision,
   ): void {
     const { revision } = this.spaces.rows.stateOf(space, true);
     const untilMs = this.host.now + waitMs;

@@ -161,7 +161,11 @@ export class Watchers {
    * Returns the numbers of the transactions after the watcher's position that changed its keys.
    * Null: they were not noted, and must be searched.
    */
-  noted({ space, range, after }: Watcher): readonly Revision[] | null {
+  noted({
+    space,
+    range,
+    after,
+  }: Pick<Watcher, 'space' | 'range' | 'after'>): readonly Revision[] | null {
     const watched = this.spaces.get(space.prefix)?.byName.get(nameOf(range));
     if (watched === undefined || after < watched.since) return null;
     const { changed } = watched;
