@@ -6,7 +6,6 @@ import type { View } from '../core/view/view.js';
 import type { PeerSink } from '../transport/streams/peer-link.js';
 import type { Answers, OperationSink } from '../transport/streams/operation-sink.js';
 import type { WireError } from '../wire/binary.js';
-import { ClientIds, MOST_CLIENT_IDS } from './client-ids.js';
 import type { Driver } from './driver.js';
 
 /**
@@ -16,7 +15,6 @@ import type { Driver } from './driver.js';
 export class Inbound implements OperationSink, PeerSink {
   private driver: Driver | null = null;
   readonly streams = new Map<Ordinal, () => void>();
-  private readonly clientIds = new ClientIds();
 
   constructor(
     private readonly identity: () => { readonly clusterId: string; readonly ordinal: Ordinal },
@@ -50,23 +48,13 @@ export class Inbound implements OperationSink, PeerSink {
   }
 
   submit(operations: readonly Operation[], ids: readonly number[], answers: Answers): void {
-    const isCrowded = this.hasTooManyClients(operations);
-    if (this.driver !== null && !isCrowded) {
+    if (this.driver !== null) {
       this.driver.submit(operations, ids, answers);
       return;
     }
-    const refusal = isCrowded
-      ? refused(Code.Overloaded, `a user may write as ${MOST_CLIENT_IDS} clients in ten minutes`)
-      : refused(Code.Unavailable, 'this server is starting: it waits for its view leader');
+    const why = 'this server is starting: it waits for its view leader';
+    const refusal = refused(Code.Unavailable, why);
     for (const id of ids) answers.answer(id, refusal);
-  }
-
-  /** All operations are of one client. */
-  private hasTooManyClients(operations: readonly Operation[]): boolean {
-    const [first] = operations;
-    if (first === undefined || first.identity === '' || first.hops > 0) return false;
-    if (!operations.some(({ clientSequence }) => clientSequence > 0)) return false;
-    return !this.clientIds.admits(first.identity, first.client, performance.now());
   }
 
   /** Messages that arrive before the driver runs are dropped; the protocol resends them. */

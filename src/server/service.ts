@@ -68,7 +68,7 @@ export function keyValueService(inbound: Inbound, log: AuditLog | null): KeyValu
   };
   const number = (request: Numbered, { identity }: Caller): ReturnType<Gateway['number']> => {
     const { client, clientSequence } = request;
-    if (client.length === 0) return gateway.number();
+    if (client.length === 0) return gateway.number(identity);
     if (client.length !== 16 || clientSequence === 0) {
       throw new WireError('a client id has 16 bytes and goes with a request number from 1 on');
     }

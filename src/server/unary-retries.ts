@@ -4,6 +4,7 @@ import type { ClientId } from '../core/common/ids.js';
 import { afterDoubt, type Operation, readdressed, type Result } from '../core/common/operation.js';
 import { CODES } from '../core/common/codes.js';
 import type { OperationSink } from '../transport/streams/operation-sink.js';
+import { clientIdOf } from '../wire/client-id.js';
 import { monotonicMs } from './driver.js';
 
 const RETRY_MS = 50;
@@ -19,19 +20,22 @@ export class Gateway {
 
   constructor(private readonly sink: OperationSink) {}
 
-  /** Returns client id, number and resolved mark for a write without them. */
-  number(): { client: ClientId; clientSequence: number; resolvedBelow: number } {
+  /** Returns client id, number and resolved mark for a user's write without them. */
+  number(user: string): { client: ClientId; clientSequence: number; resolvedBelow: number } {
     const clientSequence = ++this.last;
     this.open.add(clientSequence);
     // Insertion order is number order, so the first open number is the lowest.
     const resolvedBelow = this.open.values().next().value ?? clientSequence;
-    return { client: this.id, clientSequence, resolvedBelow };
+    return { client: clientIdOf(user, this.id), clientSequence, resolvedBelow };
   }
 
   submit(operation: Operation, answer: (result: Result) => void): void {
     const deadlineMs = monotonicMs() + operation.timeoutMs;
     this.attempt(operation, deadlineMs, false, (result) => {
-      if (operation.client === this.id) this.open.delete(operation.clientSequence);
+      const { client, clientSequence, identity } = operation;
+      if (clientSequence > 0 && client === clientIdOf(identity, this.id)) {
+        this.open.delete(clientSequence);
+      }
       answer(result);
     });
   }

@@ -32,6 +32,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         heard: [...message.heard],
         full: message.isFull,
         busy: message.isBusy,
+        usages: message.usages.map((one) => ({ ...one })),
       },
     },
   };
@@ -62,5 +63,6 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     value.heard,
     value.full,
     value.busy,
+    value.usages,
   );
 }

@@ -4,6 +4,7 @@ import { MAX_EPOCH, MAX_INCARNATION, MAX_ORDINAL } from '../core/common/ids.js';
 import { KEPT_TTL } from '../core/common/operation.js';
 import { MOST_NAMESPACES } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
+import { MOST_USAGES } from '../core/common/shares.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import type { ENUMS, FIELDS, REQUESTS } from './gen/fields.js';
 import {
@@ -298,7 +299,9 @@ const LEADER = {
     unverified: LOGS,
     copies: EACH_BUCKET,
     heard: SERVERS,
+    usages: many(MOST_USAGES),
   },
+  Usage: { resource: size(0, 255), user: size(0, 255), percent: whole(0, 100) },
   EndedLog: { log: LOG, epoch: EPOCH },
   HeldCopy: { log: LOG, ballot: NUMBER, last: NUMBER, commitPoint: NUMBER, records: SUM },
   BucketCount: { bucket: BUCKET, records: SUM, bytes: SUM },

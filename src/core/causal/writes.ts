@@ -17,14 +17,13 @@ import type { BucketId, ClientId } from '../common/ids.js';
 import { namespaceOf } from '../view/namespace.js';
 import { NO_RECORDS, type Operation, OperationKind, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
+import { Shares } from '../common/shares.js';
 import { including } from '../common/version-vector.js';
-
-/** Limit of the writes that are not durable yet, in memory and in a checkpoint (U3). */
-const UNSAFE_BYTES = 16 * 1024 * 1024;
 
 /** A request that is answered when the write with that number is durable. */
 interface Pending {
   readonly number: number;
+  readonly user: string;
   readonly bytes: number;
   readonly request: number;
   readonly bucket: BucketId;
@@ -48,7 +47,8 @@ export class CausalWrites {
   /** Last durable write. Writes up to it are visible to others. */
   durable: number;
   private readonly pending: Pending[] = [];
-  private pendingBytes = 0;
+  /** Bytes of the writes that are not durable yet, in memory and in a checkpoint. */
+  private readonly unsafe: Shares;
 
   constructor(
     private readonly host: ServerContext,
@@ -58,6 +58,7 @@ export class CausalWrites {
     private readonly ports: Ports,
   ) {
     this.durable = number;
+    this.unsafe = Shares.of('causalWrites', host.settings.bounds);
   }
 
   take(request: number, operation: Operation, bucket: CausalBucket): void {
@@ -103,7 +104,7 @@ export class CausalWrites {
     this.durable = number;
     while (this.pending.length > 0 && this.pending[0]!.number <= number) {
       const write = this.pending.shift()!;
-      this.pendingBytes -= write.bytes;
+      this.unsafe.add(write.user, -write.bytes);
       this.ports.onWritten(write.bucket, number);
       this.answer(write);
     }
@@ -130,8 +131,9 @@ export class CausalWrites {
     latest: CausalRecord | null,
   ): void {
     const { self, view, outbox } = this.host;
-    if (this.pendingBytes > UNSAFE_BYTES) {
-      const why = 'the disk is behind: too many causal writes wait for it';
+    const { identity: user } = operation;
+    if (!this.unsafe.hasRoom(user)) {
+      const why = `the disk is behind: ${this.unsafe.refusal(user)}`;
       this.host.refuse(request, bucket.id, Code.Overloaded, why);
       return;
     }
@@ -163,9 +165,10 @@ export class CausalWrites {
     this.ports.change(bucket, { records: [record], known: new Map([[self, number]]) }, true);
     outbox.sendAfter(self, { type: 'causalDurable', number });
     const bytes = bytesOf(record);
-    this.pendingBytes += bytes;
+    this.unsafe.add(user, bytes);
     this.pending.push({
       number,
+      user,
       bytes,
       request,
       bucket: bucket.id,
@@ -189,7 +192,7 @@ export class CausalWrites {
     const { number } = latest;
     const found = { found: false, value: null, version };
     const now = this.clock.contextWith(context, latest);
-    const write = { number, bytes: 0, request, bucket, found, context: now };
+    const write = { number, user: '', bytes: 0, request, bucket, found, context: now };
     if (this.isOpen(latest)) this.pending.push(write);
     else this.answer(write);
   }

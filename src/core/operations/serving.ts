@@ -1,7 +1,7 @@
 import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
 import { type Current, met, UNKNOWN, type Unmet } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
-import { DEDUP_REFUSALS } from '../protocol/request-results.js';
+import { RESOLVED } from '../protocol/request-results.js';
 import { Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
 import { bare } from '../protocol/stored-value.js';
@@ -31,6 +31,8 @@ import { ENDS, recalled, resultFrom, TOO_FEW, writtenBy } from './answers.js';
 import { Reads } from './reads.js';
 import { Adds } from './adds.js';
 import { Commits } from './commits.js';
+import { NewClients } from './new-clients.js';
+import type { Usage } from '../common/shares.js';
 import { ReplacedValues } from './replaced-values.js';
 import { Scans } from './scans.js';
 
@@ -49,6 +51,7 @@ export class Serving {
   readonly coordinator: Coordinator;
   readonly expiry: Expiry;
   readonly replaced: ReplacedValues;
+  readonly newClients: NewClients;
   private readonly scans: Scans;
   private readonly reads: Reads;
   private readonly adds: Adds;
@@ -68,6 +71,7 @@ export class Serving {
     private readonly primary: Primary,
     private readonly host: ReplicationContext,
   ) {
+    this.newClients = new NewClients(primary.state.dedup, () => this.note(EntryKind.Begin));
     this.participant = new Participant(primary, this, host);
     this.coordinator = new Coordinator(primary, this, host);
     this.expiry = new Expiry(primary, host);
@@ -134,6 +138,7 @@ export class Serving {
   onCommitted(entry: Entry): void {
     const { kind, sequence } = entry;
     if (entry.client !== '') this.pending.remove(entry);
+    this.newClients.onCommitted(entry.client);
     // These may delete a key. A count that is too high only costs a getr another round.
     const { Delete, Resolve, Commit } = EntryKind;
     if (kind === Delete || kind === Resolve || kind === Commit) this.deletes += 1;
@@ -198,6 +203,11 @@ export class Serving {
     if (this.primary.isEnding) this.endLog();
   }
 
+  /** Returns the shares of this log that are nearly used up. Some have tags for their users. */
+  nearlyFull(): Usage[] {
+    return this.primary.state.dedup.owners.nearlyFull();
+  }
+
   /** True while a transaction is under way that involves other logs. */
   get inDoubt(): boolean {
     return this.primary.state.inDoubt || !this.participant.quiet || !this.coordinator.quiet;
@@ -246,6 +256,7 @@ export class Serving {
       transaction,
       this.replaced.forEntry(kind, key, transaction),
     );
+    if (client !== '') this.newClients.onLogged(client);
     this.primary.append(entry);
     return entry;
   }
@@ -436,7 +447,7 @@ export class Serving {
     const { dedup } = primary.state;
     const verdict = dedup.lookup(operation.client, operation.clientSequence);
     if (verdict === 'resolved') {
-      host.refuse(request, id, Code.AlreadyResolved, DEDUP_REFUSALS.resolved);
+      host.refuse(request, id, Code.AlreadyResolved, RESOLVED);
       return false;
     }
     if (verdict !== 'new') {
@@ -448,10 +459,9 @@ export class Serving {
     }
     const sequence = this.pending.find(operation.client, operation.clientSequence);
     if (sequence === undefined) {
-      if (!dedup.isCrowded || dedup.admits(operation.client, primary.clockMs)) {
-        return this.hasRoom(request, operation);
-      }
-      host.refuse(request, id, Code.Overloaded, DEDUP_REFUSALS.crowded);
+      const why = this.newClients.objection(operation.client, host.now);
+      if (why === '') return this.hasRoom(request, operation);
+      host.refuse(request, id, Code.Overloaded, why);
       return false;
     }
     this.waits.add(sequence, request, operation, 'written');

@@ -20,8 +20,9 @@ export const EntryKind = {
   /** Last entry of a log that buckets share. Each bucket continues with its own log. */
   End: 9,
   /**
-   * Changes nothing. A new primary logs it first, so that the ballot of the last entry shows which
-   * of two logs is more complete (Raft, §5.4). Later ones record the time (`LogClock`).
+   * Changes no record. A new primary logs it first, so that the ballot of the last entry shows which
+   * of two logs is more complete (Raft, §5.4). Later ones record the time (`LogClock`), by
+   * which results of silent clients are dropped.
    */
   Begin: 10,
   /** The primary may propose learners to the view leader from here on, in this bucket epoch. */

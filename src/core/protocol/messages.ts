@@ -14,6 +14,7 @@ import type {
 } from '../common/ids.js';
 import type { ConditionalWrite, StoredRecord } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
+import type { Usage } from '../common/shares.js';
 import type { View, ViewDelta } from '../view/view.js';
 
 /** Server to server: entries of one log, in order, after (`previousSequence`, its ballot). */
@@ -433,6 +434,8 @@ export class Heartbeat {
     readonly isFull: boolean,
     /** It has no processor time left. */
     readonly isBusy = false,
+    /** Shares of its resources that users have nearly used up. */
+    readonly usages: readonly Usage[] = [],
   ) {}
 
   /**

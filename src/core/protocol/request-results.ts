@@ -1,11 +1,12 @@
 import type { BucketId, ClientId } from '../common/ids.js';
 import type { DedupResult, DedupRow } from './messages.js';
 import { OrderedByNumber } from '../common/ordered-by-number.js';
+import { ownerOf, Shares } from '../common/shares.js';
 
 /** Time for which a silent client's results are kept, in ms of the log's clock. */
 export const DEDUP_AGE_MS = 600_000;
 /** Silent clients are looked for each time that the log's clock has passed this many ms. */
-const SWEEP_MS = 10_000;
+export const SWEEP_MS = 10_000;
 /**
  * The time between two entries makes results older by at most this, in ms, because clients cannot
  * retry while there is no primary.
@@ -23,23 +24,27 @@ export const DEDUP_LIMITS = {
   perClient: 65_536,
   /** Results kept for all clients; each takes about 40 bytes in a checkpoint and 80 in memory. */
   results: 2 ** 19,
-  /** Clients that may have written within `DEDUP_AGE_MS`; writes of others are refused. */
-  clients: 2 ** 18,
 } as const;
 
-/** Details of the refusals that follow from the table. */
-export const DEDUP_REFUSALS = {
-  resolved:
-    'the result of this request is not kept any more: its client has resolved it, or numbered ' +
-    `${DEDUP_LIMITS.unresolved} later writes; an earlier attempt may have taken effect`,
-  crowded: `${DEDUP_LIMITS.clients} other clients wrote here in ${DEDUP_AGE_MS / 60_000} minutes`,
-} as const;
+/** Detail of the refusal of a request whose result was dropped. */
+export const RESOLVED =
+  'the result of this request is not kept any more: its client has resolved it, or numbered ' +
+  `${DEDUP_LIMITS.unresolved} later writes; an earlier attempt may have taken effect`;
 
 interface ClientRow {
   floor: number;
   atMs: number;
   /** Results of requests from `floor` on. */
   readonly results: OrderedByNumber<DedupResult>;
+}
+
+/** The rows of one user while the table is trimmed. */
+interface UserRows {
+  readonly rows: ClientRow[];
+  /** Results in these rows. */
+  kept: number;
+  /** Most results that one of them has. */
+  most: number;
 }
 
 /**
@@ -57,6 +62,8 @@ export type DedupVerdict = DedupResult | 'resolved' | 'new';
  */
 export class RequestResults {
   private readonly clients = new Map<ClientId, ClientRow>();
+  /** Number of clients by the tag of their user. The primary admits new clients by it. */
+  readonly owners = Shares.of('clientIds');
   /** Results in all rows. */
   private kept = 0;
   /** Latest time of any row. */
@@ -83,6 +90,7 @@ export class RequestResults {
     if (row === undefined) {
       row = { floor: 0, atMs, results: new OrderedByNumber() };
       this.clients.set(client, row);
+      this.owners.add(ownerOf(client), 1);
     }
     const { results } = row;
     const before = results.size;
@@ -99,17 +107,8 @@ export class RequestResults {
     if (atMs > this.latestMs) this.advance(atMs);
   }
 
-  /** True when the table has as many clients as `DEDUP_LIMITS` allows. */
-  get isCrowded(): boolean {
-    return this.clients.size >= DEDUP_LIMITS.clients;
-  }
-
-  /**
-   * True when a crowded table accepts this client: one that it has, or one new client each time
-   * that a sweep for silent clients is due, because only an entry starts the sweep.
-   */
-  admits(client: ClientId, nowMs: number): boolean {
-    return this.clients.has(client) || this.isDue(nowMs);
+  has(client: ClientId): boolean {
+    return this.rowOf(client) !== undefined;
   }
 
   /** Call this when the next entry is later than the one before by `ms`. */
@@ -140,6 +139,7 @@ export class RequestResults {
 
   load(rows: readonly DedupRow[]): void {
     this.clients.clear();
+    this.owners.clear();
     this.last = null;
     this.kept = 0;
     this.latestMs = 0;
@@ -147,6 +147,7 @@ export class RequestResults {
       const row: ClientRow = { floor, atMs, results: new OrderedByNumber() };
       for (const [number, result] of results) row.results.add(number, result);
       this.clients.set(client, row);
+      this.owners.add(ownerOf(client), 1);
       this.kept += row.results.size;
       if (atMs > this.latestMs) this.latestMs = atMs;
     }
@@ -161,27 +162,47 @@ export class RequestResults {
     this.kept += results.size - before;
   }
 
-  /** Halves the results that are kept; clients with few of them keep theirs. */
+  /**
+   * Halves the results that are kept. The user with the most results loses some first (R2), and its
+   * clients with few of them keep theirs.
+   */
   private trimAll(): void {
-    for (let most: number = DEDUP_LIMITS.perClient; this.kept > DEDUP_LIMITS.results / 2;) {
-      most = Math.floor(most / 2);
-      for (const row of this.clients.values()) this.trim(row, most);
+    const users = new Map<string, UserRows>();
+    for (const [client, row] of this.clients) {
+      const owner = ownerOf(client);
+      const user = users.get(owner) ?? { rows: [], kept: 0, most: 0 };
+      users.set(owner, user);
+      user.rows.push(row);
+      user.kept += row.results.size;
+      user.most = Math.max(user.most, row.results.size);
     }
-  }
-
-  private isDue(nowMs: number): boolean {
-    return Math.floor(nowMs / SWEEP_MS) > Math.floor(this.latestMs / SWEEP_MS);
+    while (this.kept > DEDUP_LIMITS.results / 2) {
+      let largest: UserRows | null = null;
+      for (const user of users.values()) {
+        if (user.most > 1 && user.kept > (largest?.kept ?? 0)) largest = user;
+      }
+      if (largest === null) return;
+      const before = this.kept;
+      largest.most = Math.floor(largest.most / 2);
+      for (const row of largest.rows) this.trim(row, largest.most);
+      largest.kept -= before - this.kept;
+    }
   }
 
   /** Sets the time of the table, and removes silent clients if a sweep is due. */
   private advance(nowMs: number): void {
-    const isDue = this.isDue(nowMs);
+    const isDue = Math.floor(nowMs / SWEEP_MS) > Math.floor(this.latestMs / SWEEP_MS);
     this.latestMs = nowMs;
-    if (!isDue) return;
+    if (isDue) this.sweep(nowMs);
+  }
+
+  /** Removes the clients that are silent at the time of an entry. */
+  sweep(nowMs: number): void {
     this.last = null;
     for (const [client, row] of this.clients) {
       if (row.atMs >= nowMs - DEDUP_AGE_MS) continue;
       this.clients.delete(client);
+      this.owners.add(ownerOf(client), -1);
       this.kept -= row.results.size;
     }
   }

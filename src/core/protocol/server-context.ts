@@ -4,6 +4,7 @@ import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Completion, Outbox, StateStore } from './outbox.js';
 import type { Code } from '../common/codes.js';
+import type { Bounds } from '../common/shares.js';
 import type { LogRow, View } from '../view/view.js';
 
 /** Timings of a server machine that are not part of the view. Milliseconds. */
@@ -28,8 +29,7 @@ export interface ServerSettings {
   readonly windowBytes: number;
   /** Memory for the newest versions of an ordered namespace that ranges were read of, in bytes. */
   readonly rangeBytes: number;
-  /** Operations that may wait on one server (U3). */
-  readonly parkedAtOnce: number;
+  readonly bounds: Bounds;
 }
 
 export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
@@ -42,7 +42,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   digestEveryMs: 10_000,
   windowBytes: 4 * 1024 * 1024,
   rangeBytes: 16 * 1024 * 1024,
-  parkedAtOnce: 100_000,
+  bounds: {},
 };
 
 /** Where an operation belongs: to a log, or to a bucket of a causal namespace. */

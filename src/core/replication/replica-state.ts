@@ -306,7 +306,9 @@ export class ReplicaState {
         this.decisions.delete(transactionKey(entry.client, entry.clientSequence));
         break;
       case EntryKind.Digest:
+        break;
       case EntryKind.Begin:
+        this.dedup.sweep(entry.atMs);
         break;
       case EntryKind.End:
       case EntryKind.Propose:

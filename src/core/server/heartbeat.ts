@@ -10,6 +10,8 @@ import {
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
+import { MOST_USAGES, type Usage, withNames } from '../common/shares.js';
+import { ROOT } from '../view/access.js';
 import type { Scrub } from './scrub.js';
 
 /** Changed bucket sizes are reported in the next heartbeat, all sizes at this interval. */
@@ -38,6 +40,8 @@ export class HeartbeatSender {
     private readonly host: ReplicationContext,
     private readonly incarnation: number,
     private readonly scrub: Scrub,
+    /** Returns the nearly full shares that belong to no log. */
+    private readonly usages: () => readonly Usage[],
   ) {}
 
   /** Reports from now on that this server is about to stop. */
@@ -111,8 +115,18 @@ export class HeartbeatSender {
         host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
         host.room.isFull(self),
         host.isBusy,
+        this.nearlyFull(primaries),
       ),
     );
+  }
+
+  /** Returns the fullest shares of this server and its logs (R2). */
+  private nearlyFull(primaries: ReadonlySet<ServedPrimary>): Usage[] {
+    const all = [...this.usages()];
+    for (const { serving } of primaries) all.push(...serving.nearlyFull());
+    if (all.length === 0) return all;
+    const fullest = all.toSorted((left, right) => right.percent - left.percent);
+    return withNames(fullest.slice(0, MOST_USAGES), [ROOT, ...this.host.view.users.keys()]);
   }
 
   /**

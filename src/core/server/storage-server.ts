@@ -37,6 +37,8 @@ import {
 import { ChangeHistory } from '../operations/change-history.js';
 import { SnapshotReads } from '../operations/snapshot-read.js';
 import { AwaitedResults } from './awaited-results.js';
+import { OpenOperations } from './open-operations.js';
+import type { Usage } from '../common/shares.js';
 import { ParkedOperations } from './waiting-operations.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Recovered } from './log-replay.js';
@@ -67,6 +69,8 @@ export class StorageServer implements ReplicationContext {
   readonly room = new DiskRoom();
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
+  /** Set it to report shares of resources outside of this machine, such as those of ports. */
+  outerUsages: () => readonly Usage[] = () => [];
   view: View;
   now: number;
   outbox!: Outbox;
@@ -74,6 +78,7 @@ export class StorageServer implements ReplicationContext {
   private registeredEpoch: Epoch = Infinity;
   private readonly replicas: Replicas;
   readonly parking: ParkedOperations;
+  private readonly open: OpenOperations;
   private readonly reporter: HeartbeatSender;
   private readonly multiReads: SnapshotReads;
   private readonly commits = new TransactionRouter(this, (log) => this.primaryOf(log));
@@ -109,12 +114,16 @@ export class StorageServer implements ReplicationContext {
     this.throttle = new TransferThrottle(settings, now);
     // A server that never had a view cannot have answered a beacon.
     this.lease = new Lease(recovered.view === null ? -Infinity : now);
-    this.parking = new ParkedOperations(this, settings.parkedAtOnce);
+    this.parking = new ParkedOperations(this);
+    this.open = new OpenOperations(settings.bounds);
     this.view = NO_VIEW;
     this.views = new ViewExchange(this, recovered.view ?? this.view);
     this.scrub = new Scrub(this, this.incarnation, (one) => this.primaryOf(logOf(one, this.view)));
     this.replicas = new Replicas(this, this.incarnation, recovered, this.scrub);
-    this.reporter = new HeartbeatSender(this, this.incarnation, this.scrub);
+    this.reporter = new HeartbeatSender(this, this.incarnation, this.scrub, () => [
+      ...this.open.nearlyFull(),
+      ...this.outerUsages(),
+    ]);
     this.multiReads = new SnapshotReads(this);
     this.causal = new CausalServer(this, recovered.causal);
     this.history = new ChangeHistory(this, (log) => this.replicas.get(log)?.state);
@@ -170,7 +179,9 @@ export class StorageServer implements ReplicationContext {
   /** Handles an operation of a client or another server. The outbox gets the answer. */
   submit(request: number, operation: Operation, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
-    this.route(request, operation);
+    const why = this.open.admit(request, operation);
+    if (why === '') this.route(request, operation);
+    else this.refuse(request, NO_LOG, Code.Overloaded, why);
     this.leave();
   }
 
@@ -204,6 +215,7 @@ export class StorageServer implements ReplicationContext {
     for (const { request, at, code, why } of this.parking.expired(now)) {
       this.refuse(request, at, code, why);
     }
+    this.open.tick(now);
     this.multiReads.tick();
     this.guarded(() => this.causal.tick());
     this.scrub.tick(this.replicas.primaries);
@@ -314,7 +326,10 @@ export class StorageServer implements ReplicationContext {
     if (doubted !== undefined) this.doubted.delete(request);
     const told = doubted === undefined ? result : afterDoubt(doubted, result);
     if (request < 0) this.awaited.answer(request, told);
-    else this.outbox.answer(request, told);
+    else {
+      this.open.release(request);
+      this.outbox.answer(request, told);
+    }
   }
 
   /** Handles the answer of the server that an operation was forwarded to. */

@@ -1,7 +1,7 @@
 import type { Place, ServerContext } from '../protocol/server-context.js';
 import type { Key } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
-import { Code } from '../common/codes.js';
+import type { Code } from '../common/codes.js';
 
 /** An operation that waits for a change, and the refusal that it gets if none comes. */
 interface Parked {
@@ -18,7 +18,7 @@ type Groups = Map<string, Parked[]>;
 
 /**
  * Operations that cannot be served now but may be soon: a take-over, a lost lease, a locked key, a
- * view that lags. None of them has taken effect. Bounded (U3).
+ * view that lags. None of them has taken effect. `OpenOperations` bounds them.
  *
  * Operations that wait in one log for the same reason form a group. While the oldest has to wait,
  * so do the others. Only the oldest is retried, because retrying all that wait for one key would
@@ -29,30 +29,20 @@ export class ParkedOperations {
   private readonly byPlace = new Map<Place, Map<Key | undefined, Groups>>();
   /** Deadlines by request. They stay when an operation is submitted again. */
   private readonly deadlines = new Map<number, number>();
-  private count = 0;
 
-  constructor(
-    private readonly host: ServerContext,
-    private readonly most: number,
-  ) {}
+  constructor(private readonly host: ServerContext) {}
 
   /**
    * Keeps an operation until `retry`, or refuses it with `code` at its deadline. `key` is set if it
    * waits for a key.
    */
   add(request: number, operation: Operation, at: Place, code: Code, why: string, key?: Key): void {
-    const { host } = this;
-    if (this.count >= this.most) {
-      host.refuse(request, at, Code.Overloaded, 'too many operations wait on this server');
-      return;
-    }
-    const deadlineMs = this.deadlines.get(request) ?? host.now + operation.timeoutMs;
+    const deadlineMs = this.deadlines.get(request) ?? this.host.now + operation.timeoutMs;
     this.deadlines.set(request, deadlineMs);
     const byKey = entryOf(this.byPlace, at, () => new Map<Key | undefined, Groups>());
     const groups = entryOf(byKey, key, () => new Map());
     const parked = { request, operation, at, deadlineMs, code, why };
     entryOf(groups, `${code} ${why}`, () => []).push(parked);
-    this.count += 1;
   }
 
   /**
@@ -75,14 +65,12 @@ export class ParkedOperations {
   private retryGroup(groups: Groups, name: string): void {
     const group = groups.get(name) ?? [];
     groups.delete(name);
-    this.count -= group.length;
     for (const [at, parked] of group.entries()) {
       this.host.route(parked.request, parked.operation);
       const again = groups.get(name);
       if (again?.at(-1)?.request !== parked.request) continue;
       // The retried operation waits again, so the rest of the group stays.
       const left = at === 0 ? group : group.slice(at);
-      this.count += left.length - 1;
       groups.set(name, again.length === 1 ? left : [...again.slice(0, -1), ...left]);
       return;
     }
@@ -116,7 +104,6 @@ export class ParkedOperations {
       }
       if (byKey.size === 0) this.byPlace.delete(at);
     }
-    this.count -= taken.length;
     return taken;
   }
 

@@ -8,7 +8,7 @@ import {
   type TransactionBody,
 } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { BucketId, Key, Version } from '../common/ids.js';
+import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
 import {
   type Decide,
@@ -22,14 +22,9 @@ import { isNamed, namespaceOf, placedPart } from '../view/namespace.js';
 import { type ConditionalWrite, lockOf, type Operation } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
+import { ownerOf, Shares } from '../common/shares.js';
 import type { ServedLog } from './served-log.js';
 import { hasLowerLot, WaitingVotes } from './waiting-votes.js';
-
-/**
- * No intent is accepted when those of the log exceed this size, because a snapshot carries all of
- * them in one message.
- */
-const MOST_HELD_BYTES = 8 * 1024 * 1024;
 
 /** The writes in this log of a transaction that it also coordinates. The decision applies them. */
 interface Claim {
@@ -64,15 +59,18 @@ export class Participant {
   readonly locks = new KeyLocks();
   private readonly held = new Map<string, Held>();
   private readonly claims = new Map<string, Claim>();
-  /** Bytes of all intents. */
-  private heldBytes = 0;
-  private readonly waiting = new WaitingVotes();
+  /** Bytes of the intents. They have a bound, because a snapshot carries all in one message. */
+  private readonly prepared: Shares;
+  private readonly waiting: WaitingVotes;
 
   constructor(
     private readonly primary: Primary,
     private readonly serving: ServedLog,
     private readonly host: ReplicationContext,
-  ) {}
+  ) {
+    this.prepared = Shares.of('prepared', host.settings.bounds);
+    this.waiting = new WaitingVotes(Shares.of('votes', host.settings.bounds));
+  }
 
   /** Takes over the intents of the log. Queries decisions at once: coordinators may be gone. */
   begin(): void {
@@ -190,7 +188,7 @@ export class Participant {
       return;
     }
     this.held.delete(key);
-    this.heldBytes -= entryBytes(held.intent);
+    this.prepared.add(ownerOf(entry.client), -entryBytes(held.intent));
     const writes = writesOf(held.intent);
     this.locks.release(writes, key);
     const { client, clientSequence } = entry;
@@ -252,7 +250,7 @@ export class Participant {
   private hold(key: string, intent: Entry, durable: boolean): void {
     const askedMs = durable ? -Infinity : this.host.now;
     this.held.set(key, { intent, durable, decided: null, resolving: false, askedMs });
-    this.heldBytes += entryBytes(intent);
+    this.prepared.add(ownerOf(intent.client), entryBytes(intent));
   }
 
   /** Why the writes cannot commit; null if they can; 'wait' if this is not known yet. */
@@ -270,9 +268,9 @@ export class Participant {
     const isUnknown = ({ key }: ConditionalWrite) =>
       isNamed(key) && !namespaces.has(namespaceOf(key));
     if (message.writes.some(isUnknown)) return 'wait';
-    if (this.heldBytes > MOST_HELD_BYTES) {
-      return { code: Code.Conflict, detail: 'commits that are under way fill one of the buckets' };
-    }
+    const full = this.exhaustedShare(message.client);
+    // The abort is logged, so the client must retry with a new request, as after a conflict.
+    if (full !== '') return { code: Code.Conflict, detail: full };
     if (message.writes.some(({ key }) => this.serving.held(key))) return 'wait';
     // Before any record is read, so that no value expires that another commit is about to renew.
     for (const { key } of message.writes) {
@@ -292,6 +290,13 @@ export class Participant {
       if (objection !== null) return objection;
     }
     return unmet === null ? null : this.whenCertain(unmet);
+  }
+
+  /** Returns the refusal if the client's user has used up a share of this log, or ''. */
+  private exhaustedShare(client: ClientId): string {
+    const owner = ownerOf(client);
+    if (!this.prepared.hasRoom(owner)) return this.prepared.refusal(owner);
+    return this.serving.newClients.objection(client, this.host.now);
   }
 
   private objectionTo(write: ConditionalWrite): { code: Code; detail: string } | null | 'wait' {

@@ -1,8 +1,6 @@
 import { murmur3 } from '../common/hash.js';
+import { ownerOf, type Shares } from '../common/shares.js';
 import type { VoteRequest } from '../protocol/messages.js';
-
-/** Votes that may wait in one log (U3). Coordinators repeat the requests for others. */
-const MOST_WAITING = 128;
 
 /**
  * A transaction waits only for transactions with lower lots, or decided ones, so there is no
@@ -21,15 +19,24 @@ export function hasLowerLot(transaction: string, other: string): boolean {
 export class WaitingVotes {
   private readonly requests = new Map<string, VoteRequest>();
 
+  constructor(private readonly shares: Shares) {}
+
   get size(): number {
     return this.requests.size;
   }
 
+  /** Drops the request if its user has no room. Call `delete` before. */
   add(transaction: string, request: VoteRequest): void {
-    if (this.requests.size < MOST_WAITING) this.requests.set(transaction, request);
+    const owner = ownerOf(request.client);
+    if (!this.shares.hasRoom(owner)) return;
+    this.shares.add(owner, 1);
+    this.requests.set(transaction, request);
   }
 
   delete(transaction: string): void {
+    const request = this.requests.get(transaction);
+    if (request === undefined) return;
+    this.shares.add(ownerOf(request.client), -1);
     this.requests.delete(transaction);
   }
 
@@ -37,6 +44,7 @@ export class WaitingVotes {
   take(): VoteRequest[] {
     const all = Array.from(this.requests, ([key, request]) => ({ lot: murmur3(key), request }));
     this.requests.clear();
+    this.shares.clear();
     return all.toSorted((left, right) => left.lot - right.lot).map(({ request }) => request);
   }
 }

@@ -1,5 +1,6 @@
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { Epoch, Ordinal } from '../common/ids.js';
+import type { Usage } from '../common/shares.js';
 import type { Heartbeat, TransferCount } from '../protocol/messages.js';
 import { poolsOf, replicasWanted } from '../view/key-location.js';
 import { logOf, rowOf } from '../view/log-layout.js';
@@ -93,6 +94,8 @@ export interface StatusInputs {
   readonly isUnreachable: (ordinal: Ordinal) => boolean;
   /** Warnings about unreachable servers and cut links, one sentence each. */
   readonly unreachable: readonly string[];
+  /** Nearly full shares of the view leader's own resources. */
+  readonly usages: readonly Usage[];
   /** True when the server is up in the view, and sends heartbeats. */
   readonly isLive: (ordinal: Ordinal) => boolean;
 }
@@ -129,6 +132,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     short.length > 0 ? tooFewServers(short.length, view) : '',
     ...inputs.unreachable,
     ...fullDisks(view, inputs),
+    ...fullShares(view, inputs),
     ...storageWarnings(view, inputs),
   ].filter((text) => text !== '');
   return {
@@ -253,6 +257,22 @@ function fullDisks({ members, rows }: View, { reports, isLive }: StatusInputs): 
     const effect = `its ${buckets} buckets take only deletes`;
     return [`${what}: ${effect}; make room on the disk, or delete records`];
   });
+}
+
+/** Names the resources of which a user has nearly used up its share (R2). */
+function fullShares({ members }: View, { reports, isLive, usages }: StatusInputs): string[] {
+  const ofServers = Array.from(reports).flatMap(([server, report]) => {
+    const where = `server ${members.get(server)?.id}`;
+    return isLive(server) ? report.usages.map((usage) => shareWarning(usage, where)) : [];
+  });
+  // Several logs of a server may report the same.
+  return [...new Set(ofServers), ...usages.map((usage) => shareWarning(usage, 'the view leader'))];
+}
+
+function shareWarning({ resource, user, percent }: Usage, where: string): string {
+  const who = user === '' ? 'clients use' : `user ${user} uses`;
+  const what = `${percent} % of ${user === '' ? 'the' : 'its share of the'} ${resource} on ${where}`;
+  return `${who} ${what}; at 100 % more are refused: see "Shared resources" in docs/limits.md`;
 }
 
 /** Names faults that servers found when they checked their stored data (D7). */

@@ -1,4 +1,5 @@
 import { ClusterSettings, type SettingsChange, withSettings } from './cluster-settings.js';
+import type { Usage } from '../common/shares.js';
 import { RebalanceProgress } from './rebalance-progress.js';
 import { NextView } from './next-view.js';
 import { type BucketId, type Epoch, NOBODY, type Ordinal } from '../common/ids.js';
@@ -65,6 +66,8 @@ const SWAPS = 64;
  * changes between two calls of `flush` make one epoch.
  */
 export class ViewLeader {
+  /** Set it to report shares of resources outside of this machine, such as those of ports. */
+  outerUsages: () => readonly Usage[] = () => [];
   private readonly draft: NextView;
   private readonly detector: FailureDetector;
   private readonly reports = new Map<Ordinal, Heartbeat>();
@@ -266,6 +269,7 @@ export class ViewLeader {
       isLive: this.isLive,
       isUnreachable: (ordinal) => this.reachability.lost.has(ordinal),
       unreachable: this.reachability.warnings(now),
+      usages: this.outerUsages(),
     });
   }
 

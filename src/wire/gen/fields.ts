@@ -671,6 +671,12 @@ export const FIELDS = {
     copies: [20, 'HeldCopy', 'repeated'],
     heard: [21, 'uint32', 'repeated'],
     busy: [22, 'bool'],
+    usages: [30, 'Usage', 'repeated'],
+  },
+  Usage: {
+    resource: [1, 'string'],
+    user: [2, 'string'],
+    percent: [3, 'uint32'],
   },
   EndedLog: {
     log: [1, 'uint32'],

@@ -7,11 +7,12 @@ import {
   RequestResults,
 } from '../../../src/core/protocol/request-results.js';
 import { Code } from '../../../src/core/common/codes.js';
+import { tagOf } from '../../../src/core/common/shares.js';
 import { Cluster, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 import { WRITE_RESULT } from '../write-result.js';
 
-const { unresolved, perClient, results, clients } = DEDUP_LIMITS;
+const { unresolved, perClient, results } = DEDUP_LIMITS;
 
 /** Results in the table, of all clients. */
 function sizeOf(table: RequestResults): number {
@@ -69,17 +70,27 @@ describe('the results that are kept for retries', () => {
     expect(second.rows()).toEqual(first.rows());
   });
 
-  test('new clients are refused when too many wrote lately, until some are silent', () => {
+  test('of a user stay when another user fills the table with many clients', () => {
     const table = new RequestResults();
-    for (let client = 0; client < clients; client += 1)
-      table.record(`${client}`, 1, 0, 0, WRITE_RESULT);
-    expect(table.isCrowded).toBe(true);
-    expect(table.admits('0', 1000)).toBe(true);
-    expect(table.admits('new', 1000)).toBe(false);
-    const laterMs = DEDUP_AGE_MS + 20_000;
-    expect(table.admits('new', laterMs)).toBe(true);
-    table.record('new', 1, 0, laterMs, WRITE_RESULT);
+    const honest = `${tagOf('ann')}1`;
+    for (let number = 1; number <= 1000; number += 1) {
+      table.record(honest, number, 0, 0, WRITE_RESULT);
+    }
+    for (let at = 0; at < results; at += 1) {
+      table.record(`${tagOf('eve')}${at % 10_000}`, at + 1, 0, 0, WRITE_RESULT);
+    }
+    expect(sizeOf(table)).toBeLessThan(results);
+    expect(table.lookup(honest, 1)).toEqual(WRITE_RESULT);
+  });
+
+  test('of silent clients are dropped, which gives their user room again', () => {
+    const table = new RequestResults();
+    const eve = tagOf('eve');
+    for (const client of ['a', 'b']) table.record(eve + client, 1, 0, 0, WRITE_RESULT);
+    expect(table.owners.heldBy(eve)).toBe(2);
+    table.record('new', 1, 0, DEDUP_AGE_MS + 20_000, WRITE_RESULT);
     expect(table.rows().map(({ client }) => client)).toEqual(['new']);
+    expect(table.owners.heldBy(eve)).toBe(0);
   });
 });
 

@@ -12,14 +12,9 @@ const LOG = 7;
 class BusyServer {
   readonly busy = new Set<string>();
   readonly served: number[] = [];
-  readonly refused: number[] = [];
   tries = 0;
   now = 0;
-  readonly parking: ParkedOperations;
-
-  constructor(most = 100_000) {
-    this.parking = new ParkedOperations(this as unknown as ServerContext, most);
-  }
+  readonly parking = new ParkedOperations(this as unknown as ServerContext);
 
   route(request: number, operation: Operation): void {
     this.tries += 1;
@@ -27,10 +22,6 @@ class BusyServer {
     if (this.busy.has(key)) {
       this.parking.add(request, operation, LOG, Code.Unavailable, 'it is busy', key);
     } else this.served.push(request);
-  }
-
-  refuse(request: number): void {
-    this.refused.push(request);
   }
 
   set(request: number, key: string, timeoutMs = 1000): void {
@@ -85,17 +76,13 @@ describe('operations that wait for a key', () => {
     }
   });
 
-  test('are given back when their time is over, and no more are taken than there is room for', () => {
-    const server = new BusyServer(3);
+  test('are given back when their time is over', () => {
+    const server = new BusyServer();
     server.busy.add('a');
     for (let request = 0; request < 5; request += 1) server.set(request, 'a', 100 * (request + 1));
-    expect(server.refused).toEqual([3, 4]);
     expect(server.parking.expired(200).map(({ request }) => request)).toEqual([0, 1]);
     server.set(5, 'a');
-    server.set(6, 'a');
-    server.set(7, 'a');
-    expect(server.refused).toEqual([3, 4, 7]);
-    expect(server.parking.takeAll().map(({ request }) => request)).toEqual([2, 5, 6]);
+    expect(server.parking.takeAll().map(({ request }) => request)).toEqual([2, 3, 4, 5]);
     expect(server.parking.takeAll()).toEqual([]);
   });
 });

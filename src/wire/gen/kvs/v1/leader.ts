@@ -392,6 +392,17 @@ export interface Heartbeat {
   heard: number[];
   /** The server has no processor time left, so others should lead a part of its buckets. */
   busy: boolean;
+  /** Shares of the server's resources that users have nearly used up. */
+  usages: Usage[];
+}
+
+/** How much of its share of a resource a user holds. */
+export interface Usage {
+  /** The name in docs/limits.md. */
+  resource: string;
+  /** Empty if the cluster has no certificates. */
+  user: string;
+  percent: number;
 }
 
 /** A log whose end is on every replica of the set with that epoch. */
@@ -4031,6 +4042,7 @@ function createBaseHeartbeat(): Heartbeat {
     copies: [],
     heard: [],
     busy: false,
+    usages: [],
   };
 }
 
@@ -4105,6 +4117,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.busy !== false) {
       writer.uint32(176).bool(message.busy);
+    }
+    for (const v of message.usages) {
+      Usage.encode(v!, writer.uint32(242).fork()).join();
     }
     return writer;
   },
@@ -4306,6 +4321,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.busy = reader.bool();
             continue;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.usages.push(Usage.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4341,6 +4364,86 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.copies = object.copies?.map((e) => HeldCopy.fromPartial(e)) || [];
     message.heard = object.heard?.map((e) => e) || [];
     message.busy = object.busy ?? false;
+    message.usages = object.usages?.map((e) => Usage.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseUsage(): Usage {
+  return { resource: "", user: "", percent: 0 };
+}
+
+export const Usage: MessageFns<Usage> = {
+  encode(message: Usage, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.resource !== "") {
+      writer.uint32(10).string(message.resource);
+    }
+    if (message.user !== "") {
+      writer.uint32(18).string(message.user);
+    }
+    if (message.percent !== 0) {
+      writer.uint32(24).uint32(message.percent);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Usage {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseUsage();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.resource = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.user = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.percent = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Usage>): Usage {
+    return Usage.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Usage>): Usage {
+    const message = createBaseUsage();
+    message.resource = object.resource ?? "";
+    message.user = object.user ?? "";
+    message.percent = object.percent ?? 0;
     return message;
   },
 };

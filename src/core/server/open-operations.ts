@@ -1,0 +1,100 @@
+import { LIMITS } from '../common/limits.js';
+import { type Operation, sizeOf } from '../common/operation.js';
+import { type KeyRange, type OrderedRequest, type Step, versionsOf } from '../common/ordered.js';
+import { type Bounds, Shares, type Usage } from '../common/shares.js';
+import { WindowMap } from '../common/window-map.js';
+
+/** Memory of an operation, and of each further key or step, beside keys and values. */
+const OPERATION_BYTES = 1024;
+const PART_BYTES = 256;
+/** Memory of a watched range. Its keys count three times: in the request, the index and its name. */
+const RANGE_BYTES = 1024;
+/** An operation that stays open for this time, ms, was dropped, as after a damaged record. */
+const ABANDONED_MS = 2 * LIMITS.timeoutMs;
+
+/**
+ * Counts each operation for its user from its arrival to its answer (R2). So one bound covers all
+ * places where it may wait: for a key, a commit, a lease, the disk, another server or a change.
+ */
+export class OpenOperations {
+  private readonly open = new WindowMap<Operation>();
+  private readonly operations: Shares;
+  /** Watches wait for long, so they must not take the room of other operations. */
+  private readonly watches: Shares;
+  private lastRequest = 0;
+  /** The last request that had arrived at a time. */
+  private mark = { request: 0, atMs: -Infinity };
+
+  constructor(bounds: Bounds) {
+    this.operations = Shares.of('operations', bounds);
+    this.watches = Shares.of('watches', bounds);
+  }
+
+  /** Counts the operation and returns '', or returns why it is refused. */
+  admit(request: number, operation: Operation): string {
+    const shares = this.sharesOf(operation);
+    const { identity } = operation;
+    if (!shares.hasRoom(identity)) return shares.refusal(identity);
+    shares.add(identity, memoryOf(operation));
+    this.open.set(request, operation);
+    this.lastRequest = request;
+    return '';
+  }
+
+  /** Call when the request is answered. */
+  release(request: number): void {
+    const operation = this.open.get(request);
+    if (operation === undefined) return;
+    this.open.delete(request);
+    this.sharesOf(operation).add(operation.identity, -memoryOf(operation));
+  }
+
+  /** Releases operations that were never answered, because they would reduce a share for ever. */
+  tick(now: number): void {
+    if (now - this.mark.atMs < ABANDONED_MS) return;
+    for (const [request] of this.open.entries()) {
+      if (request <= this.mark.request) this.release(request);
+    }
+    this.mark = { request: this.lastRequest, atMs: now };
+  }
+
+  nearlyFull(): Usage[] {
+    return [...this.operations.nearlyFull(), ...this.watches.nearlyFull()];
+  }
+
+  private sharesOf({ ordered }: Operation): Shares {
+    return ordered !== null && 'waitMs' in ordered ? this.watches : this.operations;
+  }
+}
+
+/** Estimates the bytes that an operation takes until it is answered. */
+export function memoryOf({ key, value, writes, reads, ordered }: Operation): number {
+  let bytes = OPERATION_BYTES + key.length + (value?.length ?? 0);
+  if (writes !== null) bytes += PART_BYTES * writes.length + sizeOf(writes);
+  if (reads !== null) for (const one of reads.keys) bytes += PART_BYTES + one.length;
+  return ordered === null ? bytes : bytes + memoryOfRequest(ordered);
+}
+
+function memoryOfRequest(request: OrderedRequest): number {
+  if ('waitMs' in request) return RANGE_BYTES + 3 * bytesOf(request.range);
+  if (request.type === 'read') return bytesOf(request.range);
+  if (request.type === 'renew') return 8 * request.leases.length;
+  if (request.type === 'restore') return sizeOf(versionsOf(request));
+  if (request.type !== 'transact') return 0;
+  let bytes = 0;
+  for (const { range, value } of request.conditions) {
+    bytes += PART_BYTES + bytesOf(range) + value.length;
+  }
+  for (const step of request.success) bytes += memoryOfStep(step);
+  for (const step of request.failure) bytes += memoryOfStep(step);
+  return bytes;
+}
+
+function memoryOfStep(step: Step): number {
+  if ('range' in step) return PART_BYTES + bytesOf(step.range);
+  return PART_BYTES + step.key.length + (step.type === 'put' ? step.value.length : 0);
+}
+
+function bytesOf({ start, end }: KeyRange): number {
+  return start.length + end.length;
+}
