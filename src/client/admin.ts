@@ -126,7 +126,12 @@ export class Admin {
     check('options', options, NAMESPACE_OPTIONS);
     const { ttlMs = 0, replicas = 0, history, previous } = options;
     const request = { name, mode: mode as number, ttlMs, replicas, history, previous };
-    return this.ask((leader, deliver) => leader.createNamespace(request, ...deliver), NAMESPACES);
+    const answer = await this.ask<CreateNamespaceResponse>(
+      (leader, deliver) => leader.createNamespace(request, ...deliver),
+      NAMESPACES,
+    );
+    await this.views.reach(answer.epoch);
+    return answer;
   }
 
   /** Deletes a namespace. Its keys are refused from now on, and the servers remove its records. */

@@ -1,6 +1,7 @@
 import { type Context, NO_CONTEXT } from '../core/common/session-context.js';
 import type { Key } from '../core/common/ids.js';
 import { keyIn } from '../core/view/namespace.js';
+import type { View } from '../core/view/view.js';
 import { OperationKind, type Result } from '../core/common/operation.js';
 import { joined } from '../core/common/version-vector.js';
 import { Code } from '../core/common/codes.js';
@@ -10,7 +11,10 @@ import { checkRanges } from '../wire/check.js';
 import { contextFromWire, contextToWire } from '../wire/convert-causal.js';
 import { Context as WireContext } from '../wire/gen/kvs/v1/kv.js';
 import { check, keyFrom, NO_OPTIONS, SESSION_SET_OPTIONS, valueFrom } from './arguments.js';
+import { Origin } from './origin.js';
 import type { Bytes, Deleted, ValueOptions, Value, Written } from './types.js';
+
+const HINT = 'begin a new session';
 
 /** Carries out an operation in a causal namespace. */
 export type AskCausal = (
@@ -36,17 +40,16 @@ type NoOptions = Readonly<Record<string, never>>;
 export class CausalSession {
   constructor(
     readonly namespace: string,
-    private readonly number: number,
+    private readonly origin: Origin,
     private readonly ask: AskCausal,
     private readonly written: (result: Result) => Written,
     private context: Context,
-    private readonly clusterId: string,
   ) {}
 
   /** State of the session for `KvsClient.session`. */
   get token(): string {
     const bytes = WireContext.encode(contextToWire(this.context)).finish();
-    return `${this.clusterId}:${Buffer.from(bytes).toString('base64')}`;
+    return this.origin.at(Buffer.from(bytes).toString('base64'));
   }
 
   /** Returns null if the key does not exist in the state that the session depends on. */
@@ -77,7 +80,7 @@ export class CausalSession {
     value: Uint8Array | null,
     ttlMs = 0,
   ): Promise<Result> {
-    const name = keyIn(this.number, keyFrom(key));
+    const name = keyIn(this.origin.namespace, keyFrom(key));
     const result = await this.ask(kind, name, value, { context: this.context, ttlMs });
     if (result.context !== null) this.context = bothOf(this.context, result.context);
     return result;
@@ -97,16 +100,20 @@ function bothOf(left: Context, right: Context): Context {
 /**
  * Decodes the state of a session from its token; '' for a new session. Refuses a token of another
  * cluster. It names writes that never reach this cluster, so every read that depends on them would
- * time out.
+ * time out. Also refuses that of a deleted namespace, whose writes the session would miss. A
+ * session may continue in another namespace, because a context covers all of them.
  */
-export function contextOf(token: string, clusterId: string): Context {
+export function contextOf(token: string, { clusterId, namespaces }: View): Context {
   if (token === '') return NO_CONTEXT;
-  const [, cluster, text] = /^([\da-f-]{36}):([\w+/]*=*)$/.exec(token.trim()) ?? [];
-  if (cluster === undefined || text === undefined) throw unusable('cannot be read');
-  if (cluster !== clusterId) {
-    throw unusable(`is of cluster ${cluster}, and this one is ${clusterId}`);
+  const parts = Origin.split(token);
+  if (parts === null || !/^[\w+/]*=*$/.test(parts.position)) throw unusable('cannot be read');
+  parts.origin.assertCluster(clusterId, 'the token of the session', HINT);
+  const space = namespaces.get(parts.origin.namespace);
+  if (space?.deleted === true) {
+    const why = `the token of the session is of namespace ${space.name}, which was deleted`;
+    throw KvsError.ofCode(Code.WrongNamespace, why, HINT);
   }
-  const bytes = Buffer.from(text, 'base64');
+  const bytes = Buffer.from(parts.position, 'base64');
   try {
     checkRanges('Context', bytes);
     return contextFromWire(WireContext.decode(bytes));
@@ -117,5 +124,5 @@ export function contextOf(token: string, clusterId: string): Context {
 }
 
 function unusable(why: string): KvsError {
-  return KvsError.ofCode(Code.Invalid, `the token of the session ${why}; begin a new session`);
+  return KvsError.ofCode(Code.Invalid, `the token of the session ${why}; ${HINT}`);
 }

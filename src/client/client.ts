@@ -65,6 +65,7 @@ import { LockedWrites } from './locked-writes.js';
 import type { LogSnapshot } from './log-snapshot.js';
 import type { Numbering } from './numbering.js';
 import { OperationFactory } from './operation-factory.js';
+import { Origin } from './origin.js';
 import { Paged } from './scan/paged.js';
 import { type Outcome, Router } from './router.js';
 import { pagesOf, scanOptionsOf } from './scan/open-scan.js';
@@ -253,22 +254,20 @@ export class KvsClient extends Locks {
   async session(namespace: string, token = ''): Promise<CausalSession> {
     check('namespace', namespace, NAME);
     check('token', token, TEXT);
-    const { clusterId } = this.views.view ?? NO_VIEW;
-    const told = contextOf(token, clusterId);
     const { number, mode } = await this.views.namespace(namespace);
-    const { epoch } = this.views.view ?? NO_VIEW;
+    const view = this.views.view ?? NO_VIEW;
+    const told = contextOf(token, view);
     // A server that has not received the namespace yet waits for the view that contains it.
-    const context = { ...told, epoch: Math.max(told.epoch, epoch) };
+    const context = { ...told, epoch: Math.max(told.epoch, view.epoch) };
     if (mode !== Mode.Causal) {
       throw KvsError.ofCode(Code.Invalid, `namespace ${namespace} is strong: it needs no session`);
     }
     return new CausalSession(
       namespace,
-      number,
+      new Origin(view.clusterId, number),
       (kind, key, value, parts) => this.ask(this.operation(kind, key, value, parts), asItIs),
       this.toWritten,
       context,
-      clusterId,
     );
   }
 
@@ -293,7 +292,10 @@ export class KvsClient extends Locks {
   /** Yields the records whose key starts with `prefix`. */
   scan(prefix?: Bytes, options?: ScanOptions): Scan<ExportedRecord>;
   scan(first?: Bytes | ReadRangeOptions, second?: ScanOptions): Scan<ExportedRecord> {
-    return new Paged(() => pagesOf(this.reads, scanOptionsOf(first, second), this.timeoutMs));
+    const { reads, timeoutMs, views } = this;
+    return new Paged(() =>
+      pagesOf(reads, scanOptionsOf(first, second), timeoutMs, views.clusterId),
+    );
   }
 
   /**

@@ -7,7 +7,7 @@ interface Shared {
   users: number;
 }
 
-/** Streams of this process by address and credentials. */
+/** Streams of this process by address, cluster and credentials. */
 const shared = new Map<string, Shared>();
 
 /**
@@ -16,13 +16,16 @@ const shared = new Map<string, Shared>();
  */
 export class Links {
   private readonly own = new Map<string, FrameClient>();
+  private clusterId = '';
 
   constructor(private readonly credentials: Credentials) {}
 
-  to(address: string): FrameClient {
+  /** `clusterId` must be the same in all calls. */
+  to(address: string, clusterId = ''): FrameClient {
     let link = this.own.get(address);
     if (link === undefined) {
-      const { link: found } = take(address, this.credentials);
+      this.clusterId = clusterId;
+      const { link: found } = take(address, this.credentials, clusterId);
       link = found;
       this.own.set(address, link);
     }
@@ -31,20 +34,21 @@ export class Links {
 
   /** Releases the streams. The last client that uses a stream closes it. */
   close(): void {
-    for (const address of this.own.keys()) giveBack(keyOf(address, this.credentials));
+    for (const address of this.own.keys())
+      giveBack(keyOf(address, this.credentials, this.clusterId));
     this.own.clear();
   }
 }
 
-function keyOf(address: string, { name }: Credentials): string {
-  return `${address} ${name}`;
+function keyOf(address: string, { name }: Credentials, clusterId: string): string {
+  return `${address} ${clusterId} ${name}`;
 }
 
-function take(address: string, credentials: Credentials): Shared {
-  const key = keyOf(address, credentials);
+function take(address: string, credentials: Credentials, clusterId: string): Shared {
+  const key = keyOf(address, credentials, clusterId);
   let entry = shared.get(key);
   if (entry === undefined) {
-    entry = { link: new FrameClient(address, CLIENT_PATIENCE, credentials), users: 0 };
+    entry = { link: new FrameClient(address, CLIENT_PATIENCE, credentials, clusterId), users: 0 };
     shared.set(key, entry);
   }
   entry.users += 1;

@@ -2,6 +2,7 @@ import { Code } from '../core/common/codes.js';
 import { sumOf, toDecimal } from '../core/common/decimal.js';
 import type { Key } from '../core/common/ids.js';
 import { type ConditionalWrite, ConditionKind, KEPT_TTL } from '../core/common/operation.js';
+import type { Namespace } from '../core/view/namespace.js';
 import { KvsError } from '../transport/kvs-error.js';
 import type { Lock } from './ordered/lock.js';
 import { lockIn, type Transactions } from './transactions.js';
@@ -26,7 +27,7 @@ export class LockedWrites {
 
   /** Returns the first part of a transaction that depends on the lock. */
   async partOf(lock: Lock): Promise<ConditionalWrite> {
-    const { number } = await this.views.namespace(lock.namespace);
+    const { number } = await spaceOf(lock, this.views);
     return lockIn(number, lock);
   }
 
@@ -61,6 +62,12 @@ export class LockedWrites {
       return { value, version, epoch, bucket, server };
     });
   }
+}
+
+/** Returns the namespace of a lock. Throws if it was deleted, or is in another cluster (I1). */
+export function spaceOf({ origin }: Lock, views: ViewSource): Promise<Namespace> {
+  origin.assertCluster(views.clusterId, 'the lock', 'take a lock in the cluster of the keys');
+  return views.numbered(origin.namespace);
 }
 
 /** Repeats a read and a conditional write while other writes come between. Throws CONFLICT. */

@@ -103,10 +103,14 @@ interface CallKeeper {
 /** The source of the router's view, which the router notifies if the view seems old. */
 export interface Views {
   readonly view: View | null;
+  /** Why the cluster counts as replaced by another one; absent if it does not. */
+  readonly replaced?: string | undefined;
   /** Called when `address` answered from a newer epoch. */
   newer(epoch: Epoch, address: string): void;
   /** Called when a server of the view is unreachable, because it may have a new address. */
   doubt(): void;
+  /** Called when the process at `address` belongs to another cluster. */
+  suspect(address: string): void;
 }
 
 /**
@@ -155,12 +159,17 @@ export class Router implements CallKeeper {
   /**
    * Call with each new view. Repeats the watches that wait at a server which is not the primary any
    * more, because a server that lost its power would leave them unanswered for their whole wait.
+   * Ends the watches of deleted namespaces.
    */
   onView(view: View): void {
-    if (this.gateways.length > 0) return;
     const now = performance.now();
     for (const [, call] of this.calls.entries()) {
       if (call.open === 0 || call.patienceMs === ATTEMPT_MS) continue;
+      const space = view.namespaces.get(namespaceOf(call.operation.key));
+      if (space?.deleted === true) {
+        this.finish(call, refused(Code.WrongNamespace, `namespace ${space.name} was deleted`));
+      }
+      if (call.finished || this.gateways.length > 0) continue;
       if (call.address === this.addressFor(this.bucketOf(call.operation, view), view, 0, ''))
         continue;
       call.retryMs = now;
@@ -200,7 +209,7 @@ export class Router implements CallKeeper {
     const spare = Math.min(ANSWER_MOST_MS, Math.max(ANSWER_MS, left * ANSWER_SHARE));
     call.timeoutMs = Math.max(1, Math.ceil(left - spare));
     call.bucketEpoch = view?.rows[bucket]?.epoch ?? 0;
-    this.links.to(address).submit(call);
+    this.links.to(address, view?.clusterId).submit(call);
   }
 
   /**
@@ -249,8 +258,11 @@ export class Router implements CallKeeper {
     this.goOn(call);
   }
 
-  onBroken(call: Call, { sent, why, isDenied = false }: LinkBroken): void {
+  onBroken(call: Call, { sent, why, isDenied = false, isForeign = false }: LinkBroken): void {
     if (sent) call.uncertain = true;
+    if (isForeign) this.views.suspect(call.address);
+    const { replaced } = this.views;
+    if (replaced !== undefined) call.refusal = refused(Code.WrongCluster, replaced);
     if (isDenied) {
       const refusal = refused(Code.NotAllowed, why, {});
       call.lastRefusal = refusal;
@@ -317,12 +329,14 @@ export class Router implements CallKeeper {
     const told = lastRefusal?.code;
     const isTold =
       told === Code.NotEnoughReplicas || told === Code.Overloaded || told === Code.NotAllowed;
-    const code = isUnknown ? Code.OutcomeUnknown : isTold ? told : Code.Unavailable;
+    const silent = this.views.replaced === undefined ? Code.Unavailable : Code.WrongCluster;
+    const code = isUnknown ? Code.OutcomeUnknown : isTold ? told : silent;
     this.finish(call, refused(code, reason, lastRefusal ?? {}));
   }
 
   private reasonFor({ lastRefusal, address, operation }: Call): string {
-    const { view } = this.views;
+    const { view, replaced } = this.views;
+    if (replaced !== undefined) return replaced;
     if (lastRefusal !== null) return `not done in time: ${refusalIn(view, lastRefusal)}`;
     const now = performance.now();
     const trouble = new Map(

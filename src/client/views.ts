@@ -1,4 +1,4 @@
-import { type CallOptions, Metadata, type ServiceError, status } from '@grpc/grpc-js';
+import { type CallOptions, type Metadata, type ServiceError, status } from '@grpc/grpc-js';
 
 import type { Epoch } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
@@ -6,6 +6,7 @@ import type { Namespace } from '../core/view/namespace.js';
 import { applyDelta, type View } from '../core/view/view.js';
 import { parseAddresses } from '../transport/address.js';
 import { viewChannelOptions } from '../transport/channel.js';
+import { metadataFor } from '../transport/cluster-id.js';
 import { Delivery } from '../transport/grpc/delivery.js';
 import { codeOf, denialIn, KvsError, reasonOf } from '../transport/kvs-error.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
@@ -23,6 +24,8 @@ const DOUBT_MS = 1000;
 /** Interval at which a client that knows only servers requests a new view, ms. */
 const POLL_MS = 5000;
 const CALL_MS = 1000;
+/** Time that a new client waits for its other addresses after the first view, ms. */
+const OTHERS_MS = 500;
 /** Time to wait for a namespace that is not in the view yet. */
 const NAMESPACE_MS = 500;
 
@@ -46,10 +49,15 @@ export type Deliver<R> = [
 /**
  * Keeps the newest view. The view leader sends updates while it runs. The client requests a view
  * from a server if an answer reveals a newer one, or if servers are unreachable. The view never
- * returns to an older epoch (V1).
+ * returns to an older epoch (V1). The first view binds the client to its cluster, which every later
+ * call names (I1).
  */
 export class ViewSource {
   view: View | null = null;
+  /** Why the cluster counts as replaced by another one: see `suspect`. */
+  replaced: string | undefined;
+  /** Called when the cluster is found to be replaced. */
+  onReplaced: () => void = () => undefined;
   readonly gateways: readonly string[];
   /** View leaders, or servers, which have a view even while the view leader is down. */
   private readonly leaders: readonly string[];
@@ -64,8 +72,13 @@ export class ViewSource {
   private refreshing = false;
   private doubtedMs = -Infinity;
   private doubts = 0;
+  /** The cluster of each address that has sent a view. */
+  private readonly clusters = new Map<string, string>();
+  /** The address that last answered for the own cluster. */
+  private witness = '';
+  private suspectedMs = -Infinity;
   /** Why the last call to each address failed. */
-  private readonly problems = new Map<string, Cause>();
+  private readonly problems = new Map<string, Cause | KvsError>();
   private stopFollowing: () => void = () => undefined;
 
   constructor(
@@ -114,12 +127,27 @@ export class ViewSource {
     throw KvsError.ofCode(Code.Invalid, `there is no namespace ${name}`, hint);
   }
 
+  /** Returns the namespace with this number. Waits a moment for one that was just created. */
+  async numbered(number: number): Promise<Namespace> {
+    if (!(await this.current()).namespaces.has(number)) await this.changes(NAMESPACE_MS);
+    const found = this.view?.namespaces.get(number);
+    if (found?.deleted === false) return found;
+    const why = `namespace ${found?.name ?? `number ${number}`} was deleted`;
+    throw KvsError.ofCode(Code.WrongNamespace, why);
+  }
+
+  /** Waits a moment for the view of this epoch, so that names are not resolved by a former one. */
+  async reach(epoch: Epoch): Promise<void> {
+    if (this.view !== null && this.view.epoch < epoch && !this.closed)
+      await this.changes(NAMESPACE_MS);
+  }
+
   /** Returns the newest view; waits for the first one. */
   async current(): Promise<View> {
     const deadline = performance.now() + this.timeoutMs;
     this.assertOpen();
-    for (let turn = 0; this.view === null; turn += 1) {
-      await this.fetch(turn);
+    while (this.view === null) {
+      await this.fetchFirst();
       if (this.view !== null) break;
       if (this.denial !== null) throw this.denial;
       if (performance.now() + RETRY_MS >= deadline) {
@@ -148,6 +176,22 @@ export class ViewSource {
     this.doubtedMs = now;
     this.doubts += 1;
     void this.fetch(this.doubts);
+    if (this.replaced !== undefined) void this.verify(this.replaced);
+  }
+
+  /**
+   * Called when the process at `address` belongs to another cluster. The own cluster counts as
+   * replaced only if none of its processes answers, because it works without its view leader (V3),
+   * and another server may have taken a free port.
+   */
+  suspect(address: string): void {
+    const own = `cluster ${this.clusterId}, which this client opened`;
+    void this.verify(`${address} belongs to another cluster now, and ${own}, does not answer`);
+  }
+
+  /** '' before the first view. */
+  get clusterId(): string {
+    return this.view?.clusterId ?? '';
   }
 
   watch(onView: (view: View) => void): () => void {
@@ -191,10 +235,10 @@ export class ViewSource {
       const answer = await new Promise<{ response: R } | ServiceError>((resolve) => {
         const done = (error: ServiceError | null, response: R): void =>
           resolve(error ?? { response });
-        start(this.clientOf(address), [new Metadata(), delivery.options, done]);
+        start(this.clientOf(address), [metadataFor(this.clusterId), delivery.options, done]);
       });
       if (!(answer instanceof Error)) return answer.response;
-      const denial = denialIn(answer);
+      const denial = denialIn(answer) ?? this.foreignIn(answer, address);
       if (denial !== null) throw denial;
       if (answer.code === status.FAILED_PRECONDITION) {
         throw KvsError.ofProcess(codeOf(answer), answer.details, hint, answer);
@@ -219,21 +263,61 @@ export class ViewSource {
     if (this.closed) throw closedError();
   }
 
+  /** Sets `replaced` to `why` if no process of the own cluster answers, and clears it otherwise. */
+  private async verify(why: string): Promise<void> {
+    const { view, gateways, witness } = this;
+    if (view === null || this.closed || performance.now() - this.suspectedMs < DOUBT_MS) return;
+    this.suspectedMs = Infinity;
+    const members = Array.from(view.members.values(), ({ address }) => address);
+    // A client with gateways sends operations nowhere else.
+    const all = gateways.length > 0 ? gateways : [...new Set([...this.leaders, ...members])];
+    const isThere =
+      (all.includes(witness) && (await this.from(witness))) ||
+      (!this.closed && (await anyOf(all.map((address) => this.from(address)))));
+    this.suspectedMs = performance.now();
+    if (this.closed) return;
+    this.replaced = isThere ? undefined : why;
+    if (!isThere) this.onReplaced();
+  }
+
+  /** Returns the error if the process refused a call because it belongs to another cluster. */
+  private foreignIn(error: ServiceError, address: string): KvsError | null {
+    if (codeOf(error) !== CODES[Code.WrongCluster].name) return null;
+    this.suspect(address);
+    const why = `${address} leads to another cluster than this client's; nothing was changed`;
+    return KvsError.ofCode(Code.WrongCluster, why);
+  }
+
+  /** Requests the view from all addresses. Throws `WRONG_CLUSTER` if they lead to two clusters. */
+  private async fetchFirst(): Promise<void> {
+    const asked = this.relays.map((address) => this.from(address));
+    if (!(await anyOf(asked))) return;
+    let timer: NodeJS.Timeout | undefined;
+    const late = new Promise((resolve) => (timer = setTimeout(resolve, OTHERS_MS)));
+    await Promise.race([Promise.all(asked), late]);
+    clearTimeout(timer);
+    if (new Set(this.clusters.values()).size < 2) return;
+    const found = Array.from(this.clusters, ([address, id]) => `${address} is of ${id}`);
+    throw KvsError.ofCode(
+      Code.WrongCluster,
+      `the addresses lead to more than one cluster: ${found.join(', ')}`,
+      'name only one cluster; if a view leader has lost its disk, start it with --recover',
+    );
+  }
+
+  /** Resolves to true if the view leader or server at the address has a view of the cluster. */
+  private from(address: string): Promise<boolean> {
+    if (!this.leaders.includes(address)) return this.fromServer(address);
+    // The address may be a server. A view leader reports that it has no such method.
+    return anyOf([this.fromLeader(address), this.fromServer(address, true)]);
+  }
+
   /** Requests the view from one address of each list, in turn. Resolves with the first answer. */
-  private fetch(turn: number): Promise<void> {
-    if (this.closed) return Promise.resolve();
+  private async fetch(turn: number): Promise<void> {
+    if (this.closed) return;
     const leader = this.leaders[turn % Math.max(1, this.leaders.length)];
     const gateway = this.gateways[turn % Math.max(1, this.gateways.length)];
-    const asked = [
-      leader === undefined ? false : this.fromLeader(leader),
-      // The address may be a server. A view leader reports that it has no such method.
-      leader === undefined ? false : this.fromServer(leader, true),
-      gateway === undefined ? false : this.fromServer(gateway),
-    ];
-    return new Promise((resolve) => {
-      for (const one of asked) void Promise.resolve(one).then((found) => found && resolve());
-      void Promise.all(asked).then(() => resolve());
-    });
+    await anyOf([leader, gateway].flatMap((one) => (one === undefined ? [] : [this.from(one)])));
   }
 
   /** Resolves to true if the view leader has a view. */
@@ -268,7 +352,10 @@ export class ViewSource {
       this.problems.set(address, unfounded(view.members.size));
       return false;
     }
+    this.clusters.set(address, view.clusterId);
     this.take(view);
+    if (view.clusterId !== this.clusterId) return false;
+    this.witness = address;
     return true;
   }
 
@@ -284,7 +371,9 @@ export class ViewSource {
   }
 
   private take(view: View): void {
-    if (this.view !== null && view.epoch <= this.view.epoch) return;
+    const present = this.view;
+    if (present !== null && (view.epoch <= present.epoch || view.clusterId !== present.clusterId))
+      return;
     this.view = view;
     for (const listener of this.listeners) listener(view);
   }
@@ -294,7 +383,7 @@ export class ViewSource {
     const address = this.leaders[turn % Math.max(1, this.leaders.length)];
     if (this.closed || address === undefined || (this.following && turn === 0)) return;
     this.following = true;
-    const stream = this.clientOf(address).watchView({});
+    const stream = this.clientOf(address).watchView({}, metadataFor(this.clusterId));
     let pauseMs = RETRY_MS * 5;
     this.stopFollowing = () => stream.cancel();
     stream.on('data', (response) => {
@@ -304,10 +393,12 @@ export class ViewSource {
       const next =
         update.view ?? (this.view && update.delta ? applyDelta(this.view, update.delta) : null);
       if (next !== null) this.take(next);
+      if (this.replaced !== undefined) void this.verify(this.replaced);
     });
     // After an error or an end, this or another view leader is tried.
     stream.on('error', (error: ServiceError) => {
       if (this.closed || error.code !== status.FAILED_PRECONDITION) return;
+      if (this.foreignIn(error, address) !== null) return;
       // The address is a server, which has a view but sends no updates.
       void this.fromServer(address);
       pauseMs = POLL_MS / this.leaders.length;
@@ -331,12 +422,13 @@ export class ViewSource {
       start(
         (error, response) => {
           this.denial = error === null ? null : (denialIn(error) ?? this.denial);
+          const foreign = error === null ? null : this.foreignIn(error, address);
           if (error !== null && !isGuess) {
-            this.problems.set(address, causeOf(reasonOf(error), address));
+            this.problems.set(address, foreign ?? causeOf(reasonOf(error), address));
           }
           resolve(error === null ? response : null);
         },
-        new Metadata(),
+        metadataFor(this.clusterId),
         { deadline },
       );
     });
@@ -363,9 +455,12 @@ export class ViewSource {
 
   /** Returns the error if no given address can be used: all reasons, and a hint for the first. */
   private unreachable(effect: string): KvsError {
-    const causes = this.relays.map((address) => {
-      return this.problems.get(address) ?? causeOf('no answer', address);
-    });
+    const causes: Cause[] = [];
+    for (const address of this.relays) {
+      const problem = this.problems.get(address) ?? causeOf('no answer', address);
+      if (problem instanceof KvsError) return problem;
+      causes.push(problem);
+    }
     const what = Array.from(new Set(causes.map((cause) => cause.what))).join('; ');
     const hint = causes.find((cause) => cause.hint !== '')?.hint;
     return KvsError.ofCode(Code.Unavailable, `${effect}: ${what}`, hint);
@@ -382,6 +477,16 @@ function unanswered({ what: why }: Cause): KvsError {
 /** The error of every call to a closed client. Retrying does not help. */
 export function closedError(): KvsError {
   return KvsError.ofProcess('CLOSED', 'the client is closed', 'connect a new one');
+}
+
+/** Resolves to true with the first answer that is true, and to false if none is. */
+function anyOf(answers: readonly Promise<boolean>[]): Promise<boolean> {
+  return new Promise((resolve, reject) => {
+    const all = answers.map(async (answer) => {
+      if (await answer) resolve(true);
+    });
+    Promise.all(all).then(() => resolve(false), reject);
+  });
 }
 
 function pause(ms: number): Promise<void> {

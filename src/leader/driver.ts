@@ -10,6 +10,7 @@ import {
 import type { SettingsAnswer, SettingsChange } from '../core/view-leader/cluster-settings.js';
 import type { Ordinal } from '../core/common/ids.js';
 import { type LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
+import { isOfFounding } from '../core/view-leader/founding-guard.js';
 import type { NamespaceAnswer, NamespaceCommands } from '../core/view-leader/namespace-commands.js';
 import type {
   Changing,
@@ -83,6 +84,11 @@ export class LeaderDriver implements LeaderOutbox {
     return this.durable;
   }
 
+  /** See `FoundingGuard.objection`. */
+  get lostView(): string {
+    return this.machine.founding.objection;
+  }
+
   /**
    * The users by which calls are authorised. A revocation counts before it is durable, because its
    * user could otherwise undo it in that time.
@@ -99,7 +105,7 @@ export class LeaderDriver implements LeaderOutbox {
     const now = performance.now();
     const answer = await this.durably(this.machine.register(request, certificate, now));
     if (!answer.ok) {
-      this.noteRefusal(request, answer.message);
+      if (!isOfFounding(answer.code)) this.noteRefusal(request, answer.message);
       return answer;
     }
     this.refused.forget(request.id);

@@ -6,6 +6,8 @@ import { Gauge, Registry } from 'prom-client';
 
 import { MemberState, type View } from '../core/view/view.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
+import { isLoopback, parseAddress } from '../transport/address.js';
+import type { OwnCluster } from '../transport/cluster-id.js';
 import { deferred } from '../transport/deferred.js';
 import { DiskWatch, type RoomLevel } from '../transport/disk-watch.js';
 import { HttpListener } from '../transport/http.js';
@@ -57,6 +59,11 @@ export interface RunningViewLeader {
 const VIEW = 'view';
 const JOIN_WINDOW_MS = 500;
 const HANDOVER_WINDOW_MS = 1000;
+/**
+ * See `FoundingGuard`. On one machine, members retry every 250 ms. Across a network, an attempt
+ * may also wait 2 s for a machine that was gone.
+ */
+const FOUNDING_DELAY_MS = { loopback: 300, network: 3000 } as const;
 const STARTUP_GRACE_MS = 10_000;
 const STOP_MS = 1000;
 /** The view takes a few MiB. The rest is reserved for the changes that failures require. */
@@ -84,8 +91,10 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     audit?.refuse,
   );
   const { credentials } = guard;
+  let cluster: () => OwnCluster;
   const listener = new Listener(['kvs.v1.LeaderService'], {
     guard,
+    cluster: () => cluster(),
     onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
   });
   try {
@@ -98,6 +107,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       startupGraceMs: Math.max(STARTUP_GRACE_MS, 2 * options.downAfterMs),
       joinWindowMs: JOIN_WINDOW_MS,
       handoverWindowMs: HANDOVER_WINDOW_MS,
+      foundingDelayMs: foundingDelayMs(options.listen),
     };
     const hasRoom = (): boolean => room !== 'none';
     const onEpoch = ({ epoch, reason }: View): void => log.info({ epoch }, reason);
@@ -111,18 +121,19 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     };
     const recovery = recoveryOf(options, recovered);
     const directory = resolve(options.dataDir);
-    if (recovered !== null) {
+    if (recovered !== null && recovery === null) {
       const { clusterId, epoch } = recovered;
       log.info(`cluster ${clusterId} goes on from epoch ${epoch} in ${directory}`);
     } else if (recovery === null) log.info(`${directory} has no view: a new cluster begins`);
     const addresses = new AddressChecks(credentials);
     const gate = new RecoveryGate(recovery, store, begin, log, recovered, addresses);
+    cluster = () => gate.cluster;
     const handlers = leaderService(gate, options.heartbeatIntervalMs);
     const recorded = audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit);
     listener.addService(LEADER_SERVICE, recorded);
     const http = new HttpListener(guard, {
       readiness: () => ({
-        obstacles: gate.driver === null ? [gate.waitsFor] : [],
+        obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
         limits: gate.driver?.status().warnings ?? [],
       }),
       metrics: metricsOf(gate, guard),
@@ -157,14 +168,20 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   }
 }
 
-/** Returns the recovery for `--recover`. Refused if there is a view that it would replace. */
+function foundingDelayMs(listen: string): number {
+  const { loopback, network } = FOUNDING_DELAY_MS;
+  return isLoopback(parseAddress(listen, 0)[0]) ? loopback : network;
+}
+
+/** Returns the recovery for `--recover`. Refused if it would replace the view of a cluster. */
 function recoveryOf(options: ViewLeaderOptions, stored: View | null): ViewRecovery | null {
   if (!options.recover) return null;
-  if (stored === null) return new ViewRecovery(new Set(options.recoverWithout));
+  if (stored === null || stored.rows.length === 0)
+    return new ViewRecovery(new Set(options.recoverWithout));
   throw KvsError.ofProcess(
     'NOTHING_TO_RECOVER',
-    `${options.dataDir} holds the view of epoch ${stored.epoch}; nothing was changed`,
-    'start without --recover',
+    `${options.dataDir} holds the view of cluster ${stored.clusterId}; nothing was changed`,
+    'start without --recover; to recover another cluster, name an empty directory with --data-dir',
   );
 }
 
@@ -203,7 +220,7 @@ function metricsOf(gate: RecoveryGate, guard: Guard): () => Promise<string> {
   const ends = gauge(...CERTIFICATE_METRIC);
   return () => {
     const status = gate.driver?.status();
-    ready.set(status === undefined ? 0 : 1);
+    ready.set(gate.obstacle === '' ? 1 : 0);
     ends.set(firstEndSeconds(guard));
     if (status === undefined) return registry.metrics();
     const present = status.members.filter(({ member }) => member.state !== MemberState.Replaced);

@@ -1,12 +1,17 @@
 import { AddressChecks } from './address-checks.js';
 import type { ViewRecovery } from '../core/view-leader/view-recovery.js';
-import type { View } from '../core/view/view.js';
+import { NO_VIEW, type View } from '../core/view/view.js';
+import type { OwnCluster } from '../transport/cluster-id.js';
 import type { Logger } from '../transport/logger.js';
 import { viewFromWire } from '../wire/convert-view.js';
 import { PLAIN } from '../transport/security/credentials.js';
 import type { RegisterRequest } from '../wire/gen/kvs/v1/leader.js';
 import type { ViewStore } from '../viewstore/port.js';
 import type { LeaderDriver } from './driver.js';
+
+const NOT_FOUNDED =
+  'the view leader has no view of this cluster; if it has lost its disk, start it with --recover';
+const MOST_LOGGED = 1000;
 
 /**
  * Replaces the view leader while its view is rebuilt from the servers' copies. Without a recovery
@@ -16,6 +21,8 @@ export class RecoveryGate {
   driver: LeaderDriver | null = null;
   /** For people: what the recovery waits for. */
   waitsFor = 'the view leader waits for the servers to bring their views';
+  /** Warnings that were logged, because servers repeat their registrations. */
+  private readonly logged = new Set<string>();
   private finishing: Promise<LeaderDriver> | null = null;
 
   constructor(
@@ -29,18 +36,36 @@ export class RecoveryGate {
     if (recovery === null) this.driver = begin(recovered);
   }
 
+  /** Why the view leader serves no clients; '' if it does. */
+  get obstacle(): string {
+    return this.driver?.lostView ?? this.waitsFor;
+  }
+
+  get cluster(): OwnCluster {
+    const { clusterId: id, rows } = this.driver?.view ?? NO_VIEW;
+    return { id, obstacle: this.obstacle || (rows.length === 0 ? NOT_FOUNDED : '') };
+  }
+
+  /** Logs a warning unless it was logged recently. */
+  warn(what: string): void {
+    if (this.logged.has(what)) return;
+    if (this.logged.size >= MOST_LOGGED) this.logged.clear();
+    this.logged.add(what);
+    this.log.warn(what);
+  }
+
   /** Takes the view of a registering server. Resolves to the view leader after the recovery. */
   async offer({ id, clusterId, view }: RegisterRequest): Promise<LeaderDriver | null> {
     if (this.recovery === null || this.finishing !== null) return this.finishing;
     const brought = view === undefined ? null : viewFromWire(view);
     const problem = this.recovery.offer({ id, clusterId, view: brought });
-    if (problem !== '') this.log.warn(`server ${id} cannot help to recover the view: ${problem}`);
+    if (problem !== '') this.warn(`server ${id} cannot help to recover the view: ${problem}`);
     const missing = this.recovery.missing();
     if (missing !== null && missing.length > 0) {
       this.waitsFor =
         `the view leader recovers its view and waits for ${missing.join(', ')}; ` +
         'if one is gone for good, start it with --recover-without ID';
-      this.log.warn(this.waitsFor);
+      this.warn(this.waitsFor);
     }
     const result = this.recovery.result(Date.now());
     if (result === null) return null;

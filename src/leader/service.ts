@@ -23,6 +23,7 @@ import type { ViewUpdate } from '../core/protocol/messages.js';
 import { withoutUsers } from '../core/view/view.js';
 import type { Mode } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
+import { isOfFounding, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED } from '../core/view-leader/registration.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import type {
@@ -60,8 +61,10 @@ export function leaderService(
 ): LeaderServiceServer {
   /** Returns the view leader, or refuses the call while it has no view yet. */
   const ready = (refuse: (error: Partial<ServiceError>) => void): LeaderDriver | null => {
-    if (gate.driver === null) refuse(unavailableError('RECOVERING', gate.waitsFor));
-    return gate.driver;
+    const { driver, obstacle } = gate;
+    if (obstacle === '') return driver;
+    refuse(unavailableError(driver === null ? 'RECOVERING' : VIEW_LOST, obstacle));
+    return null;
   };
   const watches = new Watches();
   return {
@@ -134,7 +137,7 @@ export function leaderService(
       });
     },
     getStatus: (_call, done) => {
-      const driver = ready(done);
+      const driver = gate.driver ?? ready(done);
       if (driver !== null) done(null, statusToWire(driver.status()));
     },
   };
@@ -289,7 +292,9 @@ async function register(
   const { role, name } = senderOf(call);
   const answer = await driver.register(request, role === Role.Trusted ? null : name);
   if (!answer.ok) {
-    done(preconditionError(answer.code, answer.message));
+    const { code, message } = answer;
+    if (isStranger) gate.warn(`the server at ${request.address} was refused: ${message}`);
+    done((isOfFounding(code) ? unavailableError : preconditionError)(code, message));
     return;
   }
   const { ordinal, clusterId, view } = answer;

@@ -8,9 +8,11 @@ import type { Logger } from 'pino';
 
 import type { ViewUpdate } from '../core/protocol/messages.js';
 import { type LeaderMessage } from '../core/protocol/messages.js';
+import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
 import { leaderChannelOptions } from '../transport/channel.js';
+import { metadataFor } from '../transport/cluster-id.js';
 import { reasonOf } from '../transport/kvs-error.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
@@ -28,6 +30,11 @@ import {
 const CALL_MS = { least: 300, most: 2000 } as const;
 const RETRY_MS = 200;
 const RETRY_CAP_MS = 2000;
+/**
+ * Longest pause of a member, and its share for each server of a large cluster, ms. A view leader
+ * that lost its view must receive a registration of some member soon: see `FoundingGuard`.
+ */
+const MEMBER_RETRY_MS = { least: 250, perServer: 30 } as const;
 /** Log interval of a server that waits for its view leader. */
 const SAY_EVERY_MS = 5000;
 
@@ -71,6 +78,8 @@ export class LeaderLink {
   private readonly servers = new Set<number>();
   /** The last logged reason why the view leader refused this server. */
   private refusal = '';
+  /** Longest pause between two attempts, ms. */
+  private mostPauseMs = RETRY_CAP_MS;
   /** Why this server is not registered; '' if it is. */
   problem = 'it has not answered yet';
 
@@ -129,7 +138,9 @@ export class LeaderLink {
     const { attempt } = this;
     const callMs = Math.min(CALL_MS.most, CALL_MS.least * 2 ** Math.min(failures, 8));
     const options = { deadline: Date.now() + callMs };
-    client.register(this.describe(), options as never, (error, response) => {
+    const request = this.describe();
+    this.mostPauseMs = mostPauseMs(request.view?.members.length ?? 0);
+    client.register(request, options as never, (error, response) => {
       if (this.closed || attempt !== this.attempt) return;
       if (error !== null) this.onFailure(error, failures, saidMs);
       else this.onResponse(client, response, failures, saidMs);
@@ -173,8 +184,14 @@ export class LeaderLink {
         this.onRefused(new RegistrationRefused(code, error.details));
         return;
       }
-      // Another view leader answers at the address. The server continues with its last view (V3).
+    }
+    // Another view leader answers at the address. The server continues with its last view (V3).
+    if (
+      ((isFinal && code !== NOT_LEADER) || code === VIEW_LOST) &&
+      this.refusal !== error.details
+    ) {
       this.log.error(`refused by the view leader, serving on without it: ${error.details}`);
+      this.refusal = error.details;
     }
     this.problem = reasonOf(error);
     const now = performance.now();
@@ -185,13 +202,16 @@ export class LeaderLink {
         this.log.error(`not registered, trying again: ${error.details}`);
         this.refusal = error.details;
       }
-    } else if (failures === 0 || now - saidMs >= SAY_EVERY_MS) {
+    } else if (code !== TOO_EARLY && (failures === 0 || now - saidMs >= SAY_EVERY_MS)) {
       const leaders = this.addresses.join(', ');
       this.log.warn(`waiting for the view leader at ${leaders}: ${this.problem}`);
       said = now;
     }
     this.turn += 1;
-    const pause = Math.min(RETRY_CAP_MS, RETRY_MS * 2 ** Math.min(failures, 8));
+    const pause = Math.min(
+      code === TOO_EARLY ? RETRY_MS : this.mostPauseMs,
+      RETRY_MS * 2 ** Math.min(failures, 8),
+    );
     const jittered = pause * (0.5 + Math.random() / 2);
     this.waiting = setTimeout(() => this.connect(failures + 1, said), jittered);
   }
@@ -212,12 +232,13 @@ export class LeaderLink {
     }
     this.registered = true;
     this.problem = '';
+    this.refusal = '';
     this.onRegistered({ ordinal, clusterId, heartbeatIntervalMs, view });
-    this.beat(client);
+    this.beat(client, clusterId);
   }
 
-  private beat(client: LeaderServiceClient): void {
-    const stream = client.heartbeat();
+  private beat(client: LeaderServiceClient, clusterId: string): void {
+    const stream = client.heartbeat(metadataFor(clusterId));
     this.stream = stream;
     let ended = false;
     const again = (why: string): void => {
@@ -246,6 +267,13 @@ export class LeaderLink {
     stream.on('error', (error: ServiceError) => again(reasonOf(error)));
     stream.on('end', () => again('closed by the view leader'));
   }
+}
+
+/** `members`: number of servers in the view of this server; 0 if it is new. */
+function mostPauseMs(members: number): number {
+  if (members === 0) return RETRY_CAP_MS;
+  const { least, perServer } = MEMBER_RETRY_MS;
+  return Math.min(RETRY_CAP_MS, Math.max(least, members * perServer));
 }
 
 /** Why a call failed; without a code if the answer was invalid. */

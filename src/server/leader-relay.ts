@@ -1,5 +1,5 @@
 import {
-  Metadata,
+  type Metadata,
   type ServerDuplexStream,
   type ServerUnaryCall,
   type sendUnaryData,
@@ -9,6 +9,7 @@ import {
 
 import { Code, CODES } from '../core/common/codes.js';
 import { NOT_LEADER } from '../core/view-leader/registration.js';
+import { metadataFor } from '../transport/cluster-id.js';
 import { Delivery } from '../transport/grpc/delivery.js';
 import {
   hasCode,
@@ -30,10 +31,11 @@ const ANSWER_MS = 100;
 /**
  * The view leader's service as offered by every server, which forwards the call and returns the
  * answer. A client that reaches any server can therefore change the view or read its status. The
- * view leader learns for which user the call is.
+ * view leader learns for which user and which cluster the call is.
  */
 export function leaderRelay(
   leader: () => LeaderServiceClient | null,
+  clusterId: () => string,
 ): UntypedServiceImplementation {
   const relay: UntypedServiceImplementation = {};
   for (const [name, method] of Object.entries(LeaderServiceService)) {
@@ -46,8 +48,8 @@ export function leaderRelay(
       if (DIRECT.has(name)) done(notLeader());
       else if (client === null) done(unavailableError('UNAVAILABLE', 'this server just starts'));
       else {
-        const metadata = new Metadata();
         const { role, name: user, address, tokenHash } = senderOf(call);
+        const metadata = metadataFor(clusterId());
         if (role === Role.User) {
           metadata.set(USER_FIELD, user);
           metadata.set(ADDRESS_FIELD, address);

@@ -54,7 +54,13 @@ export class PeerNetwork implements Network {
     let forwarder = this.forwarders.get(to);
     if (forwarder?.address !== address) {
       forwarder?.frames.close();
-      forwarder = { address, frames: new FrameClient(address, PEER_PATIENCE, this.credentials) };
+      const frames = new FrameClient(
+        address,
+        PEER_PATIENCE,
+        this.credentials,
+        this.sender.clusterId,
+      );
+      forwarder = { address, frames };
       this.forwarders.set(to, forwarder);
     }
     const { bucketEpoch, timeoutMs } = operation;

@@ -114,6 +114,10 @@ export class ServerProcess {
     );
     this.listener = new Listener(SERVICES, {
       guard: this.guard,
+      cluster: () => {
+        const id = this.inbound.clusterId;
+        return { id, obstacle: id === '' ? 'this server does not belong to a cluster yet' : '' };
+      },
       limits: clientLimits === undefined ? null : new ClientLimits(clientLimits),
       onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
     });
@@ -319,7 +323,10 @@ export class ServerProcess {
       },
     };
     listener.addService(PEER_METHODS, peer);
-    const relay = leaderRelay(() => this.link?.leader ?? null);
+    const relay = leaderRelay(
+      () => this.link?.leader ?? null,
+      () => this.inbound.clusterId,
+    );
     listener.addService(LeaderServiceService, relay);
   }
 

@@ -7,6 +7,7 @@ import { type ServiceDefinition, status } from '@grpc/grpc-js';
 import { Code } from '../core/common/codes.js';
 import { formatAddress, parseAddress } from './address.js';
 import { readerOf } from './checked.js';
+import { CLUSTER_FIELD, clusterRefusal, type OwnCluster } from './cluster-id.js';
 import { connectionLimit } from './descriptors.js';
 import type { Handler, Method } from './grpc/method.js';
 import { statusBlock } from './grpc/status-fields.js';
@@ -45,6 +46,8 @@ export interface ListenerOptions {
   readonly guard: Guard;
   /** Null: clients are not limited. */
   readonly limits: ClientLimits | null;
+  /** Returns the cluster of this process. Null: calls for any cluster are served. */
+  readonly cluster: (() => OwnCluster) | null;
 }
 
 /** One listening gRPC server with health, reflection and limits. */
@@ -68,6 +71,7 @@ export class Listener implements ServiceHost {
       memory: new Memory(),
       guard: new OpenGuard(false),
       limits: null,
+      cluster: null,
       ...options,
     };
     const { guard, maxConnections } = this.options;
@@ -195,6 +199,14 @@ export class Listener implements ServiceHost {
     return true;
   }
 
+  /** Returns the answer to a request that names another cluster (I1), or null. */
+  private misdirected({ fields }: RequestHead): Buffer | null {
+    const { cluster } = this.options;
+    const named = valueOf(fields, CLUSTER_FIELD) ?? '';
+    const refusal = named === '' || cluster === null ? null : clusterRefusal(named, cluster());
+    return refusal === null ? null : statusBlock(refusal, true);
+  }
+
   private serve(stream: Stream, head: RequestHead, peer: Identity, socket: Socket): StreamOwner {
     const { guard, limits } = this.options;
     const { fields, path } = head;
@@ -207,6 +219,9 @@ export class Listener implements ServiceHost {
       const details = `${path} is not served here`;
       return refuse(stream, statusBlock({ code: status.UNIMPLEMENTED, details }, true));
     }
+    // Before the guard, because another cluster does not know the user either.
+    const misdirected = this.misdirected(head);
+    if (misdirected !== null) return refuse(stream, misdirected);
     const sender = guard.identityOf(peer, fields);
     // A client with a token is known from its first request on.
     if (sender.role !== Role.Unknown && !this.known.has(socket)) this.admit(socket);

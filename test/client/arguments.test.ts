@@ -7,6 +7,7 @@ import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import * as library from '../../src/client/index.js';
 import { KvsClient, Mode } from '../../src/client/index.js';
+import { Origin } from '../../src/client/origin.js';
 import { Lease, LeaseTime, momentNow } from '../../src/client/ordered/lease.js';
 import { Lock } from '../../src/client/ordered/lock.js';
 import { Router } from '../../src/client/router.js';
@@ -143,6 +144,7 @@ async function subjects(): Promise<Subjects & { readonly KvsClient: KvsClient }>
   const lease = new Lease(new LeaseTime(1, 60_000, momentNow()), call);
   const held = {
     name: 'config',
+    tokens: new Origin('', 1),
     lease: () => Promise.resolve(lease),
     transact: () => Promise.resolve({ succeeded: true, revision: 1, results: [] }),
     scan: () => Object.assign(Readable.from([]), { revision: 1 }),

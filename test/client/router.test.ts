@@ -73,6 +73,7 @@ function routerOf(...addresses: string[]): { router: Router; views: Views & { as
     asked,
     newer: (epoch: number) => asked.push(epoch),
     doubt: () => undefined,
+    suspect: () => undefined,
   };
   const router = new Router(views, []);
   undo.push(() => router.close());

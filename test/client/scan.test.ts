@@ -79,11 +79,11 @@ test('a long scan asks for larger pages after its first one', async () => {
 });
 
 test.each([
-  [{ cursor: 'r.A.0', reverse: true, end: 'c' }, 'not one that a scan returned'],
+  [{ cursor: 'test:0:r.A.0', reverse: true, end: 'c' }, 'not one that a scan returned'],
   [{ at: 3 }, 'needs an ordered namespace'],
   [{ cursor: 'YQ' }, 'not one that a scan returned'],
-  [{ cursor: 'r.YQ.0' }, 'other direction'],
-  [{ cursor: 'f.YQ.5' }, 'another namespace'],
+  [{ cursor: 'test:0:r.YQ.0' }, 'other direction'],
+  [{ cursor: 'test:0:f.YQ.5' }, 'another namespace'],
 ])('%j is refused', async (options, why) => {
   const refusal = { code: 'INVALID', message: expect.stringContaining(why) };
   await expect(scanning(KEYS).client.scan(options).next()).rejects.toMatchObject(refusal);

@@ -50,6 +50,6 @@ export function scanning(
     () => '',
   );
   const scan: KvsClient['scan'] = (options?: Bytes | ReadRangeOptions) =>
-    new Paged(() => pagesOf(reads, scanOptionsOf(options), timeoutMs));
+    new Paged(() => pagesOf(reads, scanOptionsOf(options), timeoutMs, view.clusterId));
   return { client: { scan }, requests, views };
 }

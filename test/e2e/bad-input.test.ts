@@ -160,7 +160,8 @@ describe('daemons', () => {
     const cluster = await startCluster(2);
     await cluster.client(['set', 'k', 'kept']);
     const other = newCluster();
-    await other.start(0);
+    await other.start(1);
+    await other.settled(1);
     const [first] = cluster.servers;
     await first?.kill();
     const data = ['--data-dir', dataOf(first)];

@@ -118,15 +118,22 @@ describe('a view leader that lost its disk', () => {
     // Started as if nothing had happened: the servers refuse it, and serve on.
     leader.spawn(['--listen', listen]);
     await leader.ready();
-    await waitFor('the refusal', 30_000, () => /FOREIGN|serving on/.test(tails(cluster)));
+    await waitFor('the refusal', 30_000, () => /serving on.*--recover/.test(tails(cluster)));
+    const adding = cluster.addServer();
+    const added = cluster.servers.at(-1)!;
+    await waitFor('the new server to wait', 30_000, () => added.logTail().includes('--recover'));
+    expect(leader.logTail()).toContain('--recover');
     expect((await cluster.status()).members).toEqual([]);
+    expect((await cluster.client(['status'])).stdout.toString()).toContain('--recover');
+    const refused = await cluster.client(['--timeout', '2s', 'set', 'k', 'v']);
+    expect(refused.stderr).toContain('--recover');
     const seen = load.samples.length;
     await waitFor('writes to go on', 30_000, () => (load?.samples.length ?? 0) > seen + RECORDS);
     await leader.kill();
-    rmSync(join(leader.directory, 'data'), { recursive: true });
     leader.spawn(['--listen', listen, '--recover']);
     await leader.ready();
-    const after = await cluster.settled(3);
+    await adding;
+    const after = await cluster.settled(4);
     await load.stop();
     expect(load.failures).toEqual([]);
     expect(await load.verify()).toEqual([]);

@@ -107,6 +107,14 @@ export class LeaseRenewals {
     this.holdProcess();
   }
 
+  /** Ends all leases of the renewer. */
+  end(renewer: Renewer): void {
+    for (const lease of this.leases.get(renewer) ?? []) {
+      lease.end();
+      this.remove(renewer, lease);
+    }
+  }
+
   remove(renewer: Renewer, lease: LeaseTime): void {
     const own = this.leases.get(renewer);
     own?.delete(lease);
@@ -180,11 +188,7 @@ export class LeaseRenewals {
       }
     } catch (error) {
       // Otherwise the leases are renewed again when they are due.
-      if (!isDeleted(error)) return;
-      for (const lease of leases) {
-        lease.end();
-        this.remove(renewer, lease);
-      }
+      if (isDeleted(error)) this.end(renewer);
     }
   }
 }
@@ -273,9 +277,9 @@ export class Lease {
   }
 }
 
-/** True if the namespace was deleted, with its leases. Nothing else is wrong with requests here. */
+/** True if the namespace was deleted, or the cluster replaced, with its leases. */
 function isDeleted(error: unknown): boolean {
-  return error instanceof KvsError && error.code === 'INVALID';
+  return error instanceof KvsError && ['WRONG_NAMESPACE', 'WRONG_CLUSTER'].includes(error.code);
 }
 
 /**

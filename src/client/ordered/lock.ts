@@ -6,6 +6,7 @@ import { LIMITS } from '../../core/common/limits.js';
 import type { Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import { keyFrom } from '../arguments.js';
+import type { Origin } from '../origin.js';
 import { Lease } from './lease.js';
 import type {
   Condition,
@@ -32,6 +33,7 @@ export const LOCKS = 'lock/';
 /** The part of an ordered namespace that locks use. */
 export interface Space {
   readonly name: string;
+  readonly tokens: Origin;
   lease(ttlMs: number): Promise<Lease>;
   transact(transaction: Transaction): Promise<Outcome>;
   scan(options: ReadRangeOptions): Pick<Scan<OrderedValue>, 'toArray' | 'revision'>;
@@ -73,6 +75,8 @@ export class Lock {
     readonly namespace: string,
     /** Grows with each holder, so that other systems can refuse a former one. */
     readonly token: Revision,
+    /** Tells the namespace from others of that name, in this cluster or another one. */
+    readonly origin: Origin,
   ) {}
 
   /** False when the lock may be lost, also if the event loop was blocked. */
@@ -118,7 +122,7 @@ export class Lock {
       const key = Buffer.concat([queue, Buffer.from(`${placeOf(lease.granted)}/${lease.id}`)]);
       const queued = space.transact({ do: [{ set: key, value, lease: lease.id }] });
       const { revision } = await untilAborted(queued, signal);
-      const lock = new Lock(lease, key, space.name, revision);
+      const lock = new Lock(lease, key, space.name, revision, space.tokens);
       if (waitMs < Infinity) timer = setTimeout(stop, waitMs);
       Lease.onEnd(lease, stop);
       if (!lease.held) stop();

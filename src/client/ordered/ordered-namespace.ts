@@ -130,7 +130,7 @@ export class OrderedNamespace extends Locks {
     private readonly writeUnder: WriteUnder = () => Promise.resolve(),
     /** Gets a function to call when the client is closed. */
     whenClosed: (call: () => void) => void = () => undefined,
-    /** Converts between revisions and the tokens of watches. */
+    /** The origin of locks and cursors. Converts between revisions and the tokens of watches. */
     readonly tokens = new WatchTokens('', 0),
   ) {
     super();
@@ -143,6 +143,11 @@ export class OrderedNamespace extends Locks {
       }
     };
     this.progressMs = progressFor(timeoutMs);
+  }
+
+  /** Reports the leases and locks of this client as lost, because the namespace is gone. */
+  static endLeases({ renewer }: OrderedNamespace): void {
+    PROCESS_RENEWALS.end(renewer);
   }
 
   /** Returns null if the key does not exist. */
@@ -262,7 +267,7 @@ export class OrderedNamespace extends Locks {
     try {
       let after = from === undefined ? options.after : tokens.revisionIn(from);
       if (snapshot) {
-        const pages = new OrderedPages(this.send, new ScanPosition(range, NOTHING, true));
+        const pages = new OrderedPages(this.send, new ScanPosition(range, NOTHING, true, tokens));
         while (pages.position.hasMore) {
           const changes = await insist(() => pages.fetch());
           after = pages.position.revision;
@@ -349,7 +354,7 @@ export class OrderedNamespace extends Locks {
 
   private carryOut(request: Request, lock: Lock | undefined): Promise<OrderedAnswer> {
     if (lock === undefined) return this.ask(request);
-    if (lock.namespace === this.name) return this.ask({ ...request, under: heldLock(lock) });
+    if (lock.origin.equals(this.tokens)) return this.ask({ ...request, under: heldLock(lock) });
     return transactByCommit(
       request,
       this.ask,
@@ -382,12 +387,15 @@ export class OrderedNamespace extends Locks {
   }
 
   private isFar(lock: Lock | undefined): lock is Lock {
-    return lock !== undefined && lock.namespace !== this.name;
+    return lock !== undefined && !lock.origin.equals(this.tokens);
   }
 
   private pages(options: ReadRangeOptions): OrderedPages {
     check('options', options, READ_RANGE_OPTIONS);
-    return new OrderedPages(this.send, new ScanPosition(rangeOf(options), options, true));
+    return new OrderedPages(
+      this.send,
+      new ScanPosition(rangeOf(options), options, true, this.tokens),
+    );
   }
 
   /** Reads the replaced values that were too large for the answer to a watch. */

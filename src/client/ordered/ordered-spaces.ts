@@ -5,6 +5,7 @@ import { Code } from '../../core/common/codes.js';
 import { keyIn, Mode, type Namespace, USUAL_HISTORY } from '../../core/view/namespace.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import type { Admin } from '../admin.js';
+import { spaceOf } from '../locked-writes.js';
 import {
   type AskKey,
   type AskOrdered,
@@ -38,7 +39,16 @@ export class OrderedSpaces {
     private readonly timeoutMs: number,
     private readonly views: ViewSource,
     private readonly admin: Admin,
-  ) {}
+  ) {
+    views.onReplaced = () => {
+      for (const space of this.known.values()) OrderedNamespace.endLeases(space);
+    };
+    views.watch(({ namespaces }) => {
+      for (const [number, space] of this.known) {
+        if (namespaces.get(number)?.deleted !== false) OrderedNamespace.endLeases(space);
+      }
+    });
+  }
 
   /** Returns the namespace itself if it is ordered, and otherwise `locks`, which it may create. */
   async forLocks(space: Namespace | null): Promise<OrderedNamespace> {
@@ -90,7 +100,7 @@ export class OrderedSpaces {
     const writeUnder: WriteUnder = async (writes, under) => {
       const stored = writes.map((write) => ({ ...write, key: prefix + write.key }));
       if (stored.length > 0) return this.asks.writeUnder(stored, under);
-      return this.of(await this.views.namespace(under.namespace)).transact({ do: [] }, { under });
+      return this.of(await spaceOf(under, this.views)).transact({ do: [] }, { under });
     };
     const space = new OrderedNamespace(
       ask,
@@ -99,7 +109,7 @@ export class OrderedSpaces {
       name,
       writeUnder,
       (call) => this.onClose.push(call),
-      new WatchTokens(this.views.view?.clusterId ?? '', number),
+      new WatchTokens(this.views.clusterId, number),
     );
     this.known.set(number, space);
     return space;

@@ -11,6 +11,7 @@ import { READ_RANGE_OPTIONS } from '../ordered/ordered-arguments.js';
 import { rangeOf } from '../ordered/requests.js';
 import { OrderedPages } from './ordered-pages.js';
 import type { ReadRangeOptions } from '../ordered/ordered-types.js';
+import { Origin } from '../origin.js';
 import type { Pages } from './paged.js';
 import { ScanPosition } from './position.js';
 import type { Bytes, ScanOptions } from '../types.js';
@@ -36,11 +37,17 @@ export function pagesOf(
   reads: BucketReads,
   options: AllOptions,
   timeoutMs: number,
+  clusterId: string,
 ): Pages<ExportedRecord> {
   const { prefix, after = '' } = options;
   const isOrdered = reads.namespace >= FIRST_ORDERED;
   const range = rangeOf(options);
-  const position = new ScanPosition(range, options, isOrdered);
+  const position = new ScanPosition(
+    range,
+    options,
+    isOrdered,
+    new Origin(clusterId, reads.namespace),
+  );
   if (after.length > 0) position.pass(keyFrom(after));
   if (isOrdered) return orderedRecords(reads, position);
   const common = prefix === undefined ? commonStart(range) : range.start;

@@ -3,9 +3,11 @@ import type { Key } from '../../core/common/ids.js';
 import type { KeyRange, Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import type { ReadRangeOptions } from '../ordered/ordered-types.js';
+import { Origin } from '../origin.js';
 
-/** Forward or reverse, the last key in base64url, and the revision, which is 0 for hashed keys. */
-export const CURSOR = /^([fr])\.([\w-]{2,})\.(\d{1,15})$/;
+/** Origin, forward or reverse, the last key in base64url, and the revision: 0 for hashed keys. */
+export const CURSOR = /^[\w-]*:\d{1,5}:([fr])\.([\w-]{2,})\.(\d{1,15})$/;
+const HINT = 'pass the whole cursor with the options of its scan, or begin without it';
 
 /** What a scan still has to read, in a namespace of any kind. */
 export class ScanPosition {
@@ -19,11 +21,12 @@ export class ScanPosition {
   hasMore = true;
   private readonly firstCursor: string;
 
-  /** Throws INVALID if the cursor or `at` does not fit the scan. */
+  /** Throws if the cursor or `at` does not fit the scan. */
   constructor(
     public range: KeyRange,
     options: ReadRangeOptions,
     isOrdered: boolean,
+    private readonly origin: Origin,
   ) {
     this.isReverse = options.reverse ?? false;
     this.keysOnly = options.keysOnly ?? false;
@@ -52,13 +55,16 @@ export class ScanPosition {
   /** Returns the cursor after a key; without a key, the one that the scan began with. */
   cursorAfter(key: Buffer | undefined): string {
     if (key === undefined) return this.firstCursor;
-    return `${this.isReverse ? 'r' : 'f'}.${key.toString('base64url')}.${this.revision}`;
+    return this.origin.at(
+      `${this.isReverse ? 'r' : 'f'}.${key.toString('base64url')}.${this.revision}`,
+    );
   }
 
   private resume(isOrdered: boolean): void {
     const [, direction, key, digits] = CURSOR.exec(this.firstCursor) ?? [];
     const revision = Number(digits);
     if (key === undefined) throw wrongCursor('is not one that a scan returned');
+    Origin.split(this.firstCursor)?.origin.assertEquals(this.origin, 'the cursor', HINT);
     if ((direction === 'r') !== this.isReverse) {
       throw wrongCursor('belongs to a scan in the other direction');
     }
@@ -72,6 +78,5 @@ export class ScanPosition {
 }
 
 function wrongCursor(problem: string): KvsError {
-  const hint = 'pass the whole cursor with the options of its scan, or begin without it';
-  return KvsError.ofCode(Code.Invalid, `the cursor ${problem}`, hint);
+  return KvsError.ofCode(Code.Invalid, `the cursor ${problem}`, HINT);
 }

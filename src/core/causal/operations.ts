@@ -74,8 +74,8 @@ export class CausalOperations {
     const { host } = this;
     const problem = namesObjection(operation, host.view);
     if (problem !== null) {
-      const { Invalid, Unavailable } = Code;
-      if (context.epoch <= host.view.epoch) host.refuse(request, bucket, Invalid, problem);
+      const { WrongNamespace, Unavailable } = Code;
+      if (context.epoch <= host.view.epoch) host.refuse(request, bucket, WrongNamespace, problem);
       else
         host.parking.add(
           request,

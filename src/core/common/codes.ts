@@ -19,6 +19,8 @@ export const Code = {
   Compacted: 17,
   LockLost: 18,
   LeaseEnded: 30,
+  WrongCluster: 45,
+  WrongNamespace: 46,
   StaleClock: 60,
 } as const;
 
@@ -187,6 +189,22 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     false,
     true,
     'stop what needs it, and take a new one',
+  ),
+  [Code.WrongCluster]: row(
+    'WRONG_CLUSTER',
+    GRPC.failedPrecondition,
+    1,
+    false,
+    true,
+    'correct the addresses, or connect again if the cluster was replaced on purpose',
+  ),
+  [Code.WrongNamespace]: row(
+    'WRONG_NAMESPACE',
+    GRPC.failedPrecondition,
+    1,
+    false,
+    true,
+    'open the namespace again by its name; `kvs-client namespace list` shows those that exist',
   ),
   [Code.NotAllowed]: row(
     'NOT_ALLOWED',

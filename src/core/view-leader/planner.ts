@@ -1,3 +1,4 @@
+import type { FoundingGuard } from './founding-guard.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { groupsIn } from '../placement/groups.js';
@@ -29,6 +30,7 @@ export class Planner {
     private readonly change: RebalanceProgress,
     private readonly shards: () => ShardCommands,
     reports: ReadonlyMap<Ordinal, Heartbeat>,
+    private readonly guard: Pick<FoundingGuard, 'objection'>,
   ) {
     this.regrouping = new Regrouping(draft, reports, () => {
       return draft.candidates().length === 0 ? null : this.place();
@@ -68,6 +70,7 @@ export class Planner {
     this.dueMs = Infinity;
     this.loadsChanged = false;
     const { draft } = this;
+    if (this.guard.objection !== '') return;
     this.lacks = draft.parameters.policy === 'shards' ? this.shards().settle() : '';
     const servers = draft.candidates().length;
     if (servers === 0 || this.lacks !== '') return;

@@ -66,7 +66,8 @@ export function refusalOf(
     return refuse(
       'FOREIGN_CLUSTER',
       `this server belongs to cluster ${request.clusterId}, the view leader to ${clusterId}; ` +
-        'its data is kept; name the view leader of its own cluster, or another data directory',
+        'its data is kept; name the view leader of its own cluster; if this one has lost its ' +
+        'disk and founded a second cluster, start it with --recover and an empty data directory',
     );
   }
   if (request.epoch > epoch) {

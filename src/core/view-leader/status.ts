@@ -85,6 +85,8 @@ export interface StatusInputs {
   readonly brake: string;
   /** Reason why nothing can be placed; '' when there is none. */
   readonly lacks: string;
+  /** See `FoundingGuard.objection`. */
+  readonly lostView: string;
   /** A plan is due, and waits for more servers to join. */
   readonly waiting: boolean;
   readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
@@ -124,7 +126,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
   const warnings = [
     brake,
     inputs.lacks,
-    view.members.size === 0 ? UNFOUNDED : '',
+    inputs.lostView || (view.members.size === 0 ? UNFOUNDED : ''),
     dead.length > 0 ? withoutReplica(dead, view) : '',
     ...comparisons(view, inputs),
     ...floorWarnings(view),

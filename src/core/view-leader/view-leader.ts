@@ -4,6 +4,7 @@ import { RebalanceProgress } from './rebalance-progress.js';
 import { NextView } from './next-view.js';
 import { type BucketId, type Epoch, NOBODY, type Ordinal } from '../common/ids.js';
 import { type DetectorSettings, FailureDetector } from './failure-detector.js';
+import { FoundingGuard } from './founding-guard.js';
 import {
   type BucketCount,
   type Heartbeat,
@@ -52,6 +53,8 @@ export interface LeaderSettings extends DetectorSettings {
   readonly joinWindowMs: number;
   /** Hand-overs of buckets within this time are one epoch, ms (V6). */
   readonly handoverWindowMs: number;
+  /** Time after the start before a cluster is founded, ms: see `FoundingGuard`. Default: 0. */
+  readonly foundingDelayMs?: number;
 }
 
 /** The servers as they are, for a preview of other settings. */
@@ -87,6 +90,7 @@ export class ViewLeader {
   private readonly reachability: Reachability;
   private readonly floors: WriteFloors;
   private brake = '';
+  readonly founding: FoundingGuard;
   readonly operator: OperatorCommands;
   readonly clusterSettings: ClusterSettings;
   readonly shards: ShardCommands;
@@ -108,7 +112,15 @@ export class ViewLeader {
     this.change = new RebalanceProgress(this.draft);
     this.reachability = new Reachability(this.draft, settings);
     this.floors = new WriteFloors(this.draft, this.reachability, settings.replaceAfterMs);
-    const planner = new Planner(this.draft, this.change, () => this.shards, this.reports);
+    const delayMs = this.draft.isFounded ? 0 : (settings.foundingDelayMs ?? 0);
+    this.founding = new FoundingGuard(view.clusterId, now + delayMs);
+    const planner = new Planner(
+      this.draft,
+      this.change,
+      () => this.shards,
+      this.reports,
+      this.founding,
+    );
     this.planner = planner;
     this.namespaces = new NamespaceCommands(this.draft, () => planner.foundPools(), planner.plan);
     this.users = new UserCommands(this.draft);
@@ -144,7 +156,9 @@ export class ViewLeader {
    */
   register(request: Registrant, certificate: string | null, now: number): RegisterAnswer {
     const known = this.draft.memberById(request.id);
-    const refusal = refusalOf(request, certificate, known, this.draft.view);
+    const refusal =
+      (this.draft.isFounded ? null : this.founding.refusalOf(request, now)) ??
+      refusalOf(request, certificate, known, this.draft.view);
     if (refusal !== null) return refusal;
     const ordinal = known?.ordinal ?? this.draft.nextOrdinal();
     const { id, address, zone, weight, incarnation } = request;
@@ -260,6 +274,7 @@ export class ViewLeader {
       now,
       brake: this.brake,
       lacks: this.planner.lacks,
+      lostView: this.founding.objection,
       waiting: this.planner.isWaiting,
       reports: this.reports,
       wallMs: now + this.wallOffsetMs,
@@ -494,7 +509,7 @@ export class ViewLeader {
   private planSoon(now: number): void {
     const { change } = this.draft;
     if (change.cancelled) this.draft.setChange({ ...change, cancelled: false });
-    this.planner.planAt(now + this.settings.joinWindowMs);
+    this.planner.planAt(Math.max(now + this.settings.joinWindowMs, this.founding.untilMs));
   }
 
   private setState(ordinal: Ordinal, state: MemberState, reason: string): void {

@@ -1,6 +1,10 @@
 import { EPOCHS_SKIPPED } from '../view/later-view.js';
 import type { Ordinal } from '../common/ids.js';
+import { FIRST_ORDERED, Mode, MOST_NAMESPACES } from '../view/namespace.js';
 import { MemberState, type View } from '../view/view.js';
+
+/** Namespace numbers of each kind that a recovery leaves unused. */
+const NUMBERS_SKIPPED = 256;
 
 /** What a server that registers contributes. */
 export interface Offer {
@@ -67,8 +71,27 @@ export class ViewRecovery {
       ...newest,
       epoch: newest.epoch + EPOCHS_SKIPPED,
       members: new Map(members.map((member) => [member.ordinal, member])),
+      namespaces: withNumbersSkipped(newest.namespaces),
       reason: `recovered from ${this.heard.size} servers, which knew epoch ${newest.epoch}`,
       atMs,
     };
   }
+}
+
+/**
+ * Adds a deleted namespace of each kind, after which new ones are numbered. Clients may hold the
+ * numbers of namespaces that the lost view leader created and no server received (I1).
+ */
+function withNumbersSkipped(namespaces: View['namespaces']): View['namespaces'] {
+  const all = new Map(namespaces);
+  for (const [first, last] of [
+    [1, FIRST_ORDERED - 1],
+    [FIRST_ORDERED, MOST_NAMESPACES],
+  ] as const) {
+    const used = Array.from(namespaces.keys()).filter((one) => one >= first && one <= last);
+    const number = Math.min(last, Math.max(first - 1, ...used) + NUMBERS_SKIPPED);
+    const settings = { mode: Mode.Strong, ttlMs: 0, replicas: 0, pool: 0 };
+    if (!all.has(number)) all.set(number, { number, name: 'lost', ...settings, deleted: true });
+  }
+  return all;
 }

@@ -3,6 +3,7 @@ import type { Key } from '../../core/common/ids.js';
 import { causalHalf } from '../../core/protocol/causal-record.js';
 import { CLOCK_FAULTS, restartPrimary } from './clock-faults.js';
 import { cutPower, DISK_FAULTS } from './disk-faults.js';
+import { EmptyLeader } from './empty-leader.js';
 import { cutGroups, type Injector } from './injector.js';
 import { beginLastingFault, LASTING, type LastingFault } from './lasting-faults.js';
 import { fillDisk } from './full-disk.js';
@@ -43,14 +44,15 @@ const crashSeveral: Injector = (world, random) => {
   return `kill -9 servers on hosts ${names} at once, back within ${mostMs} ms`;
 };
 
-const crashLeader: Injector = (world, random) => {
+export const crashLeader: Injector = (world, random) => {
   const backMs = random.pick([5, 200, 3_000]);
   world.leader.crash();
   const { leader } = world;
   world.clock.after(backMs, () => {
     if (world.leader === leader) world.restartLeader();
   });
-  return `kill -9 the view leader, back in ${backMs} ms`;
+  void new EmptyLeader(world, random.fork('empty leader'));
+  return `kill -9 the view leader, back in ${backMs} ms; until then one with an empty disk`;
 };
 
 /** Crashes the view leader at the worst moment, while an epoch is being written to the disk. */

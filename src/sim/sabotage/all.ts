@@ -3,6 +3,7 @@ import { CAUSAL_CLOCKS } from './causal-clocks.js';
 import { CHANGES } from './changes.js';
 import { CLOCKS } from './clocks.js';
 import { COMMIT } from './commit.js';
+import { IDENTITY } from './identity.js';
 import { REACH } from './reach.js';
 import { OPERATORS } from './operators.js';
 import { ORDERED } from './ordered.js';
@@ -17,6 +18,7 @@ import { WATCHES } from './watches.js';
 export const SABOTAGES: readonly Sabotage[] = [
   ...REPLICATION,
   ...VIEWS,
+  ...IDENTITY,
   ...COMMIT,
   ...STORAGE,
   ...SHARING,

@@ -7,6 +7,7 @@ import { TLSSocket } from 'node:tls';
 import { status } from '@grpc/grpc-js';
 
 import { parseAddress } from '../address.js';
+import { CLUSTER_FIELD } from '../cluster-id.js';
 import { ClientConnection } from '../http2/client-connection.js';
 import { HEAD_BYTES } from '../http2/frame.js';
 import { encodeFields, type Field, type Fields, valueOf } from '../http2/hpack.js';
@@ -60,6 +61,8 @@ export class DirectCall extends EventEmitter {
     path: string,
     private readonly patience: Patience,
     credentials: Credentials = PLAIN,
+    /** The cluster that the server must belong to; '': any. */
+    clusterId = '',
   ) {
     super();
     const target = targetOf(address);
@@ -91,6 +94,7 @@ export class DirectCall extends EventEmitter {
       ['content-type', 'application/grpc'],
     ];
     if (authorization !== '') fields.push(['authorization', authorization]);
+    if (clusterId !== '') fields.push([CLUSTER_FIELD, clusterId]);
     this.stream = this.connection.begin(encodeFields(fields));
     // Set after the name is resolved, because that may take longer than an answer may take.
     const wait = (): void => {

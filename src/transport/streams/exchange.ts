@@ -6,7 +6,7 @@ import { status } from '@grpc/grpc-js';
 import type { ClientId, Epoch } from '../../core/common/ids.js';
 import { isOfBucket, type Operation, refused, type Result } from '../../core/common/operation.js';
 import { WindowMap } from '../../core/common/window-map.js';
-import { Code } from '../../core/common/codes.js';
+import { Code, CODES } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
 import { beginRequest, readRequest, writeOperation } from '../../wire/exchange-codec.js';
 import { readResponse, writeResult } from '../../wire/result-codec.js';
@@ -29,6 +29,8 @@ export interface LinkBroken {
   readonly why: string;
   /** The server does not know the user, or no longer. */
   readonly isDenied?: boolean;
+  /** The server belongs to another cluster. */
+  readonly isForeign?: boolean;
 }
 
 /** An operation for a `FrameClient`, and callbacks for its outcome: one is called, once. */
@@ -74,6 +76,8 @@ export class FrameClient {
     private readonly address: string,
     private readonly patience: Patience,
     private readonly credentials: Credentials = PLAIN,
+    /** The cluster that the server must belong to (I1); '': any. */
+    private readonly clusterId = '',
   ) {}
 
   submit(asker: Asker): void {
@@ -89,7 +93,7 @@ export class FrameClient {
   close(): void {
     this.closed = true;
     this.stream?.cancel();
-    this.breakAll('the link was closed');
+    this.breakAll({ why: 'the link was closed' });
   }
 
   private schedule(): void {
@@ -139,7 +143,8 @@ export class FrameClient {
    */
   private connect(): void {
     if (this.stream !== null || this.closed || this.queue.length === 0) return;
-    const stream = new DirectCall(this.address, EXCHANGE.path, this.patience, this.credentials);
+    const { address, patience, credentials, clusterId } = this;
+    const stream = new DirectCall(address, EXCHANGE.path, patience, credentials, clusterId);
     this.stream = stream;
     const take = (result: Result, id: number): void => {
       const asker = this.waiting.get(id);
@@ -155,8 +160,12 @@ export class FrameClient {
       this.outflow = null;
       const isDenied = code === status.UNAUTHENTICATED;
       // What the server does not implement, or refuses at the beginning, has had no effect.
-      const isRefused = code === status.UNIMPLEMENTED || (isDenied && !hasAnswered);
-      this.breakAll(why, !isRefused, isDenied);
+      const isForeign = code === CODES[Code.WrongCluster].grpcStatus;
+      const isRefused = code === status.UNIMPLEMENTED || ((isDenied || isForeign) && !hasAnswered);
+      this.breakAll(
+        { why, ...(isDenied && { isDenied }), ...(isForeign && { isForeign }) },
+        !isRefused,
+      );
     };
     stream.once('open', () => {
       const frames: FrameStream = {
@@ -212,14 +221,13 @@ export class FrameClient {
   }
 
   /** `mayHaveEffect`: the server may have carried out what was sent. */
-  private breakAll(why: string, mayHaveEffect = true, isDenied = false): void {
+  private breakAll(reason: Omit<LinkBroken, 'sent'>, mayHaveEffect = true): void {
     const sent = Array.from(this.waiting.entries(), ([, asker]) => asker);
     const unsent = this.queue;
     this.waiting.clear();
     this.waitingBytes = 0;
     this.queue = [];
     this.sorted = 0;
-    const reason = isDenied ? { why, isDenied } : { why };
     for (const asker of sent) asker.onBroken({ sent: mayHaveEffect, ...reason });
     for (const asker of unsent) asker.onBroken({ sent: false, ...reason });
   }

@@ -91,7 +91,7 @@ test('only the leases end whose end the server reports', async () => {
 });
 
 test('it ends when its namespace is deleted, and can still be revoked', async () => {
-  const isGone = KvsError.ofCode(Code.Invalid, 'namespace config was deleted');
+  const isGone = KvsError.ofCode(Code.WrongNamespace, 'namespace config was deleted');
   const lease = leasesWith(() => Promise.reject(isGone))();
   await jest.advanceTimersByTimeAsync(TTL_MS / 3);
   expect(lease.signal.aborted).toBe(true);

@@ -4,6 +4,7 @@ import { runInNewContext } from 'node:vm';
 
 import { expect, test } from '@jest/globals';
 
+import { Origin } from '../../../src/client/origin.js';
 import { Lease, LeaseTime, momentNow } from '../../../src/client/ordered/lease.js';
 import { Lock, type Space } from '../../../src/client/ordered/lock.js';
 import type { OrderedValue } from '../../../src/client/ordered/ordered-types.js';
@@ -26,6 +27,7 @@ test('the wait for a lock ends in time after many others were taken', async () =
   let revision = 1;
   const space: Space = {
     name: 'locks',
+    tokens: new Origin('', 1),
     lease: () => Promise.resolve(leaseAt(revision)),
     transact: () => Promise.resolve({ succeeded: true, revision: ++revision, results: [] }),
     scan: () => ({ revision, toArray: () => Promise.resolve(isFree ? [] : [older]) }),
@@ -50,6 +52,7 @@ function busySpace(lease: Lease, ahead: number, onWatch: (quietMs?: number) => v
   const queue = Array.from({ length: ahead }, () => older);
   return {
     name: 'locks',
+    tokens: new Origin('', 1),
     lease: () => Promise.resolve(lease),
     transact: () => Promise.resolve({ succeeded: true, revision: 2, results: [] }),
     scan: () => ({ revision: 2, toArray: () => Promise.resolve(queue) }),

@@ -1,6 +1,7 @@
 // Watches of ordered namespaces: how they end, go on after failures, and begin with a snapshot.
 import { expect, test } from '@jest/globals';
 
+import { Origin } from '../../../src/client/origin.js';
 import { Lock } from '../../../src/client/ordered/lock.js';
 import {
   type AskKey,
@@ -172,7 +173,7 @@ test('a delete under the lock of another namespace reads the key that it deletes
     read.push(key);
     return Promise.resolve(null as never);
   };
-  const under = Object.assign(Object.create(Lock.prototype) as Lock, { namespace: 'locks' });
+  const under = Object.assign(Object.create(Lock.prototype) as Lock, { origin: new Origin('', 1) });
   await new OrderedNamespace(() => Promise.reject(away), askKey, 5000).delete('ä', { under });
   expect(read).toEqual(['\xc3\xa4']);
 });

@@ -3,6 +3,8 @@ import { describe, expect, test } from '@jest/globals';
 import { MemberState, type View } from '../../../src/core/view/view.js';
 import { ViewRecovery } from '../../../src/core/view-leader/view-recovery.js';
 import { EPOCHS_SKIPPED } from '../../../src/core/view/later-view.js';
+import { Mode, USUAL_HISTORY } from '../../../src/core/view/namespace.js';
+import { LeaderHarness } from '../leader-harness.js';
 import { rowOf, viewOf } from '../views.js';
 
 const nobody = new Set<string>();
@@ -32,6 +34,19 @@ describe('recovering a lost view', () => {
     const result = recovery.result(7);
     expect(result).toMatchObject({ clusterId: 'test', rows: newer.rows, atMs: 7 });
     expect(result?.epoch).toBe(6 + EPOCHS_SKIPPED);
+  });
+
+  test('gives no new namespace a number that only clients may have received (I1)', () => {
+    const [lost, recovery] = [new LeaderHarness(older), new ViewRecovery(nobody)];
+    for (const server of [1, 2, 3]) offer(recovery, server, older);
+    const recovered = new LeaderHarness(recovery.result(0));
+    for (const history of [null, USUAL_HISTORY]) {
+      const [before, after] = [lost, recovered].map(({ leader }) => {
+        const answer = leader.namespaces.create(history ? 'a' : 'b', Mode.Strong, 0, 0, history);
+        return answer.ok ? answer.namespace.number : Number.NaN;
+      });
+      expect(after).toBeGreaterThan(before!);
+    }
   });
 
   test('goes on without those that are named, and counts them as down', () => {

@@ -122,6 +122,10 @@ export enum ResultCode {
   RESULT_CODE_LOCK_LOST = 18,
   /** RESULT_CODE_LEASE_ENDED - A write of a setr names a lease that has ended, so nothing was written. */
   RESULT_CODE_LEASE_ENDED = 30,
+  /** RESULT_CODE_WRONG_CLUSTER - The request metadata `kvs-cluster` names another cluster. Nothing changed. */
+  RESULT_CODE_WRONG_CLUSTER = 45,
+  /** RESULT_CODE_WRONG_NAMESPACE - The namespace was deleted; a new one with its name has another number. Nothing changed. */
+  RESULT_CODE_WRONG_NAMESPACE = 46,
   /** RESULT_CODE_STALE_CLOCK - A write in a causal namespace needs a clock later than `version`. This attempt changed nothing. */
   RESULT_CODE_STALE_CLOCK = 60,
 }

@@ -1,0 +1,33 @@
+import { Metadata, type ServiceError } from '@grpc/grpc-js';
+
+import { Code } from '../core/common/codes.js';
+import { serviceError, unavailableError } from './kvs-error.js';
+
+/** Field of a request that names the cluster for which it is meant (I1). It is optional. */
+export const CLUSTER_FIELD = 'kvs-cluster';
+
+/** The cluster of a process that listens. */
+export interface OwnCluster {
+  /** '' while the process has none. */
+  readonly id: string;
+  /** Why the process has no cluster with data yet; '' if it has one. */
+  readonly obstacle: string;
+}
+
+/** Returns the metadata of a call to this cluster; '': to any. */
+export function metadataFor(clusterId: string): Metadata {
+  const metadata = new Metadata();
+  if (clusterId !== '') metadata.set(CLUSTER_FIELD, clusterId);
+  return metadata;
+}
+
+/**
+ * Returns the refusal of a call for the cluster `named`, or null. A process without a cluster
+ * refuses, too, because a stream would stay open while it joins another one. The text omits the
+ * own id, because the sender is not authenticated yet.
+ */
+export function clusterRefusal(named: string, own: OwnCluster): Partial<ServiceError> | null {
+  if (named === own.id) return null;
+  if (own.obstacle !== '') return unavailableError('UNAVAILABLE', own.obstacle);
+  return serviceError(Code.WrongCluster, `this process does not belong to cluster ${named}`);
+}
