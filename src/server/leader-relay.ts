@@ -1,5 +1,4 @@
 import {
-  type Metadata,
   type ServerDuplexStream,
   type ServerUnaryCall,
   type sendUnaryData,

@@ -53,7 +53,12 @@ async function resettingLeader(): Promise<string> {
 function relayTo(leader: string): Promise<string> {
   const client = new LeaderServiceClient(leader, credentials.createInsecure(), channelOptions());
   undo.push(() => client.close());
-  return listening(() => leaderRelay(() => client));
+  return listening(() =>
+    leaderRelay(
+      () => client,
+      () => '',
+    ),
+  );
 }
 
 const UNKNOWN = { code: 'OUTCOME_UNKNOWN', outcome: 'unknown', exitCode: 6 };
