@@ -119,6 +119,7 @@ export class Driver implements Outbox {
     private readonly fatal: (error: Error) => void,
     /** Reports an alarm to the operator. */
     readonly alarm: (alarm: Alarm) => void,
+    readonly deleted: Outbox['deleted'] = () => undefined,
   ) {
     const now = monotonicMs();
     const { store } = storage;

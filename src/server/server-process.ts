@@ -28,6 +28,7 @@ import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
 import { type RoomLevel, DiskWatch } from '../transport/disk-watch.js';
 import { Inbound } from './inbound.js';
+import { recordDeletion } from './audited-operations.js';
 import { Driver, monotonicMs } from './driver.js';
 import { leaderRelay } from './leader-relay.js';
 import { LeaderLink, type Registration, type RegistrationRefused } from './leader-link.js';
@@ -266,6 +267,7 @@ export class ServerProcess {
       network,
       fail,
       (alarm) => this.onAlarm(alarm),
+      (deletion) => this.audit && recordDeletion(this.audit, driver.machine.view, deletion),
     );
     this.network = network;
     const { log } = this.options;

@@ -278,6 +278,8 @@ export class ServerProcess implements Outbox {
     this.world.onAlarm(alarm);
   }
 
+  deleted(): void {}
+
   flushIn(ms: number): void {
     this.world.clock.after(ms, () => this.input(() => undefined));
   }

@@ -92,19 +92,35 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
 }
 
 /**
+ * True if the sender may set the fields that are reserved for servers. `identity`: its name; null
+ * for a server. Without certificates it is '', and servers cannot be told from clients.
+ */
+export function maySpeakAsServer(identity: string | null): boolean {
+  return identity === null || identity === '';
+}
+
+/** Returns the operation of a user with the default in every field that is reserved for servers. */
+function withoutServerFields(operation: wire.Operation): wire.Operation {
+  const own = { ...operation, hops: 0, holdMs: 0 };
+  const request = operation.ordered?.request;
+  if (request?.$case !== 'follow') return own;
+  const value = { ...request.value, log: 0, server: 0 };
+  return { ...own, ordered: { request: { $case: 'follow', value } } };
+}
+
+/**
  * `client` is '' for an operation that is not protected against duplicates. `identity` replaces the
  * one in the message, unless it is null because the sender is a server.
  */
 export function operationFromWire(
-  operation: wire.Operation,
+  sent: wire.Operation,
   client: ClientId,
   resolvedBelow: number,
   identity: string | null,
 ): Operation {
+  const operation = maySpeakAsServer(identity) ? sent : withoutServerFields(sent);
   const writes = operation.writes.length === 0 ? null : operation.writes.map(writeFromWire);
   const keys = operation.keys.map(toBinary);
-  // Only servers may delay the writes of others.
-  const holdMs = identity === null || identity === '' ? operation.holdMs : 0;
   const isGetr = operation.kind === (OperationKind.GetR as number);
   // Operations with several keys are routed by the first one.
   const isSetr = operation.kind === (OperationKind.SetR as number);
@@ -126,7 +142,7 @@ export function operationFromWire(
     operation.bucketEpoch,
     Math.min(operation.timeoutMs, LIMITS.timeoutMs),
     operation.hops,
-    isGetr ? { keys, holdMs } : null,
+    isGetr ? { keys, holdMs: operation.holdMs } : null,
     operation.context === undefined ? null : contextFromWire(operation.context),
     operation.ttlMs,
     operation.clock === 0 ? null : { clock: operation.clock, isFirm: operation.firm },

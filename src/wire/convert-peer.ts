@@ -77,6 +77,7 @@ function toWire(message: PeerMessage): Wire {
           log: message.log,
           participants: [...message.participants],
           writes: message.writes.map(writeToWire),
+          identity: message.identity,
         },
       };
     case 'vote': {
@@ -193,6 +194,7 @@ function transactionFromWire({ $case, value }: TransactionWire): PeerMessage {
         value.log,
         value.participants,
         value.writes.map(writeFromWire),
+        value.identity,
       );
     case 'vote':
       return new Vote(

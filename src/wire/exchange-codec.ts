@@ -12,7 +12,12 @@ import {
 import { LIMITS } from '../core/common/limits.js';
 import type { OrderedRequest } from '../core/common/ordered.js';
 import { type Context, NO_CONTEXT } from '../core/common/session-context.js';
-import { conditionFromWire, operationFromWire, operationToWire } from './convert-operation.js';
+import {
+  conditionFromWire,
+  maySpeakAsServer,
+  operationFromWire,
+  operationToWire,
+} from './convert-operation.js';
 import { CLIENT_ID_BYTES, decoded, fromBinary, WireError } from './binary.js';
 import { checkNext, OutOfRange } from './check.js';
 import { clientIdOf } from './client-id.js';
@@ -327,7 +332,7 @@ function readOperation(
     limit,
     bucketEpoch,
     Math.min(timeoutMs, LIMITS.timeoutMs),
-    hops,
+    maySpeakAsServer(identity) ? hops : 0,
     null,
     context,
     ttlMs,

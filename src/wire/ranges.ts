@@ -453,6 +453,7 @@ const PEERS = {
     participants: PARTICIPANTS,
     writes: many(LIMITS.setrWrites),
     log: LOG,
+    identity: size(0, LIMITS.userNameBytes),
   },
   Vote: { ...TRANSACTION, version: NUMBER, code: NAMED_OR_NONE, detail: TEXT },
   Decide: { ...TRANSACTION, version: NUMBER },

@@ -28,6 +28,7 @@ import {
 import type {
   Alarm,
   Completion,
+  IndirectDeletion,
   LogRecord,
   Outbox,
   RecordCounts,
@@ -114,6 +115,7 @@ export class Node implements Outbox {
   machine: StorageServer;
   readonly toLeaderMessages: LeaderMessage[] = [];
   readonly alarms: Alarm[] = [];
+  readonly deletions: IndirectDeletion[] = [];
   /** The disk does nothing any more. */
   stuck = false;
   /** The log keeps no entries for others. */
@@ -122,6 +124,7 @@ export class Node implements Outbox {
   readonly kept = new Map<number, MapStore>();
   /** Work that ends when the test lets it: flushed, scanned, ingested. */
   private work: (() => void)[] = [];
+  private readonly answered = new Set<number>();
 
   constructor(
     private readonly cluster: Cluster,
@@ -173,6 +176,8 @@ export class Node implements Outbox {
   }
 
   answer(request: number, result: Result): void {
+    if (this.answered.has(request)) return;
+    this.answered.add(request);
     const origin = this.cluster.forwards.get(request);
     if (origin === undefined) this.cluster.results.set(request, result);
     else origin.node.machine.onForwarded(origin.request, result, this.cluster.now, origin.node);
@@ -241,6 +246,10 @@ export class Node implements Outbox {
 
   alarm(alarm: Alarm): void {
     this.alarms.push(alarm);
+  }
+
+  deleted(deletion: IndirectDeletion): void {
+    this.deletions.push(deletion);
   }
 
   private completes(make: () => Completion): void {

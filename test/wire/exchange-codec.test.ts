@@ -1,4 +1,5 @@
 // The codec by hand against the generated code: the same bytes, the same values, or a refusal.
+import type { LogId } from '../../src/core/common/ids.js';
 import { Buffer } from 'node:buffer';
 
 import { describe, expect, test } from '@jest/globals';
@@ -466,4 +467,43 @@ test('the name of the client comes from the connection, unless the sender is a s
     expect(read('bob')).toEqual(['bob']);
     expect(read('')).toEqual(['']);
   }
+});
+
+test('fields that are reserved for servers are not believed from a user', () => {
+  const range = { start: '', end: '' };
+  const follow = { type: 'follow', range, after: 0, epoch: 1, waitMs: 0, previous: false } as const;
+  const read = (identity: string | null, parts: Partial<Operation>): Operation | undefined => {
+    const get = new Operation(
+      OperationKind.Get,
+      'k',
+      null,
+      0,
+      0,
+      CLIENT,
+      0,
+      0,
+      null,
+      0,
+      0,
+      0,
+      9,
+      2,
+    );
+    beginRequest(out, CLIENT, 0);
+    writeOperation(out, Object.assign(get, parts), 1, 0, 9);
+    const all: Operation[] = [];
+    readRequest(out.take(), identity, (each) => all.push(each));
+    return all[0];
+  };
+  const partsWith = (number: number): Partial<Operation>[] => [
+    { hops: number },
+    { hops: number, kind: OperationKind.GetR, reads: { keys: ['k'], holdMs: number } },
+    {
+      hops: number,
+      kind: OperationKind.Follow,
+      ordered: { ...follow, log: number as LogId, server: number },
+    },
+  ];
+  expect(partsWith(2).map((parts) => read(null, parts))).toMatchObject(partsWith(2));
+  expect(partsWith(2).map((parts) => read('ann', parts))).toMatchObject(partsWith(0));
 });

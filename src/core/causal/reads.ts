@@ -1,4 +1,3 @@
-import { accessObjection } from '../view/access.js';
 import type { CausalBucket } from './bucket.js';
 import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
@@ -268,13 +267,7 @@ export class CausalReads {
     const row = this.host.view.rows[id];
     if (list === undefined || row === undefined) return;
     this.waiting.delete(id);
-    for (const read of list) {
-      const { request, operation } = read;
-      // The permission may have been revoked while the read waited.
-      const why = operation.identity === '' ? null : accessObjection(operation, this.host.view);
-      if (why === null) this.serve(read, id);
-      else this.host.refuse(request, id, Code.NotAllowed, why);
-    }
+    for (const read of list) this.serve(read, id);
   }
 
   private expire(id: BucketId, list: readonly Waiting[]): void {

@@ -65,7 +65,7 @@ export class Commits {
       return;
     }
     serving.endWhatIsDue(asked.map(({ key }) => key));
-    const ordered = serving.unmetOrdered(asked);
+    const ordered = serving.unmetOrdered(asked, operation.identity);
     if (ordered !== null && ordered.code !== Code.LeaseEnded) {
       this.host.refuse(request, state.id, ordered.code, ordered.detail);
       return;

@@ -392,8 +392,8 @@ export class Serving {
     if (operation.client !== '') this.pending.add(entry);
   }
 
-  unmetOrdered(writes: readonly ConditionalWrite[]): Unmet | null {
-    return this.ordered.outside.unmet(writes, this.bucketOf);
+  unmetOrdered(writes: readonly ConditionalWrite[], user: string): Unmet | null {
+    return this.ordered.outside.unmet(writes, user, this.bucketOf);
   }
 
   /** Returns what the log stores for the writes of a transaction. */

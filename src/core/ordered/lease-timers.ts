@@ -9,6 +9,8 @@ interface Timer {
   readonly endMs: number;
   /** Number of the period at whose beginning the lease is due. */
   readonly period: number;
+  /** The user that revoked the lease; null if it is not revoked. */
+  readonly revoker: string | null;
 }
 
 /**
@@ -39,12 +41,12 @@ export class LeaseTimers {
 
   /** Replaces the timer that the lease has. */
   start(lease: LeaseId, ttlMs: number, nowMs: number): void {
-    this.put(lease, ttlMs, nowMs + ttlMs);
+    this.put(lease, ttlMs, nowMs + ttlMs, null);
   }
 
   /** Makes the lease due at once. */
-  revoke(lease: LeaseId): void {
-    this.put(lease, 0, -Infinity);
+  revoke(lease: LeaseId, user = ''): void {
+    this.put(lease, 0, -Infinity, user);
   }
 
   delete(lease: LeaseId): void {
@@ -57,10 +59,10 @@ export class LeaseTimers {
     if (others.size === 0) this.periods.delete(period);
   }
 
-  private put(lease: LeaseId, ttlMs: number, endMs: number): void {
+  private put(lease: LeaseId, ttlMs: number, endMs: number, revoker: string | null): void {
     this.delete(lease);
     const period = Math.max(this.first, Math.ceil(endMs / PERIOD_MS));
-    this.timers.set(lease, { ttlMs, endMs, period });
+    this.timers.set(lease, { ttlMs, endMs, period, revoker });
     const others = this.periods.get(period);
     if (others === undefined) this.periods.set(period, new Set([lease]));
     else others.add(lease);

@@ -12,6 +12,7 @@ import {
 } from '../common/ordered.js';
 import type { Entry } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
@@ -28,6 +29,7 @@ import {
   type Space,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
+import { keysShownBy } from './transaction-writes.js';
 
 /** Leases that end one after the other while writes wait. */
 const ENDED_AT_ONCE = 64;
@@ -61,13 +63,18 @@ export class Leases {
   private lastHolder = 0;
   /** Namespaces in which operations wait for the end of a lease. */
   private readonly awaited = new Set<Key>();
+  private readonly access: LeaseAccess;
 
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     private readonly reader: RangeReader,
-  ) {}
+  ) {
+    this.access = new LeaseAccess(spaces, log, host, (space, lease, done) => {
+      this.readHeld(space, lease, LIMITS.scanRecords, '', [], done);
+    });
+  }
 
   /** True if the lease exists, also if it is not committed yet. */
   isThere(space: Space, lease: LeaseId): boolean {
@@ -94,7 +101,8 @@ export class Leases {
       this.awaitEnd(request, operation, space, lease);
       return;
     }
-    const entry = this.create(operation, space, { lease, ttlMs });
+    const { identity: owner } = operation;
+    const entry = this.create(operation, space, lease, { ...ENDED_LEASE, ttlMs, owner });
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 
@@ -102,8 +110,10 @@ export class Leases {
    * Grants a lease for the transaction that is logged next. It exists already if an earlier primary
    * failed between the two entries; then its time begins anew.
    */
-  provide(space: Space, grant: LeaseGrant): void {
-    this.create(null, space, grant, this.spaces.rows.leaseOf(space, grant.lease));
+  provide(space: Space, grant: LeaseGrant, owner: string): void {
+    const { lease, ttlMs } = grant;
+    const former = this.spaces.rows.leaseOf(space, lease);
+    this.create(null, space, lease, former ?? { ...ENDED_LEASE, ttlMs, owner });
   }
 
   /** Ends leases that are due, because adds can create more of them than the ticks end. */
@@ -114,10 +124,9 @@ export class Leases {
   private create(
     operation: Operation | null,
     space: Space,
-    { lease, ttlMs: wantedMs }: LeaseGrant,
-    former: LeaseRow | null = null,
+    lease: LeaseId,
+    row: LeaseRow,
   ): Entry {
-    const row = former ?? { ...ENDED_LEASE, ttlMs: wantedMs };
     const { ttlMs } = row;
     this.start(space, lease, ttlMs);
     this.tableOf(space).unlogged.delete(lease);
@@ -130,9 +139,11 @@ export class Leases {
 
   /**
    * Begins the times to live of leases anew. Waits if the state of none of them is known, because
-   * they are being granted or ended.
+   * they are being granted or ended. The answer leaves out leases that the user may not use.
    */
-  renew(request: number, operation: Operation, space: Space, leases: readonly LeaseId[]): void {
+  renew(request: number, operation: Operation, space: Space, named: readonly LeaseId[]): void {
+    const leases = this.access.allowed(request, operation, space, named);
+    if (leases === null) return;
     const { rows } = this.spaces;
     const table = this.tableOf(space);
     const states = leases.flatMap((lease) => this.renewed(space, lease) ?? []);
@@ -241,6 +252,7 @@ export class Leases {
 
   /** Answers with the state of a lease, without renewing it. Waits while it is being ended. */
   timeToLive(request: number, operation: Operation, space: Space, lease: LeaseId): void {
+    if (this.access.allowed(request, operation, space, [lease]) === null) return;
     if (this.isEnding(space, lease)) {
       this.awaitEnd(request, operation, space, lease);
       return;
@@ -289,12 +301,13 @@ export class Leases {
 
   /** Ends a lease now. The request is answered when its keys are deleted. */
   revoke(request: number, operation: Operation, space: Space, lease: LeaseId): void {
+    if (this.access.allowed(request, operation, space, [lease]) === null) return;
     const { rows } = this.spaces;
     const table = this.tableOf(space);
     const name = leaseRow(lease);
     if (rows.committed(space, name) !== null) {
       if (rows.newest(space, name) !== null) {
-        table.timers.revoke(lease);
+        table.timers.revoke(lease, operation.identity);
         this.endNext(space, table);
       }
       this.awaitEnd(request, operation, space, lease, Code.OutcomeUnknown);
@@ -410,9 +423,9 @@ export class Leases {
     for (let ended = 0; ended < ENDED_AT_ONCE; ended += 1) {
       const lease = this.log.mayAct ? timers.due(this.host.now) : null;
       if (lease === null || !reservations.isFreeFor(space, 0)) return;
-      const { heldBytes = 0, key = '' } = rows.leaseOf(space, lease) ?? {};
-      if (heldBytes > 0 && key === '') return;
-      this.finish(space, timers, lease, heldBytes === 0 ? [] : [key]);
+      const keys = keysShownBy(rows.leaseOf(space, lease) ?? ENDED_LEASE);
+      if (keys === null) return;
+      this.finish(space, timers, lease, keys);
     }
   }
 
@@ -461,16 +474,30 @@ export class Leases {
   private finish(space: Space, timers: LeaseTimers, lease: LeaseId, keys: readonly Key[]): void {
     const { rows } = this.spaces;
     const modified = rows.stateOf(space, false).revision + 1;
-    const deleted = keys
-      .filter((key) => rows.versionOf(space, key, false)?.lease === lease)
-      .map((key): KeyVersion => {
-        return { key, value: null, created: 0, modified, writes: 0, lease: 0 };
-      });
+    const held = keys.filter((key) => rows.versionOf(space, key, false)?.lease === lease);
+    const row = rows.leaseOf(space, lease) ?? ENDED_LEASE;
+    const { revoker = null } = timers.get(lease) ?? {};
+    // The keys or the permissions may have changed since the lease was revoked.
+    if (revoker !== null && !this.access.mayDelete(revoker, space, held)) {
+      this.start(space, lease, row.ttlMs, this.leftOf(row));
+      return;
+    }
+    const deleted = held.map((key): KeyVersion => {
+      return { key, value: null, created: 0, modified, writes: 0, lease: 0 };
+    });
     const end = [{ key: leaseRow(lease), value: null }];
     if (deleted.length > 0) this.spaces.write(null, space, deleted, {}, end);
     else this.spaces.logRows(null, space, end, answerAt(modified - 1));
     timers.delete(lease);
     this.tableOf(space).unlogged.delete(lease);
+    if (held.length === 0) return;
+    this.host.outbox.deleted({
+      cause: revoker === null ? 'ExpireLease' : 'RevokeLease',
+      user: revoker ?? row.owner,
+      keys: held.map((key) => space.prefix + key),
+      revision: modified,
+      lease,
+    });
   }
 
   /** Reads the `count` keys that a lease holds. `done` gets null if they are damaged. */

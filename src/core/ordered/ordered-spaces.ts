@@ -102,6 +102,7 @@ export class OrderedSpaces implements SpaceWriter {
       this.feed.end();
     });
     this.outside = new OutsideWrites(this, log, {
+      users: () => host.view.users,
       isClosed: (space) => this.restores.isUnderWay(space),
       onChange: (prefix, change) => this.onChange(prefix, change),
       goOn: (prefix) => this.goOn(prefix),

@@ -12,8 +12,10 @@ import {
   type TransactionWrite,
 } from '../protocol/history-block.js';
 import { STAMP_BYTES } from '../protocol/stored-value.js';
+import type { Users } from '../view/access.js';
 import { isOrdered, placedPart, plainKey } from '../view/namespace.js';
 import { versionAfter } from './key-operations.js';
+import { attachObjection } from './lease-access.js';
 import type { OrderedLog } from './ordered-log.js';
 import {
   APART,
@@ -32,6 +34,7 @@ import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes, rowsOf } from './transaction-writes.js';
 
 interface Ports {
+  users(): Users;
   /** True while the namespace is being restored. */
   isClosed(space: Space): boolean;
   /** Notes a committed transaction. */
@@ -73,7 +76,7 @@ export class OutsideWrites {
   }
 
   /** Returns why the ordered namespaces do not take the writes, or null. */
-  unmet(writes: readonly ConditionalWrite[], bucketOf: (key: Key) => BucketId): Unmet | null {
+  unmet(writes: readonly ConditionalWrite[], user: string, bucketOf: (key: Key) => BucketId): Unmet | null {
     for (const { key } of writes) {
       if (
         isOrdered(key) &&
@@ -82,7 +85,7 @@ export class OutsideWrites {
         return { code: Code.Unavailable, detail: BEING_RESTORED, sequence: 0 };
       }
     }
-    return this.unmetLease(writes, bucketOf);
+    return this.unmetLease(writes, user, bucketOf);
   }
 
   /**
@@ -92,6 +95,7 @@ export class OutsideWrites {
    */
   private unmetLease(
     writes: readonly ConditionalWrite[],
+    user: string,
     bucketOf: (key: Key) => BucketId,
   ): Unmet | null {
     const { rows } = this.spaces;
@@ -105,6 +109,8 @@ export class OutsideWrites {
         const sequence = rows.pendingAt(space, leaseRow(lease));
         return { code: Code.LeaseEnded, detail: hasEnded(lease), sequence };
       }
+      const forbidden = attachObjection(this.ports.users(), user, space, lease, row);
+      if (forbidden !== null) return { code: Code.NotAllowed, detail: forbidden, sequence: 0 };
       // One entry must be able to delete all of its keys.
       if (row.heldBytes + bytes > LIMITS.orderedBytes) {
         const detail = `the transaction gives lease ${lease} too many keys`;

@@ -86,12 +86,14 @@ export interface LeaseRow {
   readonly heldBytes: number;
   /** Number of its keys. */
   readonly keys: number;
-  /** Its only key; '' if it has several or none, or if this is unknown. */
-  readonly key: Key;
+  /** All of its keys begin with this. It does not grow when keys leave the lease. */
+  readonly start: Key;
+  /** The user that it was granted to; '' in a cluster without users. */
+  readonly owner: string;
 }
 
 /** Stands for a lease that only restored keys name. Its row is removed with its last key. */
-export const ENDED_LEASE: LeaseRow = { ttlMs: 0, endMs: 0, heldBytes: 0, keys: 0, key: '' };
+export const ENDED_LEASE: LeaseRow = { ttlMs: 0, endMs: 0, heldBytes: 0, keys: 0, start: '', owner: '' };
 
 /** Name of the row of a key. A first zero byte becomes 00 01. */
 export function newestRow(key: Key): string {
@@ -182,15 +184,16 @@ export function heldKeyIn(row: string): Key {
   return row.slice(KIND_BYTES + NUMBER_BYTES);
 }
 
-export function packLease({ ttlMs, endMs, heldBytes, keys, key }: LeaseRow): Uint8Array {
-  return packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys).text(key).take();
+export function packLease({ ttlMs, endMs, heldBytes, keys, start, owner }: LeaseRow): Uint8Array {
+  packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys);
+  return packer.text(start).text(owner).take();
 }
 
 export function unpackLease(bytes: Uint8Array): LeaseRow {
   const from = new Unpacker(bytes);
   const [ttlMs, endMs] = [from.number(), from.number()];
   const [heldBytes, keys] = [from.number(), from.number()];
-  return { ttlMs, endMs, heldBytes, keys, key: from.text() };
+  return { ttlMs, endMs, heldBytes, keys, start: from.text(), owner: from.text() };
 }
 
 export function packState(state: SpaceState): Uint8Array {

@@ -142,7 +142,7 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
       ...row,
       heldBytes: row.heldBytes + sign * bytesToDelete(key),
       keys: row.keys + sign,
-      key: isHeld && row.keys === 0 ? key : '',
+      start: isHeld ? startWith(key, row) : row.start,
     });
   };
   for (const { key, from, to } of moved) {
@@ -154,6 +154,20 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
     rows.push({ key: leaseRow(lease), value: isOver ? null : packLease(row) });
   }
   return rows;
+}
+
+/** Returns what the keys of a lease begin with once it holds this one, too. */
+function startWith(key: Key, { keys, start }: LeaseRow): Key {
+  if (keys === 0) return key;
+  let length = 0;
+  while (length < start.length && start[length] === key[length]) length += 1;
+  return start.slice(0, length);
+}
+
+/** Returns the keys of a lease if its row shows them, which is so for most with one key or none. */
+export function keysShownBy({ keys, start, heldBytes }: LeaseRow): readonly Key[] | null {
+  if (keys === 0) return [];
+  return keys === 1 && heldBytes === bytesToDelete(start) ? [start] : null;
 }
 
 /** Counted for each changed key, besides its name and its value. Bounds the number of keys, too. */

@@ -6,14 +6,12 @@ import {
   answerAt,
   type HeldLock,
   type KeyRange,
-  type KeyVersion,
   onlyKeyOf,
   type Revision,
-  type StepResult,
+  type Step,
 } from '../common/ordered.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { mayRead } from '../view/access.js';
 import {
   evaluate,
   type Evaluation,
@@ -22,14 +20,13 @@ import {
   rangesOf,
   type Transaction,
 } from './evaluate.js';
+import { attachObjection } from './lease-access.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { sizeOfResults } from './page.js';
 import type { RangeReader, ReadRanges } from './range-reader.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
-
-const NO_BYTES = new Uint8Array(0);
 
 /** The state that a transaction is judged by. */
 interface Base {
@@ -76,19 +73,20 @@ export class Transactions {
     const base = this.baseOf(request, operation, space, transaction, isWrite);
     if (base === null) return;
     const evaluation = evaluate(transaction, base.present, base.revision + 1, base.compared);
-    const { succeeded, changed } = evaluation;
+    const { succeeded, results, changed } = evaluation;
     if (this.isRefused(request, operation, space, transaction, evaluation)) return;
-    const answer = { succeeded, results: this.withoutSecrets(operation, evaluation.results) };
+    const answer = { succeeded, results };
     if (!isWrite) {
       spaces.answer(request, space, answerAt(base.revision, answer));
       return;
     }
-    for (const grant of evaluation.grants) this.leases.provide(space, grant);
+    for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
     const entry =
       changed.size > 0
         ? spaces.write(operation, space, Array.from(changed.values()), answer)
         : spaces.logRows(operation, space, [], answerAt(base.revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
+    this.reportRanges(operation, succeeded ? transaction.success : transaction.failure, changed);
     if (evaluation.grants.length > 0) this.leases.keepPace(space);
   }
 
@@ -115,8 +113,7 @@ export class Transactions {
       const isKept = this.spaces.rows.stateOf(space, true).compacted <= base;
       if (read.type === 'read' && isKept) {
         const { succeeded, results } = evaluate(transaction, read.present, base + 1);
-        const answer = { succeeded, results: this.withoutSecrets(operation, results) };
-        this.spaces.answer(request, space, answerAt(revision, answer));
+        this.spaces.answer(request, space, answerAt(revision, { succeeded, results }));
         return;
       }
       const why = 'the transaction took effect, but what it read is not in the history any more';
@@ -139,16 +136,19 @@ export class Transactions {
     return true;
   }
 
-  /** Leaves out the replaced and deleted values that the client may not read. */
-  private withoutSecrets(
-    { identity, key: prefix }: Operation,
-    results: readonly StepResult[],
-  ): readonly StepResult[] {
-    if (identity === '') return results;
-    const { users } = this.host.view;
-    const shown = (version: KeyVersion): KeyVersion =>
-      mayRead(users, identity, prefix + version.key) ? version : { ...version, value: NO_BYTES };
-    return results.map(({ versions, count }) => ({ versions: versions.map(shown), count }));
+  /** Reports the keys that a transaction deleted, unless its steps name each of them. */
+  private reportRanges(
+    { identity: user, key: prefix }: Operation,
+    steps: readonly Step[],
+    changed: Evaluation['changed'],
+  ): void {
+    if (!steps.some((step) => step.type === 'delete' && onlyKeyOf(step.range) === null)) return;
+    const deleted = Array.from(changed.values()).filter(({ value }) => value === null);
+    const [first] = deleted;
+    if (first === undefined) return;
+    const keys = deleted.map(({ key }) => prefix + key);
+    const { modified: revision } = first;
+    this.host.outbox.deleted({ cause: 'DeleteRange', user, keys, revision, lease: 0 });
   }
 
   /** Returns true if the transaction is refused, or waits for the end of a lease. */
@@ -170,8 +170,15 @@ export class Transactions {
         this.leases.refuse(request, operation, space, lease);
         return true;
       }
+      const row = this.spaces.rows.leaseOf(space, lease);
+      const { users } = this.host.view;
+      const forbidden = attachObjection(users, operation.identity, space, lease, row);
+      if (forbidden !== null) {
+        this.host.refuse(request, this.log.id, Code.NotAllowed, forbidden);
+        return true;
+      }
       // One entry must be able to delete all of its keys.
-      const { heldBytes = 0 } = this.spaces.rows.leaseOf(space, lease) ?? {};
+      const { heldBytes = 0 } = row ?? {};
       if (heldBytes + bytes > LIMITS.orderedBytes) why = `gives lease ${lease} too many keys`;
     }
     if (why === '') return false;

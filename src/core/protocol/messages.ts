@@ -271,6 +271,8 @@ export class VoteRequest {
     readonly log: LogId,
     readonly participants: readonly BucketId[],
     readonly writes: readonly ConditionalWrite[],
+    /** See `Operation.identity`. Only the participant has the owners of the leases in `writes`. */
+    readonly identity = '',
   ) {}
 }
 

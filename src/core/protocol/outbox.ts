@@ -4,6 +4,7 @@ import type { EntryRun } from './entry-run.js';
 import type { BucketId, Key, LogId, Ordinal, Sequence, Version } from '../common/ids.js';
 import type { ReplicaMeta, LeaderMessage, PeerMessage } from './messages.js';
 import type { Operation, Result, StoredRecord } from '../common/operation.js';
+import type { LeaseId, Revision } from '../common/ordered.js';
 import type { View, ViewDelta } from '../view/view.js';
 
 /**
@@ -58,6 +59,18 @@ export interface Alarm {
   readonly detail: string;
 }
 
+/** A deletion of keys of an ordered namespace that no request names. */
+export interface IndirectDeletion {
+  readonly cause: 'DeleteRange' | 'RevokeLease' | 'ExpireLease';
+  /** The user of the request, or the owner of an expired lease. */
+  readonly user: string;
+  /** Keys as they are stored. */
+  readonly keys: readonly Key[];
+  readonly revision: Revision;
+  /** 0 for a range. */
+  readonly lease: LeaseId;
+}
+
 /** Thrown by a state store that finds a record of the bucket damaged (D7). */
 export class DamagedBucket extends Error {
   override readonly name = 'DamagedBucket';
@@ -110,7 +123,10 @@ export interface Outbox {
   /** Sends when everything persisted so far is durable. `to` may be the machine itself. */
   sendAfter(to: Ordinal, message: PeerMessage | SelfMessage): void;
   toLeader(message: LeaderMessage): void;
-  /** Copies the value, which is only valid until the next write to the store. */
+  /**
+   * Copies the value, which is only valid until the next write to the store. Ignores all but the
+   * first answer to a request: one that lost its permission is answered while it still waits.
+   */
   answer(request: number, result: Result): void;
   /**
    * Sends the operation to another server, and its result to `onForwarded`. If the result is lost,
@@ -146,6 +162,8 @@ export interface Outbox {
   /** Reads all records of a bucket, as they are at the call, and digests keys, versions, values. */
   digest(token: number, bucket: BucketId): void;
   alarm(alarm: Alarm): void;
+  /** Reports deleted keys for the audit log, when their entry is logged. */
+  deleted(deletion: IndirectDeletion): void;
   /** Ends a batch of inputs after `ms`, even if it is empty. */
   flushIn(ms: number): void;
 }

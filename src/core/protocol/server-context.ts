@@ -87,6 +87,8 @@ export interface ServerContext {
   /** Routes an operation that may have taken effect already, or may still. */
   reroute(request: number, operation: Operation): void;
   answer(request: number, result: Result): void;
+  /** Returns the refusal of a request that lost its permission while it was open, or null. */
+  revocationOf(request: number): Result | null;
   /** Records of the log are damaged here, so another replica may serve the operation soon. */
   onDamaged(request: number, operation: Operation, at: Place): void;
   /** Records damage. Throws all other errors again. */

@@ -41,6 +41,15 @@ export class OpenOperations {
     return '';
   }
 
+  get(request: number): Operation | undefined {
+    return this.open.get(request);
+  }
+
+  /** Returns a copy, so that the caller may answer them. */
+  all(): (readonly [request: number, operation: Operation])[] {
+    return Array.from(this.open.entries());
+  }
+
   /** Call when the request is answered. */
   release(request: number): void {
     const operation = this.open.get(request);

@@ -49,6 +49,11 @@ export class OperationRouter {
       return;
     }
     if (operation.identity !== '') {
+      const revocation = host.revocationOf(request);
+      if (revocation !== null) {
+        host.answer(request, revocation);
+        return;
+      }
       const why = accessObjection(operation, host.view);
       if (why !== null) {
         host.refuse(request, row.log, Code.NotAllowed, why);

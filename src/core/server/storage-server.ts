@@ -44,6 +44,7 @@ import type { ServedPrimary } from '../operations/serving.js';
 import type { Recovered } from './log-replay.js';
 import { Code } from '../common/codes.js';
 import { OperationRouter } from './operation-router.js';
+import { Revocations } from './revocations.js';
 import { Replicas } from './replicas.js';
 import { HeartbeatSender } from './heartbeat.js';
 import { Scrub } from './scrub.js';
@@ -87,6 +88,7 @@ export class StorageServer implements ReplicationContext {
   private readonly router: OperationRouter;
   private readonly views: ViewExchange;
   private readonly awaited = new AwaitedResults();
+  private readonly revocations: Revocations;
   readonly history: ChangeHistory;
   /** Messages to this server itself, delivered at the end of the step. */
   private readonly inbox: PeerMessage[] = [];
@@ -116,6 +118,7 @@ export class StorageServer implements ReplicationContext {
     this.lease = new Lease(recovered.view === null ? -Infinity : now);
     this.parking = new ParkedOperations(this);
     this.open = new OpenOperations(settings.bounds);
+    this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
     this.views = new ViewExchange(this, recovered.view ?? this.view);
     this.scrub = new Scrub(this, this.incarnation, (one) => this.primaryOf(logOf(one, this.view)));
@@ -216,6 +219,7 @@ export class StorageServer implements ReplicationContext {
       this.refuse(request, at, code, why);
     }
     this.open.tick(now);
+    this.revocations.tick();
     this.multiReads.tick();
     this.guarded(() => this.causal.tick());
     this.scrub.tick(this.replicas.primaries);
@@ -324,12 +328,17 @@ export class StorageServer implements ReplicationContext {
     this.parking.forget(request);
     const doubted = this.doubted.size === 0 ? undefined : this.doubted.get(request);
     if (doubted !== undefined) this.doubted.delete(request);
-    const told = doubted === undefined ? result : afterDoubt(doubted, result);
+    const shown = this.revocations.delivered(request, result);
+    const told = doubted === undefined ? shown : afterDoubt(doubted, shown);
     if (request < 0) this.awaited.answer(request, told);
     else {
       this.open.release(request);
       this.outbox.answer(request, told);
     }
+  }
+
+  revocationOf(request: number): Result | null {
+    return this.revocations.revocationOf(request);
   }
 
   /** Handles the answer of the server that an operation was forwarded to. */
@@ -495,6 +504,7 @@ export class StorageServer implements ReplicationContext {
     if (view.epoch <= this.view.epoch) return;
     const before = this.view;
     this.view = view;
+    this.revocations.onView(before.users);
     this.lease.adopted(view.epoch);
     // Servers that got our beacons must learn that we have adopted this view.
     this.beacons.send(this.replicas.primaries);

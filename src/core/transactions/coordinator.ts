@@ -138,6 +138,8 @@ export class Coordinator {
     readonly detail: string;
   } {
     const { primary, serving } = this;
+    const revocation = this.revocationOf(requests);
+    if (revocation !== null) return revocation;
     if (!primary.writable) {
       return { code: Code.NotEnoughReplicas, detail: 'too few in-sync replicas for a write' };
     }
@@ -150,6 +152,14 @@ export class Coordinator {
       return { code: Code.Conflict, detail: 'another commit may delete the lock' };
     }
     return { code: Code.Ok, detail: '' };
+  }
+
+  private revocationOf(requests: Transaction['requests']): Result | null {
+    for (const { request } of requests) {
+      const revocation = this.host.revocationOf(request);
+      if (revocation !== null) return revocation;
+    }
+    return null;
   }
 
   /** Answers a participant that holds an intent and has not received the decision. */
@@ -227,9 +237,10 @@ export class Coordinator {
   tick(): void {
     const { now, settings } = this.host;
     for (const transaction of this.transactions.values()) {
-      if (transaction.phase === 'voting' && now >= transaction.deadlineMs) {
-        transaction.code = Code.Unavailable;
-        transaction.detail = 'a participant did not vote in time';
+      const revocation = this.revocationOf(transaction.requests);
+      if (transaction.phase === 'voting' && (revocation !== null || now >= transaction.deadlineMs)) {
+        transaction.code = revocation?.code ?? Code.Unavailable;
+        transaction.detail = revocation?.detail ?? 'a participant did not vote in time';
         this.decide(transaction, false);
       }
       const { phase, toldMs, askAgainMs } = transaction;
@@ -304,7 +315,7 @@ export class Coordinator {
 
   private askVotes(transaction: Transaction): void {
     transaction.toldMs = this.host.now;
-    const { id, parts, votes } = transaction;
+    const { id, parts, votes, requests } = transaction;
     for (const [bucket, { log, writes }] of parts) {
       if (votes.has(bucket)) continue;
       this.host.sendToPrimary(
@@ -318,6 +329,7 @@ export class Coordinator {
           log,
           transaction.participants,
           writes,
+          requests[0]?.operation.identity ?? '',
         ),
       );
     }

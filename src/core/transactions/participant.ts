@@ -282,7 +282,7 @@ export class Participant {
     const excess = this.serving.replaced.excessOf(message.writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
     this.serving.endWhatIsDue(message.writes.map(({ key }) => key));
-    const unmet = this.serving.unmetOrdered(message.writes);
+    const unmet = this.serving.unmetOrdered(message.writes, message.identity);
     // The abort is logged, so the client must retry with a new request, as after a conflict.
     if (unmet?.code === Code.Unavailable) return { code: Code.Conflict, detail: unmet.detail };
     for (const write of message.writes) {

@@ -43,7 +43,7 @@ export interface ServedLog extends LogOperations {
   /** True while a reader or back-pressure delays writes to the key. */
   held(key: Key): boolean;
   /** Returns why ordered namespaces do not take the writes, or null. */
-  unmetOrdered(writes: readonly ConditionalWrite[]): Unmet | null;
+  unmetOrdered(writes: readonly ConditionalWrite[], user: string): Unmet | null;
   /** Returns what the log stores for the writes. */
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
   /** True when the operation names a lock that its client does not hold any more. */

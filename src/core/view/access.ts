@@ -8,7 +8,7 @@ import {
   type OrderedRequest,
   rangeOfStep,
 } from '../common/ordered.js';
-import { isNamed, type Namespace, namespaceOf, plainKey, SPACE_BYTES } from './namespace.js';
+import { isNamed, isOrdered, type Namespace, namespaceOf, plainKey, SPACE_BYTES } from './namespace.js';
 
 /** The numbers are those of `AccessRight` on the wire. Neither right includes the other. */
 export const Right = { Read: 1, Write: 2 } as const;
@@ -82,6 +82,19 @@ export function mayRead(users: Users, name: string, key: Key): boolean {
   return name === '' || isAdmin(users, name) || isGranted(grants, Right.Read, key);
 }
 
+/** True when the client `name` may write all stored keys that begin with `start`. */
+export function mayChange(users: Users, name: string, start: Key): boolean {
+  const { grants = NO_GRANTS } = users.get(name) ?? {};
+  return name === '' || isAdmin(users, name) || isGranted(grants, Right.Write, start);
+}
+
+/** True when the user had a token before that it does not have any more. */
+export function hasLostToken(before: Users, users: Users, name: string): boolean {
+  const { tokens = [] } = users.get(name) ?? {};
+  const { tokens: former = [] } = before.get(name) ?? {};
+  return former.some(({ hash }) => !tokens.some((token) => token.hash === hash));
+}
+
 /** Why the client of the operation may not carry it out, or null. */
 export function accessObjection(
   operation: Operation,
@@ -91,7 +104,9 @@ export function accessObjection(
   const forbidden = forbiddenKey(users, identity, operation);
   if (forbidden === null) return null;
   const { Add, Count, Delete, Keep, Set, SetR } = OperationKind;
-  if (kind === Keep) return `only an administrator may keep snapshots, and ${identity} is none`;
+  if (kind === Keep || (isScan(kind) && operation.snapshot > 0)) {
+ return `only an administrator may keep snapshots, and ${identity} is none`;
+}
   if (operation.ordered?.type === 'restore') {
     return `only an administrator may restore a history, and ${identity} is none`;
   }
@@ -144,6 +159,8 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
     case OperationKind.Scan:
     case OperationKind.ScanLog: {
       const { prefix } = operation;
+      // A snapshot has former values, and the rows of an ordered namespace have its history.
+      if (operation.snapshot > 0 || isOrdered(prefix)) return prefix;
       // A scan that starts in a namespace goes on with later ones, unless its prefix ends it.
       const isOfAll = isNamed(key) && !isNamed(prefix);
       return !isOfAll && isGranted(grants, Right.Read, prefix) ? null : prefix;
@@ -190,10 +207,9 @@ function forbiddenRange(
       return null;
     }
     case 'compact':
-    // A client that knows the number of a lease may end it, and so delete its keys.
     case 'leases':
       return isGranted(grants, Right.Write, space) ? null : space;
-    // The number of a lease is its secret.
+    // The primary also checks the keys that the lease holds: see `LeaseAccess`.
     case 'grant':
     case 'renew':
     case 'timeToLive':

@@ -334,8 +334,8 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'L1: the key that an add creates ends before its time to live',
     ordered: CLIENTS,
     install: () =>
-      wrap(Leases.prototype, 'provide', (original, _, [space, grant]) =>
-        original(space, { ...(grant as LeaseGrant), ttlMs: 1 }),
+      wrap(Leases.prototype, 'provide', (original, _, [space, grant, owner]) =>
+        original(space, { ...(grant as LeaseGrant), ttlMs: 1 }, owner),
       ),
   },
   {

@@ -977,6 +977,7 @@ export const FIELDS = {
     participants: [6, 'uint32', 'repeated'],
     writes: [7, 'Write', 'repeated'],
     log: [8, 'uint32'],
+    identity: [9, 'string'],
   },
   Vote: {
     client: [1, 'bytes'],

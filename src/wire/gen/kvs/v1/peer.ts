@@ -318,6 +318,8 @@ export interface VoteRequest {
   writes: Write[];
   /** The log that has the keys. If its buckets got other logs meanwhile, the answer is no. */
   log: number;
+  /** The user of the transaction, who must be allowed to use the leases that the writes name. */
+  identity: string;
 }
 
 export interface Vote {
@@ -3287,6 +3289,7 @@ function createBaseVoteRequest(): VoteRequest {
     participants: [],
     writes: [],
     log: 0,
+    identity: "",
   };
 }
 
@@ -3319,6 +3322,9 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     }
     if (message.log !== 0) {
       writer.uint32(64).uint32(message.log);
+    }
+    if (message.identity !== "") {
+      writer.uint32(74).string(message.identity);
     }
     return writer;
   },
@@ -3410,6 +3416,14 @@ export const VoteRequest: MessageFns<VoteRequest> = {
             message.log = reader.uint32();
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.identity = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3435,6 +3449,7 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     message.participants = object.participants?.map((e) => e) || [];
     message.writes = object.writes?.map((e) => Write.fromPartial(e)) || [];
     message.log = object.log ?? 0;
+    message.identity = object.identity ?? "";
     return message;
   },
 };

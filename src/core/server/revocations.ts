@@ -1,0 +1,110 @@
+import { Code, CODES } from '../common/codes.js';
+import { isRead, type Operation, refused, type Result } from '../common/operation.js';
+import { type KeyVersion, onlyKeyOf, rangeOfStep, type StepResult } from '../common/ordered.js';
+import type { ServerContext } from '../protocol/server-context.js';
+import { accessObjection, hasLostToken, mayRead, type Users } from '../view/access.js';
+import type { OpenOperations } from './open-operations.js';
+
+/** Time for which a write waits for its outcome after its permission was revoked, ms. */
+const OUTCOME_MS = 500;
+const NO_BYTES = new Uint8Array(0);
+
+interface Revocation {
+  readonly refusal: Result;
+  readonly untilMs: number;
+}
+
+/**
+ * Ends the open requests that lose their permission (S2). The router checks a request each time it
+ * is routed, and permissions change only with the view. So checking all open requests when a view
+ * is adopted covers every place where a request can wait, without code in that place. Every answer
+ * passes through `delivered`.
+ */
+export class Revocations {
+  private readonly revoked = new Map<number, Revocation>();
+
+  constructor(private readonly host: Pick<ServerContext, 'view' | 'now' | 'self' | 'answer'>, private readonly open: OpenOperations) {}
+
+  /** Returns the refusal of a request that lost its permission while it was open, or null. */
+  revocationOf(request: number): Result | null {
+    return this.revoked.size === 0 ? null : (this.revoked.get(request)?.refusal ?? null);
+  }
+
+  /**
+   * Call when a view is adopted, before anything is answered under it. Refuses reads at once. A
+   * write may be logged already, so it is refused only where it would go on.
+   */
+  onView(before: Users): void {
+    const { host } = this;
+    if (host.view.users === before) return;
+    for (const [request, operation] of this.open.all()) {
+      if (operation.identity === '' || this.revoked.has(request)) continue;
+      const refusal = this.refusalOf(operation, before);
+      if (refusal === null) continue;
+      if (isRead(operation.kind)) host.answer(request, refusal);
+      else this.revoked.set(request, { refusal, untilMs: host.now + OUTCOME_MS });
+    }
+  }
+
+  /** Ends the revoked writes whose outcome is still unknown. */
+  tick(): void {
+    for (const [request, { refusal, untilMs }] of this.revoked) {
+      if (this.host.now >= untilMs) this.host.answer(request, unknownAfter(refusal));
+    }
+  }
+
+  /** Returns what the user of an open request may see of its answer. */
+  delivered(request: number, result: Result): Result {
+    const refusal = this.revocationOf(request);
+    if (refusal === null) {
+      const operation = result.ordered === null ? undefined : this.open.get(request);
+      return operation ? withoutSecrets(operation, result, this.host.view.users) : result;
+    }
+    this.revoked.delete(request);
+    if (CODES[result.code].noEffect) return refusal;
+    // An acknowledgement only reports an effect that was allowed when it happened.
+    return result.code === Code.Ok && !hasValues(result) ? result : unknownAfter(refusal);
+  }
+
+  private refusalOf(operation: Operation, before: Users): Result | null {
+    const { view, self: server } = this.host;
+    const from = { epoch: view.epoch, server };
+    const why = accessObjection(operation, view);
+    if (why !== null) return refused(Code.NotAllowed, why, from);
+    const { identity } = operation;
+    if (!hasLostToken(before, view.users, identity)) return null;
+    // A request does not name its token. A client with a valid one retries.
+    return refused(Code.Unavailable, `a token of ${identity} was revoked meanwhile`, from);
+  }
+}
+
+function hasValues({ value, ordered }: Result): boolean {
+  return value !== null || ordered !== null;
+}
+
+function unknownAfter({ detail, epoch, server }: Result): Result {
+  const why = `${detail}, but the write was under way already and may have taken effect`;
+  return refused(Code.OutcomeUnknown, why, { epoch, server });
+}
+
+/**
+ * Removes from the answer to a transaction the replaced and deleted keys that its user may not
+ * read. Of a key that the transaction names, the revisions stay.
+ */
+function withoutSecrets(operation: Operation, result: Result, users: Users): Result {
+  const { identity, key: space, ordered: request } = operation;
+  const { ordered: answer } = result;
+  if (identity === '' || request?.type !== 'transact' || answer === null) return result;
+  const steps = answer.succeeded ? request.success : request.failure;
+  const shown = ({ versions, count }: StepResult, at: number): StepResult => {
+    const step = steps[at];
+    const named = step === undefined ? null : onlyKeyOf(rangeOfStep(step));
+    const visible = versions.flatMap((version): KeyVersion[] => {
+      if (mayRead(users, identity, space + version.key)) return [version];
+      return version.key === named ? [{ ...version, value: NO_BYTES, lease: 0 }] : [];
+    });
+    return { versions: visible, count };
+  };
+  const ordered = { ...answer, results: answer.results.map(shown) };
+  return Object.assign(refused(result.code, ''), result, { ordered });
+}
