@@ -5,6 +5,7 @@ import { status } from '@grpc/grpc-js';
 
 import type { Key } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
+import { LIMITS } from '../core/common/limits.js';
 import {
   changesOf,
   ConditionKind,
@@ -17,10 +18,13 @@ import {
   OperationKind,
   type Result,
 } from '../core/common/operation.js';
+import { onlyKeyOf, type OrderedRequest, versionsOf } from '../core/common/ordered.js';
+import type { IndirectDeletion } from '../core/protocol/outbox.js';
 import { namespaceOf, plainKey } from '../core/view/namespace.js';
+import type { View } from '../core/view/view.js';
 import { refusalError } from '../transport/kvs-error.js';
 import { type AuditLog, originOf } from '../transport/security/audit-log.js';
-import { type Identity, isForwarded } from '../transport/security/identity.js';
+import { type Identity, isForwarded, userCalled } from '../transport/security/identity.js';
 import type { Answers, OperationSink } from '../transport/streams/operation-sink.js';
 import { fromBinary } from '../wire/binary.js';
 import type { Inbound } from './inbound.js';
@@ -35,6 +39,14 @@ const CONTROL = /\p{Cc}/u;
 /** Text that needs no escapes in JSON and is the same in UTF-8. */
 const PLAIN = /^[ !#-[\]-~]*$/;
 const METHODS = new Map(Object.entries(OperationKind).map(([name, kind]) => [kind, name]));
+const ORDERED_METHODS: Partial<Record<OrderedRequest['type'], string>> = {
+  transact: 'Transact',
+  grant: 'GrantLease',
+  renew: 'RenewLease',
+  revoke: 'RevokeLease',
+  compact: 'Compact',
+  restore: 'Restore',
+};
 
 /** Records the writes of one client, and what it was refused for lack of permission. */
 export class AuditedOperations implements OperationSink {
@@ -61,39 +73,90 @@ export class AuditedOperations implements OperationSink {
     }
   }
 
-  record(operation: Operation, { code, version, detail }: Result): void {
-    const { kind } = operation;
+  record(operation: Operation, result: Result): void {
+    const { code, version, detail } = result;
+    const { kind, ordered } = operation;
     const { name, grpcStatus } = CODES[code];
-    const isDone = code === Code.Ok;
-    if (!isDone && isTrial(operation)) return;
-    const method = METHODS.get(kind)!;
-    if (grpcStatus === status.PERMISSION_DENIED) {
+    const isDenied = grpcStatus === status.PERMISSION_DENIED;
+    // A revocation may be repeated like a read, but it deletes keys.
+    if (!isDenied && isRead(kind) && ordered?.type !== 'revoke') return;
+    if (code === Code.ConditionNotMet && isTrial(operation)) return;
+    const { log } = this;
+    const { view } = this.inbound;
+    const method = (ordered && ORDERED_METHODS[ordered.type]) ?? METHODS.get(kind)!;
+    if (isDenied) {
       // The reason names the key of a transaction that was refused, or the range.
-      const subject = keysOf(operation).length === 1 ? this.subjectOf(operation) : '';
-      this.log.refuse(this.sender, method, refusalError(grpcStatus, name, detail), subject);
-    } else if (!isRead(kind)) {
-      const more = isDone ? `,"version":${version}` : '';
-      this.log.write(this.origin, method, this.subjectOf(operation), name, more);
+      const isOfOne = keysOf(operation).length === 1 && ordered === null && !isOfBucket(kind);
+      const [subject] = isOfOne ? subjectsOf([operation.key], view) : [''];
+      log.refuse(this.sender, method, refusalError(grpcStatus, name, detail), subject);
+      return;
+    }
+    const more = code === Code.Ok ? `,"version":${version}` : '';
+    if (operation.writes === null && isPlain(operation.key)) {
+      log.write(this.origin, method, `,"keys":["${operation.key}"]`, name, more);
+      return;
+    }
+    const keys = writtenBy(operation, result);
+    const subjects = keys.length > 0 ? subjectsOf(keys, view) : [placeOf(operation.key, view)];
+    const lease = ordered !== null && 'lease' in ordered ? member('lease', ordered.lease) : '';
+    for (const subject of subjects) log.write(this.origin, method, subject + lease, name, more);
+  }
+}
+
+/** Records keys that a primary deleted, and that the line of no request has. */
+export function recordDeletion(log: AuditLog, view: View, deletion: IndirectDeletion): void {
+  const { cause, user, keys, revision, lease } = deletion;
+  const origin = originOf(userCalled(user, ''));
+  const named = lease > 0 ? member('lease', lease) : '';
+  for (const subject of subjectsOf(keys, view)) {
+    log.write(origin, cause, subject + named, CODES[Code.Ok].name, `,"version":${revision}`);
+  }
+}
+
+/** Returns the stored keys that a request names and has changed, or may have without a result. */
+function writtenBy(operation: Operation, result: Result): readonly Key[] {
+  const { key: space, writes, ordered } = operation;
+  // The first key of a transaction is among its writes, too. A lock is not written.
+  if (writes !== null) return changesOf(operation).flatMap((one) => (isGuard(one) ? [] : one.key));
+  if (ordered === null) return [operation.key];
+  const isRestore = ordered.type === 'restore';
+  const keys = isRestore ? versionsOf(ordered).map(({ key }) => key) : keysOfSteps(ordered, result);
+  return Array.from(new Set(keys), (key) => space + key);
+}
+
+function keysOfSteps(request: OrderedRequest, { ordered: answer }: Result): Key[] {
+  if (request.type !== 'transact') return [];
+  const { success, failure } = request;
+  const steps = answer === null ? [...success, ...failure] : answer.succeeded ? success : failure;
+  return steps.flatMap((step, at) => {
+    if ('key' in step) return step.key;
+    const isChange = step.type === 'delete' && answer?.results[at]?.count !== 0;
+    return (isChange ? onlyKeyOf(step.range) : null) ?? [];
+  });
+}
+
+/** Returns the subjects of lines that have all stored keys. Each is of one namespace. */
+function subjectsOf(keys: readonly Key[], view: View | null): string[] {
+  const groups = new Map<number, Key[]>();
+  for (const key of keys) {
+    const group = groups.get(namespaceOf(key));
+    if (group === undefined) groups.set(namespaceOf(key), [key]);
+    else group.push(key);
+  }
+  const subjects: string[] = [];
+  for (const group of groups.values()) {
+    for (let at = 0; at < group.length; at += LIMITS.setrWrites) {
+      subjects.push(placeOf(group[0]!, view) + keysText(group.slice(at, at + LIMITS.setrWrites)));
     }
   }
+  return subjects;
+}
 
-  /** Returns the keys, and the namespace if they belong to one. */
-  private subjectOf(operation: Operation): string {
-    const { key, kind, writes, reads } = operation;
-    if (isOfBucket(kind)) return '';
-    if (writes === null && reads === null && isPlain(key)) return `,"keys":["${key}"]`;
-    // The first key of a transaction is among its writes, too. A lock is not written.
-    const isSetr = kind === OperationKind.SetR;
-    const keys = isSetr
-      ? changesOf(operation)
-          .filter((write) => !isGuard(write))
-          .map((write) => write.key)
-      : Array.from(new Set(keysOf(operation)));
-    const number = namespaceOf(keys[0] ?? key);
-    const name = this.inbound.view?.namespaces.get(number)?.name ?? String(number);
-    const namespace = number === 0 ? '' : member('namespace', name);
-    return namespace + keysText(keys);
-  }
+/** Returns the member that names the namespace of a stored key, if it has one. */
+function placeOf(key: Key, view: View | null): string {
+  const number = namespaceOf(key);
+  if (number === 0) return '';
+  return member('namespace', view?.namespaces.get(number)?.name ?? String(number));
 }
 
 /** Operations of one frame, which are known by their indexes until they are answered. */
@@ -120,8 +183,12 @@ function member(name: string, value: unknown): string {
 }
 
 /** True for a write that only tests the server, such as those of `kvs-client status`. */
-function isTrial({ condition, ifVersion }: Operation): boolean {
-  return condition === ConditionKind.IfVersion && ifVersion === NO_SUCH_VERSION;
+function isTrial({ kind, condition, ifVersion }: Operation): boolean {
+  return (
+    kind === OperationKind.Set &&
+    condition === ConditionKind.IfVersion &&
+    ifVersion === NO_SUCH_VERSION
+  );
 }
 
 function isPlain(key: Key): boolean {

@@ -56,7 +56,7 @@ export function keyValueService(inbound: Inbound, log: AuditLog | null): KeyValu
       const sender = senderOf(call);
       const identity = userOf(sender) ?? '';
       const operation = build(call.request, { identity, timeoutMs: timeoutOf(call) });
-      gateway.submit(operation, (result) => {
+      gateway.submit(operation, sender, (result) => {
         if (log !== null) new AuditedOperations(inbound, log, sender).record(operation, result);
         if (result.code === Code.Ok) done(null, answer(result, operation));
         else done(serviceError(result.code, result.detail));

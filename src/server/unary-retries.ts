@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto';
 import type { ClientId } from '../core/common/ids.js';
 import { afterDoubt, type Operation, readdressed, type Result } from '../core/common/operation.js';
 import { CODES } from '../core/common/codes.js';
+import type { Identity } from '../transport/security/identity.js';
 import type { OperationSink } from '../transport/streams/operation-sink.js';
 import { clientIdOf } from '../wire/client-id.js';
 import { monotonicMs } from './driver.js';
@@ -29,9 +30,9 @@ export class Gateway {
     return { client: clientIdOf(user, this.id), clientSequence, resolvedBelow };
   }
 
-  submit(operation: Operation, answer: (result: Result) => void): void {
+  submit(operation: Operation, sender: Identity, answer: (result: Result) => void): void {
     const deadlineMs = monotonicMs() + operation.timeoutMs;
-    this.attempt(operation, deadlineMs, false, (result) => {
+    this.attempt({ operation, sender, deadlineMs }, false, (result) => {
       const { client, clientSequence, identity } = operation;
       if (clientSequence > 0 && client === clientIdOf(identity, this.id)) {
         this.open.delete(clientSequence);
@@ -41,17 +42,17 @@ export class Gateway {
   }
 
   private attempt(
-    operation: Operation,
-    deadlineMs: number,
+    call: { readonly operation: Operation; readonly sender: Identity; readonly deadlineMs: number },
     uncertain: boolean,
     answer: (result: Result) => void,
   ): void {
+    const { operation, sender, deadlineMs } = call;
     const left = Math.max(1, Math.round(deadlineMs - monotonicMs()));
     const onAnswer = (_: number, result: Result): void => {
       const { retryable, noEffect } = CODES[result.code];
       const unsure = uncertain || !noEffect;
-      if (retryable && monotonicMs() + RETRY_MS < deadlineMs) {
-        setTimeout(() => this.attempt(operation, deadlineMs, unsure, answer), RETRY_MS);
+      if (retryable && monotonicMs() + RETRY_MS < deadlineMs && !sender.isOver()) {
+        setTimeout(() => this.attempt(call, unsure, answer), RETRY_MS);
       } else answer(uncertain ? afterDoubt(operation, result) : result);
     };
     this.sink.submit([readdressed(operation, 0, left, 0)], [0], { answer: onAnswer });

@@ -30,6 +30,8 @@ export class LeaseTime {
   /** Made on first use, because the first abort of a process delays a release by half a ms. */
   private lost: AbortController | null = null;
   private isEnded = false;
+  /** The refusal of a renewal, if that ended the lease. */
+  private refusal: KvsError | null = null;
   /** Called when the lease may have ended. */
   onEnd: (() => void) | null = null;
   /** When the last renewal was sent, by the monotonic clock. It may be unconfirmed. */
@@ -46,7 +48,7 @@ export class LeaseTime {
 
   get signal(): AbortSignal {
     this.lost ??= new AbortController();
-    if (this.isEnded && !this.lost.signal.aborted) this.lost.abort(ended());
+    if (this.isEnded && !this.lost.signal.aborted) this.lost.abort(this.refusal ?? ended());
     return this.lost.signal;
   }
 
@@ -67,10 +69,11 @@ export class LeaseTime {
     }
   }
 
-  end(): void {
+  end(refusal: KvsError | null = null): void {
     if (this.isEnded) return;
     this.isEnded = true;
-    this.lost?.abort(ended());
+    this.refusal = refusal;
+    this.lost?.abort(refusal ?? ended());
     this.onEnd?.();
   }
 }
@@ -189,6 +192,11 @@ export class LeaseRenewals {
     } catch (error) {
       // Otherwise the leases are renewed again when they are due.
       if (isDeleted(error)) this.end(renewer);
+      if (!isDenied(error)) return;
+      for (const lease of leases) {
+        lease.end(error);
+        this.remove(renewer, lease);
+      }
     }
   }
 }
@@ -280,6 +288,11 @@ export class Lease {
 /** True if the namespace was deleted, or the cluster replaced, with its leases. */
 function isDeleted(error: unknown): boolean {
   return error instanceof KvsError && ['WRONG_NAMESPACE', 'WRONG_CLUSTER'].includes(error.code);
+}
+
+/** True if the user may not use the lease, or not any more. */
+export function isDenied(error: unknown): error is KvsError {
+  return error instanceof KvsError && error.code === 'NOT_ALLOWED';
 }
 
 /**

@@ -7,7 +7,7 @@ import type { Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
 import { keyFrom } from '../arguments.js';
 import type { Origin } from '../origin.js';
-import { Lease } from './lease.js';
+import { isDenied, Lease } from './lease.js';
 import type {
   Condition,
   LockOptions,
@@ -134,7 +134,7 @@ export class Lock {
       signal?.throwIfAborted();
       // If the lease has ended meanwhile, others may have the lock.
       if (isFirst && lock.held) return lock;
-      throw notInTime(lock.held);
+      throw isDenied(lease.signal.reason) ? lease.signal.reason : notInTime(lock.held);
     } catch (error) {
       await leave(granted);
       signal?.throwIfAborted();

@@ -121,12 +121,7 @@ export class Leases {
     this.host.guarded(() => this.endSmall(space, this.tableOf(space)));
   }
 
-  private create(
-    operation: Operation | null,
-    space: Space,
-    lease: LeaseId,
-    row: LeaseRow,
-  ): Entry {
+  private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {
     const { ttlMs } = row;
     this.start(space, lease, ttlMs);
     this.tableOf(space).unlogged.delete(lease);

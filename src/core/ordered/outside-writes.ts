@@ -76,7 +76,11 @@ export class OutsideWrites {
   }
 
   /** Returns why the ordered namespaces do not take the writes, or null. */
-  unmet(writes: readonly ConditionalWrite[], user: string, bucketOf: (key: Key) => BucketId): Unmet | null {
+  unmet(
+    writes: readonly ConditionalWrite[],
+    user: string,
+    bucketOf: (key: Key) => BucketId,
+  ): Unmet | null {
     for (const { key } of writes) {
       if (
         isOrdered(key) &&

@@ -93,7 +93,14 @@ export interface LeaseRow {
 }
 
 /** Stands for a lease that only restored keys name. Its row is removed with its last key. */
-export const ENDED_LEASE: LeaseRow = { ttlMs: 0, endMs: 0, heldBytes: 0, keys: 0, start: '', owner: '' };
+export const ENDED_LEASE: LeaseRow = {
+  ttlMs: 0,
+  endMs: 0,
+  heldBytes: 0,
+  keys: 0,
+  start: '',
+  owner: '',
+};
 
 /** Name of the row of a key. A first zero byte becomes 00 01. */
 export function newestRow(key: Key): string {

@@ -23,7 +23,10 @@ interface Revocation {
 export class Revocations {
   private readonly revoked = new Map<number, Revocation>();
 
-  constructor(private readonly host: Pick<ServerContext, 'view' | 'now' | 'self' | 'answer'>, private readonly open: OpenOperations) {}
+  constructor(
+    private readonly host: Pick<ServerContext, 'view' | 'now' | 'self' | 'answer'>,
+    private readonly open: OpenOperations,
+  ) {}
 
   /** Returns the refusal of a request that lost its permission while it was open, or null. */
   revocationOf(request: number): Result | null {

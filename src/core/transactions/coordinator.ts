@@ -238,7 +238,10 @@ export class Coordinator {
     const { now, settings } = this.host;
     for (const transaction of this.transactions.values()) {
       const revocation = this.revocationOf(transaction.requests);
-      if (transaction.phase === 'voting' && (revocation !== null || now >= transaction.deadlineMs)) {
+      if (
+        transaction.phase === 'voting' &&
+        (revocation !== null || now >= transaction.deadlineMs)
+      ) {
         transaction.code = revocation?.code ?? Code.Unavailable;
         transaction.detail = revocation?.detail ?? 'a participant did not vote in time';
         this.decide(transaction, false);

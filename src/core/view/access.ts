@@ -8,7 +8,7 @@ import {
   type OrderedRequest,
   rangeOfStep,
 } from '../common/ordered.js';
-import { isNamed, isOrdered, type Namespace, namespaceOf, plainKey, SPACE_BYTES } from './namespace.js';
+import { isNamed, type Namespace, namespaceOf, plainKey, SPACE_BYTES } from './namespace.js';
 
 /** The numbers are those of `AccessRight` on the wire. Neither right includes the other. */
 export const Right = { Read: 1, Write: 2 } as const;
@@ -105,8 +105,8 @@ export function accessObjection(
   if (forbidden === null) return null;
   const { Add, Count, Delete, Keep, Set, SetR } = OperationKind;
   if (kind === Keep || (isScan(kind) && operation.snapshot > 0)) {
- return `only an administrator may keep snapshots, and ${identity} is none`;
-}
+    return `only an administrator may keep snapshots, and ${identity} is none`;
+  }
   if (operation.ordered?.type === 'restore') {
     return `only an administrator may restore a history, and ${identity} is none`;
   }
@@ -159,8 +159,8 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
     case OperationKind.Scan:
     case OperationKind.ScanLog: {
       const { prefix } = operation;
-      // A snapshot has former values, and the rows of an ordered namespace have its history.
-      if (operation.snapshot > 0 || isOrdered(prefix)) return prefix;
+      // A snapshot has former values, and the rows of ordered namespaces.
+      if (operation.snapshot > 0) return prefix;
       // A scan that starts in a namespace goes on with later ones, unless its prefix ends it.
       const isOfAll = isNamed(key) && !isNamed(prefix);
       return !isOfAll && isGranted(grants, Right.Read, prefix) ? null : prefix;

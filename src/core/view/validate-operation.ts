@@ -93,6 +93,10 @@ export function objection(
       if (rows.length > 0 && operation.bucket >= rows.length && (context?.epoch ?? 0) <= epoch) {
         return invalid(`bucket ${operation.bucket} does not exist: there are ${rows.length}`);
       }
+      // Their rows are no keys, so permissions for prefixes do not apply to them.
+      if (!isOfAll && isOrdered(operation.prefix)) {
+        return invalid('an ordered namespace is read by ranges (`kvs.ordered(name)`)');
+      }
       if (operation.isReverse && operation.snapshot > 0) {
         return invalid('a snapshot is not read in reverse');
       }
