@@ -2,6 +2,8 @@ import process from 'node:process';
 
 import { type Command, CommanderError, InvalidArgumentError } from 'commander';
 
+import type { ClientOptions } from '../client/index.js';
+import type { ViewSource } from '../client/views.js';
 import { LIMITS } from '../core/common/limits.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
@@ -26,12 +28,14 @@ import {
   applyConfig,
   makeProgram,
   parseDuration,
+  refuseUndecoded,
   setting,
   usageFailure,
   withoutArguments,
 } from './options.js';
 import { Output } from './output.js';
 import { runProgram } from './run-program.js';
+import { misplacedFlag, refuseChangedProgram, refuseIgnoredOptions } from './usage.js';
 import { Session, type Surroundings } from './command-context.js';
 
 /** After Ctrl-C a command has this time to report what it has done. */
@@ -73,6 +77,14 @@ export async function run(
   const program = makeClientProgram(surroundings);
   // Neither variables nor a file replace values with a source that Commander does not know.
   for (const [name, value] of inherited) program.setOptionValueWithSource(name, value, 'shell');
+  // Help and the version are printed only once it is certain that they are wanted.
+  let text = '';
+  program.configureOutput({ writeOut: (part) => void (text += part) });
+  program.hook('preAction', (_, command) => {
+    refuseUndecoded(program, argv);
+    refuseIgnoredOptions(program);
+    refuseChangedProgram(command, argv);
+  });
   const session = addCommands(program, surroundings);
   try {
     await untilInterrupted(program.parseAsync(argv, { from: 'user' }), session);
@@ -82,9 +94,11 @@ export async function run(
     if (surroundings.interrupted.aborted) return Exit.Interrupted;
     const isUsage = error instanceof CommanderError;
     const failure = isUsage
-      ? usageFailure(withoutArguments(error), helpOf(program, argv))
+      ? (usageFailure(withoutArguments(error), helpOf(program, argv)) ??
+        misplacedFlag(program, argv, error))
       : failureOf(error);
-    if (failure !== null) tell(failure, program, argv, surroundings);
+    if (failure === null) surroundings.stdout.write(text);
+    else tell(failure, program, argv, surroundings);
     return failure?.exitCode ?? Exit.Done;
   }
 }
@@ -118,7 +132,6 @@ function makeClientProgram(surroundings: Surroundings): Command {
   return program
     .usage('[options] COMMAND …')
     .configureOutput({
-      writeOut: (text) => void surroundings.stdout.write(text),
       writeErr: (text) => void surroundings.stderr.write(text),
     })
     .addOption(
@@ -220,17 +233,12 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
     stderr: process.stderr,
     interrupted,
     connect: async (options) => (await import('../client/index.js')).connect(options),
-    status: async (options) => {
-      const { leader = '', server = '', timeoutMs = 0 } = options;
-      const { ViewSource } = await import('../client/views.js');
-      const { credentialsOf } = await import('../transport/security/credentials.js');
-      const source = new ViewSource(leader, server, timeoutMs, credentialsOf(options));
-      try {
-        return await source.status();
-      } finally {
-        source.close();
-      }
-    },
+    status: (options) => withViews(options, (source) => source.status()),
+    answering: (options, addresses) =>
+      withViews(options, async (source) => {
+        const answers = await Promise.all(addresses.map((address) => source.answers(address)));
+        return addresses.filter((_, at) => answers[at]);
+      }),
     tryBuckets: async (options) => {
       const { connect } = await import('../client/index.js');
       const { tryBuckets } = await import('../client/trial.js');
@@ -244,4 +252,19 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
     },
     runProgram,
   };
+}
+
+async function withViews<T>(
+  options: ClientOptions,
+  use: (source: ViewSource) => Promise<T>,
+): Promise<T> {
+  const { leader = '', server = '', timeoutMs = 0 } = options;
+  const views = await import('../client/views.js');
+  const { credentialsOf } = await import('../transport/security/credentials.js');
+  const source = new views.ViewSource(leader, server, timeoutMs, credentialsOf(options));
+  try {
+    return await use(source);
+  } finally {
+    source.close();
+  }
 }

@@ -26,6 +26,8 @@ export interface Surroundings {
   status(options: ClientOptions): Promise<GetStatusResponse>;
   /** Reads and writes as a client does, without changing anything. */
   tryBuckets(options: ClientOptions): Promise<Trial>;
+  /** Returns those of the addresses at which a server answers. */
+  answering(options: ClientOptions, addresses: readonly string[]): Promise<string[]>;
   /** Runs a program. Resolves to its exit code. */
   readonly runProgram: (argv: readonly string[], options: ProgramOptions) => Promise<number>;
 }
@@ -65,9 +67,11 @@ export class Session {
   get target(): ClientOptions {
     const { leader, server, timeout, certsDir, user, tokenFile } =
       this.program.opts<GlobalOptions>();
+    // A token replaces a user that is only a default.
+    const hasUser = tokenFile === undefined || this.program.getOptionValueSource('user') === 'cli';
     return {
       ...(certsDir !== undefined && certsDir !== '' && { certsDir }),
-      ...(user !== undefined && { user }),
+      ...(user !== undefined && hasUser && { user }),
       ...(tokenFile !== undefined && { token: readFileSync(tokenFile, 'utf8').trim() }),
       ...(leader !== undefined && { leader }),
       ...(server !== undefined && { server }),

@@ -10,6 +10,7 @@ import { Exit, failureJson, failureLine, failureOf } from './exit-code.js';
 import {
   applyConfig,
   makeProgram,
+  refuseUndecoded,
   parseSize,
   setting,
   usageFailure,
@@ -148,6 +149,7 @@ export async function runDaemon<Settings>(
     program.parse(argv, { from: 'user' });
     const { config } = program.opts<CommonOptions>();
     if (config !== undefined) await applyConfig(program, config);
+    refuseUndecoded(program, argv);
     const options = program.opts<CommonOptions>();
     // A killed process may have left the file.
     if (options.checkConfig !== true && !(await isOfOther(options))) await removePorts(options);

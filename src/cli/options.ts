@@ -118,6 +118,25 @@ export function withoutArguments(error: CommanderError): CommanderError {
   return new CommanderError(exitCode, code, message);
 }
 
+/** Node.js decodes all bytes that are not UTF-8 as this character. */
+export const UNDECODED = '\uFFFD';
+
+/**
+ * Refuses arguments and settings that are not UTF-8, because different ones would become the same
+ * text. The original bytes are lost, so the character U+FFFD itself is refused, too.
+ */
+export function refuseUndecoded(program: Command, argv: readonly string[]): void {
+  const at = argv.findIndex((argument) => argument.includes(UNDECODED));
+  if (at >= 0) {
+    const hint = 'use --key-format hex for such keys, and - (standard input) for such values';
+    throw CommandError.usage(`argument ${at + 1} is not UTF-8`, hint);
+  }
+  for (const option of program.options) {
+    if (!String(program.getOptionValue(option.attributeName())).includes(UNDECODED)) continue;
+    throw CommandError.usage(`the setting ${option.long} is not UTF-8`, 'correct it');
+  }
+}
+
 /** Reads options that neither a flag nor the environment has set from a YAML file. */
 export async function applyConfig(command: Command, file: string): Promise<void> {
   const { parse } = await import('yaml');

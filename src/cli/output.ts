@@ -56,21 +56,34 @@ export function bytesField(name: string, bytes: Uint8Array | string): Record<str
   return { [`${name}_base64`]: buffer.toString('base64') };
 }
 
-/** Returns bytes as one line of text, with control characters as escapes. */
+/** Returns bytes as one line of text, with escapes for control characters and invalid bytes. */
 export function printable(bytes: Uint8Array | string): string {
-  return Buffer.from(bytes)
-    .toString('utf8')
-    .replaceAll(/\p{Cc}/gu, (control) => {
-      const hex = control.charCodeAt(0).toString(16).padStart(2, '0');
-      return control === '\n' ? '\\n' : `\\x${hex}`;
-    });
+  return decoded(Buffer.from(bytes)).replaceAll(/\p{Cc}/gu, (control) => {
+    const hex = control.charCodeAt(0).toString(16).padStart(2, '0');
+    return control === '\n' ? '\\n' : `\\x${hex}`;
+  });
+}
+
+/** Decodes UTF-8. Each byte that belongs to no character becomes an escape, such as `\xff`. */
+function decoded(bytes: Buffer): string {
+  if (isUtf8(bytes)) return bytes.toString();
+  let text = '';
+  for (let at = 0; at < bytes.length;) {
+    const first = bytes[at]!;
+    const character = bytes.subarray(at, at + Math.max(1, Math.clz32(~first << 24)));
+    const isValid = isUtf8(character);
+    text += isValid ? character.toString() : `\\x${first.toString(16)}`;
+    at += isValid ? character.length : 1;
+  }
+  return text;
 }
 
 /** Formats a table. Columns with only numbers are aligned right. */
 export function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const columns = head.map((title, index) => {
     const cells = rows.map((row) => row[index] ?? '');
-    const numeric = cells.every((cell) => /^[\d,.]*$/.test(cell));
+    const numeric =
+      cells.some((cell) => cell !== '-') && cells.every((cell) => /^(?:[\d,.]*|-)$/.test(cell));
     return { numeric, width: Math.max(...[title, ...cells].map((cell) => cell.length)) };
   });
   const line = (row: readonly string[]): string =>

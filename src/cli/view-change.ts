@@ -61,10 +61,9 @@ export async function follow(
   const progress = new Progress(surroundings.stderr, label);
   let answeredMs = performance.now();
   const ask = async (): Promise<string | null> => {
+    let answer: GetStatusResponse;
     try {
-      const text = look(await surroundings.status(target));
-      answeredMs = performance.now();
-      return text;
+      answer = await surroundings.status(target);
     } catch (error) {
       const { code, message } = failureOf(error);
       if (performance.now() - answeredMs < SILENT_MS) return `${message}; still trying`;
@@ -72,6 +71,8 @@ export async function follow(
       // The command has taken effect, so no exit code that means "nothing changed" fits.
       throw new CommandError(code, message, hint, Exit.Unknown);
     }
+    answeredMs = performance.now();
+    return look(answer);
   };
   for (;;) {
     const text = await ask();
@@ -84,4 +85,15 @@ export async function follow(
     await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY_MS));
   }
   progress.end();
+}
+
+/** Returns the error of a command that waited for a move which another command has undone. */
+export function takenBack(what: string): CommandError {
+  const hint = '`kvs-client members` shows where the data is';
+  return new CommandError(
+    'CANCELLED',
+    `${what} was cancelled by another command`,
+    hint,
+    Exit.Refused,
+  );
 }

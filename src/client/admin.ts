@@ -27,6 +27,7 @@ import type {
 } from '../wire/gen/kvs/v1/leader.js';
 import {
   check,
+  checkCount,
   DRAIN_OPTIONS,
   DRY_RUN,
   keyFrom,
@@ -66,6 +67,7 @@ export class Admin {
     id: string,
     options: { readonly acceptDataLoss?: boolean; readonly dryRun?: boolean } = {},
   ): Promise<RemoveServerResponse> {
+    checkCount(arguments.length, 2);
     check('id', id, NAME);
     check('options', options, REMOVE_OPTIONS);
     const { acceptDataLoss = false, dryRun = false } = options;
@@ -85,6 +87,7 @@ export class Admin {
     servers: readonly string[],
     options: { readonly dryRun?: boolean } = {},
   ): Promise<ChangeViewResponse> {
+    checkCount(arguments.length, 2);
     check('servers', servers, NAMES);
     check('options', options, DRY_RUN);
     const request = { servers: [...servers], dryRun: options.dryRun === true };
@@ -100,6 +103,7 @@ export class Admin {
     id: string,
     options: { readonly undo?: boolean } = {},
   ): Promise<DrainServerResponse> {
+    checkCount(arguments.length, 2);
     check('id', id, NAME);
     check('options', options, DRAIN_OPTIONS);
     const request = { id, undo: options.undo === true };
@@ -121,6 +125,7 @@ export class Admin {
       readonly previous?: boolean;
     } = {},
   ): Promise<CreateNamespaceResponse> {
+    checkCount(arguments.length, 3);
     check('name', name, NAME);
     check('mode', mode, MODE);
     check('options', options, NAMESPACE_OPTIONS);
@@ -136,6 +141,7 @@ export class Admin {
 
   /** Deletes a namespace. Its keys are refused from now on, and the servers remove its records. */
   async deleteNamespace(name: string): Promise<DeleteNamespaceResponse> {
+    checkCount(arguments.length, 1);
     check('name', name, NAME);
     return this.ask((leader, deliver) => leader.deleteNamespace({ name }, ...deliver), NAMESPACES);
   }
@@ -148,6 +154,7 @@ export class Admin {
     wanted: SettingsChange,
     options: { readonly dryRun?: boolean } = {},
   ): Promise<ChangeSettingsResponse> {
+    checkCount(arguments.length, 2);
     check('wanted', wanted, SETTINGS);
     check('options', options, DRY_RUN);
     const request = { ...wanted, dryRun: options.dryRun === true };
@@ -160,6 +167,7 @@ export class Admin {
 
   /** Pauses, resumes or cancels a rebalance, or changes its rate. Resolves when in force. */
   async steerRebalance(steering: RebalanceSteering): Promise<SteerRebalanceResponse> {
+    checkCount(arguments.length, 1);
     check('steering', steering, STEERING);
     const request = { ...steering, cancel: steering.cancel === true };
     return this.ask((leader, deliver) => leader.steerRebalance(request, ...deliver));
@@ -170,6 +178,7 @@ export class Admin {
     added: number,
     without: readonly string[] = [],
   ): Promise<PreviewPlacementResponse> {
+    checkCount(arguments.length, 2);
     check('added', added, SERVER_COUNT);
     check('without', without, NAMES);
     const request = { added, without: [...without] };
@@ -182,6 +191,7 @@ export class Admin {
 
   /** Returns the shards of a cluster with the policy `shards`, their servers and key counts. */
   async shards(): Promise<Shard[]> {
+    checkCount(arguments.length, 0);
     const { shards } = await this.ask<ListShardsResponse>(
       (leader, deliver) => leader.listShards({}, ...deliver),
       SERVERS,
@@ -192,6 +202,7 @@ export class Admin {
 
   /** Lets a server take over the identity, table and data of a shard. */
   async addShardMember(shard: number, id: string): Promise<AddShardMemberResponse> {
+    checkCount(arguments.length, 2);
     check('shard', shard, SHARD);
     check('id', id, NAME);
     return this.ask((leader, deliver) => leader.addShardMember({ shard, id }, ...deliver));
@@ -202,6 +213,7 @@ export class Admin {
     shards: number,
     options: { readonly dryRun?: boolean } = {},
   ): Promise<ReshardResponse> {
+    checkCount(arguments.length, 2);
     check('shards', shards, SHARD);
     check('options', options, DRY_RUN);
     const request = { shards, dryRun: options.dryRun === true };
@@ -214,6 +226,7 @@ export class Admin {
 
   /** Drains the servers of a shard. Its data moves to the other shards. */
   async removeShard(shard: number): Promise<RemoveShardResponse> {
+    checkCount(arguments.length, 1);
     check('shard', shard, SHARD);
     return this.ask((leader, deliver) => leader.removeShard({ shard }, ...deliver));
   }
@@ -223,6 +236,7 @@ export class Admin {
    * permission again changes nothing.
    */
   async grantAccess(name: string, permission: Permission): Promise<GrantAccessResponse> {
+    checkCount(arguments.length, 2);
     check('name', name, NAME);
     check('permission', permission, PERMISSION);
     const request = accessRequest(name, permission);
@@ -231,6 +245,7 @@ export class Admin {
 
   /** Revokes a permission, which must have the namespace and prefix with which it was granted. */
   async revokeAccess(name: string, permission: RevokedPermission): Promise<RevokeAccessResponse> {
+    checkCount(arguments.length, 2);
     check('name', name, NAME);
     check('permission', permission, REVOKED_PERMISSION);
     const request = { ...accessRequest(name, permission), all: permission.all === true };
@@ -245,6 +260,7 @@ export class Admin {
     name: string,
     ...given: [options?: { readonly ttlMs?: number }]
   ): Promise<string> {
+    checkCount(arguments.length, 2);
     const options = optionsOf(given);
     check('name', name, NAME);
     check('options', options, TOKEN_OPTIONS);
@@ -264,6 +280,7 @@ export class Admin {
     name: string,
     ...given: [options?: { readonly id?: string }]
   ): Promise<RevokeTokenResponse> {
+    checkCount(arguments.length, 2);
     const options = optionsOf(given);
     check('name', name, NAME);
     check('options', options, REVOKED_TOKEN);
@@ -273,6 +290,7 @@ export class Admin {
 
   /** Returns the clients that have permissions or a token. */
   async listUsers(): Promise<UserAccess[]> {
+    checkCount(arguments.length, 0);
     const { users } = await this.ask<ListUsersResponse>(
       (leader, deliver) => leader.listUsers({}, ...deliver),
       USERS,

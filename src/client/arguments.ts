@@ -47,6 +47,13 @@ export function check(name: string, value: unknown, kind: Kind): void {
   throw new KvsError(code, message, hint, exitCode, false, 'not-done');
 }
 
+/** Throws INVALID if a method got more than `most` arguments, because it would ignore the rest. */
+export function checkCount(given: number, most: number): void {
+  if (given <= most) return;
+  const accepted = most === 1 ? '1 argument' : `${most} arguments`;
+  throw KvsError.ofCode(Code.Invalid, `argument ${most + 1} is not used; accepted: ${accepted}`);
+}
+
 /** Creates a problem without text or bytes of the value, which may be secret. */
 export function refused(value: unknown, accepted: string): Problem {
   return { path: '', is: `is of type ${typeOf(value)}`, accepted };

@@ -10,7 +10,14 @@ import { asBuffer, WireError } from '../wire/binary.js';
 import { checkRanges } from '../wire/check.js';
 import { contextFromWire, contextToWire } from '../wire/convert-causal.js';
 import { Context as WireContext } from '../wire/gen/kvs/v1/kv.js';
-import { check, keyFrom, NO_OPTIONS, SESSION_SET_OPTIONS, valueFrom } from './arguments.js';
+import {
+  check,
+  checkCount,
+  keyFrom,
+  NO_OPTIONS,
+  SESSION_SET_OPTIONS,
+  valueFrom,
+} from './arguments.js';
 import { Origin } from './origin.js';
 import type { Bytes, Deleted, ValueOptions, Value, Written } from './types.js';
 
@@ -54,6 +61,7 @@ export class CausalSession {
 
   /** Returns null if the key does not exist in the state that the session depends on. */
   async get(key: Bytes, options: NoOptions = {}): Promise<Value | null> {
+    checkCount(arguments.length, 2);
     check('options', options, NO_OPTIONS);
     const result = await this.carryOut(OperationKind.Get, key, null);
     if (!result.found) return null;
@@ -63,12 +71,14 @@ export class CausalSession {
 
   /** Resolves when the write is durable on one replica. The others receive it later. */
   async set(key: Bytes, value: Bytes, options: Pick<ValueOptions, 'ttlMs'> = {}): Promise<Written> {
+    checkCount(arguments.length, 3);
     check('options', options, SESSION_SET_OPTIONS);
     const { ttlMs = 0 } = options;
     return this.written(await this.carryOut(OperationKind.Set, key, valueFrom(value), ttlMs));
   }
 
   async delete(key: Bytes, options: NoOptions = {}): Promise<Deleted> {
+    checkCount(arguments.length, 2);
     check('options', options, NO_OPTIONS);
     const result = await this.carryOut(OperationKind.Delete, key, null);
     return { deleted: result.found, ...this.written(result) };

@@ -44,6 +44,7 @@ import {
   AMOUNT,
   BUCKETS,
   check,
+  checkCount,
   CONNECT_OPTIONS,
   GET_OPTIONS,
   keyFrom,
@@ -140,6 +141,7 @@ export class KvsClient extends Locks {
    * use a `session` for related operations. Closing either client closes both.
    */
   async namespace(name: string): Promise<KvsClient> {
+    checkCount(arguments.length, 1);
     check('name', name, NAME);
     const { views, router, timeoutMs, orderedSpaces } = this;
     return new KvsClient(views, router, timeoutMs, await this.views.namespace(name), orderedSpaces);
@@ -156,6 +158,7 @@ export class KvsClient extends Locks {
    */
   get(key: Bytes, options: { readonly confirm?: boolean } = NOTHING): Promise<Value | null> {
     try {
+      checkCount(arguments.length, 2);
       if (options !== NOTHING) check('options', options, GET_OPTIONS);
       const kind = options.confirm === true ? OperationKind.ConfirmedGet : OperationKind.Get;
       return this.ask(this.operation(kind, this.keyOf(key), null, NOTHING), this.toValue);
@@ -166,6 +169,7 @@ export class KvsClient extends Locks {
 
   set(key: Bytes, value: Bytes, options: SetOptions = NOTHING): Promise<Written> {
     try {
+      checkCount(arguments.length, 3);
       if (options !== NOTHING) check('options', options, SET_OPTIONS);
       const { under } = options;
       if (under !== undefined) {
@@ -182,6 +186,7 @@ export class KvsClient extends Locks {
 
   delete(key: Bytes, options: DeleteOptions = NOTHING): Promise<Deleted> {
     try {
+      checkCount(arguments.length, 2);
       if (options !== NOTHING) check('options', options, DELETE_OPTIONS);
       const { under } = options;
       if (under !== undefined) {
@@ -199,6 +204,7 @@ export class KvsClient extends Locks {
    * value is decimal text. A key that does not exist counts as 0.
    */
   async add(key: Bytes, amount = 1, options: AddOptions = NOTHING): Promise<Sum> {
+    checkCount(arguments.length, 3);
     check('amount', amount, AMOUNT);
     check('options', options, ADD_OPTIONS);
     const { under } = options;
@@ -222,6 +228,7 @@ export class KvsClient extends Locks {
    * with jitter, until the timeout.
    */
   async setr(writes: readonly SetrWrite[], options: LockOption = NOTHING): Promise<Committed> {
+    checkCount(arguments.length, 2);
     check('writes', writes, SETR_WRITES);
     check('options', options, SETR_OPTIONS);
     const list = writes.map((write) => conditionalWrite(write, this.keyOf(write.key)));
@@ -236,6 +243,7 @@ export class KvsClient extends Locks {
    * of `keys`, with null for a key that did not exist.
    */
   async getr(keys: readonly Bytes[]): Promise<(RecordRead | null)[]> {
+    checkCount(arguments.length, 1);
     check('keys', keys, KEYS);
     const names = keys.map((key) => this.keyOf(key));
     const reads = { keys: names, holdMs: 0 };
@@ -252,6 +260,7 @@ export class KvsClient extends Locks {
    * one continues; without it the session is new.
    */
   async session(namespace: string, token = ''): Promise<CausalSession> {
+    checkCount(arguments.length, 2);
     check('namespace', namespace, NAME);
     check('token', token, TEXT);
     const { number, mode } = await this.views.namespace(namespace);
@@ -273,12 +282,14 @@ export class KvsClient extends Locks {
 
   /** Returns an ordered namespace. */
   async ordered(namespace: string): Promise<OrderedNamespace> {
+    checkCount(arguments.length, 1);
     check('namespace', namespace, NAME);
     return this.orderedSpaces.of(await this.views.namespace(namespace));
   }
 
   /** Yields every record whose key starts with `prefix`, in no particular order. */
   async *export(prefix: Bytes = ''): AsyncGenerator<ExportedRecord> {
+    checkCount(arguments.length, 1);
     const start = this.keyOf(prefix, 'prefix');
     if (prefix.length > 0) this.checkKey(start);
     yield* this.reads.export(start);
@@ -293,9 +304,10 @@ export class KvsClient extends Locks {
   scan(prefix?: Bytes, options?: ScanOptions): Scan<ExportedRecord>;
   scan(first?: Bytes | ReadRangeOptions, second?: ScanOptions): Scan<ExportedRecord> {
     const { reads, timeoutMs, views } = this;
-    return new Paged(() =>
-      pagesOf(reads, scanOptionsOf(first, second), timeoutMs, views.clusterId),
-    );
+    return new Paged(() => {
+      checkCount(arguments.length, 2);
+      return pagesOf(reads, scanOptionsOf(first, second), timeoutMs, views.clusterId);
+    });
   }
 
   /**
@@ -307,6 +319,7 @@ export class KvsClient extends Locks {
     selection: WatchSelection = NOTHING,
     options: KeyWatchOptions = NOTHING,
   ): AsyncGenerator<KeysChanged> {
+    checkCount(arguments.length, 2);
     check('selection', selection, WATCH_SELECTION);
     check('options', options, WATCH_OPTIONS);
     if (this.space?.history !== undefined) {
@@ -334,6 +347,7 @@ export class KvsClient extends Locks {
 
   /** Returns a key's remaining time to live in ms; 0: unlimited; null: there is no such key. */
   async ttl(key: Bytes): Promise<number | null> {
+    checkCount(arguments.length, 1);
     const name = this.keyOf(key);
     this.checkKey(name);
     return this.reads.ttl(name);
@@ -344,12 +358,14 @@ export class KvsClient extends Locks {
    * `View.rows`. A backup reads one such snapshot after the other.
    */
   async keepLog(buckets: readonly BucketId[]): Promise<LogSnapshot> {
+    checkCount(arguments.length, 1);
     check('buckets', buckets, BUCKETS);
     return this.reads.keep(buckets);
   }
 
   /** Returns a snapshot that was kept before: see `LogSnapshot`. */
   async keptLog(buckets: readonly BucketId[], snapshot: number): Promise<LogSnapshot> {
+    checkCount(arguments.length, 2);
     check('buckets', buckets, BUCKETS);
     check('snapshot', snapshot, SNAPSHOT);
     await this.views.current();
@@ -358,6 +374,7 @@ export class KvsClient extends Locks {
 
   /** Counts the selected records, without expired and deleted ones. Default: all of them. */
   async count(selection: Selection = NOTHING): Promise<number> {
+    checkCount(arguments.length, 1);
     check('selection', selection, SELECTION);
     if (this.space?.history !== undefined)
       return this.orderedSpaces.of(this.space).count(selection);
@@ -374,22 +391,26 @@ export class KvsClient extends Locks {
   }
 
   /** Returns the view leader's report on the cluster. */
-  status(): Promise<GetStatusResponse> {
+  async status(): Promise<GetStatusResponse> {
+    checkCount(arguments.length, 0);
     return this.views.status();
   }
 
   /** Returns the newest known view, from the view leader or a server. */
-  view(): Promise<View> {
+  async view(): Promise<View> {
+    checkCount(arguments.length, 0);
     return this.views.current();
   }
 
   /** Calls `onView` with each new view. Returns the function that stops it. */
   watchView(onView: (view: View) => void): () => void {
+    checkCount(arguments.length, 1);
     check('onView', onView, LISTENER);
     return this.views.watch(onView);
   }
 
   async locate(key: Bytes): Promise<Location> {
+    checkCount(arguments.length, 1);
     const name = this.keyOf(key);
     this.checkKey(name);
     return locationOf(name, await this.views.current());
@@ -483,8 +504,13 @@ function asItIs(result: Result): Result {
 
 /** Resolves when a view is known. Rejects with a `KvsError` after the timeout. */
 export async function connect(options: ClientOptions): Promise<KvsClient> {
+  checkCount(arguments.length, 1);
   check('options', options, CONNECT_OPTIONS);
   const { leader = '', server = '', timeoutMs = 5000 } = options;
+  if (options.user !== undefined && options.token !== undefined) {
+    const why = 'options.user is given beside token; accepted: one of the two';
+    throw KvsError.ofCode(Code.Invalid, why, 'leave out `user`: a token names its user');
+  }
   const credentials = credentialsOf(options);
   const views = new ViewSource(leader, server, timeoutMs, credentials);
   try {

@@ -9,7 +9,7 @@ const MOST = 64;
 /** Number of keys per bucket that are tried to find one for each replica set. */
 const KEYS = 32;
 
-/** The result of a trial, in buckets. */
+/** The result of a trial, in buckets of the keys without a namespace. */
 export interface Trial {
   readonly view: View;
   readonly tried: number;

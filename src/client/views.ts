@@ -215,6 +215,11 @@ export class ViewSource {
     throw this.unreachable('the view leader does not answer');
   }
 
+  /** Returns true if a server at this address answers. */
+  answers(address: string): Promise<boolean> {
+    return this.fromServer(address, true);
+  }
+
   /** Addresses that serve operator commands: view leaders, and servers that forward them. */
   private get relays(): readonly string[] {
     return [...this.leaders, ...this.gateways];

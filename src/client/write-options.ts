@@ -1,6 +1,6 @@
 import { CONDITIONS, fields, optional, TTL_MS, withCondition } from './arguments.js';
 import type { Lock } from './ordered/lock.js';
-import { defined, HELD, WITHOUT_LOCK } from './ordered/ordered-arguments.js';
+import { defined, either, HELD, WITHOUT_LOCK } from './ordered/ordered-arguments.js';
 import type { ValueOptions, WriteOptions } from './types.js';
 
 /** For a `setr` or a transaction. */
@@ -45,7 +45,9 @@ export const SET_OPTIONS = defined(
   NAMES,
 );
 export const ADD_OPTIONS = defined(
-  fields<AddOptions>({ ttlIfNewMs: TTL_MS, ttlIfNew: TTL_MS, under }),
+  either(fields<AddOptions>({ ttlIfNewMs: TTL_MS, ttlIfNew: TTL_MS, under }), 'ttlIfNew', [
+    'ttlIfNewMs',
+  ]),
   WITHOUT_LOCK,
   NAMES,
 );

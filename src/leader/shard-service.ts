@@ -80,15 +80,14 @@ export function previewToWire(
 
 function shardsOf(driver: LeaderDriver): ListShardsResponse {
   const { members, parameters } = driver.view;
-  const held = new Map(
-    driver.status().members.map(({ member, records }) => [member.ordinal, records]),
-  );
+  const held = new Map(driver.status().members.map((status) => [status.member.ordinal, status]));
   return {
     shards: shardMembers(members.values(), parameters.shardCount).map((list, at) => ({
       shard: at + 1,
+      records: list.reduce((sum, one) => sum + (held.get(one.ordinal)?.primaryRecords ?? 0), 0),
       members: list.map((member) => {
         const { id, address, state } = memberToWire(member);
-        return { id, address, state, records: held.get(member.ordinal) ?? 0 };
+        return { id, address, state, records: held.get(member.ordinal)?.records ?? 0 };
       }),
     })),
   };

@@ -1,9 +1,10 @@
 // What holds for every command of kvs-client: found by walking through all of them.
 import { Command } from 'commander';
-import { expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 
 import { addCommands } from '../../src/cli/client-main.js';
 import type { Surroundings } from '../../src/cli/command-context.js';
+import { printable } from '../../src/cli/output.js';
 import { kvsClient, WRITTEN } from './support.js';
 
 const SECRET = '-----BEGIN PRIVATE KEY-----\nMII2\n-----END PRIVATE KEY-----\n';
@@ -87,4 +88,53 @@ test('after -- a value may begin with "-"', async () => {
   };
   const { code } = await kvsClient(['set', '--', 'key', SECRET], { client } as never);
   expect({ code, values }).toEqual({ code: 0, values: [SECRET] });
+});
+
+describe.each(leaves)('%s', (path, command) => {
+  const names = path.split(' ');
+
+  test('a key or value that looks like a flag gives no exit code 0 without the effect', async () => {
+    const flags = ['--version', '-V', '--help', '-h', '-o'];
+    for (const words of [...flags.map((flag) => ['1', flag]), ['-h', '1'], ['--version']]) {
+      const { code, stdout } = await kvsClient([...names, ...words]);
+      expect({ words, code, stdout }).toEqual({ words, code: 2, stdout: '' });
+    }
+    const help = await kvsClient([...names, '--help']);
+    expect(help).toMatchObject({ code: 0, stdout: expect.stringContaining(command.name()) });
+  });
+});
+
+test.each([
+  [['set', 'k\uFFFD', 'v'], 'argument 2 is not UTF-8'],
+  [['set', 'k', 'v\uFFFD'], 'argument 3 is not UTF-8'],
+  [['txn', '--do', 'put k\uFFFD v'], 'argument 3 is not UTF-8'],
+  [['--namespace', 'carts', 'backup', 'file'], '`backup` does not use --namespace'],
+  [['--namespace', 'carts', 'restore', 'file'], '`restore` does not use --namespace'],
+  [['--key-format', 'hex', 'elect', '00', 'v'], '`elect` does not use --key-format'],
+  [['view', '--watch', 'change', '--servers', '1'], '`view change` does not use --watch'],
+  [['lock', '--ttl', '5s', 'list'], '`lock list` does not use --ttl'],
+  [['lock', 'name', 'sort', '-o', 'json'], 'write -- before that command'],
+  [['call', 'KeyValueService', '{}'], 'SERVICE/METHOD'],
+  [['backup', 's3://bucket/key'], 's3:// is not supported'],
+  [['restore', 'https://host/file'], 'https:// is not supported'],
+])('%j is refused before anything is sent', async (argv, why) => {
+  const told = await kvsClient(argv);
+  expect(told).toMatchObject({ code: 2, targets: [], stderr: expect.stringContaining(why) });
+});
+
+test('lines of a shell and variables that are not UTF-8 are refused', async () => {
+  const refusal = { code: 2, targets: [], stderr: expect.stringContaining('is not UTF-8') };
+  const stdin = Buffer.from('set k\xff v\n', 'latin1');
+  expect(await kvsClient(['shell'], { stdin })).toMatchObject(refusal);
+  process.env['KVS_TOKEN_FILE'] = 'token\uFFFD';
+  try {
+    expect(await kvsClient(['get', 'k'])).toMatchObject(refusal);
+  } finally {
+    delete process.env['KVS_TOKEN_FILE'];
+  }
+});
+
+test('keys that differ in bytes which are not UTF-8 are printed differently', () => {
+  const keys = ['6bff', '6bfe', 'c3a4e282', '80f09f9491'].map((hex) => Buffer.from(hex, 'hex'));
+  expect(keys.map(printable)).toEqual(['k\\xff', 'k\\xfe', 'ä\\xe2\\x82', '\\x80🔑']);
 });

@@ -82,7 +82,8 @@ describe('import', () => {
     const { client, stored } = fakeStore(Code.Unavailable);
     const lines = Array.from({ length: 5000 }, (_, index) => (index === 0 ? 'bad' : index));
     const told = await kvsClient(['import', '-'], { client, stdin: `id\n${lines.join('\n')}\n` });
-    expect(told.code).toBe(1);
+    // Some rows were written, so the code is not one that means "nothing changed".
+    expect(told.code).toBe(6);
     expect(told.stderr).toContain('kvs-client: UNAVAILABLE: the import stopped');
     expect(stored.size).toBeLessThan(4999);
   });
@@ -107,7 +108,7 @@ async function* records() {
 test('export prints a line a record, whatever the value holds', async () => {
   const client = { export: () => records() };
   const text = await kvsClient(['export'], { client });
-  expect(text.stdout).toBe('a x\\ny 7\n\uFFFD z 8\n');
+  expect(text.stdout).toBe('a x\\ny 7\n\\xff z 8\n');
   const json = await kvsClient(['export', '-o', 'json'], { client });
   expect(
     json.stdout

@@ -2,6 +2,8 @@ import { describe, expect, test } from '@jest/globals';
 
 import { NO_CHANGE, MemberState, tableOf, type View } from '../../src/core/view/view.js';
 import type { GetStatusResponse } from '../../src/wire/gen/kvs/v1/leader.js';
+import { Code } from '../../src/core/common/codes.js';
+import { KvsError } from '../../src/transport/kvs-error.js';
 import { kvsClient } from './support.js';
 
 const member = (ordinal: number, state: MemberState) => ({
@@ -145,8 +147,50 @@ describe('status', () => {
     [{ members: [] }, 'not founded: no server has registered'],
     [{ members: status.members.slice(1, 2) }, 'no server is up'],
   ])('%j', async (change, health) => {
-    const { stdout } = await kvsClient(['status'], { status: { ...status, ...change } });
+    const { code, stdout } = await kvsClient(['status'], { status: { ...status, ...change } });
+    expect(code).toBe(/^(well|serving)/.test(health) ? 0 : 5);
     expect(stdout.split('\n')[1]).toBe(`health       ${health}`);
+  });
+});
+
+describe('without the view leader', () => {
+  const members = new Map([1, 2, 3].map((ordinal) => [ordinal, member(ordinal, MemberState.Up)]));
+  const rows = [0, 1].map((at) => ({
+    log: at + 7,
+    buckets: [at],
+    epoch: 1,
+    replicas: [1, 2],
+    ...row,
+  }));
+  const last = { ...view, members, ...tableOf(rows)! };
+  const fakesWithout = (dead: number) => ({
+    status: KvsError.ofCode(Code.Unavailable, 'the view leader does not answer'),
+    // The trial cannot see everything: a client may lack permissions, or a lease may still run.
+    trial: { view: last },
+    client: { view: () => Promise.resolve(last) },
+    answering: [1, 2, 3].filter((one) => one !== dead).map((one) => `127.0.0.1:${one}`),
+  });
+
+  test.each([
+    ['no server', 0, '3 up, 0 down', 0],
+    ['the primary', 1, '2 up, 1 down', 5],
+    ['a secondary', 2, '2 up, 1 down', 5],
+    ['a server without data', 3, '2 up, 1 down', 0],
+  ])('status reports what it has observed when %s is dead', async (_, dead, servers, code) => {
+    const told = await kvsClient(['status'], fakesWithout(dead));
+    expect(told).toMatchObject({ code, stdout: expect.stringContaining(servers) });
+    expect(told.stdout).toContain('the last known view');
+    expect(told.stdout.includes('reads and writes go on')).toBe(code === 0);
+    const { stdout } = await kvsClient(['status', '-o', 'json'], fakesWithout(dead));
+    expect(JSON.parse(stdout)).toMatchObject({ serving: code === 0, last_known_view: true });
+  });
+
+  test.each(['members', 'view'])('%s marks the view as the last known one', async (command) => {
+    const { stdout, stderr } = await kvsClient([command], fakesWithout(2));
+    expect(stdout).toMatch(/id-1 +\S+ +up .*\n.*id-2 +\S+ +silent/);
+    expect(stderr).toContain('this is the last known view');
+    const relayed = await kvsClient(['--server', '127.0.0.1:1', command], fakesWithout(2));
+    expect(relayed.stdout).toMatch(/id-2 +\S+ +unknown/);
   });
 });
 
@@ -161,8 +205,9 @@ describe('members', () => {
 
   test('are an object a line for programs; servers do not know the records', async () => {
     const client = { view: () => Promise.resolve(view) };
-    const argv = ['members', '--server', 'h:1', '-o', 'json'];
-    const { stdout } = await kvsClient(argv, { client });
+    const argv = ['members', '-o', 'json'];
+    const silence = KvsError.ofCode(Code.Unavailable, 'the view leader does not answer');
+    const { stdout } = await kvsClient(argv, { client, status: silence });
     expect(
       stdout
         .trimEnd()
@@ -180,6 +225,7 @@ describe('members', () => {
         primaries: 2,
         records: null,
         bytes: null,
+        last_known_view: true,
       },
       expect.objectContaining({ id: 'id-2', state: 'down', buckets: 1, primaries: 0 }),
     ]);

@@ -120,3 +120,23 @@ describe('NDJSON', () => {
     ]);
   });
 });
+
+test.each([
+  ['CRLF in cells', 'id,text\r\n1,"a\r\nb"\r\n2\r\n3,"\r\n\r\n"\r\n4,d', [3, 4, 7, 8]],
+  ['CR in a cell', 'id,text\n1,"a\rb"\n2,c\n', [2, 3]],
+  ['empty lines', 'id,text\r\n\r\n1,a\r\n\r\n\r\n2,b\r\n', [3, 6]],
+  ['CR as the line end', 'id,text\r1,"a\rb"\r2,c\r', [3, 4]],
+  ['a line that names the delimiter', 'sep=;\r\nid;"te\r\nxt"\r\n1;a\r\n', [4]],
+  ['NDJSON with CRLF', '{"id":1}\r\n\r\n{"id":2}\r\n', [1, 3]],
+])('line numbers are those of an editor: %s', async (_, text, lines) => {
+  expect((await rowsOf(text)).map(({ line }) => line)).toEqual(lines);
+});
+
+test.each<[string, string | Buffer]>([
+  ['NDJSON', '{"id":"k\\ud800"}\n{"id":"k\\ud801"}\n'],
+  ['an export', '{"key":"k\\ud800","value":"","version":"1"}\n'],
+  ['CSV in UTF-16', Buffer.from('\uFEFFid,a\nk\uD800,1\nk\uD801,2\n', 'utf16le')],
+])('keys that UTF-8 cannot express do not become one key: %s', async (_, text) => {
+  const rows = await rowsOf(text);
+  expect(new Set(rows.map((row) => 'problem' in row))).toEqual(new Set([true]));
+});

@@ -10,9 +10,12 @@ import type { GetStatusResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 
 export interface Fakes {
   readonly client?: Partial<KvsClient>;
-  readonly status?: GetStatusResponse;
+  /** An error: the view leader does not answer. */
+  readonly status?: GetStatusResponse | Error;
+  /** Addresses of the servers that answer; default: all. */
+  readonly answering?: string[];
   readonly trial?: Partial<Trial>;
-  readonly stdin?: string;
+  readonly stdin?: string | Buffer;
   readonly terminal?: boolean;
   /** Keys that are typed on a terminal, instead of `stdin`. */
   readonly keyboard?: Readable;
@@ -49,6 +52,7 @@ export async function kvsClient(argv: string[], fakes: Fakes = {}): Promise<Told
     },
     status: (options) => {
       targets.push(options);
+      if (fakes.status instanceof Error) return Promise.reject(fakes.status);
       return Promise.resolve(fakes.status as GetStatusResponse);
     },
     tryBuckets: () =>
@@ -60,6 +64,7 @@ export async function kvsClient(argv: string[], fakes: Fakes = {}): Promise<Told
         problems: [],
         ...fakes.trial,
       }),
+    answering: (_, addresses) => Promise.resolve(fakes.answering ?? [...addresses]),
     runProgram: fakes.runProgram ?? (() => Promise.resolve(0)),
   };
   const code = await run(argv, surroundings);

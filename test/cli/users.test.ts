@@ -83,7 +83,7 @@ test('lists show what each user may do', async () => {
   const { stdout } = await run('user', 'list');
   expect(stdout.split('\n').map((line) => line.split(/ {2,}/))).toEqual([
     ['NAME', 'KIND', 'GRANTS', 'EXPIRES'],
-    ['ann', 'certificate', 'read carts/eu/, write carts/eu/, read carts, write /\ufffd', '-'],
+    ['ann', 'certificate', 'read carts/eu/, write carts/eu/, read carts, write /\\xff', '-'],
     ['robot', 'token', 'admin', '2030-01-01T00:00:00.000Z'],
     [''],
   ]);

@@ -218,6 +218,30 @@ describe('wrong arguments are refused first: see `check` in src/client/arguments
   });
 });
 
+describe('a surplus argument is refused, because it would be ignored', () => {
+  // Those without an effect on the cluster may be listeners, which get the arguments of an event.
+  test.each(methods.filter(([name]) => !LOCAL.has(name)))('%s', async (name, method) => {
+    const on = await subjects();
+    cutOff();
+    const forms = methods.filter(([other]) => other === name);
+    const most = Math.max(...forms.map(([, { parameters }]) => parameters.length));
+    const rights = rightArguments(method);
+    const given = [...Array.from({ length: most }, (_, index) => rights[index]), { limit: 1 }];
+    expect(await failureOf(method, on, given)).toMatchObject({
+      code: 'INVALID',
+      message: expect.stringContaining(`argument ${most + 1} is not used`),
+    });
+  });
+});
+
+test('of two options that exclude each other, none is ignored', async () => {
+  const { KvsClient: client } = await subjects();
+  cutOff();
+  await expect(client.add('k', 1, { ttlIfNew: 1, ttlIfNewMs: 2 })).rejects.toThrow(/beside/);
+  const identities = { leader: '127.0.0.1:1', certsDir: 'certs', user: 'ann', token: 'bob.1' };
+  await expect(library.connect(identities)).rejects.toThrow(/user is given beside token/);
+});
+
 test('right arguments pass the checks', async () => {
   const on = await subjects();
   cutOff();

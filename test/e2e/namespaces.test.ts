@@ -36,6 +36,13 @@ describe.each(MODES)('a %s namespace', (mode) => {
       replicas: 3,
       records: 11,
     });
+    const selections = [
+      { prefix: 'key 1' },
+      { prefix: 'key 10' },
+      { prefix: 'x' },
+      { end: 'key 2' },
+    ];
+    expect(await Promise.all(selections.map((one) => client.count(one)))).toEqual([2, 1, 0, 3]);
     const exported = (await run(...place, 'export', 'key 1')).out.split('\n');
     const keys = exported.map((line) => line.split(' ').slice(0, 2).join(' '));
     expect(keys.toSorted()).toEqual(['key 10', 'key 11']);

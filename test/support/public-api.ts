@@ -88,11 +88,18 @@ class Reader {
 
   private parameter(symbol: Symbol): Parameter {
     const declared = symbol.valueDeclaration?.resolve() as Partial<Declared> | undefined;
+    const type = this.typeOf(symbol);
+    // `...given: [options?: …]` stands for one optional parameter.
+    if (declared?.dotDotDotToken !== undefined && type.isTypeReference()) {
+      const [only = type] = this.checker.getTypeArguments(type);
+      const options = this.described(this.checker.getNonNullableType(only) ?? only);
+      return { name: 'options', isOptional: true, type: options };
+    }
     const isOptional =
       (symbol.flags & SymbolFlags.Optional) !== 0 ||
       declared?.questionToken !== undefined ||
       declared?.initializer !== undefined;
-    return { name: symbol.name, isOptional, type: this.described(this.typeOf(symbol)) };
+    return { name: symbol.name, isOptional, type: this.described(type) };
   }
 
   private described(type: Type): ParameterType {
@@ -121,6 +128,7 @@ class Reader {
 }
 
 interface Declared {
+  readonly dotDotDotToken: object;
   readonly questionToken: object;
   readonly initializer: object;
 }

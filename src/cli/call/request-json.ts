@@ -9,6 +9,7 @@ import {
 } from '@bufbuild/protobuf';
 
 import { CommandError } from '../exit-code.js';
+import { UNDECODED } from '../options.js';
 
 /** A field of a request. Fields of messages inside it follow it, as `writes[].key`. */
 export interface FieldRow {
@@ -36,6 +37,9 @@ export function fieldRows(
 
 /** Parses a request in the JSON mapping of protobuf. Throws a usage error that names the field. */
 export function requestFrom(type: DescMessage, text: string): Message {
+  if (text.includes(UNDECODED)) {
+    throw CommandError.usage('the request is not UTF-8', 'write bytes as base64 text');
+  }
   let json: JsonValue;
   let rounded: string | null = null;
   try {

@@ -37,11 +37,22 @@ export function addBackupCommands(program: Command, session: Session): void {
 
 /** Both commands read what they have to read again, so they need a file. */
 function pathOf(file: string): string {
+  const [scheme] = /^[a-z][a-z\d+.-]*:\/\//i.exec(file) ?? [];
+  if (scheme !== undefined) {
+    const hint = 'name a local file, and copy it with another tool';
+    throw CommandError.usage(`${scheme} is not supported`, hint);
+  }
   const found = statSync(file, { throwIfNoEntry: false });
   const isStream = found !== undefined && !found.isFile() && !found.isDirectory();
   if (file !== '-' && !isStream) return file;
   const hint = isStream ? 'name a file' : 'write ./- for a file of that name';
   throw CommandError.usage('a backup is a file, not a stream', hint);
+}
+
+/** Only a cluster with certificates has users. */
+function noteUsers({ output, target }: Session): void {
+  if (target.certsDir === undefined) return;
+  output.note('a backup has no users, permissions or tokens: create them again after a restore');
 }
 
 function secondsSince(startMs: number): number {
@@ -83,6 +94,7 @@ async function backUp(session: Session, path: string): Promise<void> {
           '`kvs-client status` names them',
       );
     }
+    noteUsers(session);
     await output.result(
       { file: path, records, bytes, seconds, damaged },
       `wrote ${plural(records, 'record')}, ${size(bytes)} into ${path} in ${seconds.toFixed(1)} s`,
@@ -161,12 +173,14 @@ async function tellRestore(
   } catch (error) {
     const { code, message, exitCode } = failureOf(error);
     const hint = 'what was written stays; run it again with --existing keep to go on';
-    throw new CommandError(code, message, hint, exitCode);
+    const hasWritten = run.records + run.transactions > 0;
+    throw new CommandError(code, message, hint, hasWritten ? Exit.Unknown : exitCode);
   } finally {
     progress.end();
   }
   const { records, bytes, kept, expired, transactions } = run;
   const seconds = secondsSince(startMs);
+  noteUsers(session);
   await output.result(
     { records, bytes, seconds, kept, expired, transactions },
     `wrote ${plural(records, 'record')}, ${size(bytes)}${historyText(run)} ` +

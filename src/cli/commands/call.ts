@@ -40,6 +40,12 @@ async function call(
   isDescribed: boolean,
 ): Promise<void> {
   const [service = '', name] = path.split('/');
+  if (name === undefined ? json !== undefined || isDescribed : json !== undefined && isDescribed) {
+    throw CommandError.usage(
+      'a method takes a request or --describe',
+      'write SERVICE/METHOD and one of them',
+    );
+  }
   const processes = new Processes(session);
   try {
     if (name === undefined) {

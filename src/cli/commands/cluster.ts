@@ -3,13 +3,14 @@ import { once } from 'node:events';
 import { type Command, Option } from 'commander';
 
 import type { Bytes } from '../../client/index.js';
+import type { Ordinal } from '../../core/common/ids.js';
 import { murmur3 } from '../../core/common/hash.js';
 import { poolsOf } from '../../core/view/key-location.js';
 import { sha1 } from '../../core/common/sha1.js';
 import { type Member, MemberState, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { addChangeCommand } from './view-change.js';
-import { showStatus, stateName } from './status.js';
+import { leaderProblemIn, showStatus, silentIn, stateName } from './status.js';
 import { bytesField, plural, size, table } from '../output.js';
 import type { Session } from '../command-context.js';
 
@@ -57,16 +58,20 @@ interface MemberRow {
 
 async function showMembers(session: Session): Promise<void> {
   const { output } = session;
-  const rows: MemberRow[] = [];
-  if (session.target.leader === undefined) {
+  let rows: MemberRow[] = [];
+  let isLastKnown = false;
+  try {
+    rows = membersOfStatus(await session.surroundings.status(session.target));
+  } catch (error) {
+    const problem = leaderProblemIn(error);
+    isLastKnown = true;
     await session.withClient(async (client) => {
-      rows.push(...membersOfView(await client.view()));
+      const view = await client.view();
+      rows = membersOfView(view, await lastKnown(session, view, problem));
     });
-  } else {
-    rows.push(...membersOfStatus(await session.surroundings.status(session.target)));
   }
   if (output.json) {
-    for (const row of rows) await output.result({ ...row }, '');
+    for (const row of rows) await output.result({ ...row, ...markOf(isLastKnown) }, '');
     return;
   }
   const head = 'SERVER ID ADDRESS STATE ZONE WEIGHT BUCKETS PRIMARIES RECORDS SIZE'.split(' ');
@@ -77,6 +82,16 @@ async function showMembers(session: Session): Promise<void> {
   await output.result({}, table(head, cells));
 }
 
+/** Notes that the view leader does not confirm the view. Returns the result of `silentIn`. */
+function lastKnown(session: Session, view: View, problem: string): ReturnType<typeof silentIn> {
+  session.output.note(`${problem}; this is the last known view, of epoch ${view.epoch}`);
+  return silentIn(session, view);
+}
+
+function markOf(isLastKnown: boolean): { readonly last_known_view?: true } {
+  return isLastKnown ? { last_known_view: true } : {};
+}
+
 function membersOfStatus(answer: GetStatusResponse): MemberRow[] {
   return answer.members.flatMap(({ member, isUnreachable, isSilent, ...status }) => {
     if (member === undefined) return [];
@@ -84,18 +99,24 @@ function membersOfStatus(answer: GetStatusResponse): MemberRow[] {
     const { buckets, primaries, records, bytes } = status;
     const present = isSilent ? 'silent' : stateOf(member, buckets);
     const state = isUnreachable ? 'unreachable' : present;
-    const counts = { buckets, primaries, records, bytes };
+    // Only servers that are up report what they hold.
+    const held =
+      member.state === MemberState.Up ? { records, bytes } : { records: null, bytes: null };
+    const counts = { buckets, primaries, ...held };
     return [{ server, id, address, state, zone, weight, ...counts }];
   });
 }
 
-function membersOfView(view: View): MemberRow[] {
+/** `silent`: servers that do not answer; null if that is not known. */
+function membersOfView(view: View, silent: ReadonlySet<Ordinal> | null = new Set()): MemberRow[] {
   return Array.from(view.members.values(), (member) => {
     const { ordinal, id, address, zone, weight } = member;
     const held = view.rows.filter(({ replicas }) => replicas.includes(ordinal));
     const primaries = held.filter(({ replicas }) => replicas[0] === ordinal).length;
     const counts = { buckets: held.length, primaries, records: null, bytes: null };
-    const state = stateOf(member, held.length);
+    const inView = stateOf(member, held.length);
+    const isUnknown = silent === null && member.state === MemberState.Up;
+    const state = isUnknown ? 'unknown' : silent?.has(ordinal) === true ? 'silent' : inView;
     return { server: ordinal, id, address, state, zone, weight, ...counts };
   });
 }
@@ -118,12 +139,19 @@ async function showView(session: Session, watch: boolean): Promise<void> {
       return;
     }
     const now = await client.view();
-    await output.result(viewFields(now), viewScreen(now));
+    const problem = await surroundings.status(session.target).then(() => '', leaderProblemIn);
+    const rows = membersOfView(
+      now,
+      problem === '' ? new Set() : await lastKnown(session, now, problem),
+    );
+    await output.result(
+      { ...viewFields(now, rows), ...markOf(problem !== '') },
+      viewScreen(now, rows),
+    );
   });
 }
 
-function viewFields(view: View): Record<string, unknown> {
-  const rows = membersOfView(view);
+function viewFields(view: View, rows = membersOfView(view)): Record<string, unknown> {
   return {
     cluster_id: view.clusterId,
     epoch: view.epoch,
@@ -145,7 +173,7 @@ function viewLine(view: View): string {
   return `epoch ${view.epoch}  ${at}  ${up} up, ${down} down  ${view.reason}`;
 }
 
-function viewScreen(view: View): string {
+function viewScreen(view: View, rows: readonly MemberRow[]): string {
   const { bucketCount, replicaCount, minInSync, policy } = view.parameters;
   const lines = [
     `cluster  ${view.clusterId}`,
@@ -162,7 +190,7 @@ function viewScreen(view: View): string {
     '',
   ];
   const head = 'SERVER ID ADDRESS STATE ZONE WEIGHT BUCKETS PRIMARIES'.split(' ');
-  const cells = membersOfView(view).map(({ records: _records, bytes: _bytes, ...row }) =>
+  const cells = rows.map(({ records: _records, bytes: _bytes, ...row }) =>
     Object.values(row).map(String),
   );
   return lines.join('\n') + table(head, cells);

@@ -65,6 +65,7 @@ export function addBulkCommands(program: Command, session: Session): void {
 
 async function importFile(session: Session, file: string, options: ImportOptions): Promise<void> {
   const { stdin, stderr, interrupted } = session.surroundings;
+  const prefix = session.key(options.prefix);
   const source = file === '-' ? stdin : await openFile(file);
   const { openRows } = await import('../files/import-file.js');
   try {
@@ -72,7 +73,7 @@ async function importFile(session: Session, file: string, options: ImportOptions
     session.output.note(`${file === '-' ? 'standard input' : file}: ${found}`);
     await session.withClient(async (client) => {
       const progress = new Progress(stderr, 'import:');
-      const load = new Load(client, session.namespace, options.prefix, progress);
+      const load = new Load(client, session.namespace, prefix, progress);
       await load.run(rows, interrupted);
       await tellImport(session, load);
     });
@@ -105,9 +106,9 @@ async function tellImport(session: Session, load: Load): Promise<void> {
   if (load.stopped !== null) {
     const { code, message, hint, retryable } = load.stopped;
     const left = `the import stopped, rows that follow were not sent: ${message}`;
-    output.fail({ code, message: left, hint, exitCode: Exit.Refused, retryable });
-  }
-  if (failed + skipped > 0) session.exitCode = Exit.Refused;
+    session.exitCode = records > 0 || load.isUncertain ? Exit.Unknown : Exit.Unavailable;
+    output.fail({ code, message: left, hint, exitCode: session.exitCode, retryable });
+  } else if (failed + skipped > 0) session.exitCode = Exit.Refused;
   if (records + failed + skipped === 0) throw badFile('the file has no rows', 'check its contents');
 }
 
@@ -124,6 +125,8 @@ class Load {
   readonly problems: string[] = [];
   /** Set if the cluster is unreachable, because every further row would wait for its timeout. */
   stopped: Failure | null = null;
+  /** True if a row that failed may have been written. */
+  isUncertain = false;
   seconds = 0;
   private readonly writes = new WritePool();
   /** Line of each key, by namespace and key. */
@@ -134,7 +137,7 @@ class Load {
     private readonly client: KvsClient,
     /** The namespace for all rows. If undefined, records of an export keep theirs. */
     private readonly namespace: string | undefined,
-    private readonly prefix: string,
+    private readonly prefix: Bytes,
     private readonly progress: Progress,
   ) {}
 
@@ -174,6 +177,7 @@ class Load {
       } catch (error) {
         const failure = failureOf(error);
         this.fail(line, `${failure.code}: ${failure.message}`);
+        if (failure.exitCode === Exit.Unknown) this.isUncertain = true;
         const lost: readonly number[] = [Exit.Unavailable, Exit.Unknown];
         if (lost.includes(failure.exitCode)) this.stopped ??= failure;
       }

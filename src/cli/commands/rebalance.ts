@@ -90,13 +90,15 @@ async function steer(
   steering: { paused?: boolean; rateBytes?: number; cancel?: boolean },
 ): Promise<void> {
   await session.withClient(async (client) => {
+    const before = steering.cancel === true ? await client.status() : null;
+    const cancelled = before?.viewChange?.phase === 'idle' ? '; nothing to cancel' : '; cancelled';
     const { epoch, paused, rateBytes } = await client.admin.steerRebalance(steering);
     const rate =
       rateBytes === 0 ? 'as fast as clients allow' : `${size(rateBytes)} per second and server`;
     const state = paused ? 'paused' : 'on';
     await session.output.result(
       { epoch, paused, rate_bytes: rateBytes },
-      `rebalancing is ${state}, rate ${rate}${steering.cancel === true ? '; cancelled' : ''}`,
+      `rebalancing is ${state}, rate ${rate}${before === null ? '' : cancelled}`,
     );
   });
 }

@@ -5,7 +5,7 @@ import { showPreview } from './rebalance.js';
 import { count, plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../command-context.js';
-import { follow } from '../view-change.js';
+import { follow, takenBack } from '../view-change.js';
 
 interface DrainOptions {
   readonly undo?: boolean;
@@ -62,26 +62,34 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
       await session.output.result({ id, epoch, drained: false }, `${id} gets its share again`);
       return;
     }
-    const held = options.wait ? await waitUntilEmpty(session, id, buckets) : buckets;
-    const said = held === 0 ? 'it holds nothing and can be stopped' : `it holds ${count(held)}`;
-    await session.output.result(
-      { id, epoch, drained: true, replicas: held },
-      `${id} is drained: ${said} (it held ${plural(buckets, 'replica')})`,
-    );
+    const { held, isEmpty } = await progressOf(session, id, buckets, options.wait);
+    const said = isEmpty
+      ? `is drained: it holds nothing and can be stopped (it held ${plural(buckets, 'replica')})`
+      : `is draining: it still holds ${count(held)} of ${plural(buckets, 'replica')}`;
+    await session.output.result({ id, epoch, drained: true, replicas: held }, `${id} ${said}`);
   });
 }
 
-/** Shows progress until the server is empty. After Ctrl-C it continues to drain. */
-async function waitUntilEmpty(session: Session, id: string, before: number): Promise<number> {
-  let held = before;
-  await follow(session, 'drain:', (answer) => {
-    held = answer.members.find(({ member }) => member?.id === id)?.buckets ?? 0;
-    if (held === 0) return null;
-    const waits = answer.viewChange?.waitsFor ?? '';
+/** Shows progress until the server has dropped its copies. After Ctrl-C it continues to drain. */
+async function progressOf(
+  session: Session,
+  id: string,
+  before: number,
+  waits: boolean,
+): Promise<{ readonly held: number; readonly isEmpty: boolean }> {
+  let [held, isEmpty] = [before, before === 0];
+  if (!waits) return { held, isEmpty };
+  await follow(session, 'drain:', ({ members, viewChange }) => {
+    const status = members.find(({ member }) => member?.id === id);
+    if (status?.member?.drained === false) throw takenBack('the drain');
+    held = status?.buckets ?? 0;
+    isEmpty = held === 0 && viewChange?.phase !== 'dropping';
+    if (isEmpty) return null;
+    const waitsFor = viewChange?.waitsFor ?? '';
     const moved = `${count(before - held)} of ${plural(before, 'replica')} moved`;
-    return waits === '' ? moved : `${moved}; waits: ${waits}`;
+    return waitsFor === '' ? moved : `${moved}; waits: ${waitsFor}`;
   });
-  return held;
+  return { held, isEmpty };
 }
 
 async function remove(session: Session, name: string, options: RemoveOptions): Promise<void> {

@@ -123,7 +123,7 @@ async function reshard(session: Session, shards: number, dryRun: boolean): Promi
 async function remove(session: Session, shard: number): Promise<void> {
   await session.withClient(async (client) => {
     const { epoch } = await client.admin.removeShard(shard);
-    const said = `shard ${shard} is removed, its servers are drained, epoch ${epoch}`;
+    const said = `shard ${shard} is being removed: its servers are draining, epoch ${epoch}`;
     await session.output.result({ shard, epoch }, `${said}; see kvs-client rebalance status`);
   });
 }
@@ -144,19 +144,20 @@ async function withShard(
   });
 }
 
-function fieldsOf({ shard, members: servers }: Shard): Record<string, unknown> {
-  const records = servers.map((member) => member.records);
+function fieldsOf(one: Shard): Record<string, unknown> {
   return {
-    shard,
-    members: servers.map(({ id, address, records: held }) => ({ id, address, keys: held })),
-    keys: Math.max(0, ...records),
-    at_rest: new Set(records).size <= 1,
+    shard: one.shard,
+    members: one.members.map(({ id, address, records }) => ({ id, address, keys: records })),
+    keys: one.records,
+    at_rest: isAtRest(one),
   };
 }
 
-/** Returns one number if all members agree; otherwise the number of each. */
-function keyCount({ members: servers }: Shard): string {
-  const counts = new Set(servers.map(({ records }) => records));
-  if (counts.size <= 1) return count(servers[0]?.records ?? 0);
-  return `${Array.from(counts, count).join(' / ')} (moving)`;
+/** True if every member holds exactly the keys of the shard. */
+function isAtRest({ members: servers, records }: Shard): boolean {
+  return servers.every((member) => member.records === records);
+}
+
+function keyCount(one: Shard): string {
+  return `${count(one.records)}${isAtRest(one) ? '' : ' (members differ)'}`;
 }

@@ -1,7 +1,9 @@
 import type { Trial } from '../../client/trial.js';
-import { MemberState, NO_VIEW, type View } from '../../core/view/view.js';
+import type { Ordinal } from '../../core/common/ids.js';
+import { poolsOf } from '../../core/view/key-location.js';
+import { isUp, MemberState, NO_VIEW, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
-import { failureOf } from '../exit-code.js';
+import { Exit, failureOf } from '../exit-code.js';
 import { count, type Output, plural } from '../output.js';
 import type { Session } from '../command-context.js';
 import { changeFields, changeLine } from '../view-change.js';
@@ -15,23 +17,29 @@ interface Findings {
   readonly leaderProblem: string;
   readonly up: number;
   readonly down: number;
+  /** True if the servers were not observed: `up` and `down` are those of the last known view. */
+  readonly isHearsay: boolean;
 }
 
 /** Runs `kvs-client status`. */
 export async function showStatus(session: Session): Promise<void> {
   const findings = await look(session);
-  const { answer, trial, leaderProblem, up, down } = findings;
+  const { answer, trial, leaderProblem, up, down, isHearsay } = findings;
+  const isServing = servesAll(findings);
+  if (!isServing) session.exitCode = Exit.Unavailable;
   const change = answer.viewChange;
   const warnings = warningsOf(findings);
   await session.output.result(
     {
       cluster_id: answer.clusterId,
       well: isWell(findings),
+      serving: isServing,
+      last_known_view: leaderProblem !== '',
       epoch: answer.epoch,
       reason: answer.reason,
       servers: up + down,
-      servers_up: up,
-      servers_down: down,
+      servers_up: isHearsay ? null : up,
+      servers_down: isHearsay ? null : down,
       buckets: answer.bucketCount,
       replicas: answer.replicaCount,
       pool_replicas: answer.poolReplicas,
@@ -49,20 +57,24 @@ export async function showStatus(session: Session): Promise<void> {
 }
 
 /** Queries the view leader, or uses the servers' view instead, then tries the servers. */
-async function look({ surroundings, target }: Session): Promise<Findings> {
+async function look(session: Session): Promise<Findings> {
+  const { surroundings, target } = session;
+  let isHearsay = false;
   let answer: GetStatusResponse;
   let leaderProblem = '';
   let trial: Trial | null = null;
   try {
     answer = await surroundings.status(target);
   } catch (error) {
+    leaderProblem = leaderProblemIn(error);
     try {
       trial = await surroundings.tryBuckets(target);
     } catch {
       throw error;
     }
-    leaderProblem = failureOf(error).message;
-    answer = statusFrom(trial.view);
+    const silent = await silentIn(session, trial.view);
+    isHearsay = silent === null;
+    answer = statusFrom(trial.view, silent ?? new Set());
   }
   const states = answer.members.map(({ member, buckets, isUnreachable, isSilent }) => {
     const state = isUnreachable || isSilent ? 'down' : stateName(member?.state);
@@ -77,15 +89,39 @@ async function look({ surroundings, target }: Session): Promise<Findings> {
       return { ...NOTHING_SERVED, tried: answer.bucketCount, problems: [`${code}: ${message}`] };
     });
   }
-  return { answer, trial, leaderProblem, up, down };
+  return { answer, trial, leaderProblem, up, down, isHearsay };
+}
+
+/** Returns why the view leader does not answer. Throws other errors, such as its refusal. */
+export function leaderProblemIn(error: unknown): string {
+  const { code, message } = failureOf(error);
+  if (code !== 'UNAVAILABLE') throw error;
+  return message;
+}
+
+/**
+ * Returns the servers that the view has as up and that do not answer. Null if the client may only
+ * use the server of `--server`.
+ */
+export async function silentIn(
+  { surroundings, target }: Session,
+  { members }: View,
+): Promise<ReadonlySet<Ordinal> | null> {
+  if (target.server !== undefined) return null;
+  const up = Array.from(members.values()).filter(({ state }) => state === MemberState.Up);
+  const addresses = up.map(({ address }) => address);
+  const answering = await surroundings.answering(target, addresses);
+  const silent = up.filter(({ address }) => !answering.includes(address));
+  return new Set(silent.map(({ ordinal }) => ordinal));
 }
 
 const NOTHING_SERVED = { view: NO_VIEW, readable: 0, writable: 0 };
 
 /** Derives a status from a view if the view leader does not answer. */
-function statusFrom(view: View): GetStatusResponse {
+function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse {
   const { clusterId, epoch, reason, rows, parameters } = view;
   const { bucketCount, replicaCount } = parameters;
+  const isGone = (server: Ordinal): boolean => silent.has(server) || !isUp(view, server);
   const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
   const unknown = { ...work, records: 0, bytes: 0, primaryRecords: 0, silentMs: 0 };
   return {
@@ -94,7 +130,9 @@ function statusFrom(view: View): GetStatusResponse {
     reason,
     bucketCount,
     replicaCount,
-    poolReplicas: [],
+    poolReplicas: poolsOf(view)
+      .slice(1)
+      .map((pool) => pool.replicaCount),
     records: 0,
     members: Array.from(view.members.values(), (member) => ({
       ...unknown,
@@ -102,20 +140,25 @@ function statusFrom(view: View): GetStatusResponse {
       buckets: rows.filter(({ replicas }) => replicas.includes(member.ordinal)).length,
       primaries: rows.filter(({ replicas }) => replicas[0] === member.ordinal).length,
       isUnreachable: false,
-      isSilent: false,
+      isSilent: silent.has(member.ordinal),
     })),
-    underReplicated: rows.filter(({ replicas, target }) => replicas.length < target.length).length,
-    unavailable: 0,
+    underReplicated: rows.filter(({ replicas, target }) => {
+      return replicas.filter((server) => !isGone(server)).length < target.length;
+    }).length,
+    // A primary needs all of its replica set, and only the view leader can change that.
+    unavailable: rows.filter(({ replicas }) => replicas.some(isGone)).length,
     viewChange: undefined,
     brake: '',
-    warnings: [],
+    warnings: silent.size === 0 ? [] : [`no answer from server ${Array.from(silent).join(', ')}`],
   };
 }
 
-function warningsOf({ answer, trial, leaderProblem }: Findings): string[] {
+function warningsOf(findings: Findings): string[] {
+  const { answer, trial, leaderProblem } = findings;
+  const effect = servesAll(findings) ? 'reads and writes go on, but ' : '';
   const leader =
-    `${leaderProblem}; reads and writes go on, but no server can join, or take over from ` +
-    'another one; start the view leader again';
+    `${leaderProblem}; ${effect}no server can join, or take over from another one; ` +
+    'start the view leader again';
   return [
     ...(leaderProblem === '' ? [] : [leader]),
     ...answer.warnings,
@@ -127,14 +170,27 @@ function isWell(findings: Findings): boolean {
   return hasAll(findings) && warningsOf(findings).length === 0;
 }
 
-function hasAll({ answer, trial, up, down }: Findings): boolean {
-  const { unavailable, underReplicated, brake } = answer;
-  const isServed = trial !== null && trial.writable === trial.tried;
-  return up > 0 && down === 0 && unavailable + underReplicated === 0 && brake === '' && isServed;
+/** True if all keys can be read and written. */
+function servesAll(findings: Findings): boolean {
+  const { answer, trial, up } = findings;
+  if (up === 0 || trial === null || answer.unavailable > 0) return false;
+  return trial.readable === trial.tried && withoutWrites(trial) === 0;
+}
+
+/** Counts buckets that take no writes. The view decides for those that are not tried. */
+function withoutWrites({ view, tried, writable }: Trial): number {
+  const closed = view.rows.filter(({ replicas, floor }) => replicas.length < floor);
+  return Math.max(tried - writable, closed.length);
+}
+
+function hasAll(findings: Findings): boolean {
+  const { answer, down } = findings;
+  return servesAll(findings) && down === 0 && answer.underReplicated === 0 && answer.brake === '';
 }
 
 function screen(output: Output, findings: Findings, warnings: readonly string[]): string {
-  const { answer, trial, up, down } = findings;
+  const { answer, trial, up, down, isHearsay } = findings;
+  const isLastKnown = findings.leaderProblem !== '';
   const { unavailable, underReplicated, bucketCount, replicaCount, poolReplicas } = answer;
   const change = answer.viewChange;
   // The reason why a view change does not continue is a warning, too.
@@ -142,8 +198,8 @@ function screen(output: Output, findings: Findings, warnings: readonly string[])
   const lines = [
     ['cluster', answer.clusterId],
     ['health', health(output, findings)],
-    ['epoch', `${answer.epoch} (${answer.reason})`],
-    ['servers', `${up} up, ${down} down`],
+    ['epoch', `${answer.epoch} (${answer.reason})${isLastKnown ? ', the last known view' : ''}`],
+    ['servers', isHearsay ? `not known; ${up + down} in the view` : `${up} up, ${down} down`],
     ['buckets', `${count(bucketCount)}, ${plural(replicaCount, 'replica')} each`],
     ...poolReplicas.map((replicas) => [
       '',
@@ -151,8 +207,8 @@ function screen(output: Output, findings: Findings, warnings: readonly string[])
     ]),
     ['', `${count(underReplicated)} under-replicated, ${count(unavailable)} unavailable`],
     ...(trial === null ? [] : [['tried', triedLine(trial, bucketCount)]]),
-    ['records', findings.leaderProblem === '' ? count(answer.records) : 'not known'],
-    ['view change', change === undefined ? 'none' : changeLine({ ...change, waitsFor })],
+    ['records', isLastKnown ? 'not known' : count(answer.records)],
+    ['view change', change === undefined ? 'not known' : changeLine({ ...change, waitsFor })],
     ...warnings.map((warning) => ['warning', warning]),
   ];
   return lines.map(([name = '', text = '']) => `${name.padEnd(12)} ${text}`).join('\n');
@@ -172,10 +228,11 @@ function health(output: Output, findings: Findings): string {
   const { answer, trial, up } = findings;
   if (answer.members.length === 0) return red('not founded: no server has registered');
   if (up === 0) return red('no server is up');
-  const { tried = 0, readable = 0, writable = 0 } = trial ?? {};
+  const { tried = 0, readable = 0 } = trial ?? {};
   const closed = Math.max(answer.unavailable, tried - readable);
   if (closed > 0) return red(`${plural(closed, 'bucket')} unavailable`);
-  if (writable < tried) return red(`${plural(tried - writable, 'bucket')} without writes`);
+  const readOnly = trial === null ? 0 : withoutWrites(trial);
+  if (readOnly > 0) return red(`${plural(readOnly, 'bucket')} without writes`);
   if (isWell(findings)) return green('well');
   if (hasAll(findings)) return yellow('serving, with warnings');
   return yellow('serving, with fewer servers or copies than wanted');

@@ -6,7 +6,7 @@ import { CommandError } from '../exit-code.js';
 import { count, plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../command-context.js';
-import { changeLine, follow } from '../view-change.js';
+import { changeLine, follow, takenBack } from '../view-change.js';
 
 interface ChangeOptions {
   readonly servers: string;
@@ -44,9 +44,11 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
       await showPreview(session, preview);
       return;
     }
-    const done = options.wait && replicas > 0 ? await untilDone(session, epoch) : null;
+    const done = options.wait ? await untilDone(session, epoch) : null;
+    if (replicas > 0 && done?.cancelled === true) throw takenBack('the view change');
+    const fields = replicas > 0 && done !== null && resultFields(done);
     await session.output.result(
-      { epoch, servers: ids, planned: replicas, ...(done !== null && resultFields(done)) },
+      { epoch, servers: ids, planned: replicas, ...fields },
       replicas === 0 ? 'nothing to move' : resultLine(replicas, done),
     );
   });

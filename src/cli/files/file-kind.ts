@@ -55,7 +55,7 @@ export function kindOf(head: Buffer, format?: Format): FileKind {
   const text = new TextDecoder(encoding).decode(head);
   if (text.includes('\0')) throw badFile('the file is not text', 'CSV and NDJSON are accepted');
   const isJson = text.trimStart().startsWith('{');
-  const lineEnds = text.includes('\n') ? ['\r\n', '\n'] : ['\r'];
+  const lineEnds = lineEndsOf(text);
   if (format === 'csv' || (format === undefined && !isJson)) {
     return { format: 'csv', encoding, ...tableOf(text, format !== undefined), names: [], lineEnds };
   }
@@ -72,6 +72,20 @@ export function kindOf(head: Buffer, format?: Format): FileKind {
     lineEnds,
     names: Object.keys(first ?? {}),
   };
+}
+
+function lineEndsOf(text: string): string[] {
+  return text.includes('\n') ? ['\r\n', '\n'] : ['\r'];
+}
+
+/** Returns the number of lines that a row of a CSV file spans. */
+export function linesIn(cells: readonly (Buffer | string)[], lineEnds: readonly string[]): number {
+  const end = lineEnds.at(-1) ?? '\n';
+  let lines = 1;
+  for (const cell of cells) {
+    for (let at = cell.indexOf(end); at >= 0; at = cell.indexOf(end, at + 1)) lines += 1;
+  }
+  return lines;
 }
 
 function encodingOf(head: Buffer): string {
@@ -138,20 +152,20 @@ function scoreOf({ share, width, first }: { share: number; width: number; first:
 
 /** `width`: columns of most rows; `share`: part of the rows with them; `first`: lines before. */
 function shapeOf(text: string, delimiter: string): { width: number; share: number; first: number } {
-  const rows: { record: string[]; info: { lines: number } }[] = parse(text, {
+  const rows: string[][] = parse(text, {
     delimiter,
-    info: true,
     relax_column_count: true,
     relax_quotes: true,
     skip_records_with_error: true,
     to: SAMPLE_ROWS,
-  }) as never;
-  const widths = rows.map(({ record }) => record.length);
+  });
+  const widths = rows.map((record) => record.length);
   const counts = new Map<number, number>();
   for (const width of widths) if (width > 1) counts.set(width, (counts.get(width) ?? 0) + 1);
   const [[width, count] = [0, 0]] = [...counts].toSorted(([, left], [, right]) => right - left);
   // Trailing delimiters add columns.
   const at = widths.findIndex((one) => one >= width && width > 0);
-  const first = at > 0 ? (rows[at - 1]?.info.lines ?? 0) : 0;
+  const before = rows.slice(0, Math.max(0, at));
+  const first = before.reduce((sum, record) => sum + linesIn(record, lineEndsOf(text)), 0);
   return { width, share: rows.length === 0 ? 0 : count / rows.length, first };
 }

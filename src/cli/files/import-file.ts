@@ -4,7 +4,7 @@ import { Readable } from 'node:stream';
 import { parse } from 'csv-parse';
 
 import { badFile, CommandError, Exit } from '../exit-code.js';
-import { type FileKind, type Format, HEAD_BYTES, kindOf } from './file-kind.js';
+import { type FileKind, type Format, HEAD_BYTES, kindOf, linesIn } from './file-kind.js';
 
 /** One record of a file, or why it is invalid. `line` is where it ends, counted from 1. */
 export type Row =
@@ -51,6 +51,12 @@ export async function openRows(
   const lines = withoutByteOrderMark(text);
   const encoding = kind.encoding.toUpperCase();
   if (kind.format === 'export') {
+    if (keyColumn !== undefined) {
+      throw CommandError.usage(
+        'an export has its own keys',
+        'leave out --key, or add --format ndjson',
+      );
+    }
     return { found: `an export of kvs in ${encoding}`, rows: exportedRows(lines) };
   }
   if (kind.format === 'ndjson') {
@@ -74,8 +80,16 @@ async function* asUtf8(source: AsyncIterable<Buffer>, encoding: string): AsyncGe
     return;
   }
   const decoder = new TextDecoder(encoding);
-  for await (const chunk of source) yield Buffer.from(decoder.decode(chunk, { stream: true }));
-  yield Buffer.from(decoder.decode());
+  for await (const chunk of source) yield encoded(decoder.decode(chunk, { stream: true }));
+  yield encoded(decoder.decode());
+}
+
+/** Encodes text as UTF-8. What could not be decoded stays invalid, so that its row is refused. */
+function encoded(text: string): Buffer {
+  return Buffer.from(
+    Buffer.from(text).toString('latin1').replaceAll('\xef\xbf\xbd', '\xff'),
+    'latin1',
+  );
 }
 
 async function* withoutByteOrderMark(source: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
@@ -126,10 +140,13 @@ async function csvRows(
   const between = columns.count > 1 ? `, columns separated by ${nameOf(delimiter)}` : '';
   const found = `CSV in ${encoding.toUpperCase()}${between}; the key is "${columns.key}"`;
   const rows = async function* (): AsyncGenerator<Row> {
-    let { lines: line } = first.value.info;
+    // The parser's own count takes CRLF within a cell for two lines.
+    let filled = skip + linesIn(first.value.record, lineEnds);
+    let line = filled + first.value.info.empty_lines;
     try {
       for (let next = await records.next(); next.done !== true; next = await records.next()) {
-        line = next.value.info.lines;
+        filled += linesIn(next.value.record, lineEnds);
+        line = filled + next.value.info.empty_lines;
         yield columns.row(next.value.record, line);
       }
     } finally {
@@ -148,7 +165,7 @@ function nameOf(delimiter: string): string {
 }
 
 interface CsvRow {
-  readonly info: { readonly lines: number };
+  readonly info: { readonly empty_lines: number };
   readonly record: readonly Buffer[];
 }
 
@@ -172,6 +189,9 @@ class Columns {
   readonly key: string;
 
   constructor(header: readonly Buffer[], keyColumn: string | undefined) {
+    if (!header.every((name) => isUtf8(name))) {
+      throw badFile('the names of the columns are not UTF-8', 'save the file in UTF-8');
+    }
     const names = header.map((name) => String(name).trim());
     const named = names.filter((name) => name !== '');
     const twice = named.find((name, index) => named.indexOf(name) !== index);
@@ -241,7 +261,8 @@ async function* ndjsonRows(source: AsyncIterable<Buffer>, column: string): Async
       continue;
     }
     const key = Object.hasOwn(object, column) ? object[column] : undefined;
-    const usable = typeof key === 'string' ? key !== '' : Number.isSafeInteger(key);
+    const usable =
+      typeof key === 'string' ? key !== '' && key.isWellFormed() : Number.isSafeInteger(key);
     // The original text, because parsing could change digits of numbers.
     if (usable) yield { line, key: String(key), value: text };
     else yield { line, problem: `"${column}" is neither a text nor a whole number` };
@@ -267,7 +288,8 @@ async function* exportedRows(source: AsyncIterable<Buffer>): AsyncGenerator<Row>
 /** Reads a field that `bytesField` wrote. */
 function bytesIn(object: Record<string, unknown> | null, name: string): Buffer | null {
   const { [name]: text, [`${name}_base64`]: base64 } = object ?? {};
-  if (typeof text === 'string') return Buffer.from(text);
+  // UTF-8 cannot express half of a surrogate pair.
+  if (typeof text === 'string') return text.isWellFormed() ? Buffer.from(text) : null;
   if (typeof base64 !== 'string') return null;
   const bytes = Buffer.from(base64, 'base64');
   // Node.js skips what is not base64.

@@ -3,6 +3,7 @@ import { randomInt } from 'node:crypto';
 import { LIMITS } from '../../core/common/limits.js';
 import type { LeaseId, LeaseStatus, Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
+import { checkCount } from '../arguments.js';
 
 /** Renewals in one time to live. */
 const RENEWALS = 3;
@@ -267,6 +268,7 @@ export class Lease {
 
   /** Ends the lease now. Its keys are deleted when this resolves. */
   async revoke(): Promise<void> {
+    checkCount(arguments.length, 0);
     this.abandon();
     try {
       await this.endAtServer();

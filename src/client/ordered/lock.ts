@@ -5,6 +5,7 @@ import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
+import { checkCount } from '../arguments.js';
 import { keyFrom } from '../arguments.js';
 import type { Origin } from '../origin.js';
 import { isDenied, Lease } from './lease.js';
@@ -95,6 +96,7 @@ export class Lock {
   }
 
   async release(): Promise<void> {
+    checkCount(arguments.length, 0);
     await this.lease.revoke();
   }
 

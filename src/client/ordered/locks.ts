@@ -1,4 +1,4 @@
-import { BYTES, check } from '../arguments.js';
+import { BYTES, check, checkCount } from '../arguments.js';
 import { holdersOf, Lock, type Space } from './lock.js';
 import { HOLDERS, LOCK_OPTIONS, OBSERVE_OPTIONS, SEMAPHORE_OPTIONS } from './ordered-arguments.js';
 import type { LockOptions, OrderedValue, WaitOptions } from './ordered-types.js';
@@ -16,6 +16,7 @@ export abstract class Locks {
    * await using lock = await kvs.lock('reports/daily', { waitMs: 30_000 });
    */
   async lock(name: Bytes, options: LockOptions = {}): Promise<Lock> {
+    checkCount(arguments.length, 2);
     check('name', name, BYTES);
     check('options', options, LOCK_OPTIONS);
     return Lock.take(await this.lockSpace(), name, options);
@@ -23,6 +24,7 @@ export abstract class Locks {
 
   /** Waits for one of `holders` places, as `lock` does. All processes must name the same number. */
   async semaphore(name: Bytes, holders: number, options: WaitOptions = {}): Promise<Lock> {
+    checkCount(arguments.length, 3);
     check('name', name, BYTES);
     check('holders', holders, HOLDERS);
     check('options', options, SEMAPHORE_OPTIONS);
@@ -31,6 +33,7 @@ export abstract class Locks {
 
   /** Waits for the lock `name`, as `lock` does. While it is held, `observe` shows the value. */
   async campaign(name: Bytes, value: Bytes, options: LockOptions = {}): Promise<Lock> {
+    checkCount(arguments.length, 3);
     check('name', name, BYTES);
     check('value', value, BYTES);
     check('options', options, LOCK_OPTIONS);
@@ -42,6 +45,7 @@ export abstract class Locks {
     name: Bytes,
     options: { readonly signal?: AbortSignal } = {},
   ): AsyncGenerator<OrderedValue | null> {
+    checkCount(arguments.length, 2);
     check('name', name, BYTES);
     check('options', options, OBSERVE_OPTIONS);
     yield* holdersOf(await this.lockSpace(), name, options);

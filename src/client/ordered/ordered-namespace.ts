@@ -20,7 +20,7 @@ import {
 } from '../../core/common/ordered.js';
 import type { Transaction as Request } from '../../core/ordered/evaluate.js';
 import { KvsError } from '../../transport/kvs-error.js';
-import { AMOUNT, BYTES, check, keyFrom, valueFrom } from '../arguments.js';
+import { AMOUNT, BYTES, check, checkCount, keyFrom, valueFrom } from '../arguments.js';
 import { addRequest, sumIn } from './add.js';
 import { recordsOf } from '../../wire/received-step.js';
 import { valueIn, watchedChange, writtenKey } from './answers.js';
@@ -154,6 +154,7 @@ export class OrderedNamespace extends Locks {
   get(key: Bytes, options: { readonly at?: Revision } = NOTHING): Promise<OrderedValue | null> {
     // Not async, because a second promise would cost a fifth of the whole read.
     try {
+      checkCount(arguments.length, 2);
       const name = keyFrom(key);
       if (options === NOTHING) {
         return this.askKey(OperationKind.Get, name, null, (result) => valueIn(result, name));
@@ -176,6 +177,7 @@ export class OrderedNamespace extends Locks {
     value: Bytes,
     options: { readonly lease?: LeaseId; readonly under?: Lock } = NOTHING,
   ): Promise<WrittenKey> {
+    checkCount(arguments.length, 3);
     if (options === NOTHING) {
       return this.askKey(OperationKind.Set, keyFrom(key), valueFrom(value), writtenKey);
     }
@@ -188,6 +190,7 @@ export class OrderedNamespace extends Locks {
   }
 
   async delete(key: Bytes, options: { readonly under?: Lock } = NOTHING): Promise<WrittenKey> {
+    checkCount(arguments.length, 2);
     if (options === NOTHING) {
       return this.askKey(OperationKind.Delete, keyFrom(key), null, writtenKey);
     }
@@ -204,6 +207,7 @@ export class OrderedNamespace extends Locks {
    * keeps its lease. `under`: as for `set`. Throws `CANNOT_ADD` if the value is no whole number.
    */
   async add(key: Bytes, amount = 1, options: AddOptions = NOTHING): Promise<OrderedSum> {
+    checkCount(arguments.length, 3);
     const name = keyFrom(key);
     check('amount', amount, AMOUNT);
     check('options', options, ADD_OPTIONS);
@@ -217,6 +221,7 @@ export class OrderedNamespace extends Locks {
    * `revision` is 0, and constant other writes can cause `CONFLICT`: see docs/ordered.md.
    */
   async transact(transaction: Transaction, options: LockOption = NOTHING): Promise<Outcome> {
+    checkCount(arguments.length, 2);
     check('transaction', transaction, TRANSACTION);
     if (options !== NOTHING) check('options', options, SETR_OPTIONS);
     const { succeeded, revision, results } = await this.carryOut(
@@ -228,10 +233,14 @@ export class OrderedNamespace extends Locks {
 
   /** Yields keys in order, all as one transaction left them. */
   scan(options: ReadRangeOptions = NOTHING): Scan<OrderedValue> {
-    return new Paged(() => this.pages(options));
+    return new Paged(() => {
+      checkCount(arguments.length, 1);
+      return this.pages(options);
+    });
   }
 
   async count(selection: Selection = {}): Promise<number> {
+    checkCount(arguments.length, 1);
     check('selection', selection, SELECTION);
     const { results } = await this.read(rangeOf(selection), { countOnly: true });
     return results[0]?.count ?? 0;
@@ -239,6 +248,7 @@ export class OrderedNamespace extends Locks {
 
   /** Returns the number of the newest transaction. `readable`: keys that the client may read. */
   async revision(readable: WatchSelection = { key: '\0' }): Promise<Revision> {
+    checkCount(arguments.length, 1);
     check('readable', readable, WATCH_SELECTION);
     return this.newest(rangeOf(readable));
   }
@@ -254,6 +264,7 @@ export class OrderedNamespace extends Locks {
     options: WatchOptions = {},
     quietMs = 0,
   ): AsyncGenerator<ResumableChange> {
+    checkCount(arguments.length, 3);
     check('selection', selection, WATCH_SELECTION);
     check('options', options, WATCH_OPTIONS);
     check('quietMs', quietMs, QUIET);
@@ -296,6 +307,7 @@ export class OrderedNamespace extends Locks {
 
   /** Grants a lease and renews it in the background. Keys with its id are deleted when it ends. */
   async lease(ttlMs: number): Promise<Lease> {
+    checkCount(arguments.length, 1);
     check('ttlMs', ttlMs, LEASE_MS);
     const id = newLeaseId();
     const sent = momentNow();
@@ -305,6 +317,7 @@ export class OrderedNamespace extends Locks {
 
   /** Continues a lease that this or another process was granted. It is renewed from now on. */
   async resumeLease(id: LeaseId): Promise<Lease> {
+    checkCount(arguments.length, 1);
     check('id', id, LEASE);
     const sent = momentNow();
     const { leases } = await this.ask({ type: 'renew', leases: [id] });
@@ -315,6 +328,7 @@ export class OrderedNamespace extends Locks {
 
   /** Returns the state of a lease without renewing it; null if it has ended. */
   async timeToLive(id: LeaseId): Promise<ListedLease | null> {
+    checkCount(arguments.length, 1);
     check('id', id, LEASE);
     const { leases } = await this.ask({ type: 'timeToLive', lease: id });
     const { ttlMs = 0, remainingMs = 0, keys = 0 } = leases[0] ?? {};
@@ -323,6 +337,7 @@ export class OrderedNamespace extends Locks {
 
   /** Yields all leases of the namespace. Needs the permission to write every key. */
   async *leases(): AsyncGenerator<ListedLease> {
+    checkCount(arguments.length, 0);
     for (let after = 0; ;) {
       const { leases, hasMore } = await this.ask({ type: 'leases', after });
       for (const { lease: id, ttlMs, remainingMs = 0, keys = 0 } of leases) {
@@ -335,6 +350,7 @@ export class OrderedNamespace extends Locks {
 
   /** Refuses reads before a revision from now on, and removes what only they need. */
   async compact(revision: Revision): Promise<void> {
+    checkCount(arguments.length, 1);
     check('revision', revision, REVISION);
     await this.ask({ type: 'compact', revision });
   }
@@ -344,6 +360,7 @@ export class OrderedNamespace extends Locks {
    * if the namespace has transactions of its own. Only for administrators.
    */
   async restore(part: RestorePart): Promise<boolean> {
+    checkCount(arguments.length, 1);
     check('part', part, RESTORE_PART);
     return (await this.ask({ ...part, type: 'restore' })).succeeded;
   }

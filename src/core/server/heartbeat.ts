@@ -141,7 +141,8 @@ export class HeartbeatSender {
     }
     const news: BucketCount[] = [];
     for (const bucket of Array.from(primaries).flatMap((primary) => primary.state.buckets)) {
-      const { records, bytes } = store.counts(bucket);
+      const [strong, causal] = [store.counts(bucket), store.counts(causalHalf(bucket))];
+      const [records, bytes] = [strong.records + causal.records, strong.bytes + causal.bytes];
       const told = this.told.get(bucket);
       if (told?.records === records && told.bytes === bytes) continue;
       const count = { bucket, records, bytes };

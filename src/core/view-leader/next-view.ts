@@ -29,6 +29,8 @@ const REASONS = 5;
  * changes at once; `publish` makes one epoch of them.
  */
 export class NextView {
+  /** Last epoch in which each server entered or left a replica set, since this process runs. */
+  readonly copiesChangedAt = new Map<Ordinal, Epoch>();
   private readonly changedMembers = new Map<Ordinal, Member>();
   /** Every log as it will be. */
   private readonly logs: Map<LogId, LogRow>;
@@ -244,6 +246,10 @@ export class NextView {
     const { replicas, target, floor, sets, before = row.before } = change;
     this.enter({ ...row, replicas, target, floor, before }, reason, dueMs);
     if (sets) this.newSets.add(log);
+    for (const server of [...row.replicas, ...replicas]) {
+      const stays = row.replicas.includes(server) && replicas.includes(server);
+      if (!stays) this.copiesChangedAt.set(server, this.nextEpoch);
+    }
   }
 
   /** Marks a log that is to take no more entries, because its buckets get other logs. */

@@ -1,9 +1,10 @@
 import type { RebalanceProgress } from './rebalance-progress.js';
-import type { Epoch, Ordinal } from '../common/ids.js';
+import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
-import type { Heartbeat, TransferCount } from '../protocol/messages.js';
+import type { BucketCount, Heartbeat, TransferCount } from '../protocol/messages.js';
 import { poolsOf, replicasWanted } from '../view/key-location.js';
 import { logOf, rowOf } from '../view/log-layout.js';
+import { tidied } from '../view/replica-set-changes.js';
 import {
   candidates,
   ChangePhase,
@@ -42,7 +43,7 @@ export interface MemberStatus {
 }
 
 export interface ViewChangeStatus {
-  readonly phase: 'idle' | 'waiting' | 'counting' | 'moving';
+  readonly phase: 'idle' | 'waiting' | 'counting' | 'moving' | 'dropping';
   readonly number: Epoch;
   readonly cancelled: boolean;
   readonly replicasPlanned: number;
@@ -90,6 +91,10 @@ export interface StatusInputs {
   /** A plan is due, and waits for more servers to join. */
   readonly waiting: boolean;
   readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
+  /** Size of each bucket, as its primary has last reported it. */
+  readonly census: ReadonlyMap<BucketId, BucketCount>;
+  /** Last epoch in which each server entered or left a replica set. */
+  readonly copiesChangedAt: ReadonlyMap<Ordinal, Epoch>;
   readonly change: RebalanceProgress;
   readonly wallMs: number;
   readonly silentMs: (ordinal: Ordinal) => number;
@@ -304,12 +309,36 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
       primaries: view.rows.filter(({ replicas }) => replicas[0] === ordinal).length,
       records: report?.records ?? 0,
       bytes: report?.bytes ?? 0,
-      primaryRecords: report?.primaryRecords ?? 0,
+      primaryRecords: recordsLedBy(ordinal, view, inputs) ?? report?.primaryRecords ?? 0,
       silentMs: Math.round(silentMs(ordinal)),
       isUnreachable: isUnreachable(ordinal),
       isSilent: state === MemberState.Up && !isLive(ordinal),
       ...work(ordinal, vectors, change),
     };
+  });
+}
+
+/**
+ * Returns the records of the buckets of which a server is the primary; null if the size of one is
+ * not known yet. The sums that servers report are of different epochs, so during a move they may
+ * count a bucket twice.
+ */
+function recordsLedBy(server: Ordinal, { rows }: View, { census }: StatusInputs): number | null {
+  let records = 0;
+  for (const [bucket, { replicas }] of rows.entries()) {
+    if (replicas[0] !== server) continue;
+    const count = census.get(bucket);
+    if (count === undefined) return null;
+    records += count.records;
+  }
+  return records;
+}
+
+/** True until all copies that are not wanted are dropped, and the servers have reported that. */
+function isDropping(view: View, { copiesChangedAt, reports, isLive }: StatusInputs): boolean {
+  if (Array.from(view.logs.values()).some((row) => tidied(row, isLive) !== null)) return true;
+  return Array.from(copiesChangedAt).some(([server, epoch]) => {
+    return isLive(server) && (reports.get(server)?.epoch ?? 0) < epoch;
   });
 }
 
@@ -393,7 +422,8 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
     rateBytes: parameters.rebalanceRateBytes,
   };
   const counting = change.phase === ChangePhase.Prime;
-  const phase = missing ? (counting ? 'counting' : 'moving') : waiting ? 'waiting' : 'idle';
+  const rest = waiting ? 'waiting' : isDropping(view, inputs) ? 'dropping' : 'idle';
+  const phase = missing ? (counting ? 'counting' : 'moving') : rest;
   return { ...status, phase, secondsLeft: missing ? secondsLeft(status) : 0 };
 }
 

@@ -277,6 +277,8 @@ export class ViewLeader {
       lostView: this.founding.objection,
       waiting: this.planner.isWaiting,
       reports: this.reports,
+      census: this.census,
+      copiesChangedAt: this.draft.copiesChangedAt,
       wallMs: now + this.wallOffsetMs,
       change: this.change,
       silentMs: (ordinal) =>

@@ -537,6 +537,7 @@ export const FIELDS = {
   Shard: {
     shard: [1, 'uint32'],
     members: [2, 'ShardMember', 'repeated'],
+    records: [3, 'uint64'],
   },
   ShardMember: {
     id: [1, 'string'],

@@ -232,3 +232,29 @@ describe('setting the membership in one step', () => {
     expect(gone).toMatchObject({ code: 'SERVER_IS_REPLACED' });
   });
 });
+
+describe('the status of a move', () => {
+  test('is not idle until the servers have dropped their former copies', () => {
+    const harness = planned();
+    start(harness);
+    while (harness.leader.status(harness.now).viewChange.phase === 'moving') {
+      harness.admitAll();
+      // The heartbeats that arrive meanwhile were sent before the last hand-over.
+      for (const server of [1, 2, 3, 4]) harness.behind.add(server);
+      harness.stall(300);
+      harness.leader.flush(harness.now, harness.now, harness);
+    }
+    expect(harness.leader.status(harness.now).viewChange.phase).toBe('dropping');
+    start(harness);
+    harness.finish();
+    expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
+  });
+
+  test('counts a bucket once, even if two servers have reported it as theirs', () => {
+    const harness = planned();
+    const all = harness.view.rows.map((_, bucket) => ({ bucket, records: 10, bytes: 100 }));
+    for (const server of [1, 5]) harness.census.set(server, all);
+    start(harness);
+    expect(harness.leader.status(harness.now).records).toBe(10 * all.length);
+  });
+});

@@ -32,8 +32,8 @@ async function status(...target: string[]): Promise<string> {
   const signal = new AbortController().signal;
   const surroundings = { ...processSurroundings(signal), stdout: shown, stderr: shown };
   const read = textOf(shown);
-  await run([...target, '--timeout', '2s', 'status'], surroundings);
-  shown.end();
+  const code = await run([...target, '--timeout', '2s', 'status'], surroundings);
+  shown.end(`exit code ${code}`);
   return read;
 }
 
@@ -172,7 +172,7 @@ test('a cluster that loses its view leader: any server stands in for it', async 
   const known = `${leader},${one?.listen}`;
   expect(await errorOf({ leader: known, timeoutMs: 20_000 })).toBe('');
   expect(await status('--leader', known)).toMatch(
-    /all buckets take reads and writes[^]*the view leader does not answer: .*start the view leader/,
+    /3 up[^]*all buckets take reads and writes[^]*does not answer: .*start the view leader[^]*code 0/,
   );
 
   // Nothing takes over from a server that ends now, whether it was the primary or a secondary.
@@ -185,7 +185,9 @@ test('a cluster that loses its view leader: any server stands in for it', async 
     );
   });
   expect(await errorOf({ leader: known }, 'get')).toMatch(/^UNAVAILABLE: no/);
-  expect(await status('--leader', known)).toMatch(/a client was refused: UNAVAILABLE/);
+  expect(await status('--leader', known)).toMatch(
+    /last known view[^]*2 up, 1 down[^]*a client was refused: UNAVAILABLE[^]*exit code 5/,
+  );
 });
 
 test('a view leader that lost its view waits for the servers', async () => {

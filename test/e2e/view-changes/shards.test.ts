@@ -27,15 +27,15 @@ test('six servers in three shards, then two, and never four', async () => {
     const lines = stdout.toString().trimEnd().split('\n');
     return lines.map((line) => JSON.parse(line) as T);
   };
-  /** The shards, once all members of each agree on its keys and all keys are there. */
+  /** The shards as soon as the move is reported as done. No key ever counts twice. */
   const atRest = async (count: number): Promise<ShardRow[]> => {
-    let rows: ShardRow[] = [];
-    await cluster.waitForStatus('shards at rest', 60_000, async ({ viewChange }) => {
-      if (viewChange?.phase !== 'idle') return false;
-      rows = await told<ShardRow>('shards', 'list');
-      const all = rows.reduce((sum, row) => sum + row.keys, 0);
-      return rows.length === count && rows.every((row) => row.at_rest) && all === keys.length;
+    await cluster.waitForStatus('the end of the move', 60_000, ({ viewChange, records }) => {
+      expect(records).toBeLessThanOrEqual(keys.length);
+      return viewChange?.phase === 'idle';
     });
+    const rows = await told<ShardRow>('shards', 'list');
+    expect(rows.map((row) => row.at_rest)).toEqual(Array.from({ length: count }, () => true));
+    expect(rows.reduce((sum, row) => sum + row.keys, 0)).toBe(keys.length);
     return rows;
   };
   const readAll = async (): Promise<void> => {
@@ -48,6 +48,9 @@ test('six servers in three shards, then two, and never four', async () => {
     }
   };
 
+  await cluster.waitForStatus('reports of all writes', 60_000, ({ members }) => {
+    return members.reduce((sum, { records }) => sum + records, 0) === 2 * keys.length;
+  });
   const three = await atRest(3);
   expect(three.map(({ members }) => members.length)).toEqual([2, 2, 2]);
   for (const { shard, keys: count, members } of three) {

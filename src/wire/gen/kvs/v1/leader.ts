@@ -192,6 +192,8 @@ export interface Shard {
   /** From 1 on. */
   shard: number;
   members: ShardMember[];
+  /** Records of its buckets. During a move each bucket counts for the shard of its primary. */
+  records: number;
 }
 
 export interface ShardMember {
@@ -525,7 +527,10 @@ export interface MemberStatus {
 }
 
 export interface ViewChangeStatus {
-  /** "idle", "waiting" (joins are gathered), "counting" or "moving". */
+  /**
+   * "idle", "waiting" (joins are gathered), "counting", "moving" or "dropping" (servers delete
+   * their former copies).
+   */
   phase: string;
   /** Replicas to place, and how many are placed, since the change began. */
   replicasPlanned: number;
@@ -2097,7 +2102,7 @@ export const ListShardsResponse: MessageFns<ListShardsResponse> = {
 };
 
 function createBaseShard(): Shard {
-  return { shard: 0, members: [] };
+  return { shard: 0, members: [], records: 0 };
 }
 
 export const Shard: MessageFns<Shard> = {
@@ -2107,6 +2112,9 @@ export const Shard: MessageFns<Shard> = {
     }
     for (const v of message.members) {
       ShardMember.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.records !== 0) {
+      writer.uint32(24).uint64(message.records);
     }
     return writer;
   },
@@ -2140,6 +2148,14 @@ export const Shard: MessageFns<Shard> = {
             message.members.push(ShardMember.decode(reader, reader.uint32()));
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.records = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2159,6 +2175,7 @@ export const Shard: MessageFns<Shard> = {
     const message = createBaseShard();
     message.shard = object.shard ?? 0;
     message.members = object.members?.map((e) => ShardMember.fromPartial(e)) || [];
+    message.records = object.records ?? 0;
     return message;
   },
 };

@@ -1,0 +1,64 @@
+import type { Command, CommanderError } from 'commander';
+
+import { CommandError } from './exit-code.js';
+
+/** Rules for all commands of `kvs-client`: no argument or option is ignored. */
+
+const WITH_KEYS = 'get set del add setr getr scan ttl expire import export watch txn locate';
+/** Global options that only some commands use → these commands. */
+const USED_BY: ReadonlyMap<string, readonly string[]> = new Map([
+  ['namespace', `${WITH_KEYS} compact elect lock lease bench call shell`.split(' ')],
+  ['keyFormat', `${WITH_KEYS} shell`.split(' ')],
+]);
+
+/** Returns the program and the commands down to the one that the parsed arguments name. */
+function pathOf(command: Command): Command[] {
+  const next = command.commands.find((one) => one.name() === command.args[0]);
+  return next === undefined ? [command] : [command, ...pathOf(next)];
+}
+
+/**
+ * Refuses flags that the command would ignore. Variables, the file of `--config` and the options of
+ * a shell are defaults for many commands, so they are accepted.
+ */
+export function refuseIgnoredOptions(program: Command): void {
+  const path = pathOf(program);
+  const names = path.slice(1).map((command) => command.name());
+  for (const parent of path.slice(0, -1)) {
+    for (const option of parent.options) {
+      const name = option.attributeName();
+      if (parent.getOptionValueSource(name) !== 'cli') continue;
+      if (parent === program && (USED_BY.get(name)?.includes(names[0] ?? '') ?? true)) continue;
+      const what = `\`${names.join(' ')}\` does not use ${option.long}`;
+      throw CommandError.usage(what, 'leave it out');
+    }
+  }
+}
+
+/** Refuses a program to run if one of its arguments was taken for an option of `kvs-client`. */
+export function refuseChangedProgram(command: Command, argv: readonly string[]): void {
+  if (command.registeredArguments.at(-1)?.name() !== 'command') return;
+  const words = command.processedArgs.at(-1) as readonly string[];
+  if (words.every((word, at) => word === argv.at(at - words.length))) return;
+  throw CommandError.usage('options follow the command to run', 'write -- before that command');
+}
+
+/**
+ * Returns an error if `--help` or `--version` may be meant as a key or a value. Exit code 0 would
+ * then report a command as done that did not run. `ending`: how Commander has ended successfully.
+ */
+export function misplacedFlag(
+  program: Command,
+  argv: readonly string[],
+  ending: CommanderError,
+): CommandError | null {
+  const hint = 'write -- before keys and values that begin with "-"; nothing was done';
+  if (ending.code === 'commander.version') {
+    const hasCommand = program.commands.some((command) => argv.includes(command.name()));
+    return hasCommand ? CommandError.usage('--version goes without a command', hint) : null;
+  }
+  const command = pathOf(program).at(-1) ?? program;
+  const hasArguments = command !== program && command.args.length > 1;
+  if (ending.code !== 'commander.helpDisplayed' || !hasArguments) return null;
+  return CommandError.usage('--help and -h go without arguments', hint);
+}
