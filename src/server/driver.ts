@@ -8,7 +8,6 @@ import {
   isRead,
   type Operation,
   readdressed,
-  refused,
   type Result,
   type StoredRecord,
 } from '../core/common/operation.js';
@@ -16,7 +15,6 @@ import { DamagedBucket } from '../core/protocol/outbox.js';
 import type { Alarm, Completion, LogRecord, Outbox, SelfMessage } from '../core/protocol/outbox.js';
 import { WindowMap } from '../core/common/window-map.js';
 import type { Recovered } from '../core/server/log-replay.js';
-import { Code } from '../core/common/codes.js';
 import { StorageServer } from '../core/server/storage-server.js';
 import { isOrdered } from '../core/view/namespace.js';
 import { ChangePhase, type View } from '../core/view/view.js';
@@ -41,8 +39,8 @@ const FEW_MESSAGES = 2;
 /** A forwarded operation whose link broke is routed again after this time. */
 const FORWARD_AGAIN_MS = 50;
 /**
- * With more unwritten engine rows than this, the server refuses operations (U3). Up to twice as
- * much may be in memory while they are written.
+ * With more unwritten engine rows than this, the server accepts only a reserve of operations (U3).
+ * Up to twice as much may be in memory while they are written.
  */
 const OVERLAY_BYTES = 64 * 1024 * 1024;
 
@@ -178,13 +176,6 @@ export class Driver implements Outbox {
 
   /** Handles operations that arrived together. Each is answered once, maybe before it returns. */
   submit(operations: readonly Operation[], ids: readonly number[], answers: Answers): void {
-    if (this.isBehind) {
-      const why = 'the disk is behind: too much waits to be written';
-      const { self: server, view } = this.machine;
-      const { epoch } = view;
-      for (const id of ids) answers.answer(id, refused(Code.Overloaded, why, { epoch, server }));
-      return;
-    }
     // Most writes do not read a record first, but those of ordered namespaces do.
     if (operations.length > 1 && (isRead(operations[0]!.kind) || isOrdered(operations[0]!.key))) {
       this.storage.store.prefetch(operations);
@@ -206,6 +197,7 @@ export class Driver implements Outbox {
    */
   private serve(): void {
     this.run((now) => {
+      this.machine.isDiskBehind = this.isBehind;
       let toLook = STEPS;
       for (const [from, batches] of this.arrived) {
         for (let next = batches[0]; next !== undefined; next = batches[0]) {
@@ -292,7 +284,7 @@ export class Driver implements Outbox {
     return monotonicMs() - this.beatMs;
   }
 
-  /** True if too much data waits to be written to accept more operations. */
+  /** True if too much data waits to be written. */
   get isBehind(): boolean {
     return this.storage.store.overlayBytes > OVERLAY_BYTES;
   }

@@ -37,7 +37,7 @@ export class ServerReadiness {
     const { driver } = this;
     const obstacles = this.obstacles();
     const limits = [...this.service.limits];
-    if (driver.isBehind) limits.push('it refuses operations until its disk has caught up');
+    if (driver.isBehind) limits.push('it accepts few operations until its disk has caught up');
     const problem = this.leaderProblem();
     if (problem !== '') {
       limits.push(`the view leader does not answer (${problem}): no other server can take over`);

@@ -7,7 +7,8 @@ import {
   type Sequence,
 } from '../common/ids.js';
 import { Operation, OperationKind, type Result } from '../common/operation.js';
-import type { Change, Follow, KeyRange } from '../common/ordered.js';
+import type { Change, Follow } from '../common/ordered.js';
+import { Turns } from '../common/turns.js';
 import { Cohort, type Lagging } from '../ordered/watches/cohort.js';
 import { pageOf } from '../ordered/watches/watchers.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
@@ -36,6 +37,7 @@ interface Found {
 
 /** Changes that a request needs from this server's disk. */
 interface Wanted extends Lagging {
+  readonly user: string;
   readonly log: LogId;
   readonly bucket: BucketId;
   readonly done: (found: Found | null) => void;
@@ -59,8 +61,7 @@ interface Search {
  */
 export class ChangeHistory implements HistorySearch {
   private reads = 0;
-  /** In the order of their arrival. */
-  private readonly waiting = new Set<Wanted>();
+  private readonly waiting = new Turns<Wanted>(({ user }) => user);
   /** When a search first missed each server that is down. */
   private readonly missed = new Map<Ordinal, { incarnation: number; sinceMs: number }>();
 
@@ -73,9 +74,8 @@ export class ChangeHistory implements HistorySearch {
   search(request: number, operation: Operation, place: LogPlace): void {
     const follow = operation.ordered;
     if (follow?.type !== 'follow') return;
-    const { bucket, key } = operation;
-    const range = storedRange(key, follow.range);
-    this.read(place.log, place.after, bucket, range, (found) => {
+    const { bucket } = operation;
+    this.read(operation, { ...follow, log: place.log, after: place.after }, (found) => {
       if (found !== null) {
         this.answer(request, place, { ...found, changes: changesFor(follow, found) });
         return;
@@ -88,15 +88,16 @@ export class ChangeHistory implements HistorySearch {
   }
 
   /** Answers a primary that searches a log. */
-  serve(request: number, { bucket, key }: Operation, follow: Follow): void {
+  serve(request: number, operation: Operation, follow: Follow): void {
     const { host } = this;
+    const { bucket } = operation;
     const { log, server, after } = follow;
     if (server !== host.self) {
       // The link to that server broke.
       host.refuse(request, NO_LOG, Code.Unavailable, `server ${server} did not answer`);
       return;
     }
-    this.read(log, after, bucket, storedRange(key, follow.range), (found) => {
+    this.read(operation, follow, (found) => {
       const { commitPoint = 0, last = 0 } = this.heldLog(log) ?? {};
       if (found !== null) {
         host.answer(request, followed(host, [bucket], found.upTo, changesFor(follow, found)));
@@ -160,21 +161,18 @@ export class ChangeHistory implements HistorySearch {
 
   /** Reads committed changes from this server's disk; null if it does not have them. */
   private read(
-    log: LogId,
-    after: Sequence,
-    bucket: BucketId,
-    range: KeyRange,
+    { identity: user, bucket, key }: Operation,
+    { log, after, range }: Follow,
     done: (found: Found | null) => void,
   ): void {
-    this.waiting.add({ log, after, bucket, range, done });
+    this.waiting.add({ user, log, after, bucket, range: storedRange(key, range), done });
     this.begin();
   }
 
-  /** Reads for the request that has waited longest, and for all others that the read passes. */
+  /** Reads for the oldest request of the next user, and for all others that the read passes. */
   private begin(): void {
-    const [first] = this.waiting;
-    if (first === undefined || this.reads >= READS_AT_ONCE) return;
-    this.waiting.delete(first);
+    const first = this.reads < READS_AT_ONCE ? this.waiting.take() : undefined;
+    if (first === undefined) return;
     this.reads += 1;
     const { log, after, bucket } = first;
     const cohort = new Cohort<Wanted>(after);

@@ -37,7 +37,7 @@ interface ServedLog {
  * requests wait. Older entries are read from the disk: see `ChangeHistory`.
  */
 export class LogFeed {
-  private readonly watchers = new Watchers();
+  private readonly watchers: Watchers;
   /** Time of the last request; -Infinity: entries are not kept. */
   private askedMs = -Infinity;
 
@@ -45,7 +45,9 @@ export class LogFeed {
     private readonly primary: Primary,
     private readonly serving: ServedLog,
     private readonly host: ReplicationContext,
-  ) {}
+  ) {
+    this.watchers = new Watchers(host.slices);
+  }
 
   /** True while entries are kept for watchers. */
   get isWatched(): boolean {

@@ -67,7 +67,7 @@ export function mayWrite({ success, failure }: Transaction): boolean {
 
 /**
  * Returns what the transaction does as `revision`. Each step sees the changes before it. Ends early
- * if the results are too large for an answer. `judged`: like `present`, for conditions.
+ * if the results or the changes are too large. `judged`: like `present`, for conditions.
  */
 export function evaluate(
   { conditions, success, failure }: Transaction,
@@ -118,7 +118,7 @@ export function evaluate(
     const result = carryOut(step);
     results.push(result);
     bytes += sizeOfResults([result]);
-    if (bytes > LIMITS.getrBytes) break;
+    if (bytes > LIMITS.getrBytes || changed.size > 2 * LIMITS.orderedKeys) break;
   }
   // A key that the transaction itself created and deleted was never there.
   for (const key of ownDeleted) {

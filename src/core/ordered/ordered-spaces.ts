@@ -379,6 +379,6 @@ function passesRestore(ordered: OrderedRequest | null): boolean {
   return ordered?.type === 'restore' || (ordered?.type === 'read' && ordered.options.countOnly);
 }
 
-function spaceOf({ key }: Operation, bucket: number): Space {
-  return { bucket, prefix: placedPart(key) };
+function spaceOf({ key, identity }: Operation, bucket: number): Space {
+  return { bucket, prefix: placedPart(key), user: identity };
 }

@@ -2,6 +2,8 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { nameOf, type NeededRange, type Present } from './evaluate.js';
 import { type KeyRange, type KeyVersion, onlyKeyOf, type Revision } from '../common/ordered.js';
+import { Shares } from '../common/shares.js';
+import { Turns } from '../common/turns.js';
 import type { Completion } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { justAfter } from '../protocol/scan-pages.js';
@@ -25,8 +27,12 @@ const NO_BYTES = new Uint8Array(0);
 const FIRST_ROWS = 32;
 /** A former version of each of them may have to be read from the history. */
 const MOST_ROWS = 256;
-/** Pages under way. Each belongs to a read that may have gathered 3 MiB. */
-const PAGES_AT_ONCE = 32;
+/**
+ * Bounds the work of one transaction, which is judged in one step: the bytes of its ranges, each as
+ * often as it is named, and `VERSION_BYTES` for each of their keys.
+ */
+const JUDGED_BYTES = 64 * 1024 * 1024;
+const VERSION_BYTES = 256;
 
 /** A row without the prefix of its namespace. */
 export interface NamedRow {
@@ -53,16 +59,20 @@ function startOfDeleted(from: string, isReverse: boolean): string {
 
 /** Reads rows of ordered namespaces beside everything else, a page at a time. */
 export class RangeReader {
-  private underWay = 0;
-  /** Each begins a page. In the order of their arrival. */
-  private readonly waiting: (() => void)[] = [];
+  /** Pages under way. Each belongs to a read that may have gathered 3 MiB. */
+  private readonly underWay: Shares;
+  private readonly waiting = new Turns<{ user: string; begin: () => void }>(({ user }) => user);
+  /** The user whose page has just been read. Its next page takes that place. */
+  private continuing: string | null = null;
 
   constructor(
-    private readonly host: Pick<ServerContext, 'outbox' | 'expect'>,
+    private readonly host: Pick<ServerContext, 'outbox' | 'expect' | 'settings'>,
     private readonly bareOf: BareOf,
     private readonly rows: Pick<SpaceRows, 'rowOf' | 'stateOf'>,
     private readonly former: Pick<FormerVersions, 'at' | 'changedSince'>,
-  ) {}
+  ) {
+    this.underWay = Shares.of('pages', host.settings.bounds);
+  }
 
   /**
    * Reads a page of the rows after a name, or in reverse of those before it, or from the end if it
@@ -70,7 +80,7 @@ export class RangeReader {
    * that `done` asks for comes before those that wait, so few reads hold parts of answers (R1).
    */
   page(
-    { bucket, prefix }: Space,
+    { bucket, prefix, user = '' }: Space,
     after: string,
     done: (rows: readonly NamedRow[] | null, hasMore: boolean) => void,
     limit: number = LIMITS.scanRecords,
@@ -91,23 +101,37 @@ export class RangeReader {
     };
     const from = isReverse && after === '' ? justAfter(prefix) : prefix + after;
     const begin = (): void => {
-      this.host.outbox.scan(this.tokenFor(onRead), bucket, from, limit, PAGE_BYTES, 0, isReverse);
+      const token = this.tokenFor(user, onRead);
+      this.host.outbox.scan(token, bucket, from, limit, PAGE_BYTES, 0, isReverse);
     };
-    if (this.underWay < PAGES_AT_ONCE) begin();
-    else this.waiting.push(begin);
+    if (this.continuing === user) {
+      this.continuing = null;
+      begin();
+    } else if (this.underWay.hasRoom(user)) begin();
+    else this.waiting.add({ user, begin });
   }
 
   /** Counts a page as under way until it is read. */
-  private tokenFor(onRead: (completion: Completion) => void): number {
-    this.underWay += 1;
+  private tokenFor(user: string, onRead: (completion: Completion) => void): number {
+    this.underWay.add(user, 1);
     return this.host.expect((completion) => {
-      this.underWay -= 1;
+      this.underWay.add(user, -1);
+      this.continuing = user;
       try {
         onRead(completion);
       } finally {
-        if (this.underWay < PAGES_AT_ONCE) this.waiting.shift()?.();
+        this.continuing = null;
+        this.beginWaiting();
       }
     });
+  }
+
+  private beginWaiting(): void {
+    while (!this.waiting.isEmpty) {
+      const next = this.waiting.take((user) => this.underWay.hasRoom(user));
+      if (next === undefined) return;
+      next.begin();
+    }
   }
 
   /**
@@ -221,7 +245,11 @@ export class RangeReader {
   ): void {
     const found = new Map<string, KeyVersion[]>();
     const areKeys = ranges.every((range) => onlyKeyOf(range) !== null);
+    const uses = new Map<string, number>();
+    for (const name of ranges.map(nameOf)) uses.set(name, (uses.get(name) ?? 0) + 1);
     let bytes = 0;
+    let judged = 0;
+    const isTooLarge = (): boolean => bytes > LIMITS.getrBytes || (judged > JUDGED_BYTES && !areKeys);
     const next = (at: number): void => {
       const range = ranges[at];
       if (range === undefined) {
@@ -235,15 +263,18 @@ export class RangeReader {
       }
       const versions: KeyVersion[] = [];
       found.set(nameOf(range), versions);
+      const times = uses.get(nameOf(range))!;
       const visit = (version: KeyVersion): boolean => {
         const needed = range.isBare === true ? { ...version, value: NO_BYTES } : version;
         versions.push(needed);
-        bytes += needed.key.length + (needed.value?.length ?? 0);
-        return bytes <= LIMITS.getrBytes;
+        const own = needed.key.length + (needed.value?.length ?? 0);
+        bytes += own;
+        judged += times * (own + VERSION_BYTES);
+        return !isTooLarge();
       };
       const onRead = (isWhole: boolean): void => {
         if (!isWhole) done({ type: 'damaged' });
-        else if (bytes > LIMITS.getrBytes) done({ type: 'tooLarge' });
+        else if (isTooLarge()) done({ type: 'tooLarge' });
         else next(at + 1);
       };
       if (areKeys) {

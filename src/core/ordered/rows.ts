@@ -45,6 +45,8 @@ export interface Space {
   readonly bucket: BucketId;
   /** Beginning of its stored keys. */
   readonly prefix: Key;
+  /** The user whose share the reads of the store count for; absent: the server's own work. */
+  readonly user?: string;
 }
 
 /** Removes from a record what the store adds to values in namespaces. */

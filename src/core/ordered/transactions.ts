@@ -28,6 +28,9 @@ import type { RangeReader, ReadRanges } from './range-reader.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
 
+const READS_TOO_MUCH =
+  'the transaction reads more than 3 MiB, or its conditions and steps name too many keys in all';
+
 /** The state that a transaction is judged by. */
 interface Base {
   readonly revision: Revision;
@@ -256,6 +259,6 @@ export class Transactions {
     }
     spaces.release(space, request);
     if (read.type === 'damaged') host.onDamaged(request, operation, log.id);
-    else host.refuse(request, log.id, Code.TooLarge, 'the transaction reads more than 3 MiB');
+    else host.refuse(request, log.id, Code.TooLarge, READS_TOO_MUCH);
   }
 }

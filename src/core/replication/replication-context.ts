@@ -1,6 +1,7 @@
 import type { Operation } from '../common/operation.js';
 import type { Entry } from '../protocol/entry.js';
 import type { ServerContext } from '../protocol/server-context.js';
+import type { WatchSlices } from '../protocol/watch-slices.js';
 import type { Lease } from './lease.js';
 import type { LogPlace } from './lineage.js';
 import type { TransferThrottle } from './transfer-throttle.js';
@@ -28,4 +29,5 @@ export interface ReplicationContext extends ServerContext {
   markDirty(role: Flushed): void;
   readonly throttle: TransferThrottle;
   readonly history: HistorySearch;
+  readonly slices: WatchSlices;
 }

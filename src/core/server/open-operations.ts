@@ -21,6 +21,9 @@ export class OpenOperations {
   private readonly operations: Shares;
   /** Watches wait for long, so they must not take the room of other operations. */
   private readonly watches: Shares;
+  /** Operations since the disk fell behind, so that the user who caused it is refused first. */
+  private readonly reserve: Shares;
+  private wasDiskBehind = false;
   private lastRequest = 0;
   /** The last request that had arrived at a time. */
   private mark = { request: 0, atMs: -Infinity };
@@ -28,14 +31,21 @@ export class OpenOperations {
   constructor(bounds: Bounds) {
     this.operations = Shares.of('operations', bounds);
     this.watches = Shares.of('watches', bounds);
+    this.reserve = Shares.of('reserve', bounds);
   }
 
   /** Counts the operation and returns '', or returns why it is refused. */
-  admit(request: number, operation: Operation): string {
+  admit(request: number, operation: Operation, isDiskBehind: boolean): string {
     const shares = this.sharesOf(operation);
     const { identity } = operation;
     if (!shares.hasRoom(identity)) return shares.refusal(identity);
-    shares.add(identity, memoryOf(operation));
+    const bytes = memoryOf(operation);
+    if (isDiskBehind) {
+      if (!this.reserve.hasRoom(identity)) return this.reserve.refusal(identity);
+      this.reserve.add(identity, bytes);
+    } else if (this.wasDiskBehind) this.reserve.clear();
+    this.wasDiskBehind = isDiskBehind;
+    shares.add(identity, bytes);
     this.open.set(request, operation);
     this.lastRequest = request;
     return '';
@@ -77,7 +87,7 @@ export class OpenOperations {
 }
 
 /** Estimates the bytes that an operation takes until it is answered. */
-export function memoryOf({ key, value, writes, reads, ordered }: Operation): number {
+function memoryOf({ key, value, writes, reads, ordered }: Operation): number {
   let bytes = OPERATION_BYTES + key.length + (value?.length ?? 0);
   if (writes !== null) bytes += PART_BYTES * writes.length + sizeOf(writes);
   if (reads !== null) for (const one of reads.keys) bytes += PART_BYTES + one.length;

@@ -37,6 +37,7 @@ import {
 import { ChangeHistory } from '../operations/change-history.js';
 import { SnapshotReads } from '../operations/snapshot-read.js';
 import { AwaitedResults } from './awaited-results.js';
+import { WatchSlices } from '../protocol/watch-slices.js';
 import { OpenOperations } from './open-operations.js';
 import type { Usage } from '../common/shares.js';
 import { ParkedOperations } from './waiting-operations.js';
@@ -70,6 +71,8 @@ export class StorageServer implements ReplicationContext {
   readonly room = new DiskRoom();
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
+  /** Set it to true while too much waits to be written to the state store. */
+  isDiskBehind = false;
   /** Set it to report shares of resources outside of this machine, such as those of ports. */
   outerUsages: () => readonly Usage[] = () => [];
   view: View;
@@ -90,6 +93,7 @@ export class StorageServer implements ReplicationContext {
   private readonly awaited = new AwaitedResults();
   private readonly revocations: Revocations;
   readonly history: ChangeHistory;
+  readonly slices = new WatchSlices();
   /** Messages to this server itself, delivered at the end of the step. */
   private readonly inbox: PeerMessage[] = [];
   private readonly early = new EarlyMessages(this);
@@ -182,7 +186,7 @@ export class StorageServer implements ReplicationContext {
   /** Handles an operation of a client or another server. The outbox gets the answer. */
   submit(request: number, operation: Operation, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
-    const why = this.open.admit(request, operation);
+    const why = this.open.admit(request, operation, this.isDiskBehind);
     if (why === '') this.route(request, operation);
     else this.refuse(request, NO_LOG, Code.Overloaded, why);
     this.leave();
@@ -256,6 +260,7 @@ export class StorageServer implements ReplicationContext {
     this.enter(now, outbox);
     this.replicas.flush();
     this.guarded(() => this.causal.flush());
+    if (this.slices.resume(this)) outbox.flushIn(0);
     this.leave();
   }
 
@@ -325,6 +330,7 @@ export class StorageServer implements ReplicationContext {
   }
 
   answer(request: number, result: Result): void {
+    if (result.ordered !== null) this.slices.onAnswer(result.ordered.changes);
     this.parking.forget(request);
     const doubted = this.doubted.size === 0 ? undefined : this.doubted.get(request);
     if (doubted !== undefined) this.doubted.delete(request);

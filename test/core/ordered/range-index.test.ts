@@ -6,7 +6,7 @@ import { RangeIndex } from '../../../src/core/ordered/watches/range-index.js';
 
 const KEYS = ['a', 'a\0', 'a\xff', 'ab', 'abc', 'b', '\0', '\xff', '\xff\xff'];
 
-test('an index finds the ranges that have a key, whatever their form', () => {
+test('an index finds the ranges that have one of some keys, whatever their form', () => {
   const random = new Prng(5);
   const rangeFrom = (): KeyRange => {
     const start = random.pick(['', ...KEYS]);
@@ -27,9 +27,30 @@ test('an index finds the ranges that have a key, whatever their form', () => {
       index.add(item);
       all.add(item);
     }
-    const key = random.pick(KEYS);
-    const found = new Set<{ readonly range: KeyRange }>();
-    index.find(key, (item) => found.add(item));
-    expect(found).toEqual(new Set(Array.from(all).filter(({ range }) => isInRange(key, range))));
+    const changed = Array.from({ length: round % 4 }, () => ({ key: random.pick(KEYS) }));
+    const found = index.find(changed);
+    const wanted = Array.from(all).filter(({ range }) => {
+      return changed.some(({ key }) => isInRange(key, range));
+    });
+    const unique = new Set(found);
+    expect([found.length, wanted.every((item) => unique.has(item))]).toEqual([wanted.length, true]);
   }
+});
+
+test('an index looks at few ranges that match nothing, in whatever order they were added', () => {
+  const index = new RangeIndex<{ readonly range: KeyRange }>();
+  let looks = 0;
+  for (let at = 0; at < 30_000; at += 1) {
+    const start = String(at).padStart(5, '0');
+    const range = { start, end: `${start}b` };
+    index.add({
+      get range() {
+        looks += 1;
+        return range;
+      },
+    });
+  }
+  looks = 0;
+  expect(index.find([{ key: '20000a' }, { key: '10000c' }, { key: 'z' }])).toHaveLength(1);
+  expect(looks).toBeLessThan(60);
 });

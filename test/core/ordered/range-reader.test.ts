@@ -5,6 +5,7 @@ import { only } from '../../../src/core/common/ordered.js';
 import { RangeReader } from '../../../src/core/ordered/range-reader.js';
 import { unpackVersion } from '../../../src/core/ordered/rows.js';
 import type { Completion, Outbox } from '../../../src/core/protocol/outbox.js';
+import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
 import { rowOf } from './namespace.js';
 
 const SPACE = { bucket: 0, prefix: 'space' };
@@ -33,7 +34,7 @@ function reader(): { reader: RangeReader; fetched: number[] } {
   };
   const at = (_space: unknown, key: string, _revision: number, row: Uint8Array) =>
     unpackVersion(key, row);
-  const host = { outbox, expect: expected };
+  const host = { outbox, expect: expected, settings: DEFAULT_SERVER_SETTINGS };
   const rows = { stateOf: () => ({ deleted: 0 }) };
   return {
     reader: new RangeReader(host, ({ value }) => value, rows as never, { at } as never),

@@ -9,6 +9,7 @@ import {
   type OrderedRequest,
   type Revision,
 } from '../../common/ordered.js';
+import { countedBytes } from '../../protocol/watch-slices.js';
 import type { ReplicationContext } from '../../replication/replication-context.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { FormerVersions } from '../former-versions.js';
@@ -16,7 +17,7 @@ import { LaggingWatchers } from './lagging-watchers.js';
 import type { RangeReader } from '../range-reader.js';
 import type { Place, Space } from '../rows.js';
 import type { SpaceWriter } from '../space-writer.js';
-import { changeIn, countedBytes, type Watcher, Watchers } from './watchers.js';
+import { changeIn, type Watcher, Watchers } from './watchers.js';
 
 type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
@@ -26,7 +27,7 @@ const VERSION_BYTES = 600;
 
 /** The transactions of the ordered namespaces of a log, for their watchers (W1). */
 export class ChangeFeed {
-  private readonly watchers = new Watchers();
+  private readonly watchers: Watchers;
   private readonly lagging: LaggingWatchers;
   /** What the versions replaced that were sent lately, so that their watchers share it. */
   private readonly replaced = new Map<KeyVersion, KeptVersion>();
@@ -39,6 +40,7 @@ export class ChangeFeed {
     reader: RangeReader,
     private readonly former: FormerVersions,
   ) {
+    this.watchers = new Watchers(host.slices);
     this.lagging = new LaggingWatchers(spaces, log, host, reader, former, (...found) => {
       this.tell(...found);
     });

@@ -1,10 +1,13 @@
 import { LIMITS } from '../../common/limits.js';
-import type { Change, KeyRange, KeyVersion, Revision } from '../../common/ordered.js';
+import type { Change, KeyRange, Revision } from '../../common/ordered.js';
+import { COMPARED_BYTES, countedBytes } from '../../protocol/watch-slices.js';
 import { RangeIndex } from './range-index.js';
-import { countedBytes } from './watchers.js';
+import { changeIn } from './watchers.js';
 
 /** Bytes of the changes that are read, and of those that are passed on, for one cohort. */
 const COHORT_BYTES = 2 * LIMITS.getrBytes;
+/** Most watchers that share a read. Further ones wait for a later read. */
+const MOST_MEMBERS = 4096;
 
 /** A watcher that needs changes which are not in memory any more. */
 export interface Lagging {
@@ -12,8 +15,9 @@ export interface Lagging {
   readonly after: Revision;
 }
 
-interface Member extends Lagging {
-  readonly found: (Change & { readonly versions: KeyVersion[] })[];
+interface Member<T> extends Lagging {
+  readonly watcher: T;
+  readonly found: Change[];
 }
 
 /**
@@ -21,8 +25,8 @@ interface Member extends Lagging {
  * read for each of them, the server would be slower than the writers, and they would stay behind.
  */
 export class Cohort<T extends Lagging> {
-  private readonly members = new Map<T, Member>();
-  private readonly byKey = new RangeIndex<Member>();
+  private readonly members = new Map<T, Member<T>>();
+  private readonly byKey = new RangeIndex<Member<T>>();
   private bytes = 0;
 
   /** `upTo`: the read begins after this revision, and has come that far. */
@@ -33,11 +37,12 @@ export class Cohort<T extends Lagging> {
     return this.bytes >= COHORT_BYTES;
   }
 
-  /** Adds a watcher, unless the read has passed its position. */
+  /** Adds a watcher, unless the read has passed its position. The first one always stays. */
   join(watcher: T): void {
     const { range, after } = watcher;
     if (after < this.upTo || this.members.has(watcher)) return;
-    const member = { range, after, found: [] };
+    if (this.members.size >= MOST_MEMBERS) return;
+    const member = { watcher, range, after, found: [] };
     this.members.set(watcher, member);
     this.byKey.add(member);
   }
@@ -46,16 +51,20 @@ export class Cohort<T extends Lagging> {
   add(change: Change): void {
     const { revision, versions } = change;
     this.upTo = revision;
-    for (const version of versions) {
-      const bytes = countedBytes([version]);
-      this.bytes += bytes;
-      this.byKey.find(version.key, ({ after, found }) => {
-        if (after >= revision) return;
-        const last = found.at(-1);
-        if (last?.revision === revision) last.versions.push(version);
-        else found.push({ ...change, versions: [version] });
-        this.bytes += bytes;
-      });
+    this.bytes += countedBytes(versions);
+    const [first] = this.members.values();
+    for (const member of this.byKey.find(versions)) {
+      if (member.after >= revision) continue;
+      // One large transaction may concern all watchers. Those that leave wait for a later read.
+      if (this.bytes >= 2 * COHORT_BYTES && member !== first) {
+        this.members.delete(member.watcher);
+        this.byKey.delete(member);
+        continue;
+      }
+      const own = changeIn(change, member.range)!;
+      member.found.push(own);
+      const skipped = versions.length - own.versions.length;
+      this.bytes += countedBytes(own.versions) + COMPARED_BYTES * skipped;
     }
   }
 

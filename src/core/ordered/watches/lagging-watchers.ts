@@ -1,5 +1,6 @@
 import type { Change, KeyVersion, Revision } from '../../common/ordered.js';
 import { KeptVersion } from '../../common/kept-version.js';
+import { Turns } from '../../common/turns.js';
 import { type ChangedRow, recordsIn } from '../../protocol/history-block.js';
 import { STAMP_BYTES } from '../../protocol/stored-value.js';
 import type { ReplicationContext } from '../../replication/replication-context.js';
@@ -29,11 +30,10 @@ interface Read {
 
 /**
  * Watchers of ordered namespaces that need transactions from the store (W1). One read is under way
- * at a time, for the watcher that has waited longest and for all others that it passes.
+ * at a time, for the oldest watcher of the next user and for all others that it passes.
  */
 export class LaggingWatchers {
-  /** In the order of their arrival. */
-  private readonly waiting = new Set<Watcher>();
+  private readonly waiting = new Turns<Watcher>(({ operation }) => operation.identity);
   private read: Read | null = null;
 
   constructor(
@@ -74,14 +74,15 @@ export class LaggingWatchers {
   }
 
   private begin(): void {
-    const [first] = this.waiting;
-    if (first === undefined || this.read !== null) return;
+    const first = this.read === null ? this.waiting.next() : undefined;
+    if (first === undefined) return;
     this.read = { first, cohort: new Cohort(first.after) };
     this.readNext(this.read);
   }
 
   private readNext(read: Read): void {
-    const { space } = read.first;
+    // The read is shared, so it does not wait behind the other reads of the first watcher's user.
+    const space = { ...read.first.space, user: '' };
     const onLast = (found: Rows): void => {
       const { name = '' } = found?.[0] ?? {};
       if (!name.startsWith(Row.block)) this.onBlocks(read, found);
@@ -117,7 +118,9 @@ export class LaggingWatchers {
     this.finish(read, isWhole);
   }
 
-  private passOn({ first: { space }, cohort }: Read, blocks: readonly NamedRow[]): void {
+  private passOn({ first, cohort }: Read, blocks: readonly NamedRow[]): void {
+    const { space } = first;
+    cohort.join(first);
     for (const one of this.waiting) if (one.space.prefix === space.prefix) cohort.join(one);
     for (const { block, changed } of recordsAfter(cohort.upTo, blocks)) {
       const versions = changed.flatMap((row) => this.versionOf(space, row) ?? []);

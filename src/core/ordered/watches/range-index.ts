@@ -1,72 +1,138 @@
 import type { Key } from '../../common/ids.js';
-import { isInRange, type KeyRange, onlyKeyOf } from '../../common/ordered.js';
+import type { KeyRange } from '../../common/ordered.js';
+
+interface Ranged {
+  readonly range: KeyRange;
+}
+
+interface Node<T> {
+  readonly item: T;
+  readonly start: Key;
+  /** Orders items with the same start. */
+  readonly serial: number;
+  left: Node<T> | null;
+  right: Node<T> | null;
+  height: number;
+  /** The last end of a range in this subtree; '' if one has no end. */
+  lastEnd: Key;
+}
 
 /**
- * Finds the items whose range has a key. Ranges of one key and of one prefix, which are the usual
- * ones, are found without looking at the others.
+ * Finds the items whose range has one of some keys, without looking at the others. It is an interval
+ * tree (Cormen et al., Introduction to Algorithms, 3rd ed., §14.3) with AVL balancing, whose depth
+ * no order of insertions can raise.
  */
-export class RangeIndex<T extends { readonly range: KeyRange }> {
-  private readonly single = new Map<Key, Set<T>>();
-  /** By the length of the prefix, then by the prefix. */
-  private readonly prefixes = new Map<number, Map<Key, Set<T>>>();
-  private readonly others = new Set<T>();
+export class RangeIndex<T extends Ranged> {
+  private root: Node<T> | null = null;
+  private readonly nodes = new Map<T, Node<T>>();
+  private lastSerial = 0;
 
   add(item: T): void {
-    const { range } = item;
-    const key = onlyKeyOf(range);
-    const prefix = prefixOf(range);
-    if (key !== null) addTo(this.single, key, item);
-    else if (prefix === null) this.others.add(item);
-    else {
-      const { length } = prefix;
-      if (!this.prefixes.has(length)) this.prefixes.set(length, new Map());
-      addTo(this.prefixes.get(length)!, prefix, item);
-    }
+    const { start, end: lastEnd } = item.range;
+    this.lastSerial += 1;
+    const serial = this.lastSerial;
+    const node = { item, start, serial, left: null, right: null, height: 1, lastEnd };
+    this.nodes.set(item, node);
+    this.root = including(this.root, node);
   }
 
   delete(item: T): void {
-    const { range } = item;
-    const key = onlyKeyOf(range);
-    const prefix = prefixOf(range);
-    if (key !== null) removeFrom(this.single, key, item);
-    else if (prefix === null) this.others.delete(item);
-    else {
-      const same = this.prefixes.get(prefix.length);
-      if (same === undefined) return;
-      removeFrom(same, prefix, item);
-      if (same.size === 0) this.prefixes.delete(prefix.length);
-    }
+    const node = this.nodes.get(item);
+    if (node === undefined) return;
+    this.nodes.delete(item);
+    this.root = without(this.root!, node);
   }
 
-  /** Visits the items whose range has the key. */
-  find(key: Key, visit: (item: T) => void): void {
-    for (const item of this.single.get(key) ?? []) visit(item);
-    for (const [length, same] of this.prefixes) {
-      if (length > key.length) continue;
-      for (const item of same.get(key.slice(0, length)) ?? []) visit(item);
-    }
-    for (const item of this.others) if (isInRange(key, item.range)) visit(item);
+  /** Returns each item once, however many of the keys its range has. */
+  find(changed: readonly { readonly key: Key }[]): T[] {
+    const found: T[] = [];
+    if (this.root === null) return found;
+    const keys = changed.map(({ key }) => key).toSorted();
+    const search = (node: Node<T> | null, from: number): void => {
+      if (node === null || from === keys.length || !isBefore(keys[from]!, node.lastEnd)) return;
+      search(node.left, from);
+      const first = firstFrom(keys, node.start, from);
+      if (first < keys.length && isBefore(keys[first]!, node.item.range.end)) found.push(node.item);
+      search(node.right, first);
+    };
+    search(this.root, 0);
+    return found;
   }
 }
 
-/** Returns the prefix if the range has all keys that begin with it, else null. */
-export function prefixOf({ start, end }: KeyRange): Key | null {
-  if (start === '' || end === '') return start === end ? '' : null;
-  const at = start.length - 1;
-  const isNext =
-    end.length === start.length &&
-    start.charCodeAt(at) + 1 === end.charCodeAt(at) &&
-    end.startsWith(start.slice(0, at));
-  return isNext ? start : null;
+function isBefore(key: Key, end: Key): boolean {
+  return end === '' || key < end;
 }
 
-function addTo<T>(sets: Map<Key, Set<T>>, key: Key, item: T): void {
-  const set = sets.get(key);
-  if (set === undefined) sets.set(key, new Set([item]));
-  else set.add(item);
+/** Returns the index of the first key that is not before `start`, at least `from`. */
+function firstFrom(keys: readonly Key[], start: Key, from: number): number {
+  let low = from;
+  let high = keys.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (keys[middle]! < start) low = middle + 1;
+    else high = middle;
+  }
+  return low;
 }
 
-function removeFrom<T>(sets: Map<Key, Set<T>>, key: Key, item: T): void {
-  const set = sets.get(key);
-  if (set?.delete(item) === true && set.size === 0) sets.delete(key);
+function isLeftOf<T>(node: Node<T>, other: Node<T>): boolean {
+  return node.start === other.start ? node.serial < other.serial : node.start < other.start;
+}
+
+function including<T extends Ranged>(tree: Node<T> | null, node: Node<T>): Node<T> {
+  if (tree === null) return node;
+  if (isLeftOf(node, tree)) tree.left = including(tree.left, node);
+  else tree.right = including(tree.right, node);
+  return balanced(tree);
+}
+
+function without<T extends Ranged>(tree: Node<T>, node: Node<T>): Node<T> | null {
+  if (tree !== node) {
+    if (isLeftOf(node, tree)) tree.left = without(tree.left!, node);
+    else tree.right = without(tree.right!, node);
+    return balanced(tree);
+  }
+  if (tree.left === null || tree.right === null) return tree.left ?? tree.right;
+  let next = tree.right;
+  while (next.left !== null) next = next.left;
+  next.right = without(tree.right, next);
+  next.left = tree.left;
+  return balanced(next);
+}
+
+/** Returns the height of the right subtree minus that of the left one. */
+function tiltOf<T>({ left, right }: Node<T>): number {
+  return (right?.height ?? 0) - (left?.height ?? 0);
+}
+
+function balanced<T extends Ranged>(tree: Node<T>): Node<T> {
+  const tilt = tiltOf(tree);
+  if (Math.abs(tilt) < 2) return updated(tree);
+  const [high, low] = tilt > 0 ? (['right', 'left'] as const) : (['left', 'right'] as const);
+  if (tiltOf(tree[high]!) * tilt < 0) tree[high] = rotated(tree[high]!, low, high);
+  return rotated(tree, high, low);
+}
+
+/** Makes the child on the side `high` the root. */
+function rotated<T extends Ranged>(
+  tree: Node<T>,
+  high: 'left' | 'right',
+  low: 'left' | 'right',
+): Node<T> {
+  const child = tree[high]!;
+  tree[high] = child[low];
+  child[low] = updated(tree);
+  return updated(child);
+}
+
+function updated<T extends Ranged>(node: Node<T>): Node<T> {
+  const { left, right, item } = node;
+  node.height = 1 + Math.max(left?.height ?? 0, right?.height ?? 0);
+  node.lastEnd = laterEnd(laterEnd(item.range.end, left), right);
+  return node;
+}
+
+function laterEnd<T>(end: Key, tree: Node<T> | null): Key {
+  return tree !== null && end !== '' && isBefore(end, tree.lastEnd) ? tree.lastEnd : end;
 }

@@ -1,14 +1,14 @@
 import type { Space } from '../rows.js';
 import type { Key } from '../../common/ids.js';
 import { LIMITS } from '../../common/limits.js';
-import { type Operation, sizeOf } from '../../common/operation.js';
+import type { Operation } from '../../common/operation.js';
 import {
   type Change,
   isInRange,
   type KeyRange,
-  type KeyVersion,
   type Revision,
 } from '../../common/ordered.js';
+import { COMPARED_BYTES, countedBytes, type WatchSlices } from '../../protocol/watch-slices.js';
 import { RangeIndex } from './range-index.js';
 
 /**
@@ -18,8 +18,6 @@ import { RangeIndex } from './range-index.js';
 const KEPT = { changes: 4096, bytes: 8 * 1024 * 1024 } as const;
 /** Memory for the transactions of all namespaces, in bytes. */
 const ALL_KEPT_BYTES = 4 * KEPT.bytes;
-/** Least size that a version counts as, because its objects and numbers take room, too. */
-const LEAST_BYTES = 200;
 
 /** The last transactions of a namespace, or entries of a log, without gaps. */
 interface Recent {
@@ -40,11 +38,6 @@ export interface Watcher {
   readonly wantsPrevious?: boolean;
 }
 
-/** Returns the size of versions for the limits of memory and of an answer. */
-export function countedBytes(versions: readonly KeyVersion[]): number {
-  return Math.max(sizeOf(versions), LEAST_BYTES * versions.length);
-}
-
 /** Returns the part of a transaction that changed keys of the range; null if there is none. */
 export function changeIn(change: Change, range: KeyRange): Change | null {
   const own = change.versions.filter(({ key }) => isInRange(key, range));
@@ -58,6 +51,8 @@ const RANGES_BYTES = 32 * 1024 * 1024;
 const KEPT_MS = 5000;
 /** Most transactions that are noted for one range. */
 const MOST_NOTED = 128;
+/** Most ranges without a waiting request that note one transaction. Further ones are removed. */
+const MOST_IDLE = 256;
 /** Memory of a range beside its keys, with all that may be noted. */
 const RANGE_BYTES = 500 + 8 * MOST_NOTED;
 
@@ -116,6 +111,8 @@ export class Watchers {
   private recentBytes = 0;
   private lastWritten: Recent | null = null;
 
+  constructor(private readonly slices: WatchSlices) {}
+
   get any(): boolean {
     return this.waiting > 0;
   }
@@ -131,24 +128,36 @@ export class Watchers {
     this.waiting += 1;
   }
 
-  /** Notes a committed transaction. Calls `tell` for each watcher of its keys. */
+  /** Notes a committed transaction. Calls `tell` for each watcher of its keys, or defers it. */
   onCommitted(prefix: Key, change: Change, tell: (watcher: Watcher, change: Change) => void): void {
     const watched = this.spaces.get(prefix);
     if (watched === undefined) return;
     this.keep(prefix, change);
     const { revision } = change;
-    const found: WatchedRange[] = [];
-    const note = (one: WatchedRange): void => {
+    let idle = 0;
+    // Notes it everywhere first, because `tell` may route a watcher again.
+    const found = watched.byKey.find(change.versions).filter((one) => {
       const { changed } = one;
-      if (revision <= (changed.at(-1) ?? one.since)) return;
+      if (revision <= (changed.at(-1) ?? one.since)) return false;
       if (changed.length === MOST_NOTED) one.since = changed.splice(0, MOST_NOTED / 2).at(-1)!;
       changed.push(revision);
-      if (one.waiting.length > 0) found.push(one);
-    };
-    for (const { key } of change.versions) watched.byKey.find(key, note);
+      if (one.waiting.length > 0) return true;
+      idle += 1;
+      if (idle > MOST_IDLE) this.remove(watched, one);
+      return false;
+    });
+    const { slices } = this;
     for (const one of found) {
-      const own = changeIn(change, one.range)!;
-      for (const watcher of this.take(one, ({ after }) => after < revision)) tell(watcher, own);
+      let own: Change | null = null;
+      for (const watcher of this.take(one, ({ after }) => after < revision)) {
+        if (slices.isUsedUp) {
+          slices.defer(watcher);
+          continue;
+        }
+        if (own === null) slices.spend(COMPARED_BYTES * change.versions.length);
+        own ??= changeIn(change, one.range)!;
+        tell(watcher, own);
+      }
     }
   }
 
@@ -195,14 +204,11 @@ export class Watchers {
   takeDue(now: number): Watcher[] {
     const due: Watcher[] = [];
     const isDue = ({ untilMs }: Watcher): boolean => untilMs <= now;
-    for (const { byName, byKey } of this.spaces.values()) {
-      for (const one of byName.values()) {
+    for (const watched of this.spaces.values()) {
+      for (const one of watched.byName.values()) {
         if (one.waiting.some(isDue)) for (const watcher of this.take(one, isDue)) due.push(watcher);
         const isKept = one.untilMs > now && this.rangesBytes <= RANGES_BYTES;
-        if (isKept || one.waiting.length > 0) continue;
-        byName.delete(nameOf(one.range));
-        byKey.delete(one);
-        this.rangesBytes -= bytesOf(one.range);
+        if (!isKept && one.waiting.length === 0) this.remove(watched, one);
       }
     }
     for (const watcher of due) {
@@ -249,6 +255,12 @@ export class Watchers {
     }
     watched.untilMs = untilMs + KEPT_MS;
     return watched;
+  }
+
+  private remove({ byName, byKey }: Watched, one: WatchedRange): void {
+    byName.delete(nameOf(one.range));
+    byKey.delete(one);
+    this.rangesBytes -= bytesOf(one.range);
   }
 
   /** Removes and returns some of the watchers that wait for a range. */
