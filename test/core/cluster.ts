@@ -35,6 +35,7 @@ import type {
   SelfMessage,
   StateStore,
 } from '../../src/core/protocol/outbox.js';
+import type { Bounds } from '../../src/core/common/shares.js';
 import { DamagedBucket } from '../../src/core/protocol/outbox.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
@@ -139,7 +140,7 @@ export class Node implements Outbox {
     const { now } = cluster;
     const identity = { ordinal, incarnation };
     const recovered = recover(this.log, this.store, { self: ordinal });
-    const settings = DEFAULT_SERVER_SETTINGS;
+    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds };
     const wallMs = cluster.wallErrorsMs.get(ordinal) ?? 0;
     this.machine = new StorageServer(identity, settings, this.store, recovered, now, wallMs);
     this.machine.start(now, this);
@@ -300,7 +301,10 @@ export class Cluster {
   private nextRequest = 1;
   private nextWrite = 1;
 
-  constructor(ordinals: readonly Ordinal[]) {
+  constructor(
+    ordinals: readonly Ordinal[],
+    readonly bounds: Bounds = {},
+  ) {
     for (const ordinal of ordinals) this.nodes.set(ordinal, new Node(this, ordinal, 1));
   }
 
