@@ -205,7 +205,7 @@ export class Serving {
 
   /** Returns the shares of this log that are nearly used up. Some have tags for their users. */
   nearlyFull(): Usage[] {
-    return this.primary.state.dedup.owners.nearlyFull();
+    return [...this.primary.state.dedup.owners.nearlyFull(), ...this.ordered.nearlyFull()];
   }
 
   /** True while a transaction is under way that involves other logs. */

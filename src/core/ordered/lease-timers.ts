@@ -1,4 +1,5 @@
 import type { LeaseId } from '../common/ordered.js';
+import { Shares } from '../common/shares.js';
 
 /** Leases whose times end within the same period are found together. */
 const PERIOD_MS = 32;
@@ -11,20 +12,34 @@ interface Timer {
   readonly period: number;
   /** The user that revoked the lease; null if it is not revoked. */
   readonly revoker: string | null;
+  readonly owner: string;
+}
+
+/** The leases of one user by period. */
+interface Schedule {
+  readonly periods: Map<number, Set<LeaseId>>;
+  /** The first period that may have leases. It has begun. */
+  first: number;
 }
 
 /**
  * The times at which leases end, by the clock of this server. They are kept by periods, so the cost
  * of a renewal, and of finding a lease that is due, does not depend on the number of leases.
+ * Users take turns, so that many ends of one user do not delay those of others (R2).
  */
 export class LeaseTimers {
   private readonly timers = new Map<LeaseId, Timer>();
-  private readonly periods = new Map<number, Set<LeaseId>>();
-  /** The first period that may have leases. It has begun. */
-  private first: number;
+  /** By user. The one whose turn it is comes first. None is empty. */
+  private readonly schedules = new Map<string, Schedule>();
+  /** The latest period that is known to have begun. */
+  private begun: number;
 
-  constructor(nowMs: number) {
-    this.first = Math.floor(nowMs / PERIOD_MS);
+  constructor(
+    nowMs: number,
+    /** Counts the leases of each user. */
+    readonly shares = Shares.of('leases'),
+  ) {
+    this.begun = Math.floor(nowMs / PERIOD_MS);
   }
 
   get any(): boolean {
@@ -40,41 +55,58 @@ export class LeaseTimers {
   }
 
   /** Replaces the timer that the lease has. */
-  start(lease: LeaseId, ttlMs: number, nowMs: number): void {
-    this.put(lease, ttlMs, nowMs + ttlMs, null);
+  start(lease: LeaseId, ttlMs: number, nowMs: number, owner = ''): void {
+    this.put(lease, { ttlMs, endMs: nowMs + ttlMs, revoker: null, owner });
   }
 
   /** Makes the lease due at once. */
-  revoke(lease: LeaseId, user = ''): void {
-    this.put(lease, 0, -Infinity, user);
+  revoke(lease: LeaseId, revoker = ''): void {
+    const { owner = revoker } = this.timers.get(lease) ?? {};
+    this.put(lease, { ttlMs: 0, endMs: -Infinity, revoker, owner });
   }
 
+  /** Removes the timer, and ends the turn of its user. */
   delete(lease: LeaseId): void {
     const timer = this.timers.get(lease);
     if (timer === undefined) return;
-    this.timers.delete(lease);
-    const { period } = timer;
-    const others = this.periods.get(period)!;
-    others.delete(lease);
-    if (others.size === 0) this.periods.delete(period);
+    const schedule = this.remove(lease, timer);
+    if (this.schedules.delete(timer.owner)) this.schedules.set(timer.owner, schedule);
   }
 
-  private put(lease: LeaseId, ttlMs: number, endMs: number, revoker: string | null): void {
-    this.delete(lease);
-    const period = Math.max(this.first, Math.ceil(endMs / PERIOD_MS));
-    this.timers.set(lease, { ttlMs, endMs, period, revoker });
-    const others = this.periods.get(period);
-    if (others === undefined) this.periods.set(period, new Set([lease]));
+  private remove(lease: LeaseId, { period, owner }: Timer): Schedule {
+    this.timers.delete(lease);
+    this.shares.add(owner, -1);
+    const schedule = this.schedules.get(owner)!;
+    const { periods } = schedule;
+    const others = periods.get(period)!;
+    others.delete(lease);
+    if (others.size === 0) periods.delete(period);
+    if (periods.size === 0) this.schedules.delete(owner);
+    return schedule;
+  }
+
+  private put(lease: LeaseId, { ttlMs, endMs, revoker, owner }: Omit<Timer, 'period'>): void {
+    const former = this.timers.get(lease);
+    if (former !== undefined) this.remove(lease, former);
+    const schedule = this.schedules.get(owner) ?? { periods: new Map(), first: this.begun };
+    this.schedules.set(owner, schedule);
+    const period = Math.max(schedule.first, Math.ceil(endMs / PERIOD_MS));
+    this.timers.set(lease, { ttlMs, endMs, period, revoker, owner });
+    this.shares.add(owner, 1);
+    const others = schedule.periods.get(period);
+    if (others === undefined) schedule.periods.set(period, new Set([lease]));
     else others.add(lease);
   }
 
   /** Returns a lease whose time is over, or null. It stays due until it is deleted or started. */
   due(nowMs: number): LeaseId | null {
-    for (;;) {
-      const [lease] = this.periods.get(this.first) ?? [];
+    this.begun = Math.max(this.begun, Math.floor(nowMs / PERIOD_MS));
+    for (const schedule of this.schedules.values()) {
+      const { periods } = schedule;
+      while (schedule.first < this.begun && !periods.has(schedule.first)) schedule.first += 1;
+      const [lease] = periods.get(schedule.first) ?? [];
       if (lease !== undefined) return lease;
-      if ((this.first + 1) * PERIOD_MS > nowMs) return null;
-      this.first += 1;
     }
+    return null;
   }
 }

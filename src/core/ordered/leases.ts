@@ -10,6 +10,7 @@ import {
   type LeaseId,
   type LeaseStatus,
 } from '../common/ordered.js';
+import { Shares, type Usage } from '../common/shares.js';
 import type { Entry } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { LeaseAccess } from './lease-access.js';
@@ -101,9 +102,22 @@ export class Leases {
       this.awaitEnd(request, operation, space, lease);
       return;
     }
+    if (this.refusesNew(request, operation, space)) return;
     const { identity: owner } = operation;
     const entry = this.create(operation, space, lease, { ...ENDED_LEASE, ttlMs, owner });
     this.log.awaits(entry.sequence, request, operation, 'written');
+  }
+
+  /** Refuses a request for a new lease, and returns true, if its user has used up its share (R2). */
+  refusesNew(request: number, { identity }: Operation, space: Space): boolean {
+    const { shares } = this.tableOf(space).timers;
+    if (shares.hasRoom(identity)) return false;
+    this.host.refuse(request, this.log.id, Code.Overloaded, shares.refusal(identity));
+    return true;
+  }
+
+  nearlyFull(): Usage[] {
+    return Array.from(this.tables.values()).flatMap(({ timers }) => timers.shares.nearlyFull());
   }
 
   /**
@@ -123,13 +137,14 @@ export class Leases {
 
   private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {
     const { ttlMs } = row;
-    this.start(space, lease, ttlMs);
-    this.tableOf(space).unlogged.delete(lease);
     const { revision } = this.spaces.rows.stateOf(space, false);
     const value = packLease({ ...row, endMs: this.checkpointIn(ttlMs) });
     const written = [{ key: leaseRow(lease), value }];
     const answer = answerAt(revision, { leases: [{ lease, ttlMs }] });
-    return this.spaces.logRows(operation, space, written, answer);
+    const entry = this.spaces.logRows(operation, space, written, answer);
+    this.start(space, lease, ttlMs);
+    this.tableOf(space).unlogged.delete(lease);
+    return entry;
   }
 
   /**
@@ -370,21 +385,24 @@ export class Leases {
   }
 
   private start(space: Space, lease: LeaseId, ttlMs: number, leftMs = ttlMs): void {
-    this.tableOf(space).timers.start(lease, ttlMs, this.host.now - (ttlMs - leftMs));
+    const { timers } = this.tableOf(space);
+    const { owner } = timers.get(lease) ?? this.spaces.rows.leaseOf(space, lease) ?? ENDED_LEASE;
+    timers.start(lease, ttlMs, this.host.now - (ttlMs - leftMs), owner);
   }
 
   private tableOf(space: Space): Table {
     const known = this.tables.get(space.prefix);
     if (known !== undefined) return known;
     const table: Table = {
-      space,
-      timers: new LeaseTimers(this.host.now),
+      // Loading and ending leases is the server's own work.
+      space: { ...space, user: '' },
+      timers: new LeaseTimers(this.host.now, Shares.of('leases', this.host.settings.bounds)),
       unlogged: new LeaseTimers(this.host.now),
       clearedAt: 0,
       ending: null,
     };
     this.tables.set(space.prefix, table);
-    this.load(space, table, Row.lease);
+    this.load(table.space, table, Row.lease);
     return table;
   }
 

@@ -17,6 +17,7 @@ import {
   type OrderedRequest,
   type Revision,
 } from '../common/ordered.js';
+import type { Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
 import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../protocol/history-block.js';
@@ -212,6 +213,10 @@ export class OrderedSpaces implements SpaceWriter {
   /** Call after the requests that waited for the entry are answered. */
   forget({ sequence }: Entry): void {
     this.logged.delete(sequence);
+  }
+
+  nearlyFull(): Usage[] {
+    return this.leases.nearlyFull();
   }
 
   get quiet(): boolean {

@@ -249,7 +249,8 @@ export class RangeReader {
     for (const name of ranges.map(nameOf)) uses.set(name, (uses.get(name) ?? 0) + 1);
     let bytes = 0;
     let judged = 0;
-    const isTooLarge = (): boolean => bytes > LIMITS.getrBytes || (judged > JUDGED_BYTES && !areKeys);
+    const isTooLarge = (): boolean =>
+      bytes > LIMITS.getrBytes || (judged > JUDGED_BYTES && !areKeys);
     const next = (at: number): void => {
       const range = ranges[at];
       if (range === undefined) {

@@ -184,7 +184,7 @@ export class Transactions {
       const { heldBytes = 0 } = row ?? {};
       if (heldBytes + bytes > LIMITS.orderedBytes) why = `gives lease ${lease} too many keys`;
     }
-    if (why === '') return false;
+    if (why === '') return grants.length > 0 && this.leases.refusesNew(request, operation, space);
     this.host.refuse(request, this.log.id, Code.TooLarge, `the transaction ${why}`);
     return true;
   }

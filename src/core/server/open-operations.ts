@@ -68,13 +68,12 @@ export class OpenOperations {
     this.sharesOf(operation).add(operation.identity, -memoryOf(operation));
   }
 
-  /** Releases operations that were never answered, because they would reduce a share for ever. */
-  tick(now: number): void {
-    if (now - this.mark.atMs < ABANDONED_MS) return;
-    for (const [request] of this.open.entries()) {
-      if (request <= this.mark.request) this.release(request);
-    }
+  /** Returns the requests that were never answered. They would reduce a share for ever. */
+  abandoned(now: number): number[] {
+    const { request: last, atMs } = this.mark;
+    if (now - atMs < ABANDONED_MS) return [];
     this.mark = { request: this.lastRequest, atMs: now };
+    return this.all().flatMap(([request]) => (request <= last ? [request] : []));
   }
 
   nearlyFull(): Usage[] {

@@ -21,6 +21,7 @@ import {
 } from '../protocol/messages.js';
 import {
   afterDoubt,
+  isRead,
   type Operation,
   readdressed,
   refused,
@@ -222,7 +223,10 @@ export class StorageServer implements ReplicationContext {
     for (const { request, at, code, why } of this.parking.expired(now)) {
       this.refuse(request, at, code, why);
     }
-    this.open.tick(now);
+    for (const request of this.open.abandoned(now)) {
+      const code = isRead(this.open.get(request)!.kind) ? Code.Unavailable : Code.OutcomeUnknown;
+      this.refuse(request, NO_LOG, code, 'the operation did not end within its timeout');
+    }
     this.revocations.tick();
     this.multiReads.tick();
     this.guarded(() => this.causal.tick());

@@ -176,7 +176,9 @@ const FILLS: Record<ResourceName, () => void> = {
     const view = viewOfTwo();
     const cluster = clusterWith({ prepared: 10_000 }, view);
     const keys = Array.from({ length: 100 }, (_, at) => `k${at}`);
-    const [near, far] = [0, 1].map((bucket) => keys.filter((key) => bucketOf(key, view) === bucket));
+    const [near, far] = [0, 1].map((bucket) =>
+      keys.filter((key) => bucketOf(key, view) === bucket),
+    );
     const setr = (user: string): Result | undefined => {
       const large = { ...write(far!.pop()!), value: new Uint8Array(3000) };
       return cluster.run(1, as(user, cluster.setr([write(near!.pop()!), large])));
@@ -252,10 +254,10 @@ test('without certificates the clients may use a whole bound', () => {
   expect(shares.nearlyFull()).toEqual([{ resource: RESOURCES.votes.name, user: '', percent: 100 }]);
 });
 
-test('an operation that is never answered does not keep a part of the share', () => {
+test('an operation that is never answered is refused, and gives its part of the share back', () => {
   const cluster = clusterWith({ operations: 1000 });
   cluster.isCut = () => true;
-  cluster.submit(2, as('eve', cluster.get('k')));
+  const lost = cluster.submit(2, as('eve', cluster.get('k')));
   cluster.isCut = () => false;
   const codes = [0, 1, 2].map(() => {
     const result = cluster.run(2, as('eve', cluster.get('k')));
@@ -264,31 +266,38 @@ test('an operation that is never answered does not keep a part of the share', ()
     return result?.code;
   });
   expect([codes[0], codes[2]]).toEqual([Code.Overloaded, Code.Ok]);
+  expect(cluster.results.get(lost)?.code).toBe(Code.Unavailable);
 });
 
 describe('work that grows with the input of one user', () => {
   const value = 'x'.repeat(MIB / 2);
 
-  test.each(['ordered', 'hashed'])('watches of %s keys are answered in slices, by turns', (kind) => {
-    const cluster = clusterWith({});
-    const asking = kind === 'ordered' ? watch(ALL) : follow(cluster, ALL);
-    const ofEve = Array.from({ length: 200 }, () => cluster.submit(1, as('eve', asking)));
-    const ofAnn = cluster.submit(1, as('ann', asking));
-    const node = cluster.node(1);
-    const [answers, flushes] = [jest.spyOn(node, 'answer'), jest.spyOn(node, 'flushIn')];
-    const answered: number[] = [];
-    flushes.mockImplementation(() => void answered.push(answers.mock.calls.length));
-    cluster.run(1, kind === 'ordered' ? asked(transaction([put('a', value)])) : cluster.set('a', value));
-    expect(cluster.results.get(ofAnn)?.ordered?.changes).toHaveLength(1);
-    for (let batch = 0; batch < 20; batch += 1) cluster.endBatch();
-    const slices = answered.map((count, at) => count - (answered[at - 1] ?? 0));
-    // The first batch has the commit and a slice of deferred watches.
-    expect(Math.max(...slices)).toBeLessThanOrEqual((2 * SLICE_BYTES) / value.length + 1);
-    expect(slices.length).toBeGreaterThan(10);
-    expect(ofEve.map((one) => cluster.results.get(one)?.ordered?.changes.length)).toEqual(
-      ofEve.map(() => 1),
-    );
-  });
+  test.each(['ordered', 'hashed'])(
+    'watches of %s keys are answered in slices, by turns',
+    (kind) => {
+      const cluster = clusterWith({});
+      const asking = kind === 'ordered' ? watch(ALL) : follow(cluster, ALL);
+      const ofEve = Array.from({ length: 200 }, () => cluster.submit(1, as('eve', asking)));
+      const ofAnn = cluster.submit(1, as('ann', asking));
+      const node = cluster.node(1);
+      const [answers, flushes] = [jest.spyOn(node, 'answer'), jest.spyOn(node, 'flushIn')];
+      const answered: number[] = [];
+      flushes.mockImplementation(() => void answered.push(answers.mock.calls.length));
+      cluster.run(
+        1,
+        kind === 'ordered' ? asked(transaction([put('a', value)])) : cluster.set('a', value),
+      );
+      expect(cluster.results.get(ofAnn)?.ordered?.changes).toHaveLength(1);
+      for (let batch = 0; batch < 20; batch += 1) cluster.endBatch();
+      const slices = answered.map((count, at) => count - (answered[at - 1] ?? 0));
+      // The first batch has the commit and a slice of deferred watches.
+      expect(Math.max(...slices)).toBeLessThanOrEqual((2 * SLICE_BYTES) / value.length + 1);
+      expect(slices.length).toBeGreaterThan(10);
+      expect(ofEve.map((one) => cluster.results.get(one)?.ordered?.changes.length)).toEqual(
+        ofEve.map(() => 1),
+      );
+    },
+  );
 
   test('watches that are behind share a read only as far as its memory goes', () => {
     const cluster = clusterWith({});
