@@ -62,6 +62,8 @@ export class CausalHistory {
   private found: Found[] = [];
   /** Copies of writes, by key and clock. */
   private readonly taken = new Map<string, Copy[]>();
+  /** Copies that the disk of their writer has lost. */
+  private readonly forgotten = new Set<Copy>();
   readonly writes: CausalWrite[] = [];
   reads = 0;
   /**
@@ -98,11 +100,19 @@ export class CausalHistory {
     this.violated(key, `a value with a TTL of ${ttlMs} ms ends ${errorMs.toFixed(0)} ms late`);
   }
 
-  /** Drops violations whose missed write was lost with all servers that had it. */
+  /** Called when a server starts whose disk has lost its writes with numbers above `kept`. */
+  forget(server: Ordinal, kept: number): void {
+    for (const copy of Array.from(this.taken.values()).flat()) {
+      if (copy.writer === server && copy.number > kept) this.forgotten.add(copy);
+    }
+  }
+
+  /** Drops violations whose missed write was lost with all servers that had it, or forgotten. */
   forgive(isLost: (key: Key, writer: Ordinal, number: number) => boolean): void {
     this.found = this.found.filter(({ key, missed }) => {
       const copies = missed === null ? [] : (this.taken.get(nameOf(key, missed)) ?? []);
-      const isGone = (copy: Copy): boolean => isLost(key, copy.writer, copy.number);
+      const isGone = (copy: Copy): boolean =>
+        this.forgotten.has(copy) || isLost(key, copy.writer, copy.number);
       return !copies.some(({ origin }) =>
         copies.filter((copy) => copy.origin === origin).every(isGone),
       );

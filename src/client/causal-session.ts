@@ -3,7 +3,7 @@ import type { Key } from '../core/common/ids.js';
 import { keyIn } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import { OperationKind, type Result } from '../core/common/operation.js';
-import { joined } from '../core/common/version-vector.js';
+import { covers, joined } from '../core/common/version-vector.js';
 import { Code } from '../core/common/codes.js';
 import { KvsError } from '../transport/kvs-error.js';
 import { asBuffer, WireError } from '../wire/binary.js';
@@ -99,12 +99,21 @@ export class CausalSession {
 
 /** Merges two contexts, because operations that ran at the same time do not include each other. */
 function bothOf(left: Context, right: Context): Context {
+  // A merged context has no proof, so one that includes the other is kept as it is.
+  const epoch = Math.max(left.epoch, right.epoch);
+  if (includes(right, left)) return { ...right, epoch };
+  if (includes(left, right)) return { ...left, epoch };
   return {
     clock: Math.max(left.clock, right.clock),
-    epoch: Math.max(left.epoch, right.epoch),
+    epoch,
     seen: joined(left.seen, right.seen),
     ended: Math.max(left.ended, right.ended),
   };
+}
+
+function includes(context: Context, other: Context): boolean {
+  const isLater = context.clock >= other.clock && context.ended >= other.ended;
+  return isLater && covers(context.seen, other.seen);
 }
 
 /**

@@ -48,7 +48,7 @@ export interface Written {
   readonly version: Version;
   /**
    * Version that was replaced; 0 if there was none, if a retry was recognised, or if a `set` under
-   * a lock had no condition.
+   * a lock had no condition. In a causal namespace: the version on the replica that answered.
    */
   readonly previous: Version;
   readonly epoch: number;

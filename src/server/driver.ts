@@ -15,7 +15,7 @@ import { DamagedBucket } from '../core/protocol/outbox.js';
 import type { Alarm, Completion, LogRecord, Outbox, SelfMessage } from '../core/protocol/outbox.js';
 import { WindowMap } from '../core/common/window-map.js';
 import type { Recovered } from '../core/server/log-replay.js';
-import { StorageServer } from '../core/server/storage-server.js';
+import { type ProcessIdentity, StorageServer } from '../core/server/storage-server.js';
 import { isOrdered } from '../core/view/namespace.js';
 import { ChangePhase, type View } from '../core/view/view.js';
 import type { ScanPage } from '../storage/engine/scan.js';
@@ -109,7 +109,7 @@ export class Driver implements Outbox {
   private readonly load = new ProcessorLoad();
 
   constructor(
-    identity: { readonly ordinal: Ordinal; readonly incarnation: number },
+    identity: ProcessIdentity,
     settings: ServerSettings,
     recovered: Recovered,
     private readonly storage: Storage,

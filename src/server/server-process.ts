@@ -260,7 +260,7 @@ export class ServerProcess {
     const settings = { ...DEFAULT_SERVER_SETTINGS, heartbeatIntervalMs, digestEveryMs };
     const { storage, fail } = this;
     const driver = new Driver(
-      { ordinal, incarnation },
+      { ordinal, incarnation, secret: [randomInt(1, 2 ** 32), randomInt(2 ** 32)] },
       settings,
       recovered,
       storage,

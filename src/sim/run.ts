@@ -19,6 +19,7 @@ import { checkAtomicity, checkCounters, checkSums, checkTotal } from '../checker
 import { keyIn, Mode } from '../core/view/namespace.js';
 import { bucketOf } from '../core/view/key-location.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
+import { ContextForger } from './clients/context-forger.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
 import { PreviousClients } from './clients/previous-clients.js';
@@ -216,11 +217,6 @@ class Run {
 
   private beginCausal(): void {
     const { world, random, play, causal, limits, settings } = this;
-    world.onCausal = (server, { records }) => {
-      for (const record of records) {
-        if (record.writer === server) causal.took(record, world.wallMs);
-      }
-    };
     const { causal: clients = 0 } = limits;
     if (clients === 0) return;
     // Refused with shards, because all servers of a shard hold its data.
@@ -240,6 +236,14 @@ class Run {
     const keys = named('c', drawn.whole(1, 8));
     const isOver = (): boolean => world.clock.now > settings.chaosMs + CAUSAL_HEALING_MS;
     causal.isTimeRight = () => !world.clock.wallsWereSet;
+    const forger = new ContextForger(world, drawn.fork('forger'), isOver);
+    world.onCausal = (server, { records }) => {
+      for (const record of records.filter(({ writer }) => writer === server)) {
+        causal.took(record, world.wallMs);
+        forger.took(record);
+      }
+    };
+    world.onOldDisk = (server, kept) => causal.forget(server, kept);
     for (let index = 0; index < clients; index++) {
       const own = drawn.fork(`client ${index}`);
       this.sessions.push(new CausalClient(world, causal, index, own, keys, isOver));

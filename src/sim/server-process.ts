@@ -57,9 +57,10 @@ export class ServerProcess implements Outbox {
     const { ordinal, incarnation } = disk;
     this.start = disk.starts;
     const recovered = disk.recover();
+    if (world.suspect?.disk === disk) world.onOldDisk(ordinal, recovered.causal.number);
     const now = processClock.monotonicMs();
     this.machine = new StorageServer(
-      { ordinal, incarnation },
+      { ordinal, incarnation, secret: [disk.starts, ordinal] },
       world.settings.server,
       disk.store,
       recovered,

@@ -186,6 +186,8 @@ export class World {
   readonly lost = new Set<Ordinal>();
   /** For checkers: called when a server has logged a change of a causal bucket. */
   onCausal: (server: Ordinal, change: CausalChange) => void = () => undefined;
+  /** For checkers: called when a server starts that has lost its causal writes above `kept`. */
+  onOldDisk: (server: Ordinal, kept: number) => void = () => undefined;
   /** Buckets with a damaged record. */
   readonly damaged = new Set<BucketId>();
   private readonly viewDisk = new ViewDisk();

@@ -8,6 +8,7 @@ import {
   CausalRecords,
   CausalStamps,
   type KeyStamp,
+  type Starts,
 } from '../core/protocol/causal-messages.js';
 import { type CausalRecord, soundClock } from '../core/protocol/causal-record.js';
 import { type Context } from '../core/common/session-context.js';
@@ -15,6 +16,8 @@ import type { Vector } from '../core/common/version-vector.js';
 import { asBuffer, fromBinary, toBinary } from './binary.js';
 import type * as kv from './gen/kvs/v1/kv.js';
 import type * as wire from './gen/kvs/v1/peer.js';
+
+const NO_STARTS: Starts = { sender: 0, receiver: 0 };
 
 function vectorToWire(vector: Vector): kv.Seen[] {
   return Array.from(vector, ([server, number]) => ({ server, number }));
@@ -24,12 +27,12 @@ function vectorFromWire(seen: readonly kv.Seen[]): Vector {
   return new Map(seen.map(({ server, number }) => [server, number]));
 }
 
-export function contextToWire({ clock, epoch, seen, ended }: Context): kv.Context {
-  return { clock, epoch, seen: vectorToWire(seen), ended };
+export function contextToWire({ clock, epoch, seen, ended, proof }: Context): kv.Context {
+  return { clock, epoch, seen: vectorToWire(seen), ended, proof };
 }
 
-export function contextFromWire({ clock, epoch, seen, ended }: kv.Context): Context {
-  return { clock, epoch, seen: vectorFromWire(seen), ended };
+export function contextFromWire({ clock, epoch, seen, ended, proof }: kv.Context): Context {
+  return { clock, epoch, seen: vectorFromWire(seen), ended, ...(proof && { proof }) };
 }
 
 function recordToWire({ value, ...record }: CausalRecord): wire.CausalRecord {
@@ -45,37 +48,41 @@ function recordFromWire(record: wire.CausalRecord): CausalRecord {
 }
 
 export function pushToWire(message: CausalPush): wire.CausalPush {
-  const { bucket, since, upTo, leaving, records, push } = message;
-  return { bucket, since, upTo, leaving, records: records.map(recordToWire), push };
+  const { bucket, since, upTo, leaving, push, isConfirmed: confirmed, starts } = message;
+  const records = message.records.map(recordToWire);
+  return { bucket, since, upTo, leaving, records, push, confirmed, starts };
 }
 
 export function pushFromWire(message: wire.CausalPush): CausalPush {
-  const { bucket, since, upTo, leaving, records, push } = message;
-  return new CausalPush(bucket, since, upTo, leaving, records.map(recordFromWire), push);
+  const { bucket, since, upTo, leaving, push, confirmed, starts = NO_STARTS } = message;
+  const records = message.records.map(recordFromWire);
+  return new CausalPush(bucket, since, upTo, leaving, records, push, confirmed, starts);
 }
 
 export function ackToWire(message: CausalAck): wire.CausalAck {
-  const { bucket, epoch, bucketEpoch, asks, push } = message;
+  const { bucket, epoch, bucketEpoch, asks, push, starts } = message;
   const [known, former] = [vectorToWire(message.known), [...message.former]];
-  return { bucket, known, epoch, bucketEpoch, former, asks, push };
+  return { bucket, known, epoch, bucketEpoch, former, asks, push, starts };
 }
 
 export function ackFromWire(message: wire.CausalAck): CausalAck {
-  const { bucket, epoch, bucketEpoch, former, asks, push } = message;
+  const { bucket, epoch, bucketEpoch, former, asks, push, starts = NO_STARTS } = message;
   const known = vectorFromWire(message.known);
-  return new CausalAck(bucket, known, epoch, bucketEpoch, former, asks, push);
+  return new CausalAck(bucket, known, epoch, bucketEpoch, former, asks, push, starts);
 }
 
 export function markToWire(mark: CausalMark): wire.CausalMark {
-  const { epoch, upTo, underWay, wallMs, asks } = mark;
+  const { epoch, upTo, underWay, wallMs, asks, isConfirmed: confirmed, starts, used } = mark;
+  const [keyLow, keyHigh] = mark.key;
   const each = Array.from(underWay, ([bucket, number]) => ({ bucket, number }));
-  return { epoch, upTo, underWay: each, wallMs, asks };
+  return { epoch, upTo, underWay: each, wallMs, asks, confirmed, starts, used, keyLow, keyHigh };
 }
 
 export function markFromWire(mark: wire.CausalMark): CausalMark {
-  const { epoch, upTo, underWay, wallMs, asks } = mark;
+  const { epoch, upTo, underWay, wallMs, asks, confirmed, starts = NO_STARTS, used } = mark;
+  const key = [mark.keyLow, mark.keyHigh] as const;
   const each = underWay.map(({ bucket, number }) => [bucket, number] as const);
-  return new CausalMark(epoch, upTo, new Map(each), wallMs, asks);
+  return new CausalMark(epoch, upTo, new Map(each), wallMs, asks, confirmed, starts, used, key);
 }
 
 export function behindFromWire({ bucket }: wire.CausalBehind): CausalBehind {
@@ -142,6 +149,7 @@ export function pullToWire(message: CausalPull): wire.CausalPull {
     last: known !== null,
     known: known === null ? [] : vectorToWire(known),
     horizon,
+    starts: message.starts,
   };
 }
 
@@ -156,6 +164,7 @@ export function pullFromWire(message: wire.CausalPull): CausalPull {
     last ? vectorFromWire(known) : null,
     soundClock(horizon),
     gone.map(stampFromWire),
+    message.starts ?? NO_STARTS,
   );
 }
 

@@ -118,7 +118,8 @@ export function writeOperation(
 /** True for the context of a strong namespace, which only has an epoch, and for none. */
 function isBrief(context: Context | null): boolean {
   if (context === null) return true;
-  return context.clock === 0 && context.ended === 0 && context.seen.size === 0;
+  const { clock, ended, seen, proof } = context;
+  return clock === 0 && ended === 0 && seen.size === 0 && proof === undefined;
 }
 
 const MOST = {

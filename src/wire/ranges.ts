@@ -220,7 +220,9 @@ const NUMBERED = { client: CLIENT, clientSequence: NUMBER } as const;
 
 const OPERATIONS = {
   Write: { key: KEY, value: VALUE, ...CONDITIONAL, ttlMs: whole(0, KEPT_TTL), lease: NUMBER },
-  Seen: { server: SERVER, number: NUMBER },
+  // The vector of a bucket also has entries for provisional writes, above all ordinals.
+  Seen: { server: whole(1, 2 ** 32 - 1), number: NUMBER },
+  Proof: { server: SERVER, epoch: EPOCH, tag: NUMBER },
   Context: { clock: CLOCK, seen: MEMBERS, epoch: EPOCH, ended: CLOCK },
   Operation: {
     id: NUMBER,
@@ -468,6 +470,7 @@ const PEERS = {
     epoch: EPOCH,
     ended: CLOCK,
   },
+  Starts: { sender: SMALL, receiver: SMALL },
   CausalPush: { bucket: BUCKET, since: NUMBER, upTo: NUMBER, records: RECORDS, push: NUMBER },
   CausalAck: {
     bucket: BUCKET,
@@ -477,7 +480,15 @@ const PEERS = {
     epoch: EPOCH,
     push: NUMBER,
   },
-  CausalMark: { epoch: EPOCH, upTo: NUMBER, underWay: EACH_BUCKET, wallMs: TIME },
+  CausalMark: {
+    epoch: EPOCH,
+    upTo: NUMBER,
+    underWay: EACH_BUCKET,
+    wallMs: TIME,
+    used: NUMBER,
+    keyLow: SMALL,
+    keyHigh: SMALL,
+  },
   UnderWay: { bucket: BUCKET, number: NUMBER },
   CausalBehind: { bucket: BUCKET },
   CausalDigest: { ...ROUND, ...RANGE, leaves: many(LEAVES, NUMBER) },

@@ -138,7 +138,8 @@ export class Node implements Outbox {
       this.forgets = former.forgets;
     }
     const { now } = cluster;
-    const identity = { ordinal, incarnation };
+    cluster.starts += 1;
+    const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const };
     const recovered = recover(this.log, this.store, { self: ordinal });
     const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds };
     const wallMs = cluster.wallErrorsMs.get(ordinal) ?? 0;
@@ -285,6 +286,8 @@ const TICK_MS = 20;
 
 export class Cluster {
   now = 10_000;
+  /** Number of processes that were started. */
+  starts = 0;
   packets: Packet[] = [];
   readonly nodes = new Map<Ordinal, Node>();
   readonly results = new Map<number, Result>();

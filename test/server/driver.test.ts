@@ -21,7 +21,7 @@ test('operations that take long let everything else have its turn, and keep thei
   const storage = await openStorage(directory, DEFAULT_STORAGE_SETTINGS, { onFatal: fail });
   const network = { send: jest.fn(), toLeader: jest.fn(), flush: jest.fn(), forward: jest.fn() };
   const driver = new Driver(
-    { ordinal: 1, incarnation: 1 },
+    { ordinal: 1, incarnation: 1, secret: [1, 1] },
     DEFAULT_SERVER_SETTINGS,
     new LogReplay(storage.metas, storage.view, storage.store, 1).finish(),
     storage,

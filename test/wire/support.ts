@@ -233,7 +233,12 @@ const causalRecord = fc.record({
 });
 const stamp = fc.record({ key: binary, clock, origin: server, writer: server, number: whole });
 const gone = stamp.map((each) => ({ ...each, origin: 0 }));
-const context = fc.record({ clock, epoch, seen: vector, ended: epoch });
+const proof = fc.record({ server, epoch, tag: whole });
+const context = fc.record(
+  { clock, epoch, seen: vector, ended: epoch, proof },
+  { requiredKeys: ['clock', 'epoch', 'seen', 'ended'] },
+);
+const starts = fc.record({ sender: small, receiver: small });
 const writeStamp = fc.record({
   clock: clock.map((at) => Math.max(at, 1)),
   isFirm: fc.boolean(),
@@ -244,10 +249,10 @@ type Made = message.PeerMessage;
 /** One of each kind; a kind that is missing here is a type error. */
 export const messages: Record<Made['type'], fc.Arbitrary<Made>> = {
   causalPush: fc
-    .tuple(small, whole, whole, fc.boolean(), some(causalRecord), whole)
+    .tuple(small, whole, whole, fc.boolean(), some(causalRecord), whole, fc.boolean(), starts)
     .map((fields) => new causal.CausalPush(...fields)),
   causalAck: fc
-    .tuple(small, vector, epoch, epoch, some(server), fc.boolean(), whole)
+    .tuple(small, vector, epoch, epoch, some(server), fc.boolean(), whole, starts)
     .map((fields) => new causal.CausalAck(...fields)),
   causalMark: fc
     .tuple(
@@ -256,6 +261,10 @@ export const messages: Record<Made['type'], fc.Arbitrary<Made>> = {
       some(fc.tuple(small, whole)).map((list) => new Map(list)),
       epoch,
       fc.boolean(),
+      fc.boolean(),
+      starts,
+      whole,
+      fc.tuple(small, small),
     )
     .map((fields) => new causal.CausalMark(...fields)),
   causalBehind: small.map((bucket) => new causal.CausalBehind(bucket)),
@@ -275,6 +284,7 @@ export const messages: Record<Made['type'], fc.Arbitrary<Made>> = {
       fc.option(vector),
       clock,
       some(gone),
+      starts,
     )
     .map((fields) => new causal.CausalPull(...fields)),
   causalRecords: fc

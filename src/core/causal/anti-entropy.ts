@@ -2,6 +2,7 @@ import type { CausalBucket } from './bucket.js';
 import { type CausalGossip, holdersOf } from './gossip.js';
 import { CausalAck } from '../protocol/causal-messages.js';
 import type { RecordComparison } from './compare-records.js';
+import type { PeerStarts } from './peer-starts.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { covers, type Vector } from '../common/version-vector.js';
@@ -22,6 +23,7 @@ export class AntiEntropy {
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly gossip: CausalGossip,
     private readonly sync: RecordComparison,
+    private readonly starts: PeerStarts,
     /** Epoch at which a server was last given up. Older vectors of holders may lack its writes. */
     private readonly givenUp: () => Epoch,
   ) {}
@@ -52,7 +54,9 @@ export class AntiEntropy {
     const former = Array.from(bucket.former);
     const known = new Map(bucket.known);
     const { view, outbox } = this.host;
-    outbox.sendAfter(to, new CausalAck(bucket.id, known, view.epoch, epoch, former, asks, push));
+    const starts = this.starts.to(to);
+    const ack = new CausalAck(bucket.id, known, view.epoch, epoch, former, asks, push, starts);
+    outbox.sendAfter(to, ack);
   }
 
   tellAll(bucket: CausalBucket): void {

@@ -1,4 +1,4 @@
-import { type CausalChange, type Gone } from '../protocol/causal-change.js';
+import { type CausalChange, type Gone, SKIPPED } from '../protocol/causal-change.js';
 import {
   bytesOf,
   type CausalRecord,
@@ -14,7 +14,7 @@ import {
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
-import { raise } from '../common/version-vector.js';
+import { isProvisional, lastOf, provisional, raise, serverOf } from '../common/version-vector.js';
 
 /** Own writes remembered for gossip. A server that lacks older ones compares digests. */
 const REMEMBERED = 16_384;
@@ -73,7 +73,7 @@ export class CausalBucket {
 
   /** Number of the last write that this server accepted, durable or not; 0 if none. */
   get ownLast(): number {
-    return this.known.get(this.self) ?? 0;
+    return lastOf(this.known, this.self);
   }
 
   /** Number of the last own write up to `number`. */
@@ -90,8 +90,20 @@ export class CausalBucket {
   stored(): Map<Ordinal, number> {
     const vector = new Map(this.known);
     const [unsafe] = this.unsafe.keys();
-    if (unsafe !== undefined) vector.set(this.self, unsafe - 1);
+    if (unsafe === undefined) return vector;
+    for (const entry of [this.self, provisional(this.self)]) {
+      if ((vector.get(entry) ?? 0) >= unsafe) vector.set(entry, unsafe - 1);
+    }
     return vector;
+  }
+
+  /** Servers whose last write here is provisional. */
+  get provisionalWriters(): Ordinal[] {
+    const entries = Array.from(this.known.keys());
+    return entries
+      .filter((entry) => entry !== serverOf(entry))
+      .map(serverOf)
+      .filter((server) => isProvisional(this.known, server));
   }
 
   get(key: Key, store: StateStore): CausalRecord | null {
@@ -163,10 +175,11 @@ export class CausalBucket {
       // Also if it is no longer held, because a replay finds the store as it was later.
       this.horizon = Math.max(this.horizon, stamp.clock);
     }
-    for (const [server, number] of known) {
-      // Own writes were dropped with the bucket and came back. They are not in `own`.
-      if (server === this.self && !fresh && number > this.ownLast) this.ownFrom = number;
-      raise(this.known, server, number);
+    for (const [entry, number] of known) {
+      if (entry === SKIPPED) continue;
+      // Own writes that were dropped with the bucket, or lost, came back. They are not in `own`.
+      if (serverOf(entry) === this.self && !fresh && number > this.ownLast) this.ownFrom = number;
+      raise(this.known, entry, number);
     }
     if (former === null) return;
     this.former.clear();
@@ -182,7 +195,7 @@ export class CausalBucket {
     for (const server of former) this.former.add(server);
   }
 
-  /** Call when the process starts. Gossip continues from digests. */
+  /** Call at the start, and after a promotion of own writes. Gossip continues from digests. */
   begin(): void {
     this.own = [];
     this.ownFrom = this.ownLast;

@@ -2,12 +2,16 @@ import { AntiEntropy } from './anti-entropy.js';
 import { CausalBucket, latest, metaOf } from './bucket.js';
 import { type CausalChange, NO_CAUSAL_CHANGE } from '../protocol/causal-change.js';
 import { CausalClock, TIME_ERROR } from './clock.js';
+import { Confirmation } from './confirmation.js';
+import { ContextProofs } from './context-proofs.js';
+import { PeerStarts } from './peer-starts.js';
+import type { HashKey } from '../common/keyed-hash.js';
 import { CausalGossip, holdersOf } from './gossip.js';
 import { Tombstones } from './tombstones.js';
 import { LearnerAdmission } from './learner-admission.js';
 import {
   type CausalAck,
-  type CausalMark,
+  CausalMark,
   type CausalMessage,
   CausalPush,
 } from '../protocol/causal-messages.js';
@@ -24,7 +28,13 @@ import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { Operation } from '../common/operation.js';
 import { ServerClocks } from './server-clocks.js';
-import { covers, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
+import {
+  covers,
+  lastOf,
+  NOTHING_SEEN,
+  provisional,
+  type Vector,
+} from '../common/version-vector.js';
 import { type LogRow, isGivenUp, type View } from '../view/view.js';
 
 /** Interval at which holders exchange version vectors and look for removable tombstones. */
@@ -55,6 +65,9 @@ export class CausalServer {
   private readonly graves: Tombstones;
   private readonly learners: LearnerAdmission;
   private readonly antiEntropy: AntiEntropy;
+  private readonly starts: PeerStarts;
+  private readonly confirmation: Confirmation;
+  private readonly proofs: ContextProofs;
   private toldMs: number;
   /** Epoch at which a server was last given up. Older vectors of holders may lack its writes. */
   private givenUp: Epoch = 0;
@@ -66,13 +79,28 @@ export class CausalServer {
   constructor(
     private readonly host: ServerContext,
     recovered: RecoveredCausal,
+    /** Random, and new with each start. Only servers may learn it. */
+    private readonly secret: HashKey,
   ) {
     this.buckets = recovered.buckets;
     this.clocks = new ServerClocks(host);
     this.clock = new CausalClock(this.clocks, recovered.clock);
+    this.starts = new PeerStarts(host, secret, (server) => this.onStarted(server));
+    this.confirmation = new Confirmation(host, this.buckets, {
+      ask: (bucket, holder, row) => this.antiEntropy.tell(bucket, holder, row, true),
+      compare: (bucket, holder) => this.sync.start(bucket, holder),
+      promote: (bucket) => this.promote(bucket),
+    });
+    this.proofs = new ContextProofs(host, this.clock, secret, (number) => {
+      const mayBeLost = this.writes.isSkipped(number) && !this.confirmation.isComplete;
+      return number <= this.writes.number && !mayBeLost;
+    });
     this.operations = new CausalOperations(host, this.clocks, this.clock, recovered.number, {
       bucket: (id) => this.bucket(id),
       known: (id) => this.known(id),
+      knownByOthers: (id) => this.gossip.knownByOthers(id),
+      confirmation: this.confirmation,
+      proofs: this.proofs,
       serves: (id, row) => this.serves(id, row),
       hasRest: (bucket, server, epoch) => this.hasRest(bucket, server, epoch),
       change: (bucket, change, fresh) => this.change(bucket, change, fresh),
@@ -84,31 +112,42 @@ export class CausalServer {
     this.reads = this.operations.reads;
     this.writes = this.operations.writes;
     this.toldMs = host.now;
-    this.gossip = new CausalGossip(
-      host,
-      this.buckets,
-      () => this.writes.durable,
-      (server) => this.clocks.hasReadingOf(server),
-    );
+    this.gossip = new CausalGossip(host, this.buckets, {
+      durable: () => this.writes.durable,
+      // A higher number would also stand for lost writes that the receiver may lack.
+      markable: () => this.writes[this.confirmation.expectsLostWrites ? 'recovered' : 'durable'],
+      isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
+      startsTo: (server) => this.starts.to(server),
+      markFor: (server, upTo, underWay) => this.markFor(server, upTo, underWay),
+    });
     this.learners = new LearnerAdmission(host, this.gossip);
-    this.sync = new RecordComparison(host, {
+    this.sync = new RecordComparison(host, this.starts, {
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (bucket, from, isWhole) => this.onSynced(bucket, from, isWhole),
     });
     this.mending = new Mending(host, this.buckets, this.sync);
-    this.antiEntropy = new AntiEntropy(host, this.buckets, this.gossip, this.sync, () => {
-      return this.givenUp;
-    });
+    this.antiEntropy = new AntiEntropy(
+      host,
+      this.buckets,
+      this.gossip,
+      this.sync,
+      this.starts,
+      () => {
+        return this.givenUp;
+      },
+    );
     this.graves = new Tombstones(host, this.clock, this.buckets, {
       change: (bucket, change) => this.change(bucket, change),
       allKnow: (bucket, vector) => this.gossip.allKnow(bucket, vector),
       knownByOthers: (bucket) => this.gossip.knownByOthers(bucket),
+      isConfirmed: (bucket) => this.confirmation.isConfirmed(bucket),
       onLost: (bucket, key) => {
         this.onDamage(new DamagedBucket(causalHalf(bucket), 'a record is still lost', key));
       },
     });
     for (const bucket of this.buckets.values()) {
       bucket.begin();
+      this.proofs.onVector(bucket.known);
       this.graves.search(bucket.id);
       this.gossip.touch(bucket.id);
       this.antiEntropy.suspect(bucket.id);
@@ -137,6 +176,7 @@ export class CausalServer {
   }
 
   onMessage(from: Ordinal, message: CausalMessage): void {
+    if ('starts' in message && !this.starts.accepts(from, message.starts)) return;
     if (message.type === 'causalMark') {
       this.onMark(from, message);
       return;
@@ -148,6 +188,8 @@ export class CausalServer {
     if (message.type === 'causalAck') {
       this.gossip.onAck(from, message);
       this.onAck(from, message, held, row);
+      this.proofs.onVector(message.known);
+      if (message.starts.receiver === this.starts.own) this.confirmation.onAck(from, message);
       return;
     }
     // The sender or this server has not adopted the latest view. The sender repeats the message. A
@@ -170,7 +212,8 @@ export class CausalServer {
         this.sync.onStamps(from, message, bucket);
         break;
       case 'causalPull':
-        this.sync.onPull(from, message, bucket);
+        // Its vector holds only for the disk that the comparison began with.
+        if (message.starts.receiver === this.starts.own) this.sync.onPull(from, message, bucket);
         break;
       case 'causalRecords':
         this.sync.onRecords(from, message, bucket);
@@ -183,7 +226,54 @@ export class CausalServer {
       this.clocks.onReading(from, mark.wallMs);
     }
     if (mark.asks) this.gossip.markSoon(from);
-    this.reads.onMark(from, mark);
+    this.proofs.onKey(from, mark.key);
+    this.proofs.onNumber(from, mark.upTo);
+    this.proofs.onNumber(this.host.self, mark.used);
+    // What an earlier process acknowledged may not be on this disk.
+    if (mark.starts.receiver === this.starts.own) this.reads.onMark(from, mark);
+  }
+
+  private markFor(to: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark {
+    const { view, wallMs } = this.host;
+    const asks = !this.clocks.hasReadingOf(to);
+    const { isComplete } = this.confirmation;
+    const [starts, used] = [this.starts.to(to), this.proofs.usedBy(to)];
+    return new CausalMark(
+      view.epoch,
+      upTo,
+      underWay,
+      wallMs,
+      asks,
+      isComplete,
+      starts,
+      used,
+      this.secret,
+    );
+  }
+
+  private onStarted(server: Ordinal): void {
+    this.gossip.onStarted(server);
+    this.sync.stopWith(server);
+    for (const id of this.buckets.keys()) this.antiEntropy.suspect(id);
+  }
+
+  /** Makes own provisional writes ordinary ones. The other holders then compare their records. */
+  private promote(bucket: CausalBucket): void {
+    this.change(bucket, { known: new Map([[this.host.self, bucket.ownLast]]) });
+    bucket.begin();
+    this.gossip.adopt(bucket.id, new Set());
+  }
+
+  /** Promotes the provisional writes of servers that are gone, and so will never confirm them. */
+  private promoteOrphans(bucket: CausalBucket): void {
+    const { view, self } = this.host;
+    const row = view.rows[bucket.id];
+    if (row === undefined) return;
+    for (const server of bucket.provisionalWriters) {
+      const isHere = holdersOf(row).has(server) || bucket.former.has(server);
+      if (server === self || (isHere && !isGivenUp(view, server))) continue;
+      this.change(bucket, { known: new Map([[server, lastOf(bucket.known, server)]]) });
+    }
   }
 
   /** Call when all writes up to `number` are durable here. */
@@ -209,13 +299,19 @@ export class CausalServer {
   tick(): void {
     const { now } = this.host;
     this.clocks.settle();
+    this.clock.tick();
     this.operations.resume();
+    this.confirmation.tick();
     this.gossip.tick();
     this.sync.tick();
     this.reads.tick();
     if (now - this.toldMs < TELL_MS) return;
     this.toldMs = now;
     this.leave();
+    for (const bucket of hasCausal(this.host.view) ? this.buckets.values() : []) {
+      this.confirmation.consider(bucket, false);
+      this.promoteOrphans(bucket);
+    }
     this.mending.tick();
     this.antiEntropy.tick();
     this.graves.tick();
@@ -239,6 +335,11 @@ export class CausalServer {
       this.rearrange(bucket ?? this.bucket(id), row, old, holders, marked, skipped);
     }
     this.takeGivenUp();
+    for (const [id, row] of hasCausal(view) ? view.rows.entries() : []) {
+      if (row === before.rows[id] && hasCausal(before)) continue;
+      const bucket = holdersOf(row).has(self) ? this.bucket(id) : this.buckets.get(id);
+      if (bucket !== undefined) this.confirmation.consider(bucket, true);
+    }
     this.reads.onAdopted();
   }
 
@@ -262,8 +363,8 @@ export class CausalServer {
   /** True when all surviving writes of a server that was given up at `epoch` are here. */
   hasRest(bucket: CausalBucket, server: Ordinal, epoch: Epoch): boolean {
     const { gossip } = this;
-    const here = bucket.known.get(server) ?? 0;
-    const there = gossip.knownByOthers(bucket.id).get(server) ?? 0;
+    const here = lastOf(bucket.known, server);
+    const there = lastOf(gossip.knownByOthers(bucket.id), server);
     const isAll = bucket.former.size === 0 && here >= there;
     if (isAll && gossip.allToldIn(bucket.id, epoch)) return true;
     this.antiEntropy.suspect(bucket.id);
@@ -313,6 +414,8 @@ export class CausalServer {
     const { host } = this;
     const whole: CausalChange = { ...NO_CAUSAL_CHANGE, ...change };
     this.clock.see(latest(0, whole));
+    this.proofs.onChange(whole);
+    const { ownLast } = bucket;
     bucket.apply(whole, host.store, fresh);
     if (bucket.damage !== null) this.onDamage(bucket.damage);
     bucket.damage = null;
@@ -321,17 +424,22 @@ export class CausalServer {
     this.antiEntropy.suspect(bucket.id);
     this.graves.onRecords(bucket, whole.records);
     this.reads.onKnown(bucket.id);
+    if (fresh) return;
+    // Own writes came back, which other holders may lack.
+    if (bucket.ownLast > ownLast) this.gossip.touch(bucket.id);
+    if (whole.known.size > 0 || whole.former !== null) this.confirmation.check(bucket.id);
   }
 
   private onPush(from: Ordinal, message: CausalPush, bucket: CausalBucket, row: LogRow): void {
-    const { since, upTo, leaving, records } = message;
-    const have = bucket.known.get(from) ?? 0;
+    const { since, upTo, leaving, records, isConfirmed } = message;
+    const have = isConfirmed ? (bucket.known.get(from) ?? 0) : lastOf(bucket.known, from);
     if (have >= since) {
       // While our view has the sender as a holder, the answer shows that, and it repeats this.
       const left = leaving && !holdersOf(row).has(from) && bucket.former.has(from);
       const former = left ? Array.from(bucket.former).filter((server) => server !== from) : null;
       if (upTo > have || left) {
-        this.change(bucket, { records, known: new Map([[from, upTo]]), former });
+        const entry = isConfirmed ? from : provisional(from);
+        this.change(bucket, { records, known: new Map([[entry, upTo]]), former });
       }
     }
     this.antiEntropy.tell(bucket, from, row, false, message.push);
@@ -349,7 +457,7 @@ export class CausalServer {
       // We left the bucket and have nothing for it, unless we lack the newest view.
       const knows = epoch <= this.host.view.epoch;
       if (bucket === undefined && knows && former.includes(self)) {
-        this.host.send(from, new CausalPush(id, 0, 0, true, [], 0));
+        this.host.send(from, new CausalPush(id, 0, 0, true, [], 0, true, this.starts.to(from)));
       }
       return;
     }
@@ -373,6 +481,7 @@ export class CausalServer {
 
   private onSynced(bucket: CausalBucket, from: Ordinal, isWhole: boolean): void {
     this.mending.onSynced(bucket, from, isWhole);
+    this.confirmation.onCompared(bucket.id, from);
     this.antiEntropy.tellAll(bucket);
     // A server that leaves the bucket waits for our vector, to see that nothing is missing.
     const row = this.host.view.rows[bucket.id];

@@ -3,9 +3,11 @@ import { type Context, STEPS } from '../common/session-context.js';
 import type { ServerClocks } from './server-clocks.js';
 import { including, joined } from '../common/version-vector.js';
 
-/** How far the clock of a client may be ahead of this server's time. */
+/** How far the clock of a write may be ahead of this server's time. */
+const AHEAD = 2000 * STEPS;
+/** How far the clock of a session may be ahead, because it has met a server with a wrong clock. */
 const AHEAD_HOURS = 24;
-const AHEAD = AHEAD_HOURS * 3_600_000 * STEPS;
+const HOUR = 3_600_000 * STEPS;
 
 /**
  * Tolerated difference between the times of two servers, in 1/1024 ms. What a session has seen
@@ -18,6 +20,9 @@ export const TIME_ERROR = 5000 * STEPS;
  * and never goes back. `time` decides what has expired, and no stamp of a write can change it.
  */
 export class CausalClock {
+  /** `highest` at the last tick. */
+  private ticked = 0;
+
   constructor(
     private readonly servers: ServerClocks,
     /** Latest clock of any write that this server has received. */
@@ -48,18 +53,23 @@ export class CausalClock {
     this.highest = Math.max(this.highest, soundClock(clock));
   }
 
+  tick(): void {
+    this.ticked = this.highest;
+  }
+
   /**
    * True if a client may send this clock. Clocks that this server has seen are always accepted, so
-   * that writes continue after a server with a wrong clock has pulled them ahead.
+   * that writes continue after a server with a wrong clock has pulled them ahead. The margin
+   * above them is renewed only by a tick, or a client could add it with each of its writes.
    */
   takes(clock: number): boolean {
-    return clock <= Math.max(this.time + AHEAD, this.highest + STEPS);
+    return clock <= Math.max(this.time + AHEAD, this.highest + 1, this.ticked + STEPS);
   }
 
   /** Returns why an operation with that context is refused, or null. */
   objectionTo({ clock }: Context): string | null {
-    if (this.takes(clock)) return null;
-    const hours = Math.floor((clock - this.time) / STEPS / 3_600_000);
+    if (this.takes(clock) || clock <= this.time + AHEAD_HOURS * HOUR) return null;
+    const hours = Math.floor((clock - this.time) / HOUR);
     return (
       `the clock of the session is ${hours} hours ahead of this server, which takes ` +
       `${AHEAD_HOURS}: begin a new session`
@@ -82,6 +92,7 @@ export class CausalClock {
     const hasExpired = value !== null && !isLive(record, this.timeFor(context));
     const ended = [context.ended, record.ended, hasExpired ? expires : 0];
     return {
+      ...context,
       clock: Math.max(context.clock, record.clock),
       epoch: Math.max(context.epoch, record.epoch),
       seen: including(joined(context.seen, past), writer, number),

@@ -19,6 +19,7 @@ import {
   stampBytes,
 } from './key-range.js';
 import { isLater, isLost, isSameWrite } from '../protocol/causal-record.js';
+import type { PeerStarts } from './peer-starts.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import { RESERVED } from '../view/namespace.js';
@@ -86,15 +87,19 @@ interface Callbacks {
  */
 export class RecordComparison {
   private readonly rounds = new Map<BucketId, Round>();
-  private lastRound = 0;
+  private lastRound: number;
 
   constructor(
     private readonly host: Pick<
       ServerContext,
       'now' | 'view' | 'store' | 'outbox' | 'settings' | 'expect'
     >,
+    private readonly starts: PeerStarts,
     private readonly callbacks: Callbacks,
-  ) {}
+  ) {
+    // Answers to the previous process of this server must not fit a round of this one.
+    this.lastRound = starts.own;
+  }
 
   /** Fetches what we lack from `from`, and sends it what it lacks. */
   start(bucket: CausalBucket, from: Ordinal): void {
@@ -303,7 +308,8 @@ export class RecordComparison {
     round.attempts = 0;
     const { id, horizon } = bucket;
     const { round: number, part } = round;
-    const pull = new CausalPull(id, number, part, keys, records, known, horizon, dropped);
+    const starts = this.starts.to(round.with);
+    const pull = new CausalPull(id, number, part, keys, records, known, horizon, dropped, starts);
     this.ask(round, pull);
   }
 

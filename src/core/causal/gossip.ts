@@ -2,13 +2,14 @@ import type { CausalBucket } from './bucket.js';
 import {
   type CausalAck,
   CausalBehind,
-  CausalMark,
+  type CausalMark,
   CausalPush,
+  type Starts,
 } from '../protocol/causal-messages.js';
 import { hasCausal } from '../view/namespace.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
-import { covers, joined, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
+import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 import { type LogRow, isGivenUp } from '../view/view.js';
 
 /** Maximum number of records in one message, and of their bytes. */
@@ -56,6 +57,18 @@ interface Batch {
   records: number;
 }
 
+/** The causal half of the server, as gossip uses it. */
+interface Callbacks {
+  /** Own writes up to this number are durable. */
+  durable(): number;
+  /** Highest number that a mark may name now. */
+  markable(): number;
+  /** See `Confirmation.isConfirmed`. */
+  isConfirmed(bucket: CausalBucket): boolean;
+  startsTo(server: Ordinal): Starts;
+  markFor(server: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark;
+}
+
 /** Returns the servers that hold a bucket, or are about to, by a row of the view. */
 export function holdersOf({ replicas, target }: LogRow): Set<Ordinal> {
   return new Set([...replicas, ...target]);
@@ -90,13 +103,22 @@ export class CausalGossip {
   constructor(
     private readonly host: Pick<
       ServerContext,
-      'self' | 'view' | 'now' | 'wallMs' | 'store' | 'settings' | 'send' | 'outbox'
+      'self' | 'view' | 'now' | 'store' | 'settings' | 'send' | 'outbox'
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
-    /** Own writes up to this number are durable. */
-    private readonly durableNumber: () => number,
-    private readonly knowsClockOf: (server: Ordinal) => boolean,
+    private readonly callbacks: Callbacks,
   ) {}
+
+  /** Call when the server has started again. Its disk may lack what it had acknowledged. */
+  onStarted(server: Ordinal): void {
+    for (const [id, peers] of this.peers) {
+      if ((peers.get(server)?.acked ?? -1) < 0) continue;
+      peers.delete(server);
+      this.touch(id);
+    }
+    this.batches.delete(server);
+    this.markSoon(server);
+  }
 
   /** Call when a server was given up. No acknowledgement of it is needed any more. */
   onGivenUp(): void {
@@ -154,10 +176,11 @@ export class CausalGossip {
     this.batches.get(from)?.buckets.delete(id);
     peer.known = known;
     peer.epoch = epoch;
-    const acked = known.get(this.host.self) ?? 0;
+    const { self } = this.host;
+    const acked = this.callbacks.isConfirmed(bucket) ? (known.get(self) ?? 0) : lastOf(known, self);
     if (acked < peer.acked) return;
     if (peer.lost === 0 && acked > peer.acked) this.timed(from, this.host.now - peer.sentMs);
-    const isLate = bucketEpoch < row.epoch || former.includes(this.host.self);
+    const isLate = bucketEpoch < row.epoch || former.includes(self);
     const isAll = acked >= bucket.ownLast && covers(known, bucket.known);
     peer.released = this.isLeaving(id) && isAll && !isLate;
     const first = peer.acked < 0;
@@ -192,7 +215,7 @@ export class CausalGossip {
     const told = new Set<Ordinal>();
     for (const id of this.fresh) {
       const bucket = this.buckets.get(id);
-      const last = Math.min(bucket?.ownLast ?? 0, this.durableNumber());
+      const last = Math.min(bucket?.ownLast ?? 0, this.callbacks.durable());
       let more = false;
       for (const other of bucket === undefined ? [] : this.others(id)) {
         const peer = this.peer(id, other);
@@ -307,7 +330,7 @@ export class CausalGossip {
   private push(bucket: CausalBucket, to: Ordinal, peer: Peer): void {
     const { host } = this;
     peer.sentMs = host.now;
-    const durable = Math.min(bucket.ownLast, this.durableNumber());
+    const durable = Math.min(bucket.ownLast, this.callbacks.durable());
     const leaving = this.isLeaving(bucket.id);
     // A holder that has not answered yet gets an empty push, and answers with its vector.
     const since = peer.sent < 0 ? durable : peer.sent;
@@ -338,7 +361,12 @@ export class CausalGossip {
     const ends = leaving && own.upTo >= bucket.ownLast && covers(peer.known, bucket.known);
     this.lastPush += 1;
     peer.push = this.lastPush;
-    host.send(to, new CausalPush(bucket.id, since, own.upTo, ends, own.records, peer.push));
+    const [isConfirmed, starts] = [this.callbacks.isConfirmed(bucket), this.callbacks.startsTo(to)];
+    const { upTo, records } = own;
+    host.send(
+      to,
+      new CausalPush(bucket.id, since, upTo, ends, records, peer.push, isConfirmed, starts),
+    );
   }
 
   /**
@@ -359,7 +387,7 @@ export class CausalGossip {
   private mark(servers: Iterable<Ordinal>): void {
     const { host } = this;
     const { epoch } = host.view;
-    const upTo = this.durableNumber();
+    const upTo = this.callbacks.markable();
     if (upTo === 0 && !hasCausal(host.view)) return;
     const all = new Set(servers);
     const underWay = this.allUnderWay(upTo, all);
@@ -370,8 +398,7 @@ export class CausalGossip {
       const isNews = told?.upTo !== upTo || told.epoch !== epoch;
       if (!isNews && host.now - told.atMs < MARK_AGAIN_MS) continue;
       this.marked.set(server, { epoch, upTo, atMs: host.now });
-      const asks = !this.knowsClockOf(server);
-      host.send(server, new CausalMark(epoch, upTo, own, host.wallMs, asks));
+      host.send(server, this.callbacks.markFor(server, upTo, own));
     }
   }
 

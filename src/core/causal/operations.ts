@@ -2,6 +2,8 @@ import type { CausalBucket } from './bucket.js';
 import type { CausalChange } from '../protocol/causal-change.js';
 import type { CausalClock } from './clock.js';
 import { type Context, NO_CONTEXT } from '../common/session-context.js';
+import type { Confirmation } from './confirmation.js';
+import type { ContextProofs } from './context-proofs.js';
 import { CausalReads, type Found } from './reads.js';
 import { isForCausal, namesObjection, objectionTo } from './rules.js';
 import { CausalWrites } from './writes.js';
@@ -11,6 +13,7 @@ import { isWrite, NO_RECORDS, type Operation, Result } from '../common/operation
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import type { ServerClocks } from './server-clocks.js';
+import { hasCausal } from '../view/namespace.js';
 import type { Vector } from '../common/version-vector.js';
 import { type LogRow, isUp } from '../view/view.js';
 
@@ -18,6 +21,10 @@ import { type LogRow, isUp } from '../view/view.js';
 interface CausalBuckets {
   readonly bucket: (id: BucketId) => CausalBucket;
   readonly known: (id: BucketId) => Vector;
+  /** Union of the vectors of all other holders. */
+  readonly knownByOthers: (id: BucketId) => Vector;
+  readonly confirmation: Confirmation;
+  readonly proofs: ContextProofs;
   /** True if this server serves the causal half of the bucket. */
   readonly serves: (id: BucketId, row: LogRow) => boolean;
   /** True when all surviving writes of a server that was given up at `epoch` are here. */
@@ -47,10 +54,24 @@ export class CausalOperations {
     private readonly buckets: CausalBuckets,
   ) {
     const answer = this.answer.bind(this);
-    this.writes = new CausalWrites(host, clock, number, { ...buckets, answer });
+    const { confirmation, proofs } = buckets;
+    const verified = (context: Context): Context | null => proofs.verified(context);
+    const isConfirmed = (bucket: CausalBucket): boolean => confirmation.isConfirmed(bucket);
+    const writes = new CausalWrites(host, clock, number, {
+      ...buckets,
+      answer,
+      verified,
+      isConfirmed,
+    });
+    this.writes = writes;
     this.reads = new CausalReads(host, clock, {
       ...buckets,
-      number: () => this.writes.number,
+      verified,
+      ownUpTo: (bucket, want) => {
+        const mayBeLost = writes.isSkipped(want) && !isConfirmed(bucket);
+        return mayBeLost ? (bucket.known.get(host.self) ?? 0) : writes.number;
+      },
+      unconfirmed: (bucket) => (isConfirmed(bucket) ? undefined : buckets.knownByOthers(bucket.id)),
       pass: (request, operation, id, row) => this.pass(request, operation, id, row),
       answer,
     });
@@ -113,6 +134,12 @@ export class CausalOperations {
       host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }
+    if (this.buckets.confirmation.isAwaited(bucket)) {
+      const why = 'this server has just started, and compares its writes with the other replicas';
+      host.parking.add(request, operation, bucket, Code.Unavailable, why);
+      return;
+    }
+    this.skipNumbers();
     const excess = this.clock.objectionTo(context);
     if (excess !== null) host.refuse(request, bucket, Code.Invalid, excess);
     else if (isWrite(operation)) this.writes.take(request, operation, this.buckets.bucket(bucket));
@@ -121,9 +148,14 @@ export class CausalOperations {
 
   /** Call with each tick. Retries what waited, once the time of the servers is known. */
   resume(): void {
+    if (this.clocks.isKnown && hasCausal(this.host.view)) this.skipNumbers();
     if (!this.isWaiting || !this.clocks.isKnown) return;
     this.isWaiting = false;
     for (const id of this.host.view.rows.keys()) this.host.parking.retry(id);
+  }
+
+  private skipNumbers(): void {
+    this.writes.skip(this.buckets.proofs.usedBy(this.host.self));
   }
 
   /** Forwards the operation to a replica of the bucket. They take turns, as one may be silent. */
@@ -142,16 +174,30 @@ export class CausalOperations {
   private answer(
     request: number,
     bucket: BucketId,
-    { found, value, version, records = NO_RECORDS, more = false }: Found,
+    { found, value, version, previous = 0, records = NO_RECORDS, more = false }: Found,
     context: Context,
   ): void {
     const { self, view } = this.host;
     const { epoch } = view;
     const { Ok } = Code;
-    const now = { ...context, epoch: Math.max(context.epoch, epoch) };
+    const now = this.buckets.proofs.signed(context);
     this.host.answer(
       request,
-      new Result(Ok, found, value, version, 0, epoch, bucket, self, '', records, more, 0, now),
+      new Result(
+        Ok,
+        found,
+        value,
+        version,
+        previous,
+        epoch,
+        bucket,
+        self,
+        '',
+        records,
+        more,
+        0,
+        now,
+      ),
     );
   }
 }

@@ -1,4 +1,5 @@
 import type { CausalBucket } from './bucket.js';
+import { lacks } from './confirmation.js';
 import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
@@ -17,7 +18,7 @@ import {
   type StoredRecord,
 } from '../common/operation.js';
 import { Code } from '../common/codes.js';
-import type { Vector } from '../common/version-vector.js';
+import { lastOf, type Vector } from '../common/version-vector.js';
 import { type LogRow, isGivenUp } from '../view/view.js';
 import {
   firstStep,
@@ -43,8 +44,12 @@ interface Callbacks {
   known(id: BucketId): Vector;
   /** True if this server serves the causal half of the bucket. */
   serves(id: BucketId, row: LogRow): boolean;
-  /** Number of the last own write. */
-  number(): number;
+  /** Number up to which this server has its own writes to the bucket, if `want` is needed. */
+  ownUpTo(bucket: CausalBucket, want: number): number;
+  /** Union of the vectors of the other holders while the bucket is not confirmed. */
+  unconfirmed(bucket: CausalBucket): Vector | undefined;
+  /** See `ContextProofs.verified`. */
+  verified(context: Context): Context | null;
   /** Forwards the operation to a server that holds the bucket. */
   pass(request: number, operation: Operation, id: BucketId, row: LogRow): void;
   answer(request: number, bucket: BucketId, found: Found, context: Context): void;
@@ -54,7 +59,7 @@ interface Callbacks {
 
 /** Result of an operation. */
 export type Found = Pick<Result, 'found' | 'value' | 'version'> &
-  Partial<Pick<Result, 'records' | 'more'>>;
+  Partial<Pick<Result, 'records' | 'more' | 'previous'>>;
 
 const LOST = 'the record was damaged, and no other server has sent it yet';
 const NOTHING: Found = { found: false, value: null, version: 0 };
@@ -65,7 +70,7 @@ const NOTHING: Found = { found: false, value: null, version: 0 };
  */
 export class CausalReads {
   private readonly waiting = new Map<BucketId, Waiting[]>();
-  private readonly marks = new Map<Ordinal, { epoch: Epoch; upTo: number }>();
+  private readonly marks = new Map<Ordinal, Pick<CausalMark, 'epoch' | 'upTo' | 'isConfirmed'>>();
   /** Last mark of each server that does not count yet. */
   private readonly announced = new Map<Ordinal, CausalMark>();
 
@@ -107,11 +112,13 @@ export class CausalReads {
   }
 
   private tryRead(request: number, operation: Operation, id: BucketId, row: LogRow): boolean {
-    const context = operation.context ?? NO_CONTEXT;
+    const sent = operation.context ?? NO_CONTEXT;
     const bucket = this.callbacks.bucket(id);
-    if (this.missing(bucket, row, context) !== null && !this.isSuperseded(operation, bucket)) {
+    if (this.missing(bucket, row, sent) !== null && !this.isSuperseded(operation, bucket)) {
       return false;
     }
+    // A context that cannot be verified affects only its own session, and is not signed.
+    const context = this.callbacks.verified(sent) ?? sent;
     if (isScan(operation.kind)) {
       this.scan(request, operation, row, firstStep(operation, this.host.now), context);
     } else if (operation.kind === OperationKind.Count) this.count(request, operation, id, context);
@@ -226,14 +233,20 @@ export class CausalReads {
     { seen, epoch }: Context,
   ): { readonly server: Ordinal; readonly have: number; readonly want: number } | null {
     const { self, view } = this.host;
+    const others = this.callbacks.unconfirmed(bucket);
     for (const [server, want] of seen) {
+      // An old disk may lack writes of any server, also of one that it never saw as a holder.
+      if (others !== undefined && lacks(bucket.known, others, server, want)) {
+        return { server, have: bucket.known.get(server) ?? 0, want };
+      }
       // A server that never held the bucket has written nothing there, if our view is not old.
       const holds = row.replicas.includes(server) || row.target.includes(server);
       const givenUp = view.members.get(server)?.givenUp ?? 0;
       const held = holds || bucket.former.has(server) || givenUp > 0;
       const counts = held || epoch > view.epoch;
       if (server !== self && !counts) continue;
-      const have = server === self ? this.callbacks.number() : this.knownOf(bucket, row, server);
+      const have =
+        server === self ? this.callbacks.ownUpTo(bucket, want) : this.knownOf(bucket, row, server);
       if (have >= want) continue;
       const isOver = givenUp > 0 && epoch <= view.epoch;
       if (!isOver || !this.callbacks.hasRest(bucket, server, givenUp))
@@ -243,7 +256,7 @@ export class CausalReads {
   }
 
   private knownOf(bucket: CausalBucket, row: LogRow, server: Ordinal): number {
-    const known = bucket.known.get(server) ?? 0;
+    const known = lastOf(bucket.known, server);
     const mark = this.marks.get(server);
     const counts = mark !== undefined && mark.epoch <= this.host.view.epoch;
     // The row of that epoch is the present one, so the server counted us among its replicas.
@@ -311,21 +324,23 @@ export class CausalReads {
   private takeMarks(): void {
     const present = this.host.view.epoch;
     let news = false;
-    for (const [from, { epoch, upTo, underWay }] of this.announced) {
+    for (const [from, announced] of this.announced) {
+      const { epoch, upTo, isConfirmed } = announced;
       const mark = this.marks.get(from);
       // A mark for a later view must not replace the one that counts now.
       if (mark !== undefined && mark.epoch <= present && epoch > present) continue;
-      if (!this.hasTaken(from, underWay)) continue;
+      if (!this.hasTaken(from, announced)) continue;
       this.announced.delete(from);
-      this.marks.set(from, { epoch, upTo });
+      this.marks.set(from, { epoch, upTo, isConfirmed });
       news = true;
     }
     if (news) this.retryAll();
   }
 
-  private hasTaken(from: Ordinal, underWay: ReadonlyMap<BucketId, number>): boolean {
+  private hasTaken(from: Ordinal, { underWay, isConfirmed }: CausalMark): boolean {
     for (const [id, number] of underWay) {
-      if ((this.callbacks.known(id).get(from) ?? 0) < number) return false;
+      const known = this.callbacks.known(id);
+      if ((isConfirmed ? (known.get(from) ?? 0) : lastOf(known, from)) < number) return false;
     }
     return true;
   }
@@ -348,7 +363,7 @@ export class CausalReads {
     if (!row.replicas.includes(self)) return marked;
     for (const server of row.replicas) {
       const mark = this.marks.get(server);
-      if (mark === undefined || mark.epoch > epoch || row.epoch > mark.epoch) continue;
+      if (mark?.isConfirmed !== true || mark.epoch > epoch || row.epoch > mark.epoch) continue;
       marked.set(server, mark.upTo);
     }
     return marked;

@@ -38,6 +38,8 @@ interface Callbacks {
   allKnow(bucket: BucketId, vector: Vector): boolean;
   /** Union of the vectors of all other holders. */
   knownByOthers(bucket: BucketId): Vector;
+  /** See `Confirmation.isConfirmed`. */
+  isConfirmed(bucket: CausalBucket): boolean;
   /** A damaged record has not been fetched, perhaps because the process ended. */
   onLost(bucket: BucketId, key: Key): void;
 }
@@ -157,6 +159,8 @@ export class Tombstones {
     const tombs = this.tombs.get(bucket.id);
     // A server that left may still have a write that a tombstone must supersede.
     if (tombs === undefined || bucket.former.size > 0) return;
+    // Vectors with provisional writes do not show which writes a holder lacks.
+    if (!this.callbacks.isConfirmed(bucket) || bucket.provisionalWriters.length > 0) return;
     const gone: Gone[] = [];
     // A write that is not durable is not in the store yet, and cannot be removed.
     const stored = bucket.stored();

@@ -1,5 +1,5 @@
 import type { CausalBucket } from './bucket.js';
-import type { CausalChange } from '../protocol/causal-change.js';
+import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import type { CausalClock } from './clock.js';
 import {
   bytesOf,
@@ -18,7 +18,10 @@ import { namespaceOf } from '../view/namespace.js';
 import { NO_RECORDS, type Operation, OperationKind, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { Shares } from '../common/shares.js';
-import { including } from '../common/version-vector.js';
+import { including, provisional } from '../common/version-vector.js';
+
+/** Numbers that a process may have used after the last one that another server has seen. */
+const UNSEEN = 2 ** 20;
 
 /** A request that is answered when the write with that number is durable. */
 interface Pending {
@@ -32,6 +35,11 @@ interface Pending {
 }
 
 interface Ports {
+  bucket(id: BucketId): CausalBucket;
+  /** See `Confirmation.isConfirmed`. */
+  isConfirmed(bucket: CausalBucket): boolean;
+  /** See `ContextProofs.verified`. */
+  verified(context: Context): Context | null;
   change(bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean): void;
   /** Call when the write with that number is durable. */
   onWritten(bucket: BucketId, number: number): void;
@@ -46,6 +54,10 @@ interface Ports {
 export class CausalWrites {
   /** Last durable write. Writes up to it are visible to others. */
   durable: number;
+  /** Number of the last write that the disk had at the start. */
+  readonly recovered: number;
+  /** Number after which the writes of this process began; null until it is chosen. */
+  private first: number | null = null;
   private readonly pending: Pending[] = [];
   /** Bytes of the writes that are not durable yet, in memory and in a checkpoint. */
   private readonly unsafe: Shares;
@@ -59,16 +71,45 @@ export class CausalWrites {
   ) {
     this.durable = number;
     this.unsafe = Shares.of('causalWrites', host.settings.bounds);
+    this.recovered = number;
+  }
+
+  /** True if an earlier process may have used the number for a write that the disk has lost. */
+  isSkipped(number: number): boolean {
+    return number > this.recovered && number <= (this.first ?? Infinity);
+  }
+
+  /**
+   * Skips the numbers that an earlier process may have used, because the disk may be an old copy.
+   * Numbers continue from the time, which advances faster than a server accepts writes. `used`: the
+   * highest own number that another server has reported, in case a clock was wrong.
+   */
+  skip(used: number): void {
+    if (this.first !== null && used <= this.number) return;
+    const least = Math.max(this.number, this.clock.time);
+    const number = used > least ? used + UNSEEN : least;
+    this.number = number;
+    this.first ??= number;
+    // The number belongs to the server, so any bucket can log it.
+    this.ports.change(this.ports.bucket(0), { known: new Map([[SKIPPED, number]]) }, false);
+    this.host.outbox.sendAfter(this.host.self, { type: 'causalDurable', number });
   }
 
   take(request: number, operation: Operation, bucket: CausalBucket): void {
     const { key, stamp, client, clientSequence } = operation;
-    const context = operation.context ?? NO_CONTEXT;
+    const context = this.ports.verified(operation.context ?? NO_CONTEXT);
+    if (context === null) {
+      const why =
+        `server ${this.host.self} cannot verify what the session claims to have seen, and wrote ` +
+        'nothing; try again when it reaches the other servers, or begin a new session';
+      this.host.refuse(request, bucket.id, Code.Unavailable, why);
+      return;
+    }
     const latest = bucket.latest(key, this.host.store);
     const origin = originOf(client, clientSequence);
     if (stamp === null) {
       const clock = this.clock.next(Math.max(context.clock, latest?.clock ?? 0, bucket.horizon));
-      this.log(request, operation, bucket, { clock, origin }, latest);
+      this.log(request, operation, bucket, { clock, origin, context }, latest);
       return;
     }
     const { clock, isFirm } = stamp;
@@ -83,13 +124,13 @@ export class CausalWrites {
     } else if (latest === null || isLost(latest)) {
       // The clock of a lost record is unknown, but not later than any that was seen here.
       const least = latest === null ? bucket.horizon : this.clock.latest;
-      if (clock > least) this.log(request, operation, bucket, { clock, origin }, latest);
+      if (clock > least) this.log(request, operation, bucket, { clock, origin, context }, latest);
       else {
         const why = 'the write may be a late copy: what had its clock may have been deleted since';
         this.refuse(request, bucket, least, why);
       }
     } else if (isLater({ clock, origin }, latest)) {
-      this.log(request, operation, bucket, { clock, origin }, latest);
+      this.log(request, operation, bucket, { clock, origin, context }, latest);
     } else if (isFirm || this.isOpen(latest) || isSameWrite({ clock, origin }, latest)) {
       this.answerWith(latest, request, bucket, context, clock);
     } else {
@@ -127,7 +168,7 @@ export class CausalWrites {
     request: number,
     operation: Operation,
     bucket: CausalBucket,
-    order: Pick<CausalRecord, 'clock' | 'origin'>,
+    { context, ...order }: Pick<CausalRecord, 'clock' | 'origin'> & { readonly context: Context },
     latest: CausalRecord | null,
   ): void {
     const { self, view, outbox } = this.host;
@@ -143,7 +184,6 @@ export class CausalWrites {
       this.host.refuse(request, bucket.id, Code.DiskFull, full);
       return;
     }
-    const context = operation.context ?? NO_CONTEXT;
     const time = this.clock.timeFor(context);
     this.number += 1;
     const { number } = this;
@@ -158,21 +198,23 @@ export class CausalWrites {
       writer: self,
       number,
       past,
-      epoch: Math.max(context.epoch, view.epoch),
+      epoch: context.epoch,
       expires: value !== null && ttlMs > 0 ? time + ttlMs * STEPS : 0,
-      ended: this.clock.soundEnd(context.ended),
+      ended: context.ended,
     };
-    this.ports.change(bucket, { records: [record], known: new Map([[self, number]]) }, true);
+    const entry = this.ports.isConfirmed(bucket) ? self : provisional(self);
+    this.ports.change(bucket, { records: [record], known: new Map([[entry, number]]) }, true);
     outbox.sendAfter(self, { type: 'causalDurable', number });
     const bytes = bytesOf(record);
     this.unsafe.add(user, bytes);
+    const previous = isLive(latest, time) ? latest.clock : 0;
     this.pending.push({
       number,
       user,
       bytes,
       request,
       bucket: bucket.id,
-      found: { found: isLive(latest, time), value: null, version: order.clock },
+      found: { found: isLive(latest, time), value: null, version: order.clock, previous },
       context: {
         ...context,
         clock: order.clock,

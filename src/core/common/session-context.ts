@@ -1,4 +1,4 @@
-import type { Epoch } from './ids.js';
+import type { Epoch, Ordinal } from './ids.js';
 import { NOTHING_SEEN, type Vector } from './version-vector.js';
 
 /** Steps of the clock in a millisecond. */
@@ -15,6 +15,15 @@ export interface Context {
   readonly seen: Vector;
   /** Latest expiry time that the session, or a write that it has seen, has seen pass; 0: none. */
   readonly ended: number;
+  /** Signature of the server that answered last: see `ContextProofs`. */
+  readonly proof?: Proof;
+}
+
+export interface Proof {
+  readonly server: Ordinal;
+  /** The epoch that was signed. A client may raise that of the context. */
+  readonly epoch: Epoch;
+  readonly tag: number;
 }
 
 export const NO_CONTEXT: Context = { clock: 0, epoch: 0, seen: NOTHING_SEEN, ended: 0 };

@@ -1,10 +1,13 @@
-import type { Ordinal } from './ids.js';
+import { MAX_ORDINAL, type Ordinal } from './ids.js';
 
 /**
  * Version vector (Parker et al. 1983): for each server the number of a write, which stands for all
- * its writes up to that one. A server numbers its causal writes, over all buckets, from 1 on.
+ * its writes up to that one. A server numbers its causal writes, over all buckets, in rising
+ * order. The vector of a bucket may have a second entry for a server: see `provisional`.
  */
 export type Vector = ReadonlyMap<Ordinal, number>;
+
+const PROVISIONAL = MAX_ORDINAL + 1;
 
 export const NOTHING_SEEN: Vector = new Map();
 
@@ -26,6 +29,29 @@ export function joined(vector: Vector, other: Vector): Vector {
 export function including(vector: Vector, server: Ordinal, number: number): Vector {
   if ((vector.get(server) ?? 0) >= number) return vector;
   return new Map(vector).set(server, number);
+}
+
+/**
+ * Returns the entry that counts the writes which a server accepted before it had confirmed its disk
+ * (see `Confirmation`). It stands only for the writes that this disk has, not for lost ones.
+ */
+export function provisional(server: Ordinal): Ordinal {
+  return server + PROVISIONAL;
+}
+
+/** Returns the server that an entry belongs to. */
+export function serverOf(entry: Ordinal): Ordinal {
+  return entry % PROVISIONAL;
+}
+
+/** Number of the last write of the server, provisional or not; 0 if none. */
+export function lastOf(vector: Vector, server: Ordinal): number {
+  return Math.max(vector.get(server) ?? 0, vector.get(provisional(server)) ?? 0);
+}
+
+/** True if the last write of the server is provisional. */
+export function isProvisional(vector: Vector, server: Ordinal): boolean {
+  return (vector.get(provisional(server)) ?? 0) > (vector.get(server) ?? 0);
 }
 
 export function raise(vector: Map<Ordinal, number>, server: Ordinal, number: number): void {

@@ -2,6 +2,9 @@ import type { Ordinal } from '../common/ids.js';
 import { NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 import type { CausalRecord } from './causal-record.js';
 
+/** Entry of `CausalChange.known` with the number that this server's writes continue from. */
+export const SKIPPED: Ordinal = 0;
+
 /** A record that is removed. */
 export type Gone = Pick<CausalRecord, 'key' | 'clock' | 'writer' | 'number'>;
 
@@ -11,7 +14,7 @@ export interface CausalChange {
   readonly records: readonly CausalRecord[];
   /** Records to remove, if the key still holds them. */
   readonly gone: readonly Gone[];
-  /** Merged into `CausalBucket.known`. */
+  /** Merged into `CausalBucket.known`, except for the entry `SKIPPED`. */
   readonly known: Vector;
   /** Raises `CausalBucket.horizon`, as removed records do; 0: does not. */
   readonly horizon: number;

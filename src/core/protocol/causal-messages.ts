@@ -1,7 +1,15 @@
 import type { Gone } from './causal-change.js';
 import type { CausalRecord, Stamp } from './causal-record.js';
 import type { BucketId, Epoch, Key, Ordinal } from '../common/ids.js';
+import type { HashKey } from '../common/keyed-hash.js';
 import type { Vector } from '../common/version-vector.js';
+
+/** The processes at both ends of a message, as the sender knows them: see `PeerStarts`. */
+export interface Starts {
+  readonly sender: number;
+  /** 0 if the sender has received nothing from that server. */
+  readonly receiver: number;
+}
 
 /**
  * Gossip: writes that the sender accepted for the bucket, with numbers above `since`, up to `upTo`.
@@ -18,6 +26,9 @@ export class CausalPush {
     readonly records: readonly CausalRecord[],
     /** The sender's pushes are numbered in the order in which they leave. */
     readonly push: number,
+    /** False if the writes are provisional: see `Confirmation`. */
+    readonly isConfirmed: boolean,
+    readonly starts: Starts,
   ) {}
 }
 
@@ -36,6 +47,7 @@ export class CausalAck {
     readonly asks: boolean,
     /** The push that this acknowledges; 0: none. */
     readonly push: number,
+    readonly starts: Starts,
   ) {}
 }
 
@@ -50,10 +62,17 @@ export class CausalMark {
     readonly epoch: Epoch,
     readonly upTo: number,
     readonly underWay: ReadonlyMap<BucketId, number>,
-    /** The sender's wall clock: see `ServerClocks`. 0 from earlier builds. */
+    /** The sender's wall clock: see `ServerClocks`. */
     readonly wallMs: number,
     /** The sender does not know the receiver's wall clock, and requests a mark. */
     readonly asks: boolean,
+    /** False if some writes of the sender may be provisional: see `Confirmation`. */
+    readonly isConfirmed: boolean,
+    readonly starts: Starts,
+    /** Highest number that the sender has seen the receiver use. */
+    readonly used: number,
+    /** Key with which the sender signs contexts. */
+    readonly key: HashKey,
   ) {}
 }
 
@@ -116,6 +135,7 @@ export class CausalPull {
     readonly horizon: number,
     /** Records that the receiver has and the sender has dropped, because they were deleted. */
     readonly gone: readonly Gone[],
+    readonly starts: Starts,
   ) {}
 }
 

@@ -21,7 +21,7 @@ export interface Stamp {
   readonly origin: number;
   /** The server that took this copy. */
   readonly writer: Ordinal;
-  /** Number among the causal writes of that server, from 1 on. */
+  /** Number among the causal writes of that server. It rises, with a gap at each start. */
   readonly number: number;
 }
 

@@ -1,6 +1,6 @@
 import { EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
-import type { FollowerProgress, Transfer } from './follower-progress.js';
+import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
 import type { ReplicationContext } from './replication-context.js';
 import { type Ballot, type BucketId, type Epoch, NOBODY, type Ordinal } from '../common/ids.js';
 import type { ReplicaState } from './replica-state.js';
@@ -94,6 +94,7 @@ export class CatchUpSender {
     const { commitPoint, last } = this.primary.state;
     // It may have a later commit point than a restarted primary, but our log has all of that.
     if (message.commitPoint > last) return;
+    follower.isNew ||= message.commitPoint === 0 || message.taken > 0;
     if (message.commitPoint === 0 && commitPoint > 0) {
       this.beginSnapshot(follower, message.transfer);
       return;
@@ -188,16 +189,27 @@ export class CatchUpSender {
       }
       if (follower.match < follower.countedFrom) continue;
       if (host.now - follower.proposedMs < host.settings.resendMs) continue;
-      const { ordinal: learner } = follower;
-      if (!state.buckets.every((one) => host.causalReady(one, learner))) continue;
-      if (!this.mayPropose()) continue;
+      if (!this.hasCausalHalves(follower) || !this.mayPropose()) continue;
       follower.proposedMs = host.now;
-      const { ordinal, recordsSent, recordsTaken, bytesSent } = follower;
+      const { ordinal, causalSent } = follower;
+      const recordsSent = follower.recordsSent + causalSent.records;
+      const recordsTaken = follower.recordsTaken + causalSent.records;
+      const bytesSent = follower.bytesSent + causalSent.bytes;
       const { epoch } = primary;
       host.outbox.toLeader(
         new Reconfigure(state.id, epoch, ordinal, recordsSent, recordsTaken, bytesSent, NOBODY),
       );
     }
+  }
+
+  /** True when the learner has the causal records of all buckets. Counts those that it has. */
+  private hasCausalHalves(follower: FollowerProgress): boolean {
+    const { host } = this;
+    const { buckets } = this.primary.state;
+    const missing = buckets.findIndex((one) => !host.causalReady(one, follower.ordinal));
+    const ready = missing < 0 ? buckets : buckets.slice(0, missing);
+    if (follower.isNew) follower.causalSent = causalCounts(host.store, ready);
+    return missing < 0;
   }
 
   /** Logs a Propose entry and returns true once it is committed, so a restart knows of it. */

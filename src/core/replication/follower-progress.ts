@@ -1,3 +1,5 @@
+import { causalHalf } from '../protocol/causal-record.js';
+import type { RecordCounts, StateStore } from '../protocol/outbox.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import type { ReplicaMeta, SnapshotChunk } from '../protocol/messages.js';
 
@@ -47,6 +49,10 @@ export class FollowerProgress {
   snapshotUnder = 0;
   transfer: Transfer | null = null;
   /** Records of this catch-up as counted by the primary and by the learner, and bytes (V4). */
+  /** True if the learner had nothing of the log, so that all causal records move to it, too. */
+  isNew = false;
+  /** Causal records of the buckets that a new learner has received. */
+  causalSent: RecordCounts = { records: 0, bytes: 0 };
   recordsSent = 0;
   recordsTaken = 0;
   bytesSent = 0;
@@ -136,4 +142,15 @@ export interface Transfer {
   attempts: number;
   /** True while the rate limit holds the transfer back. */
   waiting: boolean;
+}
+
+/** Counts the causal records of the buckets, including tombstones. */
+export function causalCounts(store: StateStore, buckets: readonly BucketId[]): RecordCounts {
+  const sum = { records: 0, bytes: 0 };
+  for (const bucket of buckets) {
+    const { records, bytes } = store.counts(causalHalf(bucket));
+    sum.records += records;
+    sum.bytes += bytes;
+  }
+  return sum;
 }

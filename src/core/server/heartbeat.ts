@@ -1,4 +1,5 @@
 import { causalHalf } from '../protocol/causal-record.js';
+import { causalCounts } from '../replication/follower-progress.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import {
@@ -87,9 +88,7 @@ export class HeartbeatSender {
     const ended: EndedLog[] = [];
     for (const { state, endedIn } of primaries) {
       primaryRecords += state.counts(host.store).records;
-      for (const one of state.buckets) {
-        primaryRecords += host.store.counts(causalHalf(one)).records;
-      }
+      primaryRecords += causalCounts(host.store, state.buckets).records;
       if (endedIn > 0) ended.push({ log: state.id, epoch: endedIn });
     }
     const census = this.census(primaries);
@@ -194,7 +193,8 @@ export class HeartbeatSender {
   private vector(primaries: ReadonlySet<ServedPrimary>): TransferCount[] {
     const counts = new Map<Ordinal, { -readonly [Field in keyof TransferCount]: number }>();
     for (const { state, followers } of primaries) {
-      for (const { learner, mode, ordinal: to, recordsSent, bytesSent } of followers.values()) {
+      for (const follower of followers.values()) {
+        const { learner, mode, ordinal: to, recordsSent, bytesSent, isNew, causalSent } = follower;
         if (!learner) continue;
         const fresh = { to, recordsPlanned: 0, recordsSent: 0, bytesPlanned: 0, bytesSent: 0 };
         const count = counts.get(to) ?? fresh;
@@ -202,10 +202,12 @@ export class HeartbeatSender {
         // Entries that are sent from the log are not counted as records.
         const isWhole = mode === 'probe' || mode === 'snapshot';
         const { records, bytes } = isWhole ? state.counts(this.host.store) : NOTHING;
-        count.recordsPlanned += Math.max(records, recordsSent);
-        count.recordsSent += recordsSent;
-        count.bytesPlanned += Math.max(bytes, bytesSent);
-        count.bytesSent += bytesSent;
+        const causal = isWhole || isNew ? causalCounts(this.host.store, state.buckets) : NOTHING;
+        count.recordsPlanned +=
+          Math.max(records, recordsSent) + Math.max(causal.records, causalSent.records);
+        count.recordsSent += recordsSent + causalSent.records;
+        count.bytesPlanned += Math.max(bytes, bytesSent) + Math.max(causal.bytes, causalSent.bytes);
+        count.bytesSent += bytesSent + causalSent.bytes;
       }
     }
     return Array.from(counts.values());

@@ -2,7 +2,7 @@ import { type KeySpace, ReplicaState } from '../replication/replica-state.js';
 import { successorOf } from '../replication/successors.js';
 import type { RecoveredCausal } from '../causal/causal-server.js';
 import { CausalBucket, latest } from '../causal/bucket.js';
-import { type CausalChange } from '../protocol/causal-change.js';
+import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import { holdersOf } from '../causal/gossip.js';
 import { strongHalf } from '../protocol/causal-record.js';
 import { hasCausal } from '../view/namespace.js';
@@ -216,6 +216,7 @@ export class LogReplay {
 
   private replayCausal(id: BucketId, change: CausalChange): void {
     this.clock = latest(this.clock, change);
+    this.number = Math.max(this.number, change.known.get(SKIPPED) ?? 0);
     for (const { writer, number } of change.records) {
       if (writer === this.self && number > this.number) this.number = number;
     }

@@ -10,6 +10,7 @@ import type { Entry } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Place, ServerSettings } from '../protocol/server-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
+import type { HashKey } from '../common/keyed-hash.js';
 import { Lease, UNNOTICED } from '../replication/lease.js';
 import type { CatchUpReceiver } from '../replication/catch-up-receiver.js';
 import {
@@ -59,6 +60,14 @@ import { type LogRow, ChangePhase, isAwaited, NO_VIEW, type View } from '../view
 /** Commit points wait up to this time for entries to travel with. Then all are sent together. */
 const TELL_COMMIT_MS = 200;
 
+/** One start of a server. */
+export interface ProcessIdentity {
+  readonly ordinal: Ordinal;
+  readonly incarnation: number;
+  /** Random, and new with each start. The first word is not 0. */
+  readonly secret: HashKey;
+}
+
 /**
  * A storage server as one synchronous state machine: messages, operations, completions and ticks
  * in; effects out through the outbox. It has no clock, socket or disk of its own. The process and
@@ -107,7 +116,7 @@ export class StorageServer implements ReplicationContext {
   private readonly doubted = new Map<number, Operation>();
 
   constructor(
-    identity: { readonly ordinal: Ordinal; readonly incarnation: number },
+    identity: ProcessIdentity,
     readonly settings: ServerSettings,
     readonly store: StateStore,
     recovered: Recovered,
@@ -133,7 +142,7 @@ export class StorageServer implements ReplicationContext {
       ...this.outerUsages(),
     ]);
     this.multiReads = new SnapshotReads(this);
-    this.causal = new CausalServer(this, recovered.causal);
+    this.causal = new CausalServer(this, recovered.causal, identity.secret);
     this.history = new ChangeHistory(this, (log) => this.replicas.get(log)?.state);
     const { causal, scrub, multiReads, history } = this;
     const primaryOf = (log: LogId) => this.primaryOf(log);

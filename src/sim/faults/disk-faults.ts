@@ -1,3 +1,4 @@
+import { hasCausal } from '../../core/view/namespace.js';
 import type { Injector } from './injector.js';
 import type { Host, World } from '../world.js';
 
@@ -15,11 +16,12 @@ function whenOthersHoldAll(world: World, host: Host, lie: () => void, lost = 0):
     rows.flatMap(({ replicas, target }) => [replicas, target]),
   );
   const others = sets.every((set) => !set.includes(ordinal) || set.length > 1);
-  // Causal namespaces are excluded, because a server must not reuse the numbers of its writes.
   const { suspect, clock, settings, view } = world;
   if (clock.now >= settings.chaosMs || suspect !== null || !host.up || !others) return;
   if (world.hosts.some(({ broken }) => broken)) return;
-  if (view.namespaces.size > 0 || world.leader.isBehind) return;
+  const hasOrdered = Array.from(view.namespaces.values()).some(({ history }) => history);
+  if (hasOrdered || (view.namespaces.size > 0 && !hasCausal(view))) return;
+  if (world.leader.isBehind) return;
   // The engine has emptied the bucket, but the log would have it complete. No server starts then.
   if (host.disk.log.last(lost).some(({ type }) => type === 'dropped')) return;
   world.suspect = host;

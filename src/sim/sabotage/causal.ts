@@ -1,5 +1,7 @@
 import { CausalServer } from '../../core/causal/causal-server.js';
 import { CausalBucket } from '../../core/causal/bucket.js';
+import { Confirmation } from '../../core/causal/confirmation.js';
+import { ContextProofs } from '../../core/causal/context-proofs.js';
 import { CausalGossip } from '../../core/causal/gossip.js';
 import { CausalReads } from '../../core/causal/reads.js';
 import { CausalWrites } from '../../core/causal/writes.js';
@@ -12,6 +14,7 @@ import type { Result, StoredRecord } from '../../core/common/operation.js';
 import { Code } from '../../core/common/codes.js';
 import { Serving } from '../../core/operations/serving.js';
 import type { Clock } from '../clock.js';
+import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { Network } from '../network.js';
 import { replace, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
@@ -59,6 +62,29 @@ export const CAUSAL: readonly Sabotage[] = [
     breaks: 'D5: a replica answers although it lacks what the session has seen',
     causal: CLIENTS,
     install: () => replace(CausalReads.prototype, { missing: { value: () => null } }),
+  },
+  {
+    name: 'context-believed',
+    breaks: 'S2: a server stores whatever a session claims to have seen',
+    causal: CLIENTS,
+    install: () => wrap(ContextProofs.prototype, 'hasEvidence', () => true),
+  },
+  {
+    name: 'old-disk-believed',
+    breaks: 'D5: a server with an old copy of its disk uses the numbers of its writes again',
+    faults: DISK_FAULTS,
+    causal: CLIENTS,
+    install: () => {
+      const reuses = replace(CausalWrites.prototype, { skip: { value: () => undefined } });
+      const trusts = replace(Confirmation.prototype, {
+        consider: { value: () => undefined },
+        isConfirmed: { value: () => true },
+      });
+      return () => {
+        trusts();
+        reuses();
+      };
+    },
   },
   {
     name: 'told-before-durable',

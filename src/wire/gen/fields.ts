@@ -299,6 +299,12 @@ export const FIELDS = {
     seen: [2, 'Seen', 'repeated'],
     epoch: [3, 'uint64'],
     ended: [60, 'uint64'],
+    proof: [4, 'Proof'],
+  },
+  Proof: {
+    server: [1, 'uint32'],
+    epoch: [2, 'uint64'],
+    tag: [3, 'uint64'],
   },
   Operation: {
     id: [1, 'uint64'],
@@ -1028,6 +1034,10 @@ export const FIELDS = {
     origin: [60, 'uint32'],
     ended: [61, 'uint64'],
   },
+  Starts: {
+    sender: [1, 'uint32'],
+    receiver: [2, 'uint32'],
+  },
   CausalPush: {
     bucket: [1, 'uint32'],
     since: [2, 'uint64'],
@@ -1035,6 +1045,8 @@ export const FIELDS = {
     leaving: [4, 'bool'],
     records: [5, 'CausalRecord', 'repeated'],
     push: [6, 'uint64'],
+    confirmed: [7, 'bool'],
+    starts: [8, 'Starts'],
   },
   CausalAck: {
     bucket: [1, 'uint32'],
@@ -1044,6 +1056,7 @@ export const FIELDS = {
     epoch: [5, 'uint64'],
     asks: [6, 'bool'],
     push: [7, 'uint64'],
+    starts: [8, 'Starts'],
   },
   CausalMark: {
     epoch: [1, 'uint64'],
@@ -1051,6 +1064,11 @@ export const FIELDS = {
     underWay: [3, 'UnderWay', 'repeated'],
     wallMs: [60, 'double'],
     asks: [61, 'bool'],
+    confirmed: [4, 'bool'],
+    starts: [5, 'Starts'],
+    used: [6, 'uint64'],
+    keyLow: [7, 'uint32'],
+    keyHigh: [8, 'uint32'],
   },
   UnderWay: {
     bucket: [1, 'uint32'],
@@ -1094,6 +1112,7 @@ export const FIELDS = {
     known: [7, 'Seen', 'repeated'],
     horizon: [8, 'uint64'],
     gone: [9, 'KeyStamp', 'repeated'],
+    starts: [10, 'Starts'],
   },
   CausalRecords: {
     bucket: [1, 'uint32'],

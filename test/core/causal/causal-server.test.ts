@@ -58,6 +58,7 @@ describe('a tombstone', () => {
       change: (_, change) => bucket.apply(changeOf(change), store, false),
       allKnow: (_, vector) => others.every(({ known }) => covers(known, vector)),
       knownByOthers: () => others.reduce((all, { known }) => joined(all, known), NOTHING_SEEN),
+      isConfirmed: () => true,
       onLost: () => undefined,
     });
     const tombstone = recordOf({ clock: 90, writer: 1, number: 77 });

@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
+import { stamped } from '../../../src/core/common/operation.js';
 import { Carts, Session } from './carts.js';
 
 const DAY_MS = 24 * 3_600_000;
@@ -49,13 +50,14 @@ describe('causal values with a time to live, when a clock is wrong', () => {
     const anna = new Session(carts, 'anna');
     expect(anna.set(1, 'k', 'A', 1000)?.code).toBe(Code.Ok);
     carts.cluster.pass(300);
-    // The clock that is behind counts where there are two: only alone server 1 follows its own.
+    // The clock that is behind counts where there are two, so server 1 must not receive it.
     carts.cut(1, 2);
-    restart(carts, 2, 2, -4000);
+    carts.cluster.node(2).machine.readWall(carts.cluster.now - 4000, carts.cluster.now);
+    carts.cluster.pass(2000);
     expect(carts.held('k')).toEqual([null, 'A']);
     expect(anna.get(1, 'k')).toBeNull();
     expect(anna.get(2, 'k')).toBeNull();
-    expect(anna.set(2, 'depends', 'B')?.code).toBe(Code.Ok);
+    expect(anna.send(2, stamped(anna.write('depends', 'B'), null))?.code).toBe(Code.Ok);
     const ben = new Session(carts, 'ben');
     expect([ben.get(2, 'depends'), ben.get(2, 'k')]).toEqual(['B', null]);
   });

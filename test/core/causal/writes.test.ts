@@ -55,7 +55,7 @@ describe('a causal write with an early clock', () => {
   test('is refused, so that a later write does not lose against an earlier one', () => {
     const carts = new Carts([1, 2]);
     const ahead = new Session(carts, 'ahead');
-    const clock = (carts.cluster.now + 60_000) * STEPS;
+    const clock = (carts.cluster.now + 1500) * STEPS;
     expect(ahead.send(1, ahead.write('k', 'early', 0, clock))?.code).toBe(Code.Ok);
     const behind = new Session(carts, 'behind');
     const refused = behind.set(1, 'k', 'late');
@@ -79,7 +79,7 @@ describe('a causal write with an early clock', () => {
 });
 
 describe('clocks of clients', () => {
-  test('may be a day ahead, and no more, so that none poisons a namespace for ever', () => {
+  test('are refused if they are far ahead, so that none poisons a namespace', () => {
     const carts = new Carts([1, 2]);
     const anna = new Session(carts, 'anna');
     anna.context = { ...anna.context, clock: Number.MAX_SAFE_INTEGER - 1 };
@@ -97,6 +97,18 @@ describe('clocks of clients', () => {
     expect(ben.set(1, 'k', 'B')?.code).toBe(Code.Ok);
     expect(carts.held('k')).toEqual(['B', 'B']);
   });
+});
+
+test('a write reports the version that it replaced', () => {
+  const anna = new Session(new Carts([1, 2]), 'anna');
+  const results = [
+    anna.set(1, 'k', 'A'),
+    anna.set(1, 'k', 'B'),
+    anna.delete(1, 'k'),
+    anna.set(1, 'k', 'C'),
+  ];
+  const [first, second] = results.map((result) => result?.version);
+  expect(results.map((result) => result?.previous)).toEqual([0, first, second, 0]);
 });
 
 test('a context that names many servers is refused', () => {

@@ -160,6 +160,19 @@ export interface Context {
   epoch: number;
   /** The latest end of a value that was seen to be over, in 1/1024 ms since 1970; 0: none. */
   ended: number;
+  /**
+   * Send it back unchanged. Without it, a server accepts a write only if it has evidence of all
+   * that the context names.
+   */
+  proof: Proof | undefined;
+}
+
+/** Signature of a context, by the server that answered with it. */
+export interface Proof {
+  server: number;
+  /** The epoch that was signed. A client may raise that of the context. */
+  epoch: number;
+  tag: number;
 }
 
 export interface Operation {
@@ -597,7 +610,7 @@ export const Seen: MessageFns<Seen> = {
 };
 
 function createBaseContext(): Context {
-  return { clock: 0, seen: [], epoch: 0, ended: 0 };
+  return { clock: 0, seen: [], epoch: 0, ended: 0, proof: undefined };
 }
 
 export const Context: MessageFns<Context> = {
@@ -613,6 +626,9 @@ export const Context: MessageFns<Context> = {
     }
     if (message.ended !== 0) {
       writer.uint32(480).uint64(message.ended);
+    }
+    if (message.proof !== undefined) {
+      Proof.encode(message.proof, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -662,6 +678,14 @@ export const Context: MessageFns<Context> = {
             message.ended = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.proof = Proof.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -683,6 +707,86 @@ export const Context: MessageFns<Context> = {
     message.seen = object.seen?.map((e) => Seen.fromPartial(e)) || [];
     message.epoch = object.epoch ?? 0;
     message.ended = object.ended ?? 0;
+    message.proof = (object.proof !== undefined && object.proof !== null) ? Proof.fromPartial(object.proof) : undefined;
+    return message;
+  },
+};
+
+function createBaseProof(): Proof {
+  return { server: 0, epoch: 0, tag: 0 };
+}
+
+export const Proof: MessageFns<Proof> = {
+  encode(message: Proof, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.server !== 0) {
+      writer.uint32(8).uint32(message.server);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(16).uint64(message.epoch);
+    }
+    if (message.tag !== 0) {
+      writer.uint32(24).uint64(message.tag);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Proof {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseProof();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.server = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.tag = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Proof>): Proof {
+    return Proof.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Proof>): Proof {
+    const message = createBaseProof();
+    message.server = object.server ?? 0;
+    message.epoch = object.epoch ?? 0;
+    message.tag = object.tag ?? 0;
     return message;
   },
 };

@@ -389,6 +389,13 @@ export interface CausalRecord {
   ended: number;
 }
 
+/** Random numbers that identify the processes at both ends of a message, as the sender knows them. */
+export interface Starts {
+  sender: number;
+  /** 0 if the sender has received nothing from that server. */
+  receiver: number;
+}
+
 /** What the sender took for the bucket, with numbers above `since`, up to `up_to`. */
 export interface CausalPush {
   bucket: number;
@@ -399,6 +406,9 @@ export interface CausalPush {
   records: CausalRecord[];
   /** The sender's pushes are numbered in the order in which they leave. */
   push: number;
+  /** False while the sender has not confirmed that it has all its own earlier writes. */
+  confirmed: boolean;
+  starts: Starts | undefined;
 }
 
 /** What the sender knows durably of the bucket. */
@@ -415,6 +425,7 @@ export interface CausalAck {
   asks: boolean;
   /** The push that this answers; 0: it was said unasked. */
   push: number;
+  starts: Starts | undefined;
 }
 
 /**
@@ -429,6 +440,16 @@ export interface CausalMark {
   wallMs: number;
   /** The receiver is to send a mark, since the sender does not know its wall clock. */
   asks: boolean;
+  /** False while the sender has not confirmed that it has all its own earlier writes. */
+  confirmed: boolean;
+  starts:
+    | Starts
+    | undefined;
+  /** Highest number that the sender has seen the receiver use. */
+  used: number;
+  /** The two halves of the key with which the sender signs contexts. */
+  keyLow: number;
+  keyHigh: number;
 }
 
 /** The sender's writes to the bucket, up to that number. */
@@ -490,6 +511,7 @@ export interface CausalPull {
   horizon: number;
   /** What the receiver holds, and the sender saw and dropped: it was deleted. */
   gone: KeyStamp[];
+  starts: Starts | undefined;
 }
 
 /** 4: the wanted records. */
@@ -4178,8 +4200,75 @@ export const CausalRecord: MessageFns<CausalRecord> = {
   },
 };
 
+function createBaseStarts(): Starts {
+  return { sender: 0, receiver: 0 };
+}
+
+export const Starts: MessageFns<Starts> = {
+  encode(message: Starts, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.sender !== 0) {
+      writer.uint32(8).uint32(message.sender);
+    }
+    if (message.receiver !== 0) {
+      writer.uint32(16).uint32(message.receiver);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Starts {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStarts();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.sender = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.receiver = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Starts>): Starts {
+    return Starts.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Starts>): Starts {
+    const message = createBaseStarts();
+    message.sender = object.sender ?? 0;
+    message.receiver = object.receiver ?? 0;
+    return message;
+  },
+};
+
 function createBaseCausalPush(): CausalPush {
-  return { bucket: 0, since: 0, upTo: 0, leaving: false, records: [], push: 0 };
+  return { bucket: 0, since: 0, upTo: 0, leaving: false, records: [], push: 0, confirmed: false, starts: undefined };
 }
 
 export const CausalPush: MessageFns<CausalPush> = {
@@ -4201,6 +4290,12 @@ export const CausalPush: MessageFns<CausalPush> = {
     }
     if (message.push !== 0) {
       writer.uint32(48).uint64(message.push);
+    }
+    if (message.confirmed !== false) {
+      writer.uint32(56).bool(message.confirmed);
+    }
+    if (message.starts !== undefined) {
+      Starts.encode(message.starts, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -4266,6 +4361,22 @@ export const CausalPush: MessageFns<CausalPush> = {
             message.push = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.confirmed = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.starts = Starts.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4289,12 +4400,16 @@ export const CausalPush: MessageFns<CausalPush> = {
     message.leaving = object.leaving ?? false;
     message.records = object.records?.map((e) => CausalRecord.fromPartial(e)) || [];
     message.push = object.push ?? 0;
+    message.confirmed = object.confirmed ?? false;
+    message.starts = (object.starts !== undefined && object.starts !== null)
+      ? Starts.fromPartial(object.starts)
+      : undefined;
     return message;
   },
 };
 
 function createBaseCausalAck(): CausalAck {
-  return { bucket: 0, known: [], bucketEpoch: 0, former: [], epoch: 0, asks: false, push: 0 };
+  return { bucket: 0, known: [], bucketEpoch: 0, former: [], epoch: 0, asks: false, push: 0, starts: undefined };
 }
 
 export const CausalAck: MessageFns<CausalAck> = {
@@ -4323,6 +4438,9 @@ export const CausalAck: MessageFns<CausalAck> = {
     }
     if (message.push !== 0) {
       writer.uint32(56).uint64(message.push);
+    }
+    if (message.starts !== undefined) {
+      Starts.encode(message.starts, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -4406,6 +4524,14 @@ export const CausalAck: MessageFns<CausalAck> = {
             message.push = longToNumber(reader.uint64());
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.starts = Starts.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4430,12 +4556,26 @@ export const CausalAck: MessageFns<CausalAck> = {
     message.epoch = object.epoch ?? 0;
     message.asks = object.asks ?? false;
     message.push = object.push ?? 0;
+    message.starts = (object.starts !== undefined && object.starts !== null)
+      ? Starts.fromPartial(object.starts)
+      : undefined;
     return message;
   },
 };
 
 function createBaseCausalMark(): CausalMark {
-  return { epoch: 0, upTo: 0, underWay: [], wallMs: 0, asks: false };
+  return {
+    epoch: 0,
+    upTo: 0,
+    underWay: [],
+    wallMs: 0,
+    asks: false,
+    confirmed: false,
+    starts: undefined,
+    used: 0,
+    keyLow: 0,
+    keyHigh: 0,
+  };
 }
 
 export const CausalMark: MessageFns<CausalMark> = {
@@ -4454,6 +4594,21 @@ export const CausalMark: MessageFns<CausalMark> = {
     }
     if (message.asks !== false) {
       writer.uint32(488).bool(message.asks);
+    }
+    if (message.confirmed !== false) {
+      writer.uint32(32).bool(message.confirmed);
+    }
+    if (message.starts !== undefined) {
+      Starts.encode(message.starts, writer.uint32(42).fork()).join();
+    }
+    if (message.used !== 0) {
+      writer.uint32(48).uint64(message.used);
+    }
+    if (message.keyLow !== 0) {
+      writer.uint32(56).uint32(message.keyLow);
+    }
+    if (message.keyHigh !== 0) {
+      writer.uint32(64).uint32(message.keyHigh);
     }
     return writer;
   },
@@ -4511,6 +4666,46 @@ export const CausalMark: MessageFns<CausalMark> = {
             message.asks = reader.bool();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.confirmed = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.starts = Starts.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.used = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.keyLow = reader.uint32();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.keyHigh = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4533,6 +4728,13 @@ export const CausalMark: MessageFns<CausalMark> = {
     message.underWay = object.underWay?.map((e) => UnderWay.fromPartial(e)) || [];
     message.wallMs = object.wallMs ?? 0;
     message.asks = object.asks ?? false;
+    message.confirmed = object.confirmed ?? false;
+    message.starts = (object.starts !== undefined && object.starts !== null)
+      ? Starts.fromPartial(object.starts)
+      : undefined;
+    message.used = object.used ?? 0;
+    message.keyLow = object.keyLow ?? 0;
+    message.keyHigh = object.keyHigh ?? 0;
     return message;
   },
 };
@@ -5069,7 +5271,18 @@ export const CausalStamps: MessageFns<CausalStamps> = {
 };
 
 function createBaseCausalPull(): CausalPull {
-  return { bucket: 0, round: 0, part: 0, wanted: [], records: [], last: false, known: [], horizon: 0, gone: [] };
+  return {
+    bucket: 0,
+    round: 0,
+    part: 0,
+    wanted: [],
+    records: [],
+    last: false,
+    known: [],
+    horizon: 0,
+    gone: [],
+    starts: undefined,
+  };
 }
 
 export const CausalPull: MessageFns<CausalPull> = {
@@ -5100,6 +5313,9 @@ export const CausalPull: MessageFns<CausalPull> = {
     }
     for (const v of message.gone) {
       KeyStamp.encode(v!, writer.uint32(74).fork()).join();
+    }
+    if (message.starts !== undefined) {
+      Starts.encode(message.starts, writer.uint32(82).fork()).join();
     }
     return writer;
   },
@@ -5189,6 +5405,14 @@ export const CausalPull: MessageFns<CausalPull> = {
             message.gone.push(KeyStamp.decode(reader, reader.uint32()));
             continue;
           }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.starts = Starts.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5215,6 +5439,9 @@ export const CausalPull: MessageFns<CausalPull> = {
     message.known = object.known?.map((e) => Seen.fromPartial(e)) || [];
     message.horizon = object.horizon ?? 0;
     message.gone = object.gone?.map((e) => KeyStamp.fromPartial(e)) || [];
+    message.starts = (object.starts !== undefined && object.starts !== null)
+      ? Starts.fromPartial(object.starts)
+      : undefined;
     return message;
   },
 };

@@ -1,0 +1,23 @@
+import { expect, test } from '@jest/globals';
+
+import { Carts, Session, viewOfCarts } from './carts.js';
+
+test('causal records count in previews, and as moved to a new replica only (V4)', () => {
+  const carts = new Carts([1, 2], [3]);
+  const { cluster } = carts;
+  const anna = new Session(carts, 'anna');
+  for (let at = 0; at < 7; at += 1) anna.set(1 + (at % 2), `k${at}`, 'x');
+  cluster.pass(500);
+  cluster.adopt(viewOfCarts(2, [1, 2], [1, 2, 3]));
+  cluster.pass(3000);
+  const sent = cluster.node(1).toLeaderMessages;
+  const proposal = () => sent.findLast((message) => message.type === 'reconfigure');
+  const beats = sent.filter((message) => message.type === 'heartbeat');
+  expect(beats.flatMap(({ census }) => census).at(-1)).toMatchObject({ records: 7 });
+  expect(beats.at(-1)?.transfers).toMatchObject([{ to: 3, recordsPlanned: 7, recordsSent: 7 }]);
+  expect(proposal()).toMatchObject({ admit: 3, recordsSent: 7, recordsTaken: 7 });
+  // Server 2 is away for a moment.
+  cluster.adopt(viewOfCarts(3, [1, 3], [1, 2, 3]));
+  cluster.pass(3000);
+  expect(proposal()).toMatchObject({ admit: 2, recordsSent: 0 });
+});
