@@ -258,12 +258,11 @@ export class Admin {
    */
   async createToken(
     name: string,
-    ...given: [options?: { readonly ttlMs?: number }]
+    options: { readonly ttlMs?: number } = {}
   ): Promise<string> {
     checkCount(arguments.length, 2);
-    const options = optionsOf(given);
     check('name', name, NAME);
-    check('options', options, TOKEN_OPTIONS);
+    check('options', asPassed(arguments), TOKEN_OPTIONS);
     const token = `${name}.${randomBytes(TOKEN_BYTES).toString('base64url')}`;
     const hash = createHash('sha256').update(token).digest();
     const expiresMs = options.ttlMs === undefined ? 0 : Date.now() + options.ttlMs;
@@ -278,12 +277,11 @@ export class Admin {
    */
   async revokeToken(
     name: string,
-    ...given: [options?: { readonly id?: string }]
+    options: { readonly id?: string } = {}
   ): Promise<RevokeTokenResponse> {
     checkCount(arguments.length, 2);
-    const options = optionsOf(given);
     check('name', name, NAME);
-    check('options', options, REVOKED_TOKEN);
+    check('options', asPassed(arguments), REVOKED_TOKEN);
     const request = { name, id: options.id };
     return this.ask((leader, deliver) => leader.revokeToken(request, ...deliver), USERS);
   }
@@ -308,9 +306,9 @@ export class Admin {
   }
 }
 
-/** Unlike a default parameter, keeps an `undefined` that was passed, so that it is refused. */
-function optionsOf<T extends object>(given: readonly [options?: T]): Partial<T> {
-  return given.length === 0 ? {} : given[0]!;
+/** Returns the second argument. Unlike a default parameter, it keeps an explicit `undefined`. */
+function asPassed(given: ArrayLike<unknown>): unknown {
+  return given.length > 1 ? given[1] : {};
 }
 
 function accessRequest(

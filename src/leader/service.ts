@@ -4,16 +4,19 @@ import type {
   ServerUnaryCall,
   ServiceError,
 } from '@grpc/grpc-js';
+import { status } from '@grpc/grpc-js';
 
 import { checkAdvertised } from '../transport/address.js';
 import { refusalOf } from '../transport/checked.js';
 import {
   KvsError,
   preconditionError,
+  refusalError,
   serviceError,
   unavailableError,
 } from '../transport/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
+import { IS_OVER } from '../transport/security/guard.js';
 import { isOf, Role } from '../transport/security/identity.js';
 import { WireError } from '../wire/binary.js';
 import { leaderMessageFromWire } from '../wire/convert-leader.js';
@@ -289,7 +292,12 @@ async function register(
     done(unavailableError(ADDRESS_REFUSED, problem));
     return;
   }
-  const { role, name } = senderOf(call);
+  const { role, name, isOver } = senderOf(call);
+  // The checks above have waited.
+  if (isOver()) {
+    done(refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER));
+    return;
+  }
   const answer = await driver.register(request, role === Role.Trusted ? null : name);
   if (!answer.ok) {
     const { code, message } = answer;

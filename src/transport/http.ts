@@ -1,4 +1,4 @@
-import { createServer, type RequestListener, type Server } from 'node:http';
+import { createServer, type IncomingMessage, type RequestListener, type Server, type ServerResponse } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
 
@@ -7,10 +7,15 @@ import type { Fields } from './http2/hpack.js';
 import { KvsError } from './kvs-error.js';
 import { Places } from './places.js';
 import type { Guard } from './security/guard.js';
+import { type Identity, ownerOf, STRANGERS } from './security/identity.js';
 import { nameOfPage, ruleOfPage } from './security/rules.js';
 
 /** Low, because probes and scrapes are short and the gRPC port needs the file descriptors. */
 const CONNECTIONS = 100;
+/** Most connections of one user that do not give way to new ones. */
+const MOST_HELD = 10;
+/** A connection with more unanswered requests is closed. */
+const MOST_PIPELINED = 16;
 
 /** A connection that sends no request is closed after this time, ms. */
 const TIMES = {
@@ -38,54 +43,110 @@ export interface HttpPages {
   readonly metrics: () => Promise<string>;
 }
 
+/** The other end of a connection. `open`: number of its unanswered requests. */
+interface Client {
+  readonly peer: Identity;
+  open: number;
+}
+
 /** `/livez`, `/readyz`, `/healthz` and `/metrics`. */
 export class HttpListener {
   private readonly server: Server;
   private readonly places = new Places(CONNECTIONS);
+  private readonly clients = new WeakMap<Socket, Client>();
+  /** Requests that wait, by owner (see `ownerOf`). Owners take turns. */
+  private readonly waiting = new Map<string, (() => void)[]>();
+  /** Number of requests that keep the place of their connection, by user. */
+  private readonly holding = new Map<string, number>();
 
   constructor(
     private readonly guard: Guard,
-    pages: HttpPages,
+    private readonly pages: HttpPages,
   ) {
     const { places } = this;
-    const serve: RequestListener = (request, response) => {
-      const { socket } = request;
-      places.hold(socket);
-      response.once('close', () => places.release(socket));
-      const [path = ''] = (request.url ?? '/').split('?');
-      const say = (code: number, body: string): void => {
-        response.writeHead(code, { 'content-type': 'text/plain; charset=utf-8' }).end(body);
-      };
-      const peer = guard.identityOfPeer(socket);
-      const { authorization } = request.headers;
-      const fields: Fields = authorization === undefined ? [] : [['authorization', authorization]];
-      const sender = guard.identityOf(peer, fields);
-      const refusal = guard.refusal(ruleOfPage(path), sender, nameOfPage(path));
-      if (refusal !== null) say(401, `${refusal.details}\n`);
-      else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'only GET\n');
-      else if (path === '/livez') say(200, 'alive\n');
-      else if (path === '/readyz' || path === '/healthz') {
-        const { obstacles, limits } = pages.readiness();
-        const lines = [...obstacles.map((why) => `not ready: ${why}`), ...limits];
-        if (obstacles.length === 0) lines.unshift('ready');
-        say(obstacles.length === 0 ? 200 : 503, `${lines.join('\n')}\n`);
-      } else if (path === '/metrics') {
-        pages.metrics().then(
-          (text) => say(200, text),
-          () => say(500, 'the metrics could not be gathered\n'),
-        );
-      } else say(404, 'try /livez, /readyz or /metrics\n');
-    };
+    const serve: RequestListener = (request, response) => this.accept(request, response);
     const { tls } = guard;
     if (tls === null) {
       this.server = createServer(TIMES, serve);
       this.server.maxConnections = CONNECTIONS;
     } else {
       this.server = guard.renews(createTlsServer({ ...TIMES, ...tls }, serve));
-      // Clients need no identity to connect, so the oldest connection without a request gives way.
+      // Clients need no identity to connect, so the oldest connection that holds no place gives way.
       this.server.on('connection', (socket: Socket) => places.add(socket));
     }
     this.server.setTimeout(UNREAD_MS);
+  }
+
+  private accept(request: IncomingMessage, response: ServerResponse): void {
+    const { socket, headers: { authorization } } = request;
+    if (socket.destroyed) return;
+    const client = this.clients.get(socket) ?? { peer: this.guard.identityOfPeer(socket), open: 0 };
+    this.clients.set(socket, client);
+    client.open += 1;
+    if (client.open > MOST_PIPELINED) {
+      socket.destroy();
+      return;
+    }
+    response.once('close', () => (client.open -= 1));
+    const fields: Fields = authorization === undefined ? [] : [['authorization', authorization]];
+    const sender = this.guard.identityOf(client.peer, fields);
+    const owner = ownerOf(sender);
+    if (owner !== STRANGERS && client.open === 1) this.hold(owner, socket, response);
+    const answer = (): void => {
+      if (!socket.destroyed) this.answer(request, response, sender);
+    };
+    if (this.waiting.size === 0) setImmediate(() => this.answerNext());
+    const own = this.waiting.get(owner) ?? [];
+    this.waiting.set(owner, own);
+    if (own.length < CONNECTIONS * MOST_PIPELINED) own.push(answer);
+    else socket.destroy();
+  }
+
+  /** Keeps the place of the connection until the response ends, within the user's share. */
+  private hold(owner: string, socket: Socket, response: ServerResponse): void {
+    const { holding, places } = this;
+    const held = holding.get(owner) ?? 0;
+    if (held >= MOST_HELD) return;
+    holding.set(owner, held + 1);
+    places.hold(socket);
+    response.once('close', () => {
+      places.release(socket);
+      const left = holding.get(owner)! - 1;
+      if (left > 0) holding.set(owner, left);
+      else holding.delete(owner);
+    });
+  }
+
+  /** Answers one request in each turn of the event loop, which also serves the gRPC port. */
+  private answerNext(): void {
+    const [owner, own] = this.waiting.entries().next().value!;
+    const answer = own.shift()!;
+    this.waiting.delete(owner);
+    if (own.length > 0) this.waiting.set(owner, own);
+    if (this.waiting.size > 0) setImmediate(() => this.answerNext());
+    answer();
+  }
+
+  private answer(request: IncomingMessage, response: ServerResponse, sender: Identity): void {
+    const [path = ''] = (request.url ?? '/').split('?');
+    const say = (code: number, body: string): void => {
+      response.writeHead(code, { 'content-type': 'text/plain; charset=utf-8' }).end(body);
+    };
+    const refusal = this.guard.refusal(ruleOfPage(path), sender, nameOfPage(path));
+    if (refusal !== null) say(401, `${refusal.details}\n`);
+    else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'only GET\n');
+    else if (path === '/livez') say(200, 'alive\n');
+    else if (path === '/readyz' || path === '/healthz') {
+      const { obstacles, limits } = this.pages.readiness();
+      const lines = [...obstacles.map((why) => `not ready: ${why}`), ...limits];
+      if (obstacles.length === 0) lines.unshift('ready');
+      say(obstacles.length === 0 ? 200 : 503, `${lines.join('\n')}\n`);
+    } else if (path === '/metrics') {
+      this.pages.metrics().then(
+        (text) => say(200, text),
+        () => say(500, 'the metrics could not be gathered\n'),
+      );
+    } else say(404, 'try /livez, /readyz or /metrics\n');
   }
 
   async listen(address: string): Promise<string> {

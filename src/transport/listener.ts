@@ -25,7 +25,7 @@ import { addReflection } from './reflection.js';
 import { KvsError, serviceError } from './kvs-error.js';
 import { type Guard, OpenGuard } from './security/guard.js';
 import type { ClientLimits } from './security/client-limits.js';
-import { type Identity, Role } from './security/identity.js';
+import { type Identity, ownerOf, Role, STRANGERS, UNLIMITED } from './security/identity.js';
 import { Rule, ruleOfMethod } from './security/rules.js';
 
 /** The answer to a request that is not gRPC, as the gRPC protocol requires. */
@@ -55,8 +55,10 @@ export class Listener implements ServiceHost {
   readonly health: Health;
   private readonly methods = new Map<string, Method>();
   private readonly connections = new Map<Socket, ServerConnection>();
-  /** Connections of known clients. Without certificates, these are all. */
-  private readonly known = new Set<Socket>();
+  /** Connections of known clients, with the first sender of each. Without certificates: all. */
+  private readonly known = new Map<Socket, Identity>();
+  /** The same connections by their owner (see `ownerOf`), oldest first. */
+  private readonly owned = new Map<string, Set<Socket>>();
   private readonly mostKnown: number;
   /** Null without certificates. */
   private readonly places: Places | null = null;
@@ -104,6 +106,7 @@ export class Listener implements ServiceHost {
       const look = setInterval(() => {
         const now = performance.now();
         for (const connection of this.connections.values()) connection.endOverdue(now);
+        for (const [socket, { isOver }] of this.known) if (isOver()) this.dismiss(socket);
       }, LOOK_MS).unref();
       this.server.once('close', () => clearInterval(look));
     });
@@ -115,7 +118,8 @@ export class Listener implements ServiceHost {
       if (handle === undefined) continue;
       const { path } = definition;
       const rule = ruleOfMethod(path);
-      this.methods.set(path, { definition, handle, rule, read: readerOf(definition) });
+      const refusal: Method['refusal'] = (sender) => this.options.guard.refusal(rule, sender, path);
+      this.methods.set(path, { definition, handle, rule, refusal, read: readerOf(definition) });
     }
   }
 
@@ -157,46 +161,77 @@ export class Listener implements ServiceHost {
       if (error.syscall === undefined && !isOfTls(error)) onFault(error);
     });
     const peer = guard.identityOfPeer(socket);
-    if (peer.role !== Role.Unknown && !this.admit(socket)) {
+    if (peer.role !== Role.Unknown && !this.admit(socket, peer)) {
       socket.destroy();
       return;
     }
     const serve = (stream: Stream, head: RequestHead): StreamOwner =>
       this.serve(stream, head, peer, socket);
     const connection = new ServerConnection(socket, serve, memory);
+    connection.memory.assign(ownerOf(peer));
     this.connections.set(socket, connection);
     socket.once('close', () => {
       this.connections.delete(socket);
-      this.known.delete(socket);
+      this.dismiss(socket);
     });
     if (this.isStopping) connection.drain();
   }
 
   /** Gives the connection of a known client a place. Returns false if there is none. */
-  private admit(socket: Socket): boolean {
-    if (this.known.size >= this.mostKnown && !this.closeIdle()) return false;
-    this.known.add(socket);
+  private admit(socket: Socket, sender: Identity): boolean {
+    const owner = ownerOf(sender);
+    if (this.known.size >= this.mostKnown) {
+      const yielding = this.yieldingTo(owner);
+      if (yielding === undefined) return false;
+      this.dismiss(yielding);
+      this.connections.get(yielding)?.close('another client needs the connection');
+    }
+    this.known.set(socket, sender);
+    this.owned.set(owner, (this.owned.get(owner) ?? new Set<Socket>()).add(socket));
     this.places?.hold(socket);
     return true;
   }
 
+  /** Counts the connection as that of a stranger from now on. */
+  private dismiss(socket: Socket): void {
+    const sender = this.known.get(socket);
+    if (sender === undefined) return;
+    this.known.delete(socket);
+    const own = this.owned.get(ownerOf(sender))!;
+    own.delete(socket);
+    if (own.size === 0) this.owned.delete(ownerOf(sender));
+    this.places?.release(socket);
+    this.connections.get(socket)?.memory.assign(STRANGERS);
+  }
+
   /**
-   * Makes room for a new client by closing an idle connection: one without any request so far, or
-   * the one whose last request is the oldest. Returns false if all have open requests.
+   * Returns the connection that makes room for one of `owner`. The user with the most connections
+   * gives one up, also a busy one, to a server and to a user that has at least two less. Otherwise
+   * only idle connections give way.
    */
-  private closeIdle(): boolean {
-    let least: Socket | null = null;
+  private yieldingTo(owner: string): Socket | undefined {
+    const own = this.owned.get(owner) ?? new Set<Socket>();
+    let largest = new Set<Socket>();
+    for (const [other, sockets] of this.owned) {
+      if (other !== UNLIMITED && sockets.size > largest.size) largest = sockets;
+    }
+    if (largest.size > (owner === UNLIMITED ? 0 : own.size + 1)) {
+      return this.idlestOf(largest) ?? Array.from(largest).at(-1);
+    }
+    return this.idlestOf(own) ?? this.idlestOf(largest);
+  }
+
+  /** Returns an idle connection: one without any request so far, or with the oldest last request. */
+  private idlestOf(sockets: ReadonlySet<Socket>): Socket | undefined {
+    let least: Socket | undefined;
     let leastMs = Infinity;
-    for (const socket of this.known) {
+    for (const socket of sockets) {
       const connection = this.connections.get(socket);
       if (connection?.isIdle !== true || connection.usedMs >= leastMs) continue;
       least = socket;
       leastMs = connection.usedMs;
     }
-    if (least === null) return false;
-    this.known.delete(least);
-    this.connections.get(least)?.close('another client needs the connection');
-    return true;
+    return least;
   }
 
   /** Returns the answer to a request that names another cluster (I1), or null. */
@@ -224,8 +259,13 @@ export class Listener implements ServiceHost {
     if (misdirected !== null) return refuse(stream, misdirected);
     const sender = guard.identityOf(peer, fields);
     // A client with a token is known from its first request on.
-    if (sender.role !== Role.Unknown && !this.known.has(socket)) this.admit(socket);
-    const refusal = guard.refusal(method.rule, sender, path);
+    if (sender.role !== Role.Unknown && !this.known.has(socket)) {
+      // A server's connection is not that of the user whose call it relays.
+      const first = peer.role === Role.Server ? peer : sender;
+      this.admit(socket, first);
+      stream.memory.assign(ownerOf(first));
+    }
+    const refusal = method.refusal(sender);
     if (refusal !== null) return refuse(stream, statusBlock(refusal, true));
     const { requestStream, responseStream } = method.definition;
     const isOfClient = method.rule === Rule.User || method.rule === Rule.Admin;

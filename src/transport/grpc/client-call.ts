@@ -12,6 +12,7 @@ import { ClientConnection } from '../http2/client-connection.js';
 import { HEAD_BYTES } from '../http2/frame.js';
 import { encodeFields, type Field, type Fields, valueOf } from '../http2/hpack.js';
 import type { Stream, Written } from '../http2/stream.js';
+import { chainOf, ownEndOf } from '../security/chain.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
 import { frameFor, withRoom } from './frame-for.js';
 import { MessageReader } from './message-reader.js';
@@ -111,12 +112,12 @@ export class DirectCall extends EventEmitter {
     return this.socket instanceof TLSSocket && Boolean(this.socket.authorizationError);
   }
 
-  /** When the certificate of the server ends, ms since 1970; null if it has none. */
+  /** When the server's first certificate ends, ms since 1970; null if it has none. */
   get certificateEndsMs(): number | null {
     const { socket } = this;
     if (!(socket instanceof TLSSocket)) return null;
-    const certificate = socket.getPeerX509Certificate();
-    return certificate === undefined ? null : Date.parse(certificate.validTo);
+    const chain = chainOf(socket);
+    return chain.length === 0 ? null : ownEndOf(chain);
   }
 
   /**

@@ -11,14 +11,14 @@ interface Job {
   readonly done: (plain: Buffer | null) => void;
 }
 
-/** Waiting jobs by the connection on which they arrived. */
+/** Waiting jobs by their owner. */
 const waiting = new Map<object, Job[]>();
 let isBusy = false;
 
 /**
  * Decompresses a message outside of the event loop. The result is null if the message is damaged or
  * too large. Runs one job at a time per process, because a few bytes can become many and the
- * storage needs the same threads. Connections (`owner`) take turns.
+ * storage needs the same threads. Owners take turns.
  */
 export function inflate(bytes: Buffer, owner: object, done: Job['done']): void {
   const jobs = waiting.get(owner);

@@ -6,7 +6,7 @@ import { MESSAGE_BYTES, NO_MEMORY } from '../limits.js';
 /** Prefix of each message: compression flag and length (gRPC over HTTP/2). */
 export const PREFIX_BYTES = 5;
 /** Memory for a message grows with what has arrived, not with the length that it claims. */
-const START_BYTES = 256 * 1024;
+const GROWTH = 4;
 
 export function writePrefix(out: Buffer, at: number, length: number): void {
   out[at] = 0;
@@ -71,7 +71,7 @@ export class MessageReader {
           const message = chunk.subarray(at, at + this.length);
           at += this.length;
           this.finish(message);
-        } else this.message = this.gather(Math.min(this.length, START_BYTES));
+        } else this.message = this.gather(Math.min(this.length, GROWTH * (end - at)));
       }
     }
   }
@@ -81,7 +81,7 @@ export class MessageReader {
     const size = this.messageAt + to - start;
     let message = this.message!;
     if (size > message.length) {
-      const larger = this.gather(Math.min(this.length, Math.max(size, 4 * message.length)));
+      const larger = this.gather(Math.min(this.length, GROWTH * size));
       if (larger === null) return end;
       message.copy(larger, 0, 0, this.messageAt);
       this.drop();

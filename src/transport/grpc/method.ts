@@ -19,6 +19,11 @@ export interface Method {
   readonly read: (bytes: Buffer) => unknown;
   readonly handle: Handler;
   readonly rule: Rule;
+  /**
+   * Returns why the sender may not use the method now; null if it may. Called when a call begins,
+   * and again for each effect and each delivery (promise S2).
+   */
+  readonly refusal: (sender: Identity) => Partial<ServiceError> | null;
 }
 
 /** Returns the sender of a call that a `Listener` has given to its handler. */

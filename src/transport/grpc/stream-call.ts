@@ -29,6 +29,11 @@ const AT_ONCE = 256;
 /** More than our own clients send before they have an answer. Then the connection is not read. */
 const MOST_RECEIVED = 2 * STREAM_LIMITS.outstandingBytes;
 
+/** Largest request of a call that streams only its answers, because it is kept with the call. */
+const KEPT_REQUEST_BYTES = 1024;
+/** Memory of an open call. The first call of a connection is part of the connection's cost. */
+const CALL_BYTES = 4096;
+
 /** Returns the bytes that a waiting message is counted for. */
 function costOf(bytes: Buffer): number {
   return bytes.length + OBJECT_BYTES;
@@ -60,6 +65,8 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   private isOver = false;
   /** Bytes given to the stream and not sent yet. */
   private unsentBytes = 0;
+  /** Memory that is counted for the call itself. */
+  private ownBytes = 0;
 
   constructor(
     private readonly stream: Stream,
@@ -77,6 +84,12 @@ export class StreamCall extends EventEmitter implements StreamOwner {
       stream.memory,
     );
     this.on('error', (error: Partial<ServiceError>) => this.refuse(error));
+    const ownBytes = stream.id === 1 ? 0 : CALL_BYTES;
+    if (ownBytes > 0 && !this.memory.take(ownBytes)) {
+      this.refuse(serviceError(Code.Overloaded, NO_MEMORY));
+      return;
+    }
+    this.ownBytes = ownBytes;
     if (method.definition.requestStream) this.start();
   }
 
@@ -104,7 +117,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
    * bytes before the message; the frame head is written there if it fits.
    */
   write(message: unknown, written?: Written, headroom = 0): boolean {
-    if (this.isOver) {
+    if (!this.mayContinue()) {
       written?.(new Error('the call is over'));
       return false;
     }
@@ -181,11 +194,15 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   }
 
   onTime(): void {
-    if (this.isOver || !this.sender.isOver()) return;
-    this.fail({
-      code: status.ABORTED,
-      details: 'the certificate or token is not accepted any more',
-    });
+    this.mayContinue();
+  }
+
+  /** Returns false if the call is over. Ends it if its sender is not accepted any more. */
+  private mayContinue(): boolean {
+    const refusal = this.isOver ? null : this.method.refusal(this.sender);
+    // Not the status of the refusal, which would mean that nothing of the call had an effect.
+    if (refusal !== null) this.fail({ code: status.ABORTED, details: refusal.details ?? '' });
+    return !this.isOver;
   }
 
   onDrain(): void {
@@ -214,7 +231,10 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     } else this.fail(serviceError(Code.Overloaded, NO_MEMORY));
   }
 
+  /** Gives back the memory of a call that is over. */
   private dropReceived(): void {
+    this.memory.add(-this.ownBytes);
+    this.ownBytes = 0;
     // The memory of a message that is being decompressed is given back when that is done.
     const first = this.next + (this.isInflating ? 1 : 0);
     for (const { bytes } of this.received.slice(first)) this.memory.add(-costOf(bytes));
@@ -252,7 +272,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     if (this.method.definition.requestStream) this.emit('end');
     else if (this.request === null) {
       this.fail({ code: status.INTERNAL, details: 'the request has no message' });
-    } else this.start();
+    } else if (this.mayContinue()) this.start();
   }
 
   private decompress(bytes: Buffer): void {
@@ -264,7 +284,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     }
     this.isInflating = true;
     this.stream.pause();
-    inflate(bytes, this.memory, (plain) => {
+    inflate(bytes, this.memory.owner, (plain) => {
       this.isInflating = false;
       if (this.isOver) {
         this.memory.add(-costOf(bytes));
@@ -284,6 +304,12 @@ export class StreamCall extends EventEmitter implements StreamOwner {
 
   private emitMessage(bytes: Buffer): void {
     const { definition, read } = this.method;
+    if (!this.mayContinue()) return;
+    if (!definition.requestStream && bytes.length > KEPT_REQUEST_BYTES) {
+      const details = `the request has ${bytes.length} bytes; at most ${KEPT_REQUEST_BYTES} are allowed`;
+      this.fail({ code: status.RESOURCE_EXHAUSTED, details });
+      return;
+    }
     let message: unknown;
     try {
       message = read(bytes);

@@ -11,7 +11,9 @@ import type { Stream, StreamOwner } from '../http2/stream.js';
 import { MESSAGE_BYTES, NO_MEMORY, OBJECT_BYTES } from '../limits.js';
 import { serviceError } from '../kvs-error.js';
 import type { Quota } from '../security/client-limits.js';
+import { IS_OVER } from '../security/guard.js';
 import type { Identity } from '../security/identity.js';
+import { Rule } from '../security/rules.js';
 import { ENCODINGS, inflate } from './inflate.js';
 import { PREFIX_BYTES, writePrefix } from './message-reader.js';
 import { deadlineOf, encodingOf, type Method } from './method.js';
@@ -20,6 +22,7 @@ import { HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
 const EMPTY = Buffer.alloc(0);
 /** Longer than any operation, which takes at most a minute, ms. */
 const LONGEST_MS = 65_000;
+const LATE = { code: status.DEADLINE_EXCEEDED, details: 'the request did not arrive in time' };
 
 /** A unary gRPC call: one request, one answer or refusal. */
 export class UnaryCall implements StreamOwner {
@@ -47,6 +50,7 @@ export class UnaryCall implements StreamOwner {
   ) {
     this.deadline = deadlineOf(fields);
     this.encoding = encodingOf(fields);
+    this.count(OBJECT_BYTES);
   }
 
   /** Returns Infinity if there is no deadline. */
@@ -56,7 +60,7 @@ export class UnaryCall implements StreamOwner {
 
   onData(chunk: Buffer, start: number, end: number, last: boolean): void {
     if (this.isServed) return;
-    if (!this.count(this.counted === 0 ? OBJECT_BYTES + end - start : end - start)) return;
+    if (!this.count(end - start)) return;
     if (last && this.size === 0) {
       this.serve(chunk.subarray(start, end));
       return;
@@ -69,9 +73,14 @@ export class UnaryCall implements StreamOwner {
   }
 
   onTime(now: number): void {
-    if (this.isServed || now - this.beganMs < LONGEST_MS) return;
+    if (this.isServed && this.waiting === null) return;
+    const isLate = !this.isServed && now - this.beganMs >= LONGEST_MS;
+    const refusal = isLate ? LATE : this.method.refusal(this.sender);
+    if (refusal === null) return;
     this.isServed = true;
-    this.refuse({ code: status.DEADLINE_EXCEEDED, details: 'the request did not arrive in time' });
+    if (this.waiting !== null) clearTimeout(this.waiting);
+    this.waiting = null;
+    this.refuse(refusal);
   }
 
   onGone(): void {
@@ -129,7 +138,7 @@ export class UnaryCall implements StreamOwner {
       this.refuse({ code: status.UNIMPLEMENTED, details });
       return;
     }
-    inflate(Buffer.from(message), this.stream.memory, (plain) => {
+    inflate(Buffer.from(message), this.stream.memory.owner, (plain) => {
       if (plain === null) this.fail('the request cannot be read', 'it cannot be decompressed');
       else if (this.count(plain.length)) this.runInTime(plain);
     });
@@ -167,14 +176,22 @@ export class UnaryCall implements StreamOwner {
   }
 
   private run(message: Buffer): void {
-    const { read, handle } = this.method;
+    const { read, handle, refusal, rule } = this.method;
+    const why = refusal(this.sender);
+    if (why !== null) {
+      this.refuse(why);
+      return;
+    }
     try {
       this.request = read(message);
       this.body = EMPTY;
       let isOver = false;
       const handled: unknown = handle(this, (error, value) => {
         isOver = true;
-        if (error === null) this.answer(value);
+        // An administrator's answer holds no data, and the command may have revoked its own token.
+        if (rule === Rule.User && refusal(this.sender) !== null) {
+          this.refuse(serviceError(Code.OutcomeUnknown, IS_OVER));
+        } else if (error === null) this.answer(value);
         else this.refuse(error);
       });
       // A fault in one call must not end the process (R1).

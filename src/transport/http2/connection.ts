@@ -119,7 +119,22 @@ export abstract class Connection implements FrameSink {
 
   /** Reads for at most `SLICE_MS`. The rest is read after other connections had their turn. */
   private read(chunk: Buffer): void {
+    const { turns } = this.memory;
+    if (turns?.isUsedUp === true) {
+      this.rest = chunk;
+      this.socket.pause();
+      turns.wait(() => this.guard(() => this.readRest()));
+      return;
+    }
     this.sinceMs = performance.now();
+    try {
+      this.readSlice(chunk);
+    } finally {
+      turns?.spend(performance.now() - this.sinceMs);
+    }
+  }
+
+  private readSlice(chunk: Buffer): void {
     const at = this.reader.read(chunk);
     // Done once for all window updates that arrived together.
     if (this.hasWindow) this.flushBlocked();
@@ -258,7 +273,8 @@ export abstract class Connection implements FrameSink {
   }
 
   private checkClogged(): void {
-    if (this.socket.writableLength > SENDING_BYTES && !this.memory.hasRoom(0)) this.fail(UNREAD);
+    const freeBytes = this.memory.isOfStranger ? DEFAULT_FRAME_BYTES : SENDING_BYTES;
+    if (this.socket.writableLength > freeBytes && !this.memory.hasRoom(0)) this.fail(UNREAD);
     if (this.isClogged || this.socket.writableLength <= this.cloggedBytes) return;
     this.isClogged = true;
     this.socket.pause();

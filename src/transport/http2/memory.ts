@@ -1,10 +1,19 @@
 import { constrainedMemory } from 'node:process';
 import { totalmem } from 'node:os';
 
+import { STRANGERS, UNLIMITED } from '../security/identity.js';
+import { Turns } from './turns.js';
+
 const MiB = 1024 * 1024;
 /** Part of the machine's memory for requests and answers. The worst case is twice that. */
 const PART = 1 / 8;
 const MOST_BYTES = 512 * MiB;
+/** Part of the memory that one user may use. */
+const USER_PART = 1 / 2;
+/** Part for all clients without an identity, which can only check the health. */
+const STRANGERS_PART = 1 / 64;
+/** Limit of a user's share for those of its connections that use less than their equal part. */
+const SMALL_FACTOR = 1.5;
 /** Limit for a message of an open stream, because other operations depend on the stream. */
 const BEGUN_FACTOR = 1.25;
 /** Limit for servers, because clients wait for operations that depend on their messages. */
@@ -21,22 +30,34 @@ function bytesHere(): number {
   return Math.min(MOST_BYTES, all * PART);
 }
 
+/** What the connections of one owner (see `ownerOf`) use together. */
+class Account {
+  used = 0;
+  connections = 0;
+  /** Null: the connections are not limited together. */
+  readonly turns: Turns | null;
+
+  constructor(
+    readonly owner: string,
+    readonly mostBytes: number,
+  ) {
+    this.turns = owner === UNLIMITED ? null : new Turns();
+  }
+}
+
 /**
  * Memory that the connections of one port share: requests that are read or carried out, and answers
- * that the clients have not read. When it is used up, requests are refused. A connection that uses
- * less than its part is still served (promise R1).
+ * that the clients have not read. When it or a user's share is used up, requests are refused. A user
+ * or a connection that uses less than its equal part is still served (promises R1 and R2).
  */
 export class Memory {
   used = 0;
   private readonly shares = new Set<MemoryShare>();
+  /** Accounts that have connections or use memory, by owner. */
+  readonly accounts = new Map<string, Account>();
   private lookedMs = -Infinity;
 
   constructor(readonly bytes = bytesHere()) {}
-
-  /** Bytes that each connection may use, regardless of the others. */
-  get part(): number {
-    return this.bytes / this.shares.size;
-  }
 
   /** `onStuck` must end the connection, which calls `leave` when it is closed. */
   share(onStuck: () => void): MemoryShare {
@@ -46,7 +67,14 @@ export class Memory {
   }
 
   leave(share: MemoryShare): void {
-    this.shares.delete(share);
+    if (this.shares.delete(share)) share.close();
+  }
+
+  accountOf(owner: string): Account {
+    const part = owner === UNLIMITED ? Infinity : owner === STRANGERS ? STRANGERS_PART : USER_PART;
+    const account = this.accounts.get(owner) ?? new Account(owner, this.bytes * part);
+    this.accounts.set(owner, account);
+    return account;
   }
 
   /** Ends connections that do not give back their memory. */
@@ -66,10 +94,63 @@ export class MemoryShare {
   /** True if the other end is a server. */
   isPeer = false;
 
+  private account: Account;
+  private isOpen = true;
+
   constructor(
     private readonly memory: Memory,
     readonly onStuck: () => void,
-  ) {}
+  ) {
+    this.account = memory.accountOf(UNLIMITED);
+    this.account.connections += 1;
+  }
+
+  /** Counts the connection for this owner (see `ownerOf`) from now on. */
+  assign(owner: string): void {
+    if (!this.isOpen || owner === this.account.owner) return;
+    this.account.used -= this.used;
+    this.account.connections -= 1;
+    this.forgetUnused();
+    this.account = this.memory.accountOf(owner);
+    this.account.used += this.used;
+    this.account.connections += 1;
+  }
+
+  /** Operations under way still count for the owner, until they give their memory back. */
+  close(): void {
+    this.isOpen = false;
+    this.account.connections -= 1;
+    this.forgetUnused();
+  }
+
+  private forgetUnused(): void {
+    const { account, memory } = this;
+    if (account.connections > 0 || account.used > 0) return;
+    if (memory.accounts.get(account.owner) === account) memory.accounts.delete(account.owner);
+  }
+
+  /** Identifies whose turn it is in a queue: the user, or the connection if it has none. */
+  get owner(): object {
+    return this.account.owner === UNLIMITED ? this : this.account;
+  }
+
+  get isOfStranger(): boolean {
+    return this.account.owner === STRANGERS;
+  }
+
+  get turns(): Turns | null {
+    return this.account.turns;
+  }
+
+  /** Bytes that the owner may use, regardless of other owners. */
+  private get ownersPart(): number {
+    return Math.min(this.account.mostBytes, this.memory.bytes / this.memory.accounts.size);
+  }
+
+  /** Bytes that the connection may use, regardless of the owner's other connections. */
+  private get part(): number {
+    return this.ownersPart / Math.max(1, this.account.connections);
+  }
 
   /**
    * Takes `bytes` if there is room for them. `isBegun`: a refusal would end a stream, and the
@@ -86,26 +167,31 @@ export class MemoryShare {
 
   /** Takes `bytes` for work that can wait, if half of the memory is left to other requests. */
   takeSpare(bytes: number): boolean {
-    const hasRoom = this.memory.used + bytes <= this.memory.bytes / 2;
+    const { account, memory } = this;
+    const hasRoom = memory.used + bytes <= memory.bytes / 2 && account.used + bytes <= account.mostBytes / 2;
     if (hasRoom) this.add(bytes);
     return hasRoom;
   }
 
   hasRoom(bytes: number, isBegun = false): boolean {
-    const { memory, isPeer } = this;
-    const own = this.used + bytes;
+    const { account, memory, isPeer } = this;
+    const owners = account.used + bytes;
     const factor = isPeer ? PEER_FACTOR : isBegun ? BEGUN_FACTOR : 1;
-    return memory.used + bytes <= memory.bytes * factor || own <= memory.part;
+    const isFree = memory.used + bytes <= memory.bytes * factor;
+    if ((isFree && owners <= account.mostBytes * factor) || owners <= this.ownersPart) return true;
+    return this.used + bytes <= this.part && owners <= account.mostBytes * SMALL_FACTOR;
   }
 
   /** Counts bytes that are in memory already. A negative number gives them back. */
   add(bytes: number): void {
     if (bytes < 0 || this.used === 0) this.movedMs = performance.now();
     this.used += bytes;
+    this.account.used += bytes;
     this.memory.used += bytes;
+    if (!this.isOpen) this.forgetUnused();
   }
 
   isStuck(now: number): boolean {
-    return this.used > this.memory.part && now - this.movedMs > STUCK_MS;
+    return this.used > this.part && now - this.movedMs > STUCK_MS;
   }
 }

@@ -4,9 +4,10 @@ import { join } from 'node:path';
 import { createSecureContext } from 'node:tls';
 
 import { KvsError } from '../kvs-error.js';
+import { type Chain, endOf, pathToRoot } from './chain.js';
 
 /** Shortest interval between two looks for changed files, ms. */
-const LOOK_MS = 1000;
+const LOOK_MS = 400;
 /** Files that change while they are read are read again this many times. */
 const ATTEMPTS = 10;
 const PAUSE_MS = 20;
@@ -42,9 +43,12 @@ export class CertificateFiles {
   private subject = '';
   /** When certificates of other processes end, by the files of that version; 0: not accepted. */
   private readonly accepted = new WeakMap<
-    X509Certificate,
+    Chain,
     { readonly version: number; readonly endsMs: number }
   >();
+  /** The certificates in `ca.crt`. */
+  private trusted: Chain = [];
+  private ends: readonly Validity[] = [];
   /** Counts the changes. */
   version = 0;
 
@@ -88,24 +92,22 @@ export class CertificateFiles {
     return this.pem;
   }
 
-  /** True if the certificate of another process is valid now, by the newest files. */
-  accepts(certificate: X509Certificate): boolean {
+  /** True if the certificates of another process are valid now, by the newest files. */
+  accepts(chain: Chain): boolean {
     this.look();
-    const known = this.accepted.get(certificate);
+    const known = this.accepted.get(chain);
     const now = Date.now();
     if (known?.version === this.version) return now < known.endsMs;
-    const isIssued = certificatesIn(this.pem.ca).some((one) => certificate.checkIssued(one));
-    const endsMs = isIssued ? Date.parse(certificate.validTo) : 0;
-    this.accepted.set(certificate, { version: this.version, endsMs });
+    const path = pathToRoot(chain, this.trusted);
+    const endsMs = path === null ? 0 : endOf(path);
+    this.accepted.set(chain, { version: this.version, endsMs });
     return now < endsMs;
   }
 
-  /** When each certificate in use ends, the CA's included. */
+  /** When the first certificate in use of each file ends. */
   get validity(): readonly Validity[] {
-    const { ca, cert } = this.content;
-    const all: Validity[] = [{ file: CA, endsMs: endOf(ca) }];
-    if (cert !== undefined) all.push({ file: `${this.own}.crt`, endsMs: endOf(cert) });
-    return all;
+    this.look();
+    return this.ends;
   }
 
   /** Reads the files again if they have changed. Returns true if their new content is in use. */
@@ -159,20 +161,35 @@ export class CertificateFiles {
       const what = `the certificates in ${this.directory} cannot be used`;
       throw unusable(`${what}: ${(error as Error).message}`);
     }
-    if (pem.cert !== undefined) this.checkOwn(new X509Certificate(pem.cert), pem.ca);
+    const trusted = certificatesIn(pem.ca);
+    if (trusted.length === 0) throw unusable(`${join(this.directory, CA)} has no certificate`);
+    if (pem.cert === undefined) this.ends = [{ file: CA, endsMs: endOf(trusted.slice(0, 1)) }];
+    else {
+      const path = this.ownPath(certificatesIn(pem.cert), trusted);
+      this.ends = [
+        { file: CA, endsMs: endOf(path.filter((one) => trusted.includes(one))) },
+        { file: `${this.own}.crt`, endsMs: endOf(path.filter((one) => !trusted.includes(one))) },
+      ];
+    }
+    this.trusted = trusted;
     return pem;
   }
 
-  /** Throws if every other process would refuse the certificate. */
-  private checkOwn(own: X509Certificate, ca: string): void {
+  /** Returns the path to the root. Throws if every other process would refuse the certificates. */
+  private ownPath(chain: Chain, trusted: Chain): Chain {
     const file = `${this.own}.crt`;
     const renew = `create it again with \`kvs-client cert create-${this.kind} --force\``;
-    if (Date.parse(own.validTo) <= Date.now()) {
-      throw KvsError.ofProcess('CERTIFICATES', `${file} expired on ${own.validTo}`, renew);
-    }
-    if (!certificatesIn(ca).some((one) => own.checkIssued(one))) {
-      const what = `${file} is from a CA that is not in ca.crt beside it`;
+    const own = chain[0]!;
+    const path = pathToRoot(chain, trusted);
+    const expired = (path ?? [own]).find((one) => endOf([one]) <= Date.now());
+    if (expired !== undefined) {
+      const what = `${expired === own ? '' : 'a CA of '}${file} expired on ${expired.validTo}`;
       throw KvsError.ofProcess('CERTIFICATES', what, renew);
+    }
+    if (path === null) {
+      const what = `${file} is from a CA that is not in ca.crt beside it`;
+      const hint = `${renew}, or append the certificates of its intermediate CAs to it`;
+      throw KvsError.ofProcess('CERTIFICATES', what, hint);
     }
     // The id of a server is bound to the name.
     const { subject } = own;
@@ -182,6 +199,7 @@ export class CertificateFiles {
       throw KvsError.ofProcess('CERTIFICATES', what, renew);
     }
     this.subject = subject;
+    return path;
   }
 
   private get kind(): 'node' | 'client' {
@@ -220,10 +238,6 @@ function onlyClientIn(directory: string): string {
 export function certificatesIn(pem: string): X509Certificate[] {
   const all = pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
   return all.map((one) => new X509Certificate(one));
-}
-
-function endOf(pem: string): number {
-  return Date.parse(new X509Certificate(pem).validTo);
 }
 
 function unusable(what: string): KvsError {

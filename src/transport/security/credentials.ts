@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer';
 import { isIP, type Socket } from 'node:net';
-import { checkServerIdentity, connect as connectTls } from 'node:tls';
+import { checkServerIdentity, connect as connectTls, type TLSSocket } from 'node:tls';
 
 import { type ChannelCredentials, credentials, Metadata } from '@grpc/grpc-js';
 
@@ -8,6 +8,10 @@ import { parseAddress } from '../address.js';
 import { KvsError } from '../kvs-error.js';
 import { connectPlain } from '../plain-socket.js';
 import { CertificateFiles } from './certificate-files.js';
+import { type Chain, chainOf } from './chain.js';
+
+/** Interval at which the certificates of open connections are checked again, ms. */
+const RECHECK_MS = 500;
 
 /** How a process connects to others and proves its identity. */
 export interface Credentials {
@@ -71,6 +75,9 @@ function bytesOf(pem: string | undefined): Buffer | null {
 export class TlsCredentials implements Credentials {
   readonly name: string;
   readonly authorization: string;
+  /** Open connections with the certificates of their servers. */
+  private readonly open = new Map<Socket, Chain>();
+  private timer: NodeJS.Timeout | undefined;
 
   constructor(
     private readonly files: CertificateFiles,
@@ -87,7 +94,7 @@ export class TlsCredentials implements Credentials {
   }
 
   connect(host: string, port: number): Socket {
-    return connectTls({
+    const socket = connectTls({
       ...this.files.content,
       host,
       port,
@@ -96,6 +103,29 @@ export class TlsCredentials implements Credentials {
       // The certificate must have the name, or the address if there is none.
       ...(isIP(host) === 0 && { servername: host }),
     }).setNoDelay(true);
+    return socket.once('secureConnect', () => this.watch(socket));
+  }
+
+  /** Closes the connection when the certificate of its server ends, or its CA is retired. */
+  private watch(socket: TLSSocket): void {
+    const { open } = this;
+    if (socket.destroyed) return;
+    const chain = chainOf(socket);
+    if (open.size === 0) {
+      this.timer = setInterval(() => open.forEach((its, one) => this.check(one, its)), RECHECK_MS).unref();
+    }
+    open.set(socket, chain);
+    socket.once('close', () => {
+      open.delete(socket);
+      if (open.size === 0) clearInterval(this.timer);
+    });
+    // A channel reconnects with the CAs that it was created with.
+    this.check(socket, chain);
+  }
+
+  private check(socket: Socket, chain: Chain): void {
+    if (this.files.accepts(chain)) return;
+    socket.destroy(new Error('the certificate of the server is not accepted any more'));
   }
 
   channel(address: string): ChannelCredentials {
@@ -105,6 +135,19 @@ export class TlsCredentials implements Credentials {
       // The library passes the name in `channelOptions`.
       checkServerIdentity: (_, certificate) => checkServerIdentity(host, certificate),
     });
+    // The library has no other way to the sockets of a channel.
+    const create = channel['_createSecureConnector'].bind(channel);
+    channel['_createSecureConnector'] = (...given) => {
+      const connector = create(...given);
+      const connect = connector.connect.bind(connector);
+      connector.connect = async (plain) => {
+        const connected = await connect(plain);
+        this.watch(connected.socket as TLSSocket);
+        if (connected.socket.destroyed) throw connected.socket.errored ?? new Error('closed');
+        return connected;
+      };
+      return connector;
+    };
     if (this.authorization === '') return channel;
     const metadata = new Metadata();
     metadata.set('authorization', this.authorization);

@@ -21,6 +21,8 @@ import {
 } from './identity.js';
 import { Rule } from './rules.js';
 
+/** Why a call is refused or ended that began with a valid certificate or token. */
+export const IS_OVER = 'the certificate or token is not accepted any more';
 const BEARER = 'Bearer ';
 /** Field with the name of the user whose call a server forwards. */
 export const USER_FIELD = 'kvs-user';
@@ -29,7 +31,7 @@ export const ADDRESS_FIELD = 'kvs-address';
 /** Field with the hash of that user's token, because the server's view may be out of date. */
 export const TOKEN_FIELD = 'kvs-token-hash';
 /** Interval at which servers look for changed certificates, ms. */
-const RENEW_MS = 1000;
+const RENEW_MS = 500;
 /** Time for a TLS handshake, ms. */
 const HANDSHAKE_MS = 5000;
 
@@ -48,7 +50,7 @@ export interface Guard {
   /** Returns the sender of a request. `peer`: the client of its connection. */
   identityOf(peer: Identity, fields: Fields): Identity;
   /**
-   * Returns why the sender may not call a method with this rule; null if it may. `method`: its name
+   * Returns why the sender may not call a method with this rule now; null if it may. `method`: its name
    * or path.
    */
   refusal(rule: Rule, sender: Identity, method: string): Partial<ServiceError> | null;
@@ -172,7 +174,7 @@ export class TlsGuard implements Guard {
   }
 
   identityOfPeer(socket: Socket): Identity {
-    return identityOfPeer(socket as TLSSocket, (certificate) => this.files.accepts(certificate));
+    return identityOfPeer(socket as TLSSocket, (chain) => this.files.accepts(chain));
   }
 
   identityOf(peer: Identity, fields: Fields): Identity {
@@ -218,8 +220,10 @@ export class TlsGuard implements Guard {
     return why;
   }
 
-  private objection(rule: Rule, { role, name, problem }: Identity): Partial<ServiceError> | null {
-    if (rule === Rule.Anyone || role === Role.Server) return null;
+  private objection(rule: Rule, { role, name, problem, isOver }: Identity): Partial<ServiceError> | null {
+    if (rule === Rule.Anyone) return null;
+    if (isOver()) return refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER);
+    if (role === Role.Server) return null;
     if (role === Role.Unknown) {
       return refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', problem);
     }

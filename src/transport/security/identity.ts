@@ -1,8 +1,8 @@
-import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 
 import { isUserName } from '../../core/view/access.js';
+import { type Chain, chainOf } from './chain.js';
 
 /** `Trusted`: the cluster has no certificates, so every client may do everything. */
 export const Role = { Unknown: 0, User: 1, Server: 2, Trusted: 3 } as const;
@@ -55,6 +55,17 @@ export function isForwarded({ hops }: { readonly hops: number }, { role }: Ident
   return hops > 0 && role !== Role.User;
 }
 
+/** Owner of the share of all senders without an identity. No user has this name. */
+export const STRANGERS = '(unknown)';
+/** Owner of what servers use, and of everything in a cluster without certificates. */
+export const UNLIMITED = '';
+
+/** Returns the owner of the share that the sender uses of a port's resources (promise R2). */
+export function ownerOf({ role, name }: Identity): string {
+  if (role === Role.User) return name;
+  return role === Role.Unknown ? STRANGERS : UNLIMITED;
+}
+
 /** Returns the address of the connection's client. */
 export function addressOf({ remoteAddress = '' }: Socket): string {
   // A socket for IPv6 shows the addresses of IPv4 so.
@@ -81,10 +92,11 @@ export function userOf({ role, name }: Identity): string | null {
  */
 export function identityOfPeer(
   socket: TLSSocket,
-  isAccepted: (certificate: X509Certificate) => boolean,
+  isAccepted: (chain: Chain) => boolean,
 ): Identity {
   const address = addressOf(socket);
-  const certificate = socket.getPeerX509Certificate();
+  const chain = chainOf(socket);
+  const [certificate] = chain;
   if (certificate === undefined)
     return unknown(address, 'the request has no certificate and no token');
   if (!socket.authorized) {
@@ -94,7 +106,7 @@ export function identityOfPeer(
       `the certificate is not accepted (${String(socket.authorizationError)})`,
     );
   }
-  const isOver = (): boolean => !isAccepted(certificate);
+  const isOver = (): boolean => !isAccepted(chain);
   const [name, unit] = ['CN', 'OU'].map((part) => partOf(certificate.subject, part));
   if (name === undefined) return unknown(address, 'the certificate has no name');
   if (unit !== 'node') {

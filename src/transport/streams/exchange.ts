@@ -4,7 +4,7 @@ import type { Buffer } from 'node:buffer';
 import { status } from '@grpc/grpc-js';
 
 import type { ClientId, Epoch } from '../../core/common/ids.js';
-import { isOfBucket, type Operation, refused, type Result } from '../../core/common/operation.js';
+import { isOfBucket, type Operation, OperationKind, refused, type Result } from '../../core/common/operation.js';
 import { WindowMap } from '../../core/common/window-map.js';
 import { Code, CODES } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
@@ -17,6 +17,7 @@ import type { Ended } from '../grpc/method.js';
 import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
 import { EXCHANGE } from '../methods.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
+import { IS_OVER } from '../security/guard.js';
 import { userOf } from '../security/identity.js';
 import { Batch, type OperationSink } from './operation-sink.js';
 import { type FrameStream, Outflow } from './outflow.js';
@@ -258,6 +259,8 @@ const OVERLOADED = refused(Code.Overloaded, NO_MEMORY);
 const MOST_REFUSED = 16;
 /** Further scans of a frame are refused, because each reads up to half a megabyte. */
 const SCANS_AT_ONCE = 64;
+/** Part of a scan that the request of a watcher counts for, so that a frame may be full of them. */
+const WATCH_WEIGHT = SCANS_AT_ONCE / MOST_IN_FRAME;
 const TOO_MANY_SCANS = refused(Code.Overloaded, `a message has more than ${SCANS_AT_ONCE} scans`);
 /** This number of answers leaves at once if it is at least half of the open operations. */
 const HALF = 32;
@@ -306,6 +309,7 @@ export class ExchangeServer {
     this.outflow = new Outflow(call, () => this.flush());
     this.scans = new ScanQueue(call.memory, sink, () => this.unread);
     const resume = (): void => {
+      if (call.sender.isOver()) this.cut(status.ABORTED, IS_OVER);
       for (const carryOut of this.late.splice(0)) carryOut();
       this.resume();
     };
@@ -372,7 +376,7 @@ export class ExchangeServer {
         userOf(this.call.sender),
         (operation, id) => {
           const isScan = isOfBucket(operation.kind);
-          if (isScan) scans += 1;
+          if (isScan) scans += operation.kind === OperationKind.Follow ? WATCH_WEIGHT : 1;
           if (isScan && scans > SCANS_AT_ONCE) {
             this.refuse(TOO_MANY_SCANS, id);
             return;

@@ -1,6 +1,6 @@
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { isOfBucket, type Operation, refused, type Result } from '../../core/common/operation.js';
+import { isOfBucket, type Operation, OperationKind, refused, type Result } from '../../core/common/operation.js';
 import { SCAN_BYTES } from '../../core/protocol/scan-pages.js';
 import type { MemoryShare } from '../http2/memory.js';
 import { NO_MEMORY } from '../limits.js';
@@ -30,6 +30,7 @@ export class ScanQueue {
   private readonly waiting = new Map<string, Waiting[]>();
   private underWay = 0;
   private isBeginning = false;
+  private isClosed = false;
   private timer: NodeJS.Timeout | null = null;
 
   constructor(
@@ -41,8 +42,33 @@ export class ScanQueue {
 
   add(operation: Operation, id: number, answers: Answers): void {
     const waiting: Waiting = { operation, id, answers, sinceMs: performance.now() };
-    const own = this.waiting.get(operation.identity);
-    if (own === undefined) this.waiting.set(operation.identity, [waiting]);
+    if (operation.kind === OperationKind.Follow) this.follow(waiting);
+    else this.enqueue(waiting);
+  }
+
+  /**
+   * Submits the request of a watcher without counting its answer, because most wait for a long time.
+   * If there is no room for the changes when they come, it is repeated as a scan.
+   */
+  private follow(waiting: Waiting): void {
+    const { operation, id, answers } = waiting;
+    const answer = (_: number, result: Result): void => {
+      const isSmall = (result.ordered?.changes.length ?? 0) === 0;
+      const hasRoom = this.unreadBytes() + ANSWER_BYTES <= MOST_BYTES && this.memory.hasRoom(ANSWER_BYTES);
+      if (isSmall || hasRoom || this.isClosed) answers.answer(id, result);
+      else {
+        this.enqueue(waiting);
+        this.beginSoon();
+      }
+    };
+    const { from } = answers;
+    this.sink.submit([operation], [id], from === undefined ? { answer } : { from, answer });
+  }
+
+  private enqueue(waiting: Waiting): void {
+    const { identity } = waiting.operation;
+    const own = this.waiting.get(identity);
+    if (own === undefined) this.waiting.set(identity, [waiting]);
     else own.push(waiting);
   }
 
@@ -64,7 +90,10 @@ export class ScanQueue {
       else this.submit(first!);
     }
     this.isBeginning = false;
-    if (this.waiting.size === 0 || this.underWay > 0) return;
+    if (this.waiting.size > 0 && this.underWay === 0) this.beginSoon();
+  }
+
+  private beginSoon(): void {
     this.timer ??= setTimeout(() => {
       this.timer = null;
       this.begin();
@@ -92,6 +121,7 @@ export class ScanQueue {
 
   /** Refuses what waits, because the client is gone. */
   close(): void {
+    this.isClosed = true;
     if (this.timer !== null) clearTimeout(this.timer);
     const all = Array.from(this.waiting.values()).flat();
     this.waiting.clear();
