@@ -2,6 +2,7 @@ import { Buffer, isUtf8 } from 'node:buffer';
 
 import { type ServiceDefinition, type ServiceError, status } from '@grpc/grpc-js';
 
+import type { View } from '../core/view/view.js';
 import { type Handler, senderOf } from '../transport/grpc/method.js';
 import { type AuditLog, originOf, outcomeOf } from '../transport/security/audit-log.js';
 
@@ -10,24 +11,31 @@ const READS = /^(?:Get|List|Preview|Watch)/;
 /** Fields that are not recorded: secrets, their hashes, and the view that a server brings. */
 const UNRECORDED = /token|secret|password|hash|^view$/i;
 
-/** Returns the handlers of a service such that every change of the cluster is recorded. */
-export function audited(service: ServiceDefinition, handlers: object, log: AuditLog): object {
+/** Returns the newest durable view, if there is one. */
+type NewestView = () => Pick<View, 'epoch' | 'reason'> | undefined;
+
+/**
+ * Returns the handlers of a service such that every change of the cluster is recorded: the request,
+ * and as its `effect` what has changed in the epoch that made it durable.
+ */
+export function audited(service: ServiceDefinition, handlers: object, log: AuditLog, view: NewestView): object {
   const all = new Map(Object.entries(handlers) as [string, Handler][]);
   for (const [name, { path, requestStream, responseStream }] of Object.entries(service)) {
     const handle = all.get(name);
     const method = path.slice(path.lastIndexOf('/') + 1);
     if (handle === undefined || requestStream || responseStream || READS.test(method)) continue;
-    all.set(name, recorded(method, handle, log));
+    all.set(name, recorded(method, handle, log, view));
   }
   return Object.fromEntries(all);
 }
 
-function recorded(method: string, handle: Handler, log: AuditLog): Handler {
+function recorded(method: string, handle: Handler, log: AuditLog, view: NewestView): Handler {
   return (call, done) => {
     const { request } = call as { readonly request: Readonly<Record<string, unknown>> };
     if (request['dryRun'] === true) return handle(call, done);
     const origin = originOf(senderOf(call));
     const subject = `,"arguments":${JSON.stringify(fieldsOf(request))}`;
+    const before = view()?.epoch ?? 0;
     const record = (error: Partial<ServiceError> | null, value?: unknown): void => {
       // The call did not begin, and servers repeat it until the view leader is ready.
       if (error?.code === status.UNAVAILABLE) return;
@@ -35,8 +43,11 @@ function recorded(method: string, handle: Handler, log: AuditLog): Handler {
       if (error !== null) {
         const reason = JSON.stringify(error.details ?? '');
         log.write(origin, method, subject, outcomeOf(error), `,"reason":${reason}`);
-      } else
-        log.write(origin, method, subject, 'OK', epoch === undefined ? '' : `,"epoch":${epoch}`);
+        return;
+      }
+      const { epoch: newest = 0, reason } = view() ?? {};
+      const effect = newest > before ? `,"effect":${JSON.stringify(reason)}` : '';
+      log.write(origin, method, subject, 'OK', epoch === undefined ? effect : `,"epoch":${epoch}${effect}`);
     };
     const handled: unknown = handle(call, (error, value) => {
       record(error, value);

@@ -9,6 +9,7 @@ import {
 } from '../core/view-leader/view-leader.js';
 import type { SettingsAnswer, SettingsChange } from '../core/view-leader/cluster-settings.js';
 import type { Ordinal } from '../core/common/ids.js';
+import type { Usage } from '../core/common/shares.js';
 import { type LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
 import type { NamespaceAnswer, NamespaceCommands } from '../core/view-leader/namespace-commands.js';
@@ -110,6 +111,11 @@ export class LeaderDriver implements LeaderOutbox {
     }
     this.refused.forget(request.id);
     return { ...answer, view: this.durable };
+  }
+
+  /** `status` warns of the shares that `usages` returns. */
+  reportUsages(usages: () => readonly Usage[]): void {
+    this.machine.outerUsages = usages;
   }
 
   /** `status` shows it until the server is registered. */

@@ -4,6 +4,7 @@ import { join, resolve } from 'node:path';
 
 import { Gauge, Registry } from 'prom-client';
 
+import { Shares } from '../core/common/shares.js';
 import { MemberState, type View } from '../core/view/view.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { isLoopback, parseAddress } from '../transport/address.js';
@@ -23,12 +24,14 @@ import {
   type GuardOptions,
   guardOf,
 } from '../transport/security/guard.js';
+import { clientLimitsOf } from '../transport/security/client-limits.js';
 import { AddressChecks } from './address-checks.js';
 import { audited } from './audited-service.js';
 import { LeaderDriver } from './driver.js';
 import { type FoundingOptions, ignoredOptions, parametersOf } from './founding.js';
 import { RecoveryGate } from './recovery-gate.js';
 import { LEADER_SERVICE, leaderService } from './service.js';
+import { VIEW_WATCHES } from './watches.js';
 
 export interface ViewLeaderOptions extends FoundingOptions, GuardOptions, AuditOptions {
   readonly listen: string;
@@ -95,6 +98,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   const listener = new Listener(['kvs.v1.LeaderService'], {
     guard,
     cluster: () => cluster(),
+    limits: clientLimitsOf(undefined, audit),
     onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
   });
   try {
@@ -109,6 +113,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       handoverWindowMs: HANDOVER_WINDOW_MS,
       foundingDelayMs: foundingDelayMs(options.listen),
     };
+    const watches = new Shares(VIEW_WATCHES);
     const hasRoom = (): boolean => room !== 'none';
     const onEpoch = ({ epoch, reason }: View): void => log.info({ epoch }, reason);
     const begin = (view: View | null): LeaderDriver => {
@@ -117,6 +122,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       listener.health.setServing(true);
       const id = randomUUID();
       driver = new LeaderDriver(settings, view, id, store, fail, onEpoch, hasRoom, guard);
+      driver.reportUsages(() => [...listener.usages(), ...watches.nearlyFull()]);
       return driver;
     };
     const recovery = recoveryOf(options, recovered);
@@ -128,8 +134,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const addresses = new AddressChecks(credentials);
     const gate = new RecoveryGate(recovery, store, begin, log, recovered, addresses);
     cluster = () => gate.cluster;
-    const handlers = leaderService(gate, options.heartbeatIntervalMs);
-    const recorded = audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit);
+    const handlers = leaderService(gate, options.heartbeatIntervalMs, watches);
+    const recorded = audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
     listener.addService(LEADER_SERVICE, recorded);
     const http = new HttpListener(guard, {
       readiness: () => ({

@@ -17,7 +17,7 @@ import {
 } from '../transport/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { IS_OVER } from '../transport/security/guard.js';
-import { isOf, Role } from '../transport/security/identity.js';
+import { isOf, ownerOf, Role } from '../transport/security/identity.js';
 import { WireError } from '../wire/binary.js';
 import { leaderMessageFromWire } from '../wire/convert-leader.js';
 import { viewToWire, viewUpdateToWire } from '../wire/convert-view.js';
@@ -27,6 +27,7 @@ import { withoutUsers } from '../core/view/view.js';
 import type { Mode } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { isOfFounding, VIEW_LOST } from '../core/view-leader/founding-guard.js';
+import { Shares } from '../core/common/shares.js';
 import { ADDRESS_REFUSED } from '../core/view-leader/registration.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import type {
@@ -55,12 +56,13 @@ import type { RecoveryGate } from './recovery-gate.js';
 import { previewToWire, shardService } from './shard-service.js';
 import { statusToWire } from './status.js';
 import { userService } from './user-service.js';
-import { encodeShown, MOST_WATCHES, shownToWire, Watches } from './watches.js';
+import { encodeShown, shownToWire, VIEW_WATCHES } from './watches.js';
 
 /** The view leader's gRPC service. */
 export function leaderService(
   gate: RecoveryGate,
   heartbeatIntervalMs: number,
+  watches = new Shares(VIEW_WATCHES),
 ): LeaderServiceServer {
   /** Returns the view leader, or refuses the call while it has no view yet. */
   const ready = (refuse: (error: Partial<ServiceError>) => void): LeaderDriver | null => {
@@ -69,7 +71,6 @@ export function leaderService(
     refuse(unavailableError(driver === null ? 'RECOVERING' : VIEW_LOST, obstacle));
     return null;
   };
-  const watches = new Watches();
   return {
     ...shardService(ready),
     ...userService(ready),
@@ -85,22 +86,25 @@ export function leaderService(
     watchView: (call) => {
       const driver = ready((error) => call.emit('error', error));
       if (driver === null) return;
-      const end = watches.begin(senderOf(call));
-      if (end === null) {
-        const why = `this client watches the view ${MOST_WATCHES} times, which is the limit`;
-        call.emit('error', serviceError(Code.Overloaded, why));
+      const user = ownerOf(senderOf(call));
+      if (!watches.hasRoom(user)) {
+        call.emit('error', serviceError(Code.Overloaded, watches.refusal(user)));
         return;
       }
-      const unsubscribe = driver.watch((update) => {
-        call.write(shownToWire(update));
-      });
+      watches.add(user, 1);
+      let isOpen = true;
+      let unsubscribe: (() => void) | null = null;
       const stop = (): void => {
-        end();
-        unsubscribe();
+        if (isOpen) watches.add(user, -1);
+        isOpen = false;
+        unsubscribe?.();
       };
       call.on('cancelled', stop);
       call.on('close', stop);
       call.on('error', stop);
+      unsubscribe = driver.watch((update) => void call.write(shownToWire(update)));
+      // Sending the first view can end the call.
+      if (!isOpen) unsubscribe();
     },
     removeServer: (call, done) => {
       const driver = ready(done);

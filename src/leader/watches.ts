@@ -1,36 +1,13 @@
 import type { Buffer } from 'node:buffer';
 
+import type { Resource } from '../core/common/shares.js';
 import type { ViewUpdate } from '../core/protocol/messages.js';
 import { withoutUsers } from '../core/view/view.js';
-import { type Identity, Role } from '../transport/security/identity.js';
 import { viewUpdateToWire } from '../wire/convert-view.js';
 import { LeaderServiceService, type WatchViewResponse } from '../wire/gen/kvs/v1/leader.js';
 
-/** Most watches of one user. Each process that uses the library has one. */
-export const MOST_WATCHES = 4096;
-
-/** The clients that watch the view, by user. */
-export class Watches {
-  private readonly counts = new Map<string, number>();
-
-  /** Returns a function that ends the watch, or null if its user has too many. */
-  begin({ name, role }: Identity): (() => void) | null {
-    // Without certificates there are no users.
-    if (role !== Role.User) return () => undefined;
-    const { counts } = this;
-    const before = counts.get(name) ?? 0;
-    if (before >= MOST_WATCHES) return null;
-    counts.set(name, before + 1);
-    let isOpen = true;
-    return () => {
-      if (!isOpen) return;
-      isOpen = false;
-      const left = counts.get(name)! - 1;
-      if (left > 0) counts.set(name, left);
-      else counts.delete(name);
-    };
-  }
-}
+/** Each process that uses the library has one. */
+export const VIEW_WATCHES: Resource = { name: 'watches of the view', bound: 65_536, share: 1 / 16 };
 
 /** Updates as clients see them, by their view or delta. Each is converted and encoded only once. */
 const shown = new WeakMap<object, WatchViewResponse>();

@@ -7,10 +7,11 @@ import {
 } from '@grpc/grpc-js';
 
 import { Code, CODES } from '../core/common/codes.js';
+import { type Resource, Shares } from '../core/common/shares.js';
 import { NOT_LEADER } from '../core/view-leader/registration.js';
 import { metadataFor } from '../transport/cluster-id.js';
 import { Delivery } from '../transport/grpc/delivery.js';
-import {
+import { serviceError,
   hasCode,
   preconditionError,
   reasonOf,
@@ -19,11 +20,13 @@ import {
 } from '../transport/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { ADDRESS_FIELD, TOKEN_FIELD, USER_FIELD } from '../transport/security/guard.js';
-import { Role } from '../transport/security/identity.js';
+import { ownerOf, Role } from '../transport/security/identity.js';
 import { type LeaderServiceClient, LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 
 /** Methods for servers only, which are not forwarded. */
 const DIRECT: ReadonlySet<string> = new Set(['register', 'heartbeat', 'watchView']);
+/** Fewer than a connection may have, because the heartbeats use the same one. */
+export const RELAYED: Resource = { name: 'calls relayed to the view leader', bound: 512, share: 1 / 2 };
 /** A forwarded call ends this long before its deadline, so that the caller learns the outcome. */
 const ANSWER_MS = 100;
 
@@ -37,6 +40,7 @@ export function leaderRelay(
   clusterId: () => string,
 ): UntypedServiceImplementation {
   const relay: UntypedServiceImplementation = {};
+  const open = new Shares(RELAYED);
   for (const [name, method] of Object.entries(LeaderServiceService)) {
     if (method.requestStream || method.responseStream) {
       relay[name] = (call: ServerDuplexStream<unknown, unknown>) => call.emit('error', notLeader());
@@ -44,8 +48,10 @@ export function leaderRelay(
     }
     relay[name] = (call: ServerUnaryCall<unknown, unknown>, done: sendUnaryData<unknown>) => {
       const client = leader();
+      const owner = ownerOf(senderOf(call));
       if (DIRECT.has(name)) done(notLeader());
       else if (client === null) done(unavailableError('UNAVAILABLE', 'this server just starts'));
+      else if (!open.hasRoom(owner)) done(serviceError(Code.Overloaded, open.refusal(owner)));
       else {
         const { role, name: user, address, tokenHash } = senderOf(call);
         const metadata = metadataFor(clusterId());
@@ -63,10 +69,12 @@ export function leaderRelay(
           metadata,
           delivery.options,
           (error: ServiceError | null, response?: unknown) => {
+            open.add(owner, -1);
             if (error === null) done(null, response);
             else done(relayed(error, delivery));
           },
         );
+        open.add(owner, 1);
       }
     };
   }

@@ -15,7 +15,7 @@ import type { Logger } from '../transport/logger.js';
 import { KEY_VALUE_METHODS, PEER_METHODS, type PeerHandlers } from '../transport/methods.js';
 import { Listener } from '../transport/listener.js';
 import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
-import { type ClientLimitOptions, ClientLimits } from '../transport/security/client-limits.js';
+import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
 import {
   CERTIFICATE_METRIC,
   firstEndSeconds,
@@ -119,7 +119,7 @@ export class ServerProcess {
         const id = this.inbound.clusterId;
         return { id, obstacle: id === '' ? 'this server does not belong to a cluster yet' : '' };
       },
-      limits: clientLimits === undefined ? null : new ClientLimits(clientLimits),
+      limits: clientLimitsOf(clientLimits, this.audit),
       onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
     });
   }
@@ -272,6 +272,7 @@ export class ServerProcess {
     this.network = network;
     const { log } = this.options;
     this.readiness = new ServerReadiness(driver, () => this.link?.problem ?? '', log);
+    driver.machine.outerUsages = () => this.listener.usages();
     this.inbound.open(driver);
     this.options.log.info({ cluster: clusterId }, `serving as server ${ordinal}`);
     driver.start();

@@ -5,6 +5,7 @@ import { createServer as createTlsServer } from 'node:tls';
 import { type ServiceDefinition, status } from '@grpc/grpc-js';
 
 import { Code } from '../core/common/codes.js';
+import { type Usage, WARNING_PERCENT } from '../core/common/shares.js';
 import { formatAddress, parseAddress } from './address.js';
 import { readerOf } from './checked.js';
 import { CLUSTER_FIELD, clusterRefusal, type OwnCluster } from './cluster-id.js';
@@ -36,6 +37,9 @@ const LOOK_MS = 500;
 const UNKNOWN_PART = 1 / 2;
 /** Part of the connections that clients with an identity leave free, so that others can begin. */
 const FREE_PART = 1 / 8;
+/** Names of the resources in warnings and in `docs/limits.md`. */
+const MEMORY = 'bytes of requests and answers of a port';
+const CONNECTIONS = 'connections of a port';
 const IGNORES: StreamOwner = { onData: () => undefined, onGone: () => undefined };
 
 export interface ListenerOptions {
@@ -121,6 +125,23 @@ export class Listener implements ServiceHost {
       const refusal: Method['refusal'] = (sender) => this.options.guard.refusal(rule, sender, path);
       this.methods.set(path, { definition, handle, rule, refusal, read: readerOf(definition) });
     }
+  }
+
+  /** Returns the shares of the port that `status` warns of. */
+  usages(): Usage[] {
+    const { memory } = this.options;
+    const all: Usage[] = [];
+    const add = (resource: string, user: string, fraction: number): void => {
+      const percent = Math.min(100, Math.floor(100 * fraction));
+      if (percent >= WARNING_PERCENT) all.push({ resource, user, percent });
+    };
+    add(MEMORY, UNLIMITED, memory.used / memory.bytes);
+    for (const { owner, used, mostBytes } of memory.accounts.values()) add(MEMORY, owner, used / mostBytes);
+    add(CONNECTIONS, UNLIMITED, this.known.size / this.mostKnown);
+    for (const [owner, { size }] of this.owned) {
+      if (owner !== UNLIMITED) add(CONNECTIONS, owner, size / this.mostKnown);
+    }
+    return all;
   }
 
   /** Binds `HOST:PORT`; port 0 takes a free one. Resolves to the actual address. */

@@ -24,14 +24,18 @@ test('changes are recorded with their arguments, but without secrets', async () 
     },
   } as unknown as AuditLog;
   const fail: Handler = (_, done) => done(preconditionError('NO_SERVER', 'there is no server 7'));
+  let view = { epoch: 4, reason: '' };
   const handlers: Record<string, Handler> = {
-    CreateToken: (_, done) => done(null, { epoch: 5 }),
+    CreateToken: (_, done) => {
+      view = { epoch: 5, reason: 'token 1f of alice created' };
+      done(null, { epoch: 5 });
+    },
     RemoveServer: fail,
     Register: (_, done) => done(unavailableError('RECOVERING', 'it waits')),
     ListUsers: (_, done) => done(null, {}),
     Reshard: async () => Promise.reject(new Error('a fault')),
   };
-  const recorded = audited(methodsOf(...Object.keys(handlers)), handlers, log) as typeof handlers;
+  const recorded = audited(methodsOf(...Object.keys(handlers)), handlers, log, () => view) as typeof handlers;
   const call = async (name: string, request: object): Promise<void> => {
     const sender = userCalled('root', '::1');
     await recorded[name]!({ request, sender }, () => undefined);
@@ -48,7 +52,7 @@ test('changes are recorded with their arguments, but without secrets', async () 
   const removal = { id: '7', dry_run: false };
   const reason = 'there is no server 7';
   expect(lines).toEqual([
-    { ...from, method: 'CreateToken', arguments: token, outcome: 'OK', epoch: 5 },
+    { ...from, method: 'CreateToken', arguments: token, outcome: 'OK', epoch: 5, effect: view.reason },
     { ...from, method: 'RemoveServer', arguments: removal, outcome: 'NO_SERVER', reason },
     {
       ...from,

@@ -5,12 +5,14 @@ import { expect, test } from '@jest/globals';
 
 import { ViewUpdate } from '../../src/core/protocol/messages.js';
 import { LEADER_SERVICE, leaderService } from '../../src/leader/service.js';
-import { MOST_WATCHES } from '../../src/leader/watches.js';
+import { VIEW_WATCHES } from '../../src/leader/watches.js';
 import { type Identity, TRUSTED, userCalled } from '../../src/transport/security/identity.js';
 import { viewUpdateFromWire } from '../../src/wire/convert-view.js';
 import type { WatchViewResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 import { rowOf, viewOf } from '../core/views.js';
 import { userOf } from '../transport/security/support.js';
+
+const MOST_WATCHES = VIEW_WATCHES.bound * VIEW_WATCHES.share;
 
 /** The view leader's service with a view, and its watchers. */
 function serve() {
@@ -59,8 +61,10 @@ test('a user has a limited number of watches, and others are not affected', () =
   expect(open(userCalled('ann', '')).errors).toMatchObject([
     { code: status.RESOURCE_EXHAUSTED, details: expect.stringContaining(`${MOST_WATCHES}`) },
   ]);
-  expect(open(userCalled('bob', '')).errors).toEqual([]);
+  const bob = open(userCalled('bob', ''));
+  expect(bob.errors).toEqual([]);
   expect(watchers.size).toBe(MOST_WATCHES + 1);
+  bob.call.emit('cancelled');
   const [first] = all;
   first!.call.emit('cancelled');
   first!.call.emit('close');

@@ -41,7 +41,7 @@ export interface Usage {
 }
 
 /** A share is reported from this percentage on. */
-const WARNING_PERCENT = 80;
+export const WARNING_PERCENT = 80;
 /** Most shares that one process reports. */
 export const MOST_USAGES = 16;
 

@@ -273,9 +273,9 @@ export abstract class Connection implements FrameSink {
   }
 
   private checkClogged(): void {
-    const freeBytes = this.memory.isOfStranger ? DEFAULT_FRAME_BYTES : SENDING_BYTES;
-    if (this.socket.writableLength > freeBytes && !this.memory.hasRoom(0)) this.fail(UNREAD);
-    if (this.isClogged || this.socket.writableLength <= this.cloggedBytes) return;
+    if (this.socket.writableLength > SENDING_BYTES && !this.memory.hasRoom(0)) this.fail(UNREAD);
+    const mostBytes = this.memory.isOfStranger ? this.socket.writableHighWaterMark : this.cloggedBytes;
+    if (this.isClogged || this.socket.writableLength <= mostBytes) return;
     this.isClogged = true;
     this.socket.pause();
   }

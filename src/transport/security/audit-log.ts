@@ -4,7 +4,7 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { codeOf, KvsError } from '../kvs-error.js';
 import type { Logger } from '../logger.js';
-import { type Identity, Role } from './identity.js';
+import { type Identity, Role, STRANGERS } from './identity.js';
 import { RotatedFile, type RotationOptions } from './rotated-file.js';
 
 /** Equal refusals of this time share a line, ms. */
@@ -26,6 +26,7 @@ const WARN_MS = 3_600_000;
 const SERVICE = /^\/[\w.]+\/(?=\w+$)/;
 /** Characters of a method's name that are written, because a client may request any page. */
 const MOST_NAME = 100;
+const USER = ',"user":"';
 const OTHERS = '"user":"","from":""';
 
 /** Equal refusals. `time`: of the first one. */
@@ -48,7 +49,7 @@ export class AuditLog {
   private readonly file: RotatedFile;
   /** Refusals since the timer was started, by the text of their line. */
   private readonly refusals = new Map<string, Refusals>();
-  /** Number of lines in `refusals`, by the origin of a user; unknown senders share one. */
+  /** Number of lines in `refusals`, by user; unknown senders share one. */
   private readonly origins = new Map<string, number>();
   private timer: NodeJS.Timeout | null = null;
   private warnedMs = -Infinity;
@@ -66,9 +67,10 @@ export class AuditLog {
           const now = performance.now();
           if (now - this.warnedMs < WARN_MS) return;
           this.warnedMs = now;
-          log.error('the disk is behind: lines of the audit log are dropped, which counts them');
+          log.error('the disk does not work: lines of the audit log are dropped, which counts them');
         },
         lossLine: (lost) => `{"time":"${this.now()}","outcome":"LOST","lost":${lost}}\n`,
+        ownerOf: ownerOfLine,
       });
     } catch (error) {
       const { message } = error as Error;
@@ -87,6 +89,12 @@ export class AuditLog {
     const begin = `{"time":"${this.now()}",${origin},"method":"${method}"${shown}`;
     this.file.write(`${begin},"outcome":"${outcome}"${more}}\n`);
   }
+
+  /**
+   * True while the user's requests must be refused, because its lines come faster than they are
+   * written. If lines were dropped instead, a user could hide a change among many others.
+   */
+  readonly isBehind = (user: string): boolean => this.file.isBehind(user);
 
   /**
    * Records that a request was refused. Equal refusals of a second share a line, which is written
@@ -112,7 +120,8 @@ export class AuditLog {
   private newRefusals(sender: Identity, text: string): Refusals {
     const { origins, refusals } = this;
     const isUnknown = sender.role === Role.Unknown;
-    const origin = isUnknown ? OTHERS : originOf(sender);
+    // Without the address, because a user can have many.
+    const origin = isUnknown ? OTHERS : originOf({ ...sender, address: '' });
     const lines = origins.get(origin) ?? 0;
     const isFull = refusals.size >= MOST_REFUSALS;
     const hasOwn = !isFull && lines < (isUnknown ? MOST_UNKNOWN : MOST_OF_USER);
@@ -160,6 +169,13 @@ export function auditLogOf({ audit }: AuditOptions, log: Logger): AuditLog | nul
 /** Returns the sender's name and address as JSON text, for all lines of a call. */
 export function originOf({ name, address }: Identity): string {
   return `"user":${JSON.stringify(name)},"from":${JSON.stringify(address)}`;
+}
+
+/** Returns the user that has caused a line. A sender without an identity may claim any name. */
+function ownerOfLine(line: string): string {
+  if (line.includes('"outcome":"UNAUTHENTICATED"')) return STRANGERS;
+  const at = line.indexOf(USER);
+  return at < 0 ? '' : line.slice(at + USER.length, line.indexOf('"', at + USER.length));
 }
 
 function hashed(subject: string): string {

@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 
+import type { AuditLog } from './audit-log.js';
 import { type Identity, Role } from './identity.js';
 import { TokenBucket } from './token-bucket.js';
 
@@ -28,7 +29,11 @@ export class ClientLimits {
   private readonly clients = new Map<string, Usage>();
   private lookedMs = -Infinity;
 
-  constructor(private readonly options: ClientLimitOptions) {}
+  constructor(
+    private readonly options: ClientLimitOptions,
+    /** See `AuditLog.isBehind`. */
+    readonly isBehind: (user: string) => boolean = () => false,
+  ) {}
 
   /** Number of clients that are remembered. */
   get size(): number {
@@ -36,9 +41,9 @@ export class ClientLimits {
   }
 
   /** Returns the limits for a call on the connection; null if the sender is a server. */
-  quotaOf({ role, name, address }: Identity, socket: Socket): Quota | null {
-    if (role === Role.Server) return null;
-    return new Quota(this, name === '' ? address : name, socket, this.options.connections);
+  quotaOf(sender: Identity, socket: Socket): Quota | null {
+    if (sender.role === Role.Server) return null;
+    return new Quota(this, sender, socket, this.options.connections);
   }
 
   /** The usage is forgotten some time after the client's last connection was closed. */
@@ -67,15 +72,28 @@ export class ClientLimits {
   }
 }
 
+/** Returns the limits of a daemon's clients; null if there are none. */
+export function clientLimitsOf(
+  options: ClientLimitOptions | undefined,
+  audit: AuditLog | null,
+): ClientLimits | null {
+  if (options === undefined && audit === null) return null;
+  return new ClientLimits(options ?? { operations: 0, bytes: 0, connections: 0 }, audit?.isBehind);
+}
+
 /** The limits of a client, for one of its calls. */
 export class Quota {
+  private readonly client: string;
+
   constructor(
     private readonly limits: ClientLimits,
-    private readonly client: string,
+    private readonly sender: Identity,
     private readonly socket: Socket,
     /** Most connections of the client; 0: unlimited. */
     private readonly connections: number,
-  ) {}
+  ) {
+    this.client = sender.name === '' ? sender.address : sender.name;
+  }
 
   /**
    * Counts the connection of the call, until it is closed. Returns why it is refused; null if it is
@@ -83,6 +101,7 @@ export class Quota {
    */
   admit(): string | null {
     const { client, connections, limits, socket } = this;
+    if (limits.isBehind(this.sender.name)) return `the audit log is behind with the lines of ${client}`;
     const { sockets } = limits.usageOf(client);
     if (sockets.has(socket)) return null;
     if (connections > 0 && sockets.size >= connections) {

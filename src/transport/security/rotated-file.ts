@@ -3,14 +3,20 @@ import { closeSync, existsSync, openSync } from 'node:fs';
 import { type FileHandle, open, rename } from 'node:fs/promises';
 import { setTimeout as pause } from 'node:timers/promises';
 
+import { keepNewest } from './kept-lines.js';
+
 /** Lines of this time are written together, ms. */
 const GATHER_MS = 100;
 /** Time until a failed write is tried again, ms. */
 const RETRY_MS = 1000;
 /** Characters that are written at once. */
 const CHUNK = 256 * 1024;
-/** Most characters that wait to be written. One takes 1 or 2 bytes. */
-const MOST_WAITING = 16 * 1024 * 1024;
+/** Characters of one owner that may wait to be written. One takes 1 or 2 bytes. */
+const OWNERS_WAITING = 8 * 1024 * 1024;
+/** Characters of all owners that may wait for a disk that does not work. */
+const MOST_WAITING = 8 * OWNERS_WAITING;
+/** A disk that takes longer for a chunk does not work, ms. */
+const STALLED_MS = 5000;
 /** Time for the last lines when the process stops. */
 const CLOSE_MS = 2000;
 
@@ -31,18 +37,32 @@ export interface RotatedFileCallbacks {
   onLoss(): void;
   /** Returns the line that is written in place of `count` lines that were dropped. */
   lossLine(count: number): string;
+  /** Returns who has caused a line. */
+  ownerOf(line: string): string;
+}
+
+/** Lines that are written together, and their characters by owner. */
+class Chunk {
+  text = '';
+  readonly owners = new Map<string, number>();
 }
 
 /**
  * Appends lines to FILE in the background. A full FILE becomes FILE.1, FILE.1 becomes FILE.2, and
- * the last one is deleted. If the disk is full or too slow, lines wait in memory up to a limit, and
- * later ones are dropped and counted.
+ * of the last one only the newest lines of each owner stay, in FILE.kept. While the disk works no
+ * line is dropped, so the caller must hold back an owner that `isBehind`. Otherwise lines wait in
+ * memory up to a limit, and later ones are dropped and counted.
  */
 export class RotatedFile {
   /** Each is at most `CHUNK` characters and a line long. */
-  private chunks: string[] = [''];
+  private readonly chunks = [new Chunk()];
   /** Characters in `chunks` and in the write under way. */
   private waiting = 0;
+  /** The same by owner. */
+  private readonly owners = new Map<string, number>();
+  /** When the write under way began, monotonic ms. */
+  private beganMs = Infinity;
+  private keeping: Promise<void> = Promise.resolve();
   private lost = 0;
   private handle: FileHandle | null = null;
   private timer: NodeJS.Timeout | null = null;
@@ -58,21 +78,35 @@ export class RotatedFile {
     closeSync(openSync(options.file, 'a', 0o600));
   }
 
-  /** Appends a line, which includes its line break. */
-  write(line: string): void {
-    // After a loss there is no gap in the lines that follow until its count can be written.
-    if (this.lost > 0 || this.waiting + line.length > MOST_WAITING) {
-      this.lost += 1;
-      if (this.lost === 1) this.callbacks.onLoss();
-    } else this.append(line);
+  /** True if the owner causes lines faster than a disk that works takes them. */
+  isBehind(owner: string): boolean {
+    return (this.owners.get(owner) ?? 0) >= OWNERS_WAITING && !this.isStalled;
   }
 
-  private append(line: string): void {
-    const last = this.chunks.length - 1;
-    if (this.chunks[last]!.length < CHUNK) this.chunks[last] += line;
-    else this.chunks.push(line);
+  private get isStalled(): boolean {
+    return this.isFailing || performance.now() - this.beganMs > STALLED_MS;
+  }
+
+  /** Appends a line, which includes its line break. */
+  write(line: string): void {
+    const owner = this.callbacks.ownerOf(line);
+    const isFull = (this.owners.get(owner) ?? 0) >= OWNERS_WAITING || this.waiting >= MOST_WAITING;
+    if (isFull && this.isStalled) {
+      this.lost += 1;
+      if (this.lost === 1) this.callbacks.onLoss();
+    } else this.append(line, owner);
+  }
+
+  private append(line: string, owner: string): void {
+    if (this.chunks.at(-1)!.text.length >= CHUNK) this.chunks.push(new Chunk());
+    const last = this.chunks.at(-1)!;
+    last.text += line;
+    addTo(last.owners, owner, line.length);
+    addTo(this.owners, owner, line.length);
     this.waiting += line.length;
-    if (this.writing === null) this.timer ??= setTimeout(() => this.begin(), GATHER_MS);
+    if (this.writing !== null) return;
+    if (this.chunks.length > 1) this.begin();
+    else this.timer ??= setTimeout(() => this.begin(), GATHER_MS);
   }
 
   /** Writes the lines that wait, for at most `CLOSE_MS`. */
@@ -81,7 +115,7 @@ export class RotatedFile {
     if (this.writing === null) this.begin();
     const late = new AbortController();
     const deadline = pause(CLOSE_MS, null, { signal: late.signal }).catch(() => null);
-    await Promise.race([this.writing, deadline]);
+    await Promise.race([this.writing?.then(() => this.keeping), deadline]);
     late.abort();
     const { handle } = this;
     this.handle = null;
@@ -96,15 +130,36 @@ export class RotatedFile {
 
   private async writeAll(): Promise<void> {
     while (this.waiting > 0) {
-      const chunk = this.chunks.shift()!;
-      if (this.chunks.length === 0) this.chunks.push('');
-      if (!(await this.writeChunk(Buffer.from(chunk)))) return;
-      this.waiting -= chunk.length;
-      if (this.lost > 0 && this.waiting < MOST_WAITING / 2) {
-        this.append(this.callbacks.lossLine(this.lost));
+      const { text, owners } = this.chunks.shift()!;
+      if (this.chunks.length === 0) this.chunks.push(new Chunk());
+      this.beganMs = performance.now();
+      if (!(await this.writeChunk(Buffer.from(text)))) return;
+      this.beganMs = Infinity;
+      this.waiting -= text.length;
+      for (const [owner, characters] of owners) addTo(this.owners, owner, -characters);
+      if (this.lost > 0) {
+        const line = this.callbacks.lossLine(this.lost);
+        this.append(line, this.callbacks.ownerOf(line));
         this.lost = 0;
       }
     }
+  }
+
+  /** Frees the number of the oldest file. Its lines are sorted out while new ones are written. */
+  private async retireOldest(): Promise<void> {
+    const { file, files, sizeBytes } = this.options;
+    const leaving = `${file}.leaving`;
+    const keep = (): Promise<void> =>
+      keepNewest(leaving, `${file}.kept`, sizeBytes, (line) => this.callbacks.ownerOf(line));
+    // The disk works, so owners are held back meanwhile and lose no lines.
+    this.beganMs = Infinity;
+    await this.keeping;
+    // It is left after a crash or a failure.
+    if (existsSync(leaving)) await keep();
+    this.beganMs = performance.now();
+    await rename(`${file}.${files - 1}`, leaving);
+    // A failure is reported when the next file is retired.
+    this.keeping = keep().catch(() => undefined);
   }
 
   /** Returns false if the process stops before the disk accepts the chunk. */
@@ -135,6 +190,7 @@ export class RotatedFile {
     // Older files move up to the first free number, so that repeated attempts lose none.
     let free = 1;
     while (free < files - 1 && existsSync(`${file}.${free}`)) free += 1;
+    if (existsSync(`${file}.${free}`)) await this.retireOldest();
     for (; free > 1; free -= 1) await rename(`${file}.${free - 1}`, `${file}.${free}`);
     await rename(file, `${file}.1`);
     const full = this.handle;
@@ -143,4 +199,10 @@ export class RotatedFile {
     this.handle = await open(file, 'a', 0o600);
     return this.handle;
   }
+}
+
+function addTo(counts: Map<string, number>, owner: string, amount: number): void {
+  const sum = (counts.get(owner) ?? 0) + amount;
+  if (sum === 0) counts.delete(owner);
+  else counts.set(owner, sum);
 }

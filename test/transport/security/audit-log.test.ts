@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -29,11 +29,12 @@ function fileOf(file: string, sizeBytes: number, files: number, heard: string[])
       onRecovery: () => heard.push('recovered'),
       onLoss: () => heard.push('lost'),
       lossLine: (count) => `lost ${count}\n`,
+      ownerOf: (line) => line[0]!,
     },
   );
 }
 
-test('full files are renamed, the oldest is deleted, and no line is cut', async () => {
+test('full files are renamed, the oldest is sorted out, and no line is cut', async () => {
   const path = join(directory, 'audit.log');
   const line = (number: number): string => `${String(number).padStart(99, '.')}\n`;
   for (let part = 0; part < 5; part += 1) {
@@ -41,26 +42,60 @@ test('full files are renamed, the oldest is deleted, and no line is cut', async 
     for (let index = 0; index < 6; index += 1) file.write(line(part * 6 + index));
     await file.close();
   }
-  expect(readdirSync(directory).toSorted()).toEqual(['audit.log', 'audit.log.1', 'audit.log.2']);
+  expect(readdirSync(directory).toSorted()).toEqual(['audit.log', 'audit.log.1', 'audit.log.2', 'audit.log.kept']);
   const names = ['audit.log.2', 'audit.log.1', 'audit.log'];
   const kept = names.flatMap((name) => linesOf(join(directory, name)));
   const last = Array.from({ length: 18 }, (_, index) => line(12 + index).trimEnd());
   expect(kept).toEqual(last);
 });
 
-test('lines that find no room are dropped, and their number is written', async () => {
+const LONG = `${'x'.repeat(2 ** 20 - 1)}\n`;
+
+test('an owner that writes faster than the disk is held back, and no line is dropped', async () => {
+  const path = join(directory, 'audit.log');
+  const file = fileOf(path, 2 ** 30, 2, []);
+  for (let index = 0; index < 20; index += 1) file.write(LONG);
+  file.write('other\n');
+  expect(['x', 'o'].map((owner) => file.isBehind(owner))).toEqual([true, false]);
+  await until(() => !file.isBehind('x'));
+  await file.close();
+  expect(linesOf(path)).toHaveLength(21);
+});
+
+test('while the disk fails, only lines beyond the share of their owner are dropped', async () => {
   const path = join(directory, 'audit.log');
   const heard: string[] = [];
   const file = fileOf(path, 2 ** 30, 2, heard);
-  const line = `${'x'.repeat(2 ** 20 - 1)}\n`;
-  for (let index = 0; index < 20; index += 1) file.write(line);
-  expect(heard).toEqual(['lost']);
-  await until(() => linesOf(path).includes('lost 4'));
-  file.write('more\n');
+  rmSync(path);
+  mkdirSync(path);
+  file.write('first\n');
+  await until(() => heard.length > 0);
+  for (let index = 0; index < 12; index += 1) file.write(LONG);
+  file.write('other\n');
+  expect(file.isBehind('x')).toBe(false);
+  rmSync(path, { recursive: true });
+  await until(() => heard.includes('recovered'));
   await file.close();
-  const lengths = linesOf(path).map(({ length }) => length);
-  expect(lengths.filter((length) => length === line.length - 1)).toHaveLength(16);
-  expect(linesOf(path).at(-1)).toBe('more');
+  expect(heard.slice(1)).toEqual(['lost', 'recovered']);
+  expect(linesOf(path).filter(({ length }) => length < 10)).toEqual(['first', 'other', 'lost 4']);
+});
+
+test("neither a user nor a stranger that claims a name pushes out another user's lines", async () => {
+  const path = join(directory, 'audit.log');
+  const options = { file: path, sizeBytes: 2 ** 16, files: 2 };
+  const error = refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', 'the token is not valid');
+  for (let round = 0; round < 8; round += 1) {
+    const log = new AuditLog(options, makeLogger('silent', 'text', ''));
+    if (round === 0) log.write(originOf(userCalled('ann', '')), 'Delete', ',"keys":["é"]', 'OK');
+    for (let index = 0; index < 400; index += 1) {
+      log.write(originOf(userCalled('eve', '')), 'Set', `,"keys":["${index}"]`, 'OK');
+      log.refuse(unknown(`x${index}`, '', 'ann'), 'Get', error);
+    }
+    await log.close();
+  }
+  expect(linesOf(`${path}.1`).filter((line) => line.includes('Delete'))).toEqual([]);
+  expect(linesOf(`${path}.kept`)[0]).toContain('"user":"ann","from":"","method":"Delete","keys":["é"]');
+  expect(readFileSync(`${path}.kept`).length).toBeLessThan(options.sizeBytes);
 });
 
 const onLinux = existsSync('/dev/full') ? test : test.skip;

@@ -1,5 +1,8 @@
 // Connections with and without certificates, to a real port.
+import { execSync } from 'node:child_process';
+import { once } from 'node:events';
 import { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
 import { get as httpsGet } from 'node:https';
 import { connect as connectPlain } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -9,11 +12,14 @@ import { connect as connectTls } from 'node:tls';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { Client, type ServiceError, status } from '@grpc/grpc-js';
 
-import { createCa, createClient, createNode } from '../../../src/cli/files/certs-directory.js';
+import { createCa, createClient, createNode, retireCas } from '../../../src/cli/files/certs-directory.js';
+import { Code, CODES } from '../../../src/core/common/codes.js';
 import type { Users } from '../../../src/core/view/access.js';
 import { parseAddress } from '../../../src/transport/address.js';
 import { channelOptions } from '../../../src/transport/channel.js';
 import { deferred } from '../../../src/transport/deferred.js';
+import { DirectCall } from '../../../src/transport/grpc/client-call.js';
+import { CLIENT_PATIENCE } from '../../../src/transport/limits.js';
 import { HttpListener } from '../../../src/transport/http.js';
 import { Listener } from '../../../src/transport/listener.js';
 import { KEY_VALUE_METHODS, PEER_METHODS } from '../../../src/transport/methods.js';
@@ -23,13 +29,13 @@ import {
   credentialsOf,
   TlsCredentials,
 } from '../../../src/transport/security/credentials.js';
-import { OpenGuard, TlsGuard } from '../../../src/transport/security/guard.js';
+import { OpenGuard, TlsGuard, TOKEN_FIELD, USER_FIELD } from '../../../src/transport/security/guard.js';
 import { REQUESTS } from '../../../src/wire/gen/fields.js';
 import { HealthService } from '../../../src/wire/gen/grpc/health/v1/health.js';
 import { LeaderServiceService } from '../../../src/wire/gen/kvs/v1/leader.js';
 import { temporaryDirectory } from '../../e2e/support.js';
 import { hashOf, userOf } from './support.js';
-import { undo } from '../support.js';
+import { undo, until } from '../support.js';
 
 const all = mkdtempSync(join(tmpdir(), 'kvs-certs-'));
 const [certs, foreign, expired] = ['own', 'foreign', 'expired'].map((name) => join(all, name)) as [
@@ -56,12 +62,12 @@ beforeAll(async () => {
 
 afterAll(() => rmSync(all, { recursive: true }));
 
-async function listener(): Promise<string> {
-  const guard = new TlsGuard(
-    CertificateFiles.ofNode(certs, () => undefined),
-    () => users,
-  );
-  const listening = new Listener([], { guard });
+function guardIn(directory: string, known = users): TlsGuard {
+  return new TlsGuard(CertificateFiles.ofNode(directory, () => undefined), () => known);
+}
+
+async function listener(known = users, directory = certs): Promise<string> {
+  const listening = new Listener([], { guard: guardIn(directory, known) });
   undo.push(() => listening.stop(0));
   // Every method answers, so a refusal comes from its rule.
   for (const service of [KEY_VALUE_METHODS, PEER_METHODS, LeaderServiceService]) {
@@ -306,4 +312,132 @@ test('a stream ends when its token is revoked', async () => {
   changing.delete('app');
   expect(await ended).toBe(status.ABORTED);
   expect(await call(address, identity, KEY_VALUE_METHODS.exchange.path)).toBe(NOBODY);
+});
+
+/** Returns a connection with these certificates, which are not checked at this end. */
+function sessionTo(address: string, pem: object): ClientHttp2Session {
+  const session = connectHttp2(`https://${address}`, { ...pem, rejectUnauthorized: false });
+  undo.push(() => session.destroy());
+  return session.on('error', () => undefined);
+}
+
+/** Sends the fields of a call. The returned function sends an empty message and awaits the status. */
+function begin(session: ClientHttp2Session, path: string, more = {}): () => Promise<status> {
+  const fields = { ':method': 'POST', ':path': path, 'content-type': 'application/grpc', ...more };
+  const stream = session.request(fields).on('error', () => undefined);
+  const response = once(stream, 'response');
+  return async () => {
+    stream.end(Buffer.alloc(5));
+    const code = Number(((await response)[0] as Record<string, string>)['grpc-status'] ?? 0);
+    return code === status.INVALID_ARGUMENT ? SERVED : code;
+  };
+}
+
+test.each(['directly', 'through a server'])(
+  'no method is served whose message arrives after a revocation: %s',
+  async (way) => {
+    const changing = new Map([userOf('app', hashOf(SECRET), 0, true)]);
+    const address = await listener(changing);
+    const isRelayed = way !== 'directly';
+    const session = sessionTo(address, isRelayed ? CertificateFiles.ofNode(certs, () => undefined).content : {});
+    const fields = isRelayed
+      ? { [USER_FIELD]: 'app', [TOKEN_FIELD]: hashOf(SECRET) }
+      : { authorization: `Bearer ${SECRET}` };
+    const { exchange } = KEY_VALUE_METHODS;
+    // The handler of a stream of requests begins with the fields.
+    const paths = Object.keys(REQUESTS).filter((path) => path !== exchange.path && EXPECTED[path] !== OF_SERVERS);
+    const ofAdmins = paths.filter((path) => !(path in EXPECTED));
+    const early = ofAdmins.map((path) => begin(session, path, fields));
+    const late = paths.map((path) => begin(session, path, fields));
+    expect(await begin(session, LeaderServiceService.listUsers.path, fields)()).toBe(SERVED);
+    changing.set(...userOf('app', hashOf(SECRET)));
+    for (const finish of early) expect(await finish()).toBe(DENIED);
+    changing.set(...userOf('app', hashOf('app.another'), 0, true));
+    for (const finish of late) expect([NOBODY, DENIED, status.ABORTED]).toContain(await finish());
+  },
+);
+
+test('an answer is not delivered after the token of its call was revoked', async () => {
+  const changing = new Map(users);
+  const listening = new Listener([], { guard: guardIn(certs, changing) });
+  undo.push(() => listening.stop(0));
+  listening.addService(KEY_VALUE_METHODS, {
+    getServerView: (_: unknown, done: (error: null, value: object) => void) => {
+      changing.delete('app');
+      done(null, {});
+    },
+  });
+  const identity = credentialsOf({ certsDir: certs, token: SECRET });
+  const { path } = KEY_VALUE_METHODS.getServerView;
+  expect(await call(await listening.listen('127.0.0.1:0'), identity, path)).toBe(CODES[Code.OutcomeUnknown].grpcStatus);
+});
+
+const KEY = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes';
+
+test('a retired CA loses its open connections, although its successor has the same name', async () => {
+  const own = temporaryDirectory();
+  await createCa(own);
+  await createNode(['127.0.0.1'], own);
+  // Without key identifiers, only the signature shows which CA has issued it.
+  execSync(
+    `printf 'authorityKeyIdentifier=none\\nsubjectKeyIdentifier=none\\nextendedKeyUsage=clientAuth' > ext &&
+     openssl req -new ${KEY} -subj /CN=root -keyout client.root.key -out csr &&
+     openssl x509 -req -in csr -CA ca.crt -CAkey ca.key -set_serial 7 -extfile ext -out client.root.crt`,
+    { cwd: own, stdio: 'ignore' },
+  );
+  const thief = sessionTo(await listener(users, own), CertificateFiles.ofClient(own, 'root', false).content);
+  const { path } = LeaderServiceService.listUsers;
+  expect(await begin(thief, path)()).toBe(SERVED);
+  // A server that keeps its certificate of the former CA.
+  const stolen = temporaryDirectory();
+  await createNode(['127.0.0.1'], stolen, { caDir: own });
+  const address = await listener(users, stolen);
+  const { credentials } = guardIn(own);
+  const socket = credentials.connect(...parseAddress(address, null)).on('error', () => undefined);
+  undo.push(() => socket.destroy());
+  const client = new Client(address, credentials.channel(address), channelOptions());
+  undo.push(() => client.close());
+  await new Promise((resolve) => client.waitForReady(Infinity, resolve));
+  const { watch } = HealthService;
+  const watching = client.makeServerStreamRequest(watch.path, watch.requestSerialize, watch.responseDeserialize, { service: '' });
+  const ended = new Promise<ServiceError>((resolve) => watching.on('error', resolve));
+  await once(watching, 'data');
+
+  await createCa(own, { force: true });
+  await retireCas(own);
+  await createNode(['127.0.0.1'], own, { force: true });
+  expect((await ended).code).toBe(status.UNAVAILABLE);
+  await until(() => socket.destroyed);
+  expect(socket.errored?.message).toMatch(/not accepted any more/);
+  while ((await begin(thief, path)()) === SERVED) await new Promise((resolve) => setTimeout(resolve, 50));
+  expect(await begin(thief, path)()).toBe(NOBODY);
+  // The channel has the former CA, and must not connect again.
+  const deadline = Date.now() + 300;
+  expect(await new Promise((resolve) => client.waitForReady(deadline, resolve))).toBeInstanceOf(Error);
+});
+
+test('chains with an intermediate CA are accepted, and end when the first of their certificates does', async () => {
+  const own = temporaryDirectory();
+  const make = (name: string, subject: string, more: string): string =>
+    `openssl req -x509 ${KEY} -keyout ${name}.key -out ${name}.crt -subj ${subject} ${more}`;
+  const leaf = '-days 90 -CA issuing.crt -CAkey issuing.key -addext basicConstraints=CA:FALSE';
+  const steps = [
+    make('ca', '/CN=Top', '-days 90'),
+    make('issuing', '/CN=Issuing', '-days 10 -CA ca.crt -CAkey ca.key'),
+    make('node', '/OU=node/CN=127.0.0.1', `${leaf} -addext subjectAltName=IP:127.0.0.1`),
+    make('client.root', '/CN=root', leaf),
+    make('client.bare', '/CN=bare', leaf),
+    'cat issuing.crt >> node.crt && cat issuing.crt >> client.root.crt',
+  ];
+  execSync(steps.join(' && '), { cwd: own, stdio: 'ignore' });
+  const address = await listener(users, own);
+  const root = credentialsOf({ certsDir: own, user: 'root' });
+  expect(await call(address, root, LeaderServiceService.listUsers.path)).toBe(SERVED);
+  const daysLeft = (endsMs: number): number => Math.round((endsMs - Date.now()) / 86_400_000);
+  expect(guardIn(own).validity.map(({ endsMs }) => daysLeft(endsMs))).toEqual([90, 10]);
+  const direct = new DirectCall(address, HealthService.watch.path, CLIENT_PATIENCE, root);
+  undo.push(() => direct.cancel());
+  await once(direct, 'open');
+  expect(daysLeft(direct.certificateEndsMs!)).toBe(10);
+  expect(() => credentialsOf({ certsDir: own, user: 'bare' })).toThrow(/not in ca.crt/);
 });

@@ -1,0 +1,197 @@
+// One user fills a resource of a port, while another one works without an error (promise R2).
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { connect as connectHttp2 } from 'node:http2';
+import { get as httpsGet } from 'node:https';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { connect as connectTls } from 'node:tls';
+
+import { type ServiceError, status } from '@grpc/grpc-js';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+
+import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
+import { Code } from '../../src/core/common/codes.js';
+import { Operation, OperationKind, type Result } from '../../src/core/common/operation.js';
+import { leaderRelay, RELAYED } from '../../src/server/leader-relay.js';
+import { parseAddress } from '../../src/transport/address.js';
+import { HttpListener } from '../../src/transport/http.js';
+import { Memory } from '../../src/transport/http2/memory.js';
+import { Turns } from '../../src/transport/http2/turns.js';
+import { CLIENT_PATIENCE } from '../../src/transport/limits.js';
+import { Listener, type ListenerOptions } from '../../src/transport/listener.js';
+import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
+import { ClientLimits } from '../../src/transport/security/client-limits.js';
+import { credentialsOf } from '../../src/transport/security/credentials.js';
+import { TlsGuard } from '../../src/transport/security/guard.js';
+import { STRANGERS, userCalled } from '../../src/transport/security/identity.js';
+import { FrameClient } from '../../src/transport/streams/exchange.js';
+import { ScanQueue } from '../../src/transport/streams/scan-queue.js';
+import { ask, exchange, get, resultOf, sinkOf, undo, until } from './support.js';
+
+const MiB = 1024 * 1024;
+const OK = { code: Code.Ok };
+const certs = mkdtempSync(join(tmpdir(), 'kvs-shares-'));
+
+beforeAll(async () => {
+  await createCa(certs);
+  await createNode(['127.0.0.1'], certs);
+  for (const user of ['ann', 'eve']) await createClient(user, certs);
+});
+
+afterAll(() => rmSync(certs, { recursive: true }));
+
+function guard(): TlsGuard {
+  return new TlsGuard(CertificateFiles.ofNode(certs, () => undefined), () => new Map());
+}
+
+/** Starts a port that answers everything but writes. */
+async function serve(options: Partial<ListenerOptions>): Promise<[string, Listener]> {
+  const listener = new Listener([], { guard: guard(), ...options });
+  undo.push(() => listener.stop(0));
+  exchange(({ kind }, answer) => {
+    if (kind !== OperationKind.Set) answer(resultOf(1));
+  })(listener);
+  return [await listener.listen('127.0.0.1:0'), listener];
+}
+
+function clientOf(address: string, user: string): FrameClient {
+  const client = new FrameClient(address, CLIENT_PATIENCE, credentialsOf({ certsDir: certs, user }));
+  undo.push(() => client.close());
+  return client;
+}
+
+function operationOf(kind: OperationKind, value: Buffer | null = null): Operation {
+  return new Operation(kind, 'k', value, 0, 0, '', 1, 0, null, 0, 0, 0, 60_000, 0);
+}
+
+test('memory: the writes of one user on many connections leave room for a scan', async () => {
+  const memory = new Memory(16 * MiB);
+  const [address, listener] = await serve({ memory });
+  const write = operationOf(OperationKind.Set, Buffer.alloc(100_000));
+  for (let count = 0; count < 16; count += 1) {
+    const eve = clientOf(address, 'eve');
+    await Promise.race(Array.from({ length: count === 0 ? 120 : 20 }, () => ask(eve, write)));
+  }
+  expect(memory.used).toBeLessThan(13 * MiB);
+  expect(listener.usages()).toMatchObject([{ user: 'eve', percent: 100 }]);
+  expect(await ask(clientOf(address, 'ann'), operationOf(OperationKind.Scan))).toMatchObject(OK);
+});
+
+test.each([
+  ['announce a large message', Buffer.of(0, 0, 16, 0, 0)],
+  ['send nothing', Buffer.alloc(0)],
+])('memory: the health watches of strangers that %s have a small share', async (_, start) => {
+  const memory = new Memory(16 * MiB);
+  const [address] = await serve({ memory });
+  const session = connectHttp2(`https://${address}`, { rejectUnauthorized: false });
+  undo.push(() => session.destroy());
+  const fields = { ':method': 'POST', ':path': '/grpc.health.v1.Health/Watch', 'content-type': 'application/grpc' };
+  const responses = Array.from({ length: 200 }, () => {
+    const watch = session.request(fields).on('error', () => undefined);
+    watch.write(start);
+    return new Promise((resolve) => watch.once('response', resolve));
+  });
+  expect(await responses.at(-1)).toMatchObject({ 'grpc-status': `${status.RESOURCE_EXHAUSTED}` });
+  expect(memory.accounts.get(STRANGERS)?.used).toBeLessThan(MiB / 2);
+  expect(await ask(clientOf(address, 'ann'), operationOf(OperationKind.Scan))).toMatchObject(OK);
+});
+
+test('memory: idle watchers hold none, and their changes wait until there is room', async () => {
+  const memory = new Memory(8 * MiB);
+  const waiting: ((result: Result) => void)[] = [];
+  let unreadBytes = 0;
+  const queue = new ScanQueue(
+    memory.share(() => undefined),
+    sinkOf((_, answer) => void waiting.push(answer)),
+    () => unreadBytes,
+  );
+  undo.push(() => queue.close());
+  const answered: number[] = [];
+  const answers = { answer: (id: number): void => void answered.push(id) };
+  for (let id = 0; id < 5000; id += 1) queue.add(operationOf(OperationKind.Follow), id, answers);
+  queue.begin();
+  expect([waiting.length, memory.used]).toEqual([5000, 0]);
+  const changed = Object.assign(resultOf(1), { ordered: { changes: [{}] } });
+  waiting[0]!(changed);
+  unreadBytes = 64 * MiB;
+  waiting[1]!(changed);
+  expect(answered).toEqual([0]);
+  unreadBytes = 0;
+  await until(() => waiting.length === 5001);
+  waiting[5000]!(changed);
+  expect([answered, memory.used]).toEqual([[0, 1], 0]);
+});
+
+test('connections: the user with the most gives up busy ones, and takes none of others', async () => {
+  const [address, listener] = await serve({ maxConnections: 16 });
+  const fill = async (): Promise<void> => {
+    for (let count = 0; count < 16; count += 1) await ask(clientOf(address, 'eve'), get('k'));
+  };
+  await fill();
+  expect(listener.usages()).toContainEqual({ resource: 'connections of a port', user: 'eve', percent: 100 });
+  const anns = Array.from({ length: 7 }, () => clientOf(address, 'ann'));
+  const lost: unknown[] = [];
+  for (const ann of anns) {
+    void ask(ann, operationOf(OperationKind.Set, Buffer.of(1))).then((why) => lost.push(why));
+    expect(await ask(ann, get('k'))).toMatchObject(OK);
+  }
+  await fill();
+  expect(lost).toEqual([]);
+});
+
+test('time: the connections of a user wait in order when its part of a turn is used up', async () => {
+  const turns = new Turns();
+  const read: number[] = [];
+  turns.spend(100);
+  expect(turns.isUsedUp).toBe(true);
+  for (let at = 0; at < 3; at += 1) {
+    turns.wait(() => {
+      read.push(at);
+      turns.spend(15);
+    });
+  }
+  await new Promise(setImmediate);
+  expect(read).toEqual([0, 1]);
+  await new Promise(setImmediate);
+  expect(read).toEqual([0, 1, 2]);
+});
+
+test('audit log: only the user whose lines are behind is refused', async () => {
+  const limits = new ClientLimits({ operations: 0, bytes: 0, connections: 0 }, (user) => user === 'eve');
+  const [address] = await serve({ limits });
+  expect(await ask(clientOf(address, 'eve'), get('k'))).toMatchObject({ code: Code.Overloaded });
+  expect(await ask(clientOf(address, 'ann'), get('k'))).toMatchObject(OK);
+});
+
+test('relayed calls: one user has half of them', () => {
+  let relayed = 0;
+  const leader = { makeUnaryRequest: () => (relayed += 1) };
+  const getStatus = leaderRelay(() => leader as never)['getStatus'] as (call: object, done: (error: ServiceError) => void) => void;
+  const refused: string[] = [];
+  for (const user of [...Array<string>(RELAYED.bound).fill('eve'), 'ann']) {
+    getStatus({ sender: userCalled(user, 'a'), getDeadline: () => Infinity }, () => refused.push(user));
+  }
+  expect(relayed).toBe(RELAYED.bound / 2 + 1);
+  expect(refused).not.toContain('ann');
+});
+
+test('HTTP: a connection with many pipelined requests is closed before they are served', async () => {
+  let gathered = 0;
+  const pages = new HttpListener(guard(), {
+    readiness: () => ({ obstacles: [], limits: [] }),
+    metrics: () => Promise.resolve(`${(gathered += 1)}`),
+  });
+  undo.push(() => pages.stop());
+  const [host, port] = parseAddress(await pages.listen('127.0.0.1:0'), null);
+  const to = (user: string): object => ({ host, port, ...CertificateFiles.ofClient(certs, user, false).content });
+  const request = 'GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n';
+  const socket = connectTls(to('eve')).on('error', () => undefined).resume();
+  socket.write(request.repeat(10));
+  await until(() => gathered === 10);
+  socket.write(request.repeat(2000));
+  await until(() => socket.destroyed);
+  expect(gathered).toBeLessThan(100);
+  const [response] = await once(httpsGet({ ...to('ann'), path: '/metrics', agent: false }), 'response');
+  expect(response).toMatchObject({ statusCode: 200 });
+});
