@@ -256,10 +256,7 @@ export class Admin {
    * Creates a bearer token. The user's other tokens stay valid; it may have 8. The cluster stores
    * only the hash, so the token cannot be shown again. It expires after `ttlMs`; by default never.
    */
-  async createToken(
-    name: string,
-    options: { readonly ttlMs?: number } = {}
-  ): Promise<string> {
+  async createToken(name: string, options: { readonly ttlMs?: number } = {}): Promise<string> {
     checkCount(arguments.length, 2);
     check('name', name, NAME);
     check('options', asPassed(arguments), TOKEN_OPTIONS);
@@ -277,7 +274,7 @@ export class Admin {
    */
   async revokeToken(
     name: string,
-    options: { readonly id?: string } = {}
+    options: { readonly id?: string } = {},
   ): Promise<RevokeTokenResponse> {
     checkCount(arguments.length, 2);
     check('name', name, NAME);

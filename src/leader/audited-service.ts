@@ -18,7 +18,12 @@ type NewestView = () => Pick<View, 'epoch' | 'reason'> | undefined;
  * Returns the handlers of a service such that every change of the cluster is recorded: the request,
  * and as its `effect` what has changed in the epoch that made it durable.
  */
-export function audited(service: ServiceDefinition, handlers: object, log: AuditLog, view: NewestView): object {
+export function audited(
+  service: ServiceDefinition,
+  handlers: object,
+  log: AuditLog,
+  view: NewestView,
+): object {
   const all = new Map(Object.entries(handlers) as [string, Handler][]);
   for (const [name, { path, requestStream, responseStream }] of Object.entries(service)) {
     const handle = all.get(name);
@@ -47,7 +52,13 @@ function recorded(method: string, handle: Handler, log: AuditLog, view: NewestVi
       }
       const { epoch: newest = 0, reason } = view() ?? {};
       const effect = newest > before ? `,"effect":${JSON.stringify(reason)}` : '';
-      log.write(origin, method, subject, 'OK', epoch === undefined ? effect : `,"epoch":${epoch}${effect}`);
+      log.write(
+        origin,
+        method,
+        subject,
+        'OK',
+        epoch === undefined ? effect : `,"epoch":${epoch}${effect}`,
+      );
     };
     const handled: unknown = handle(call, (error, value) => {
       record(error, value);

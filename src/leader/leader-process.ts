@@ -135,7 +135,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const gate = new RecoveryGate(recovery, store, begin, log, recovered, addresses);
     cluster = () => gate.cluster;
     const handlers = leaderService(gate, options.heartbeatIntervalMs, watches);
-    const recorded = audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
+    const recorded =
+      audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
     listener.addService(LEADER_SERVICE, recorded);
     const http = new HttpListener(guard, {
       readiness: () => ({

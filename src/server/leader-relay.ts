@@ -11,7 +11,8 @@ import { type Resource, Shares } from '../core/common/shares.js';
 import { NOT_LEADER } from '../core/view-leader/registration.js';
 import { metadataFor } from '../transport/cluster-id.js';
 import { Delivery } from '../transport/grpc/delivery.js';
-import { serviceError,
+import {
+  serviceError,
   hasCode,
   preconditionError,
   reasonOf,
@@ -26,7 +27,11 @@ import { type LeaderServiceClient, LeaderServiceService } from '../wire/gen/kvs/
 /** Methods for servers only, which are not forwarded. */
 const DIRECT: ReadonlySet<string> = new Set(['register', 'heartbeat', 'watchView']);
 /** Fewer than a connection may have, because the heartbeats use the same one. */
-export const RELAYED: Resource = { name: 'calls relayed to the view leader', bound: 512, share: 1 / 2 };
+export const RELAYED: Resource = {
+  name: 'calls relayed to the view leader',
+  bound: 512,
+  share: 1 / 2,
+};
 /** A forwarded call ends this long before its deadline, so that the caller learns the outcome. */
 const ANSWER_MS = 100;
 

@@ -1,4 +1,10 @@
-import { createServer, type IncomingMessage, type RequestListener, type Server, type ServerResponse } from 'node:http';
+import {
+  createServer,
+  type IncomingMessage,
+  type RequestListener,
+  type Server,
+  type ServerResponse,
+} from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
 
@@ -78,7 +84,10 @@ export class HttpListener {
   }
 
   private accept(request: IncomingMessage, response: ServerResponse): void {
-    const { socket, headers: { authorization } } = request;
+    const {
+      socket,
+      headers: { authorization },
+    } = request;
     if (socket.destroyed) return;
     const client = this.clients.get(socket) ?? { peer: this.guard.identityOfPeer(socket), open: 0 };
     this.clients.set(socket, client);

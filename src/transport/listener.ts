@@ -136,7 +136,8 @@ export class Listener implements ServiceHost {
       if (percent >= WARNING_PERCENT) all.push({ resource, user, percent });
     };
     add(MEMORY, UNLIMITED, memory.used / memory.bytes);
-    for (const { owner, used, mostBytes } of memory.accounts.values()) add(MEMORY, owner, used / mostBytes);
+    for (const { owner, used, mostBytes } of memory.accounts.values())
+      add(MEMORY, owner, used / mostBytes);
     add(CONNECTIONS, UNLIMITED, this.known.size / this.mostKnown);
     for (const [owner, { size }] of this.owned) {
       if (owner !== UNLIMITED) add(CONNECTIONS, owner, size / this.mostKnown);

@@ -289,3 +289,78 @@ test('all certificates are replaced under load, the CA included, without a failu
   await Promise.all(loads);
   expect(failures).toEqual([]);
 });
+
+test('the documented steps lock out the thief of a token, a client key, a node key and the CA key', async () => {
+  const cluster = await start(1, 'ann');
+  const { certsDir = '' } = cluster.clientOptions;
+  const leader = cluster.daemons.find((daemon) => !cluster.servers.includes(daemon))!.listen;
+  const root = await clientAt(cluster, 0, { user: 'root' });
+  const refuses = (client: KvsClient): Promise<unknown> =>
+    waitFor('the refusal', 20_000, async () => (await outcome(client.get('k'))) !== 'OK');
+  const serves = (client: KvsClient): Promise<unknown> =>
+    waitFor('an answer', 20_000, async () => (await outcome(client.get('k'))) === 'OK');
+
+  // An undefined argument must not mean "all keys", "never expires" or "all tokens".
+  for (const user of ['app', 'ann']) await root.admin.grantAccess(user, { read: true });
+  const stolen = await root.admin.createToken('app');
+  const absent = undefined as never;
+  const mistakes = [
+    root.admin.grantAccess('eve', { prefix: absent, read: true }),
+    root.admin.grantAccess('eve', { namespace: absent, read: true }),
+    root.admin.createToken('eve', { ttlMs: absent }),
+    root.admin.revokeToken('app', { id: absent }),
+    root.admin.revokeToken('app', { id: '' }),
+    root.admin.revokeToken('app', absent),
+  ].map(outcome);
+  expect(new Set(await Promise.all(mistakes))).toEqual(new Set(['INVALID']));
+  expect(await outcome(root.admin.grantAccess('eve', { admin: true, prefix: 'a' }))).toBe(
+    'AMBIGUOUS',
+  );
+
+  const fresh = await root.admin.createToken('app');
+  const options = { leader, certsDir, timeoutMs: 1000 };
+  const [former, next, ann] = await Promise.all([
+    connect({ ...options, token: stolen }),
+    connect({ ...options, token: fresh }),
+    connect({ ...options, user: 'ann' }),
+  ]);
+  for (const client of [former, next, ann]) {
+    afterTest(() => client.close());
+    await serves(client);
+  }
+  const { tokens } = (await root.admin.listUsers()).find(({ name }) => name === 'app')!;
+  await root.admin.revokeToken('app', { id: tokens[0]!.id });
+  await refuses(former);
+  await root.admin.revokeAccess('ann', { all: true });
+  await refuses(ann);
+  expect(await outcome(next.get('k'))).toBe('OK');
+
+  // The thief uses the key of a node, and leaves a token behind.
+  const loot = temporaryDirectory();
+  for (const type of ['crt', 'key'])
+    cpSync(join(certsDir, `node.${type}`), join(loot, `client.node.${type}`));
+  cpSync(join(certsDir, 'ca.crt'), join(loot, 'ca.crt'));
+  const thief = await connect({ ...options, certsDir: loot });
+  afterTest(() => thief.close());
+  const backDoor = await connect({ ...options, token: await thief.admin.createToken('root') });
+  afterTest(() => backDoor.close());
+  await createCa(certsDir, { force: true });
+  cpSync(join(certsDir, 'ca.crt'), join(loot, 'ca.crt'));
+  await createNode([HOST], certsDir, { force: true });
+  for (const user of ['root', 'ann']) await createClient(user, certsDir, { force: true });
+  await retireCas(certsDir);
+  await waitFor(
+    'the refusal',
+    20_000,
+    async () => (await outcome(thief.admin.listUsers())) !== 'OK',
+  );
+  await refuses(thief);
+  await serves(backDoor);
+  await waitFor(
+    'the revocation',
+    20_000,
+    async () => (await outcome(root.admin.revokeToken('root'))) === 'OK',
+  );
+  await refuses(backDoor);
+  await serves(next);
+});

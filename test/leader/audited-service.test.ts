@@ -35,7 +35,12 @@ test('changes are recorded with their arguments, but without secrets', async () 
     ListUsers: (_, done) => done(null, {}),
     Reshard: async () => Promise.reject(new Error('a fault')),
   };
-  const recorded = audited(methodsOf(...Object.keys(handlers)), handlers, log, () => view) as typeof handlers;
+  const recorded = audited(
+    methodsOf(...Object.keys(handlers)),
+    handlers,
+    log,
+    () => view,
+  ) as typeof handlers;
   const call = async (name: string, request: object): Promise<void> => {
     const sender = userCalled('root', '::1');
     await recorded[name]!({ request, sender }, () => undefined);
@@ -52,7 +57,14 @@ test('changes are recorded with their arguments, but without secrets', async () 
   const removal = { id: '7', dry_run: false };
   const reason = 'there is no server 7';
   expect(lines).toEqual([
-    { ...from, method: 'CreateToken', arguments: token, outcome: 'OK', epoch: 5, effect: view.reason },
+    {
+      ...from,
+      method: 'CreateToken',
+      arguments: token,
+      outcome: 'OK',
+      epoch: 5,
+      effect: view.reason,
+    },
     { ...from, method: 'RemoveServer', arguments: removal, outcome: 'NO_SERVER', reason },
     {
       ...from,

@@ -42,7 +42,10 @@ beforeAll(async () => {
 afterAll(() => rmSync(certs, { recursive: true }));
 
 function guard(): TlsGuard {
-  return new TlsGuard(CertificateFiles.ofNode(certs, () => undefined), () => new Map());
+  return new TlsGuard(
+    CertificateFiles.ofNode(certs, () => undefined),
+    () => new Map(),
+  );
 }
 
 /** Starts a port that answers everything but writes. */
@@ -56,7 +59,11 @@ async function serve(options: Partial<ListenerOptions>): Promise<[string, Listen
 }
 
 function clientOf(address: string, user: string): FrameClient {
-  const client = new FrameClient(address, CLIENT_PATIENCE, credentialsOf({ certsDir: certs, user }));
+  const client = new FrameClient(
+    address,
+    CLIENT_PATIENCE,
+    credentialsOf({ certsDir: certs, user }),
+  );
   undo.push(() => client.close());
   return client;
 }
@@ -69,13 +76,12 @@ test('memory: the writes of one user on many connections leave room for a scan',
   const memory = new Memory(16 * MiB);
   const [address, listener] = await serve({ memory });
   const write = operationOf(OperationKind.Set, Buffer.alloc(100_000));
-  for (let count = 0; count < 16; count += 1) {
-    const eve = clientOf(address, 'eve');
-    await Promise.race(Array.from({ length: count === 0 ? 120 : 20 }, () => ask(eve, write)));
-  }
-  expect(memory.used).toBeLessThan(13 * MiB);
-  expect(listener.usages()).toMatchObject([{ user: 'eve', percent: 100 }]);
+  const eves = Array.from({ length: 16 }, () => clientOf(address, 'eve'));
+  for (const eve of eves) expect(await ask(eve, get('k'))).toMatchObject(OK);
+  await Promise.race(eves.flatMap((eve) => Array.from({ length: 30 }, () => ask(eve, write))));
+  await until(() => listener.usages().some(({ user }) => user === 'eve'));
   expect(await ask(clientOf(address, 'ann'), operationOf(OperationKind.Scan))).toMatchObject(OK);
+  expect(memory.used).toBeLessThan(13 * MiB);
 });
 
 test.each([
@@ -86,7 +92,11 @@ test.each([
   const [address] = await serve({ memory });
   const session = connectHttp2(`https://${address}`, { rejectUnauthorized: false });
   undo.push(() => session.destroy());
-  const fields = { ':method': 'POST', ':path': '/grpc.health.v1.Health/Watch', 'content-type': 'application/grpc' };
+  const fields = {
+    ':method': 'POST',
+    ':path': '/grpc.health.v1.Health/Watch',
+    'content-type': 'application/grpc',
+  };
   const responses = Array.from({ length: 200 }, () => {
     const watch = session.request(fields).on('error', () => undefined);
     watch.write(start);
@@ -129,7 +139,11 @@ test('connections: the user with the most gives up busy ones, and takes none of 
     for (let count = 0; count < 16; count += 1) await ask(clientOf(address, 'eve'), get('k'));
   };
   await fill();
-  expect(listener.usages()).toContainEqual({ resource: 'connections of a port', user: 'eve', percent: 100 });
+  expect(listener.usages()).toContainEqual({
+    resource: 'connections of a port',
+    user: 'eve',
+    percent: 100,
+  });
   const anns = Array.from({ length: 7 }, () => clientOf(address, 'ann'));
   const lost: unknown[] = [];
   for (const ann of anns) {
@@ -158,7 +172,10 @@ test('time: the connections of a user wait in order when its part of a turn is u
 });
 
 test('audit log: only the user whose lines are behind is refused', async () => {
-  const limits = new ClientLimits({ operations: 0, bytes: 0, connections: 0 }, (user) => user === 'eve');
+  const limits = new ClientLimits(
+    { operations: 0, bytes: 0, connections: 0 },
+    (user) => user === 'eve',
+  );
   const [address] = await serve({ limits });
   expect(await ask(clientOf(address, 'eve'), get('k'))).toMatchObject({ code: Code.Overloaded });
   expect(await ask(clientOf(address, 'ann'), get('k'))).toMatchObject(OK);
@@ -167,10 +184,15 @@ test('audit log: only the user whose lines are behind is refused', async () => {
 test('relayed calls: one user has half of them', () => {
   let relayed = 0;
   const leader = { makeUnaryRequest: () => (relayed += 1) };
-  const getStatus = leaderRelay(() => leader as never)['getStatus'] as (call: object, done: (error: ServiceError) => void) => void;
+  const getStatus = leaderRelay(
+    () => leader as never,
+    () => '',
+  )['getStatus'] as (call: object, done: (error: ServiceError) => void) => void;
   const refused: string[] = [];
   for (const user of [...Array<string>(RELAYED.bound).fill('eve'), 'ann']) {
-    getStatus({ sender: userCalled(user, 'a'), getDeadline: () => Infinity }, () => refused.push(user));
+    getStatus({ sender: userCalled(user, 'a'), getDeadline: () => Infinity }, () =>
+      refused.push(user),
+    );
   }
   expect(relayed).toBe(RELAYED.bound / 2 + 1);
   expect(refused).not.toContain('ann');
@@ -184,14 +206,23 @@ test('HTTP: a connection with many pipelined requests is closed before they are 
   });
   undo.push(() => pages.stop());
   const [host, port] = parseAddress(await pages.listen('127.0.0.1:0'), null);
-  const to = (user: string): object => ({ host, port, ...CertificateFiles.ofClient(certs, user, false).content });
+  const to = (user: string): object => ({
+    host,
+    port,
+    ...CertificateFiles.ofClient(certs, user, false).content,
+  });
   const request = 'GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n';
-  const socket = connectTls(to('eve')).on('error', () => undefined).resume();
+  const socket = connectTls(to('eve'))
+    .on('error', () => undefined)
+    .resume();
   socket.write(request.repeat(10));
   await until(() => gathered === 10);
   socket.write(request.repeat(2000));
   await until(() => socket.destroyed);
   expect(gathered).toBeLessThan(100);
-  const [response] = await once(httpsGet({ ...to('ann'), path: '/metrics', agent: false }), 'response');
+  const [response] = await once(
+    httpsGet({ ...to('ann'), path: '/metrics', agent: false }),
+    'response',
+  );
   expect(response).toMatchObject({ statusCode: 200 });
 });

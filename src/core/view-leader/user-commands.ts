@@ -99,7 +99,10 @@ export class UserCommands {
     if (valid.length >= LIMITS.tokens) {
       return unchanged('TOO_MANY', `${name} has ${valid.length} tokens; revoke one of them first`);
     }
-    return this.change({ ...user, tokens: [...valid, token] }, `token ${tokenIdOf(hash)} of ${name} created`);
+    return this.change(
+      { ...user, tokens: [...valid, token] },
+      `token ${tokenIdOf(hash)} of ${name} created`,
+    );
   }
 
   /** Ends the token with this id at once, or all tokens of the user if `id` is null. */
@@ -109,7 +112,10 @@ export class UserCommands {
     if (tokens.length === user.tokens.length) {
       return unchanged('NOT_FOUND', `${name} has no token${id === null ? '' : ` ${id}`}`);
     }
-    return this.change({ ...user, tokens }, `${id === null ? 'all tokens' : `token ${id}`} of ${name} revoked`);
+    return this.change(
+      { ...user, tokens },
+      `${id === null ? 'all tokens' : `token ${id}`} of ${name} revoked`,
+    );
   }
 
   private userNamed(name: string): User {

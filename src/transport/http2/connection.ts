@@ -274,7 +274,9 @@ export abstract class Connection implements FrameSink {
 
   private checkClogged(): void {
     if (this.socket.writableLength > SENDING_BYTES && !this.memory.hasRoom(0)) this.fail(UNREAD);
-    const mostBytes = this.memory.isOfStranger ? this.socket.writableHighWaterMark : this.cloggedBytes;
+    const mostBytes = this.memory.isOfStranger
+      ? this.socket.writableHighWaterMark
+      : this.cloggedBytes;
     if (this.isClogged || this.socket.writableLength <= mostBytes) return;
     this.isClogged = true;
     this.socket.pause();

@@ -168,7 +168,8 @@ export class MemoryShare {
   /** Takes `bytes` for work that can wait, if half of the memory is left to other requests. */
   takeSpare(bytes: number): boolean {
     const { account, memory } = this;
-    const hasRoom = memory.used + bytes <= memory.bytes / 2 && account.used + bytes <= account.mostBytes / 2;
+    const hasRoom =
+      memory.used + bytes <= memory.bytes / 2 && account.used + bytes <= account.mostBytes / 2;
     if (hasRoom) this.add(bytes);
     return hasRoom;
   }

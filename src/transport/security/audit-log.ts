@@ -67,7 +67,9 @@ export class AuditLog {
           const now = performance.now();
           if (now - this.warnedMs < WARN_MS) return;
           this.warnedMs = now;
-          log.error('the disk does not work: lines of the audit log are dropped, which counts them');
+          log.error(
+            'the disk does not work: lines of the audit log are dropped, which counts them',
+          );
         },
         lossLine: (lost) => `{"time":"${this.now()}","outcome":"LOST","lost":${lost}}\n`,
         ownerOf: ownerOfLine,

@@ -29,7 +29,10 @@ export function pathToRoot([first, ...others]: Chain, trusted: Chain): Chain | n
     let best: Chain | null = null;
     for (const issuer of left) {
       if (!(issuer.ca || trusted.includes(issuer)) || !isSignedBy(one, issuer)) continue;
-      const above = search(issuer, left.filter((other) => other !== issuer));
+      const above = search(
+        issuer,
+        left.filter((other) => other !== issuer),
+      );
       if (above !== null && (best === null || endOf(above) > endOf(best))) best = above;
     }
     return best === null ? null : [one, ...best];

@@ -112,7 +112,10 @@ export class TlsCredentials implements Credentials {
     if (socket.destroyed) return;
     const chain = chainOf(socket);
     if (open.size === 0) {
-      this.timer = setInterval(() => open.forEach((its, one) => this.check(one, its)), RECHECK_MS).unref();
+      this.timer = setInterval(
+        () => open.forEach((its, one) => this.check(one, its)),
+        RECHECK_MS,
+      ).unref();
     }
     open.set(socket, chain);
     socket.once('close', () => {

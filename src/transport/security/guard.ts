@@ -220,7 +220,10 @@ export class TlsGuard implements Guard {
     return why;
   }
 
-  private objection(rule: Rule, { role, name, problem, isOver }: Identity): Partial<ServiceError> | null {
+  private objection(
+    rule: Rule,
+    { role, name, problem, isOver }: Identity,
+  ): Partial<ServiceError> | null {
     if (rule === Rule.Anyone) return null;
     if (isOver()) return refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER);
     if (role === Role.Server) return null;

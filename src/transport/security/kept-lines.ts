@@ -20,7 +20,8 @@ class Newest {
 
   /** Drops the oldest lines until at most `mostBytes` are left. */
   trim(mostBytes: number): void {
-    for (; this.bytes > mostBytes; this.first += 1) this.bytes -= this.lines[this.first]!.length + 1;
+    for (; this.bytes > mostBytes; this.first += 1)
+      this.bytes -= this.lines[this.first]!.length + 1;
     if (this.first <= this.lines.length / 2) return;
     this.lines = this.lines.slice(this.first);
     this.first = 0;
@@ -46,7 +47,10 @@ export async function keepNewest(
   for (const path of [kept, leaving].filter(existsSync)) {
     let rest = '';
     // With this encoding a character is a byte.
-    for await (const text of createReadStream(path, { encoding: 'latin1', highWaterMark: READ_BYTES })) {
+    for await (const text of createReadStream(path, {
+      encoding: 'latin1',
+      highWaterMark: READ_BYTES,
+    })) {
       const lines = (rest + String(text)).split('\n');
       rest = lines.pop()!;
       for (const line of lines) {

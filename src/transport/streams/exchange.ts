@@ -4,7 +4,13 @@ import type { Buffer } from 'node:buffer';
 import { status } from '@grpc/grpc-js';
 
 import type { ClientId, Epoch } from '../../core/common/ids.js';
-import { isOfBucket, type Operation, OperationKind, refused, type Result } from '../../core/common/operation.js';
+import {
+  isOfBucket,
+  type Operation,
+  OperationKind,
+  refused,
+  type Result,
+} from '../../core/common/operation.js';
 import { WindowMap } from '../../core/common/window-map.js';
 import { Code, CODES } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';

@@ -1,6 +1,12 @@
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { isOfBucket, type Operation, OperationKind, refused, type Result } from '../../core/common/operation.js';
+import {
+  isOfBucket,
+  type Operation,
+  OperationKind,
+  refused,
+  type Result,
+} from '../../core/common/operation.js';
 import { SCAN_BYTES } from '../../core/protocol/scan-pages.js';
 import type { MemoryShare } from '../http2/memory.js';
 import { NO_MEMORY } from '../limits.js';
@@ -54,7 +60,8 @@ export class ScanQueue {
     const { operation, id, answers } = waiting;
     const answer = (_: number, result: Result): void => {
       const isSmall = (result.ordered?.changes.length ?? 0) === 0;
-      const hasRoom = this.unreadBytes() + ANSWER_BYTES <= MOST_BYTES && this.memory.hasRoom(ANSWER_BYTES);
+      const hasRoom =
+        this.unreadBytes() + ANSWER_BYTES <= MOST_BYTES && this.memory.hasRoom(ANSWER_BYTES);
       if (isSmall || hasRoom || this.isClosed) answers.answer(id, result);
       else {
         this.enqueue(waiting);

@@ -40,7 +40,13 @@ function called(
     call.on('error', () => heard.push('refused'));
   };
   const read = (bytes: Buffer): Buffer => bytes;
-  const method = { definition: EXCHANGE as never, handle, read, rule: Rule.User, refusal: () => null };
+  const method = {
+    definition: EXCHANGE as never,
+    handle,
+    read,
+    rule: Rule.User,
+    refusal: () => null,
+  };
   const server = played(
     (stream, { fields }) => new StreamCall(stream, method, fields, TRUSTED),
     hello,

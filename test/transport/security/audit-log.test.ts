@@ -42,7 +42,12 @@ test('full files are renamed, the oldest is sorted out, and no line is cut', asy
     for (let index = 0; index < 6; index += 1) file.write(line(part * 6 + index));
     await file.close();
   }
-  expect(readdirSync(directory).toSorted()).toEqual(['audit.log', 'audit.log.1', 'audit.log.2', 'audit.log.kept']);
+  expect(readdirSync(directory).toSorted()).toEqual([
+    'audit.log',
+    'audit.log.1',
+    'audit.log.2',
+    'audit.log.kept',
+  ]);
   const names = ['audit.log.2', 'audit.log.1', 'audit.log'];
   const kept = names.flatMap((name) => linesOf(join(directory, name)));
   const last = Array.from({ length: 18 }, (_, index) => line(12 + index).trimEnd());
@@ -94,7 +99,9 @@ test("neither a user nor a stranger that claims a name pushes out another user's
     await log.close();
   }
   expect(linesOf(`${path}.1`).filter((line) => line.includes('Delete'))).toEqual([]);
-  expect(linesOf(`${path}.kept`)[0]).toContain('"user":"ann","from":"","method":"Delete","keys":["é"]');
+  expect(linesOf(`${path}.kept`)[0]).toContain(
+    '"user":"ann","from":"","method":"Delete","keys":["é"]',
+  );
   expect(readFileSync(`${path}.kept`).length).toBeLessThan(options.sizeBytes);
 });
 
