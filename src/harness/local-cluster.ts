@@ -293,7 +293,8 @@ export class LocalCluster {
     await Promise.all(this.daemons.map((daemon) => daemon.kill()));
   }
 
-  private spawnServer(options: readonly string[] = []): Daemon {
+  /** Starts a server without waiting for it. */
+  spawnServer(options: readonly string[] = []): Daemon {
     const server = this.daemon(`server-${this.servers.length + 1}`, 'kvs-server', [
       '--leader',
       this.leaderAddress,

@@ -119,8 +119,7 @@ describe('a view leader that lost its disk', () => {
     leader.spawn(['--listen', listen]);
     await leader.ready();
     await waitFor('the refusal', 30_000, () => /serving on.*--recover/.test(tails(cluster)));
-    const adding = cluster.addServer();
-    const added = cluster.servers.at(-1)!;
+    const added = cluster.spawnServer();
     await waitFor('the new server to wait', 30_000, () => added.logTail().includes('--recover'));
     expect(leader.logTail()).toContain('--recover');
     expect((await cluster.status()).members).toEqual([]);
@@ -132,7 +131,6 @@ describe('a view leader that lost its disk', () => {
     await leader.kill();
     leader.spawn(['--listen', listen, '--recover']);
     await leader.ready();
-    await adding;
     const after = await cluster.settled(4);
     await load.stop();
     expect(load.failures).toEqual([]);

@@ -1,6 +1,6 @@
 import type { Prng } from '../../checkers/prng.js';
 import type { Registrant } from '../../core/view-leader/registration.js';
-import { type LeaderOutbox, ViewLeader } from '../../core/view-leader/view-leader.js';
+import { ViewLeader } from '../../core/view-leader/view-leader.js';
 import { LEADER_NODE } from '../network.js';
 import type { Host, World } from '../world.js';
 
@@ -8,7 +8,6 @@ const FOUNDING_DELAY_MS = 300;
 const TICK_MS = 50;
 /** Longest pause between two registrations of a server, ms. */
 const RETRY_MS = 250;
-const NO_OUTBOX: LeaderOutbox = { publish: ignore, send: ignore, tryConnect: ignore };
 const NEW_SERVER: Registrant = {
   id: 'new server',
   address: 'new:7000',
@@ -70,7 +69,11 @@ export class EmptyLeader {
   private tick(): void {
     const { machine, world } = this;
     machine.tick(world.clock.now, world.wallMs);
-    machine.flush(world.clock.now, world.wallMs, NO_OUTBOX);
+    machine.flush(world.clock.now, world.wallMs, {
+      publish: ignore,
+      send: ignore,
+      tryConnect: (to, address) => machine.onTriedToConnect(to, address, '', world.clock.now),
+    });
     if (machine.view.rows.length === 0) return;
     if (this.isWarned)
       this.report('founded a second cluster after a server of the first registered');
