@@ -26,7 +26,7 @@ export class ViewDisk {
 export class LeaderProcess implements LeaderOutbox {
   alive = true;
   /** For faults: called when an epoch is created. */
-  onPublish: (() => void) | null = null;
+  onPublish: ((view: View) => void) | null = null;
   /** The newest durable view. Other processes may know it. */
   durable: View;
   private readonly machine: ViewLeader;
@@ -207,7 +207,7 @@ export class LeaderProcess implements LeaderOutbox {
 
   publish(delta: ViewDelta, view: View): void {
     this.world.noteLogs(view);
-    this.onPublish?.();
+    this.onPublish?.(view);
     this.queue.push({
       view,
       done: () => {

@@ -35,7 +35,9 @@ import { answeredWithinMs, drawSettings, type Settings, withSlowness } from './s
 import {
   BALANCE,
   byBucket,
+  commitAll,
   everything,
+  keepWriting,
   openAccounts,
   type Playground,
   readAll,
@@ -315,6 +317,7 @@ class Run {
     this.untilMoved();
     world.clock.run(world.clock.now + REST_MS);
     this.withoutOne(faults);
+    this.withoutLeader(faults);
     this.withFullDisk();
     this.untilBuried();
     if (this.ordered === null) return;
@@ -330,6 +333,31 @@ class Run {
     const fault = faults.beginLast(everything(play));
     if (fault === null) return;
     this.addClient(random.fork('toucher'), touchAll(play));
+    this.untilIdle();
+    fault.end();
+    world.clock.run(world.clock.now + REST_MS);
+    this.untilMoved();
+    world.clock.run(world.clock.now + REST_MS);
+  }
+
+  /** V3: checks that operations complete while the view leader stays dead. */
+  private withoutLeader(faults: Faults): void {
+    const { world, play, settings } = this;
+    const random = this.random.fork('without leader');
+    let untilMs = Infinity;
+    const isOver = (): boolean => world.clock.now > untilMs;
+    const fault = faults.beginLeaderless(() => {
+      this.addClient(random, keepWriting(random, { ...play, over: isOver }));
+    });
+    untilMs = world.clock.now + settings.view.leaseMs * 2;
+    if (fault === null) return;
+    this.untilIdle();
+    const lastMs = world.clock.now + answeredWithinMs(settings);
+    const onLate = (): void => {
+      const what = 'no transaction commits without the view leader';
+      this.violations.push({ promise: 'V3', what, keys: [] });
+    };
+    this.addClient(random, commitAll({ ...play, over: () => world.clock.now > lastMs }, onLate));
     this.untilIdle();
     fault.end();
     world.clock.run(world.clock.now + REST_MS);

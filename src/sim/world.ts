@@ -315,7 +315,9 @@ export class World {
   }
 
   noteLogs({ logs }: View): void {
-    for (const { log, buckets } of logs.values()) this.bucketsOf.set(log, buckets);
+    for (const row of logs.values()) {
+      for (const { log, buckets } of [row, ...(row.ending ?? [])]) this.bucketsOf.set(log, buckets);
+    }
   }
 
   get view(): View {

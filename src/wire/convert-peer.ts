@@ -139,8 +139,8 @@ function fromWire({ $case, value }: Wire): PeerMessage {
     case 'learnProbe':
       return new LearnProbe(value.log, value.ballot);
     case 'learnState': {
-      const { log, ballot, commitPoint, commitBallot, transfer, taken } = value;
-      return new LearnState(log, ballot, commitPoint, commitBallot, transfer, taken);
+      const { log, ballot, commitPoint, commitBallot, transfer, taken, last } = value;
+      return new LearnState(log, ballot, commitPoint, commitBallot, transfer, taken, last);
     }
     case 'snapshotChunk':
       return chunkFromWire(value);

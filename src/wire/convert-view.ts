@@ -20,12 +20,19 @@ export function memberFromWire(member: wire.Member): Member {
 function rowToWire(row: LogRow): wire.LogRow {
   const { buckets, replicas, target, before } = row;
   const lists = { buckets: [...buckets], replicas: [...replicas], target: [...target] };
-  return { ...row, ...lists, before: [...before] };
+  const ending = (row.ending ?? []).map((one) => {
+    return { log: one.log, buckets: [...one.buckets], target: [...one.target] };
+  });
+  return { ...row, ...lists, before: [...before], ending };
+}
+
+function rowFromWire(row: wire.LogRow): LogRow {
+  return { ...row, ending: row.ending.length === 0 ? null : row.ending };
 }
 
 /** Enters rows into a table. Throws WireError if a bucket has no log, or a row names no server. */
 function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'> {
-  const table = tableOf(rows);
+  const table = tableOf(rows.map(rowFromWire));
   const buckets = rows.reduce((sum, row) => sum + row.buckets.length, 0);
   if (table === null || table.rows.length !== buckets || table.logs.size !== rows.length) {
     throw new WireError('the logs of a view do not have each bucket once');
@@ -173,7 +180,7 @@ function deltaFromWire(delta: wire.ViewDelta): ViewDelta {
     toEpoch,
     parameters: delta.parameters ?? null,
     members: delta.members.map(memberFromWire),
-    rows: delta.logs,
+    rows: delta.logs.map(rowFromWire),
     change: delta.change === undefined ? null : changeFromWire(delta.change),
     namespaces:
       delta.namespaces === undefined ? null : namespacesFromWire(delta.namespaces.namespaces),

@@ -20,7 +20,7 @@ const member = (ordinal: number, state: MemberState) => ({
   certificate: '',
 });
 
-const row = { target: [1, 2], floor: 2, founded: 0, before: [], ending: false };
+const row = { target: [1, 2], floor: 2, founded: 0, before: [], ending: null };
 const view: View = {
   clusterId: 'c',
   epoch: 5,

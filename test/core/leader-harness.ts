@@ -6,7 +6,6 @@ import {
 } from '../../src/core/view-leader/view-leader.js';
 import {
   type BucketCount,
-  type EndedLog,
   Heartbeat,
   type HeldCopy,
   Reconfigure,
@@ -66,7 +65,7 @@ export class LeaderHarness implements LeaderOutbox {
   readonly busy = new Set<number>();
   /** Buckets with damaged records on each server. */
   readonly damaged = new Map<number, number[]>();
-  /** Logs that cannot end, because a transaction in them is in doubt. */
+  /** Logs that cannot begin, because a transaction in a former log is in doubt. */
   inDoubt: (row: LogRow) => boolean = () => false;
   /** Servers that have not adopted the newest view. */
   readonly behind = new Set<number>();
@@ -144,7 +143,7 @@ export class LeaderHarness implements LeaderOutbox {
       this.damaged.get(server) ?? [],
       [],
       this.census.get(server) ?? [],
-      this.endedAt(server),
+      this.begunAt(server),
       this.unverified.get(server) ?? [],
       this.copies.get(server) ?? [],
       this.heard.get(server) ?? [],
@@ -155,11 +154,12 @@ export class LeaderHarness implements LeaderOutbox {
     this.leader.flush(this.now, this.now, this);
   }
 
-  /** A primary ends the logs that are to end by its next heartbeat. */
-  private endedAt(server: number): EndedLog[] {
+  /** A primary ends former logs, and begins the new ones, by its next heartbeat. */
+  private begunAt(server: number): number[] {
+    if (this.behind.has(server)) return [];
     return this.logs()
       .filter((row) => row.ending && row.replicas[0] === server && !this.inDoubt(row))
-      .map(({ log, epoch }) => ({ log, epoch }));
+      .map(({ log }) => log);
   }
 
   get wallMs(): number {

@@ -72,7 +72,7 @@ export function rowOf(
   floor = Math.min(2, replicas.length),
 ): LogRow {
   const sets = { replicas, target, floor, before: [] };
-  return { log: LOG, buckets: [0], epoch, ...sets, founded: 0, ending: false };
+  return { log: LOG, buckets: [0], epoch, ...sets, founded: 0, ending: null };
 }
 
 /** Gives the row to a log with other buckets, whose number follows from the first of them. */
@@ -85,4 +85,10 @@ export function withBuckets(row: LogRow, buckets: readonly BucketId[]): LogRow {
 export function viewOfTwo(): View {
   const second = withBuckets(rowOf(1, [2, 3, 1]), [1]);
   return viewOf(1, [rowOf(1, [1, 2, 3]), second], [1, 2, 3]);
+}
+
+/** Returns rows of new logs that begin when the former ones have ended. */
+export function following(former: readonly LogRow[], rows: readonly LogRow[]): LogRow[] {
+  const ending = former.map(({ log, buckets, target }) => ({ log, buckets, target }));
+  return rows.map((row) => ({ ...row, ending }));
 }

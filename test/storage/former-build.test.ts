@@ -218,9 +218,9 @@ describe('the data directory of an earlier build', () => {
     const path = await formerDirectory(SHARES | PAUSED, metas);
     const { storage, replay } = await start(path);
     const { view, logs } = replay.finish();
-    const own = { ...SECOND, ending: false };
+    const own = { ...SECOND, ending: null };
     const rows: LogRow[] = [
-      { ...FIRST, log: SHARED, buckets: [0, 1], ending: false },
+      { ...FIRST, log: SHARED, buckets: [0, 1], ending: null },
       { ...own, log: 2, buckets: [2] },
       { ...own, log: 3, buckets: [3] },
     ];

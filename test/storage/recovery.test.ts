@@ -117,7 +117,7 @@ class Held {
   view(): View {
     const rows = Array.from(this.logs.values(), ({ id: log, buckets }) => {
       const sets = { replicas: [1], target: [1], before: [] };
-      return { log, buckets, epoch: 1, floor: 1, founded: 0, ending: false, ...sets };
+      return { log, buckets, epoch: 1, floor: 1, founded: 0, ending: null, ...sets };
     });
     const parameters = { ...view(1).parameters, ...KEY_SPACE };
     const self = { ordinal: 1, id: '1', address: '', zone: '', weight: 1, state: MemberState.Up };

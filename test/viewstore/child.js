@@ -6,7 +6,7 @@ const { LocalViewStore } = await import(new URL('viewstore/local.js', built));
 const { MemberState, NO_VIEW, tableOf } = await import(new URL('core/view/view.js', built));
 
 const member = { ordinal: 1, id: 'id', address: 'host:1', zone: '', weight: 1, incarnation: 1 };
-const row = { replicas: [1], target: [1], floor: 1, founded: 0, before: [], ending: false };
+const row = { replicas: [1], target: [1], floor: 1, founded: 0, before: [], ending: null };
 const first = {
   ...NO_VIEW,
   clusterId: 'cluster',

@@ -25,7 +25,7 @@ const testIfPossible = SmallDisk.isPossible() ? test : test.skip;
 function at(epoch: number): View {
   const row = { epoch, replicas: [1], target: [1, 2], floor: 1, founded: 0, before: [] };
   const logs = Array.from({ length: 8 }, (_, bucket): LogRow => {
-    return { ...row, log: 100 + bucket, buckets: [bucket], ending: false };
+    return { ...row, log: 100 + bucket, buckets: [bucket], ending: null };
   });
   return { ...viewOf(epoch), members: new Map([1, 2].map(memberAt)), ...tableOf(logs)! };
 

@@ -17,7 +17,7 @@ import { peerMessageFromWire, peerMessageToWire } from '../../src/wire/convert-p
 import * as kv from '../../src/wire/gen/kvs/v1/kv.js';
 import { HeartbeatRequest } from '../../src/wire/gen/kvs/v1/leader.js';
 import { PeerMessage } from '../../src/wire/gen/kvs/v1/peer.js';
-import { answer, epoch, log, messages, operation, small, some, whole } from './support.js';
+import { answer, log, messages, operation, small, some, whole } from './support.js';
 
 describe('between servers', () => {
   for (const [kind, arbitrary] of Object.entries(messages)) {
@@ -69,7 +69,7 @@ describe('to the view leader', () => {
           some(small),
           some(difference),
           some(fc.record({ bucket: small, records: whole, bytes: whole })),
-          some(fc.record({ log, epoch })),
+          some(log),
           some(small),
           some(heldCopy),
           some(small),

@@ -132,7 +132,7 @@ const row = fc.record({
   floor: few,
   founded: epoch,
   before: some(server),
-  ending: fc.boolean(),
+  ending: fc.constantFrom(null, [{ log: 7, buckets: [0, 1], target: [1] }]),
 });
 const member = fc.record({
   ordinal: server,
@@ -329,7 +329,7 @@ export const messages: Record<Made['type'], fc.Arbitrary<Made>> = {
     .map((fields) => new message.BeaconAnswer(...fields)),
   learnProbe: fc.tuple(small, whole).map((fields) => new message.LearnProbe(...fields)),
   learnState: fc
-    .tuple(small, whole, whole, whole, whole, whole)
+    .tuple(small, whole, whole, whole, whole, whole, whole)
     .map((fields) => new message.LearnState(...fields)),
   snapshotChunk: fc
     .tuple(small, whole, whole, fc.nat(2), fc.boolean(), some(stored), meta, whole)

@@ -171,7 +171,7 @@ function memberOf(ordinal: number): Member {
 function rowsOf(table: readonly number[][]): Pick<View, 'rows' | 'logs'> {
   const logs = groupsIn(table, PARAMETERS.bucketCount).map(({ buckets, target }, log): LogRow => {
     const sets = { replicas: target, target, before: [] };
-    return { log, buckets, ...sets, epoch: 1, floor: 2, founded: 0, ending: false };
+    return { log, buckets, ...sets, epoch: 1, floor: 2, founded: 0, ending: null };
   });
   return tableOf(logs)!;
 }

@@ -12,7 +12,8 @@ import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Coordinator } from '../transactions/coordinator.js';
 import type { ServedLog } from '../transactions/served-log.js';
-import { logFor } from '../view/log-layout.js';
+import { bucketOf } from '../view/key-location.js';
+import { logOf } from '../view/log-layout.js';
 import { ENDS } from './answers.js';
 
 /** The operations on a log, as its transactions use them. */
@@ -40,8 +41,10 @@ export class Commits {
     const { primary, serving } = this;
     if (!serving.admitWrite(request, operation)) return;
     const { id } = primary.state;
-    const { view } = this.host;
-    const isHere = changesOf(operation).every(({ key }) => logFor(key, view) === id);
+    const { view, running } = this.host;
+    const isHere = changesOf(operation).every(
+      ({ key }) => logOf(bucketOf(key, view), running) === id,
+    );
     if (isHere) this.commit(request, operation);
     else if (primary.isEnding) serving.park(request, operation, ENDS);
     else serving.coordinator.start(request, operation);

@@ -61,8 +61,11 @@ export class Serving {
   private readonly prepared = new UncommittedKeys();
   private readonly waits = new WaitingForCommit();
   readonly holds = new WritePauses();
-  /** Number of entries since the role began that may have deleted keys. */
-  deletes = 0;
+  /**
+   * Grows with each entry that may have deleted keys. It begins at the commit point, because a new
+   * log continues under the ballot of a former one.
+   */
+  deletes: number;
   /** Logged requests that are not committed. Retries wait for the same entry (D4). */
   private readonly pending = new UncommittedRequests();
   private readonly bucketOf = (key: Key): BucketId => this.primary.state.bucketOf(key);
@@ -72,6 +75,7 @@ export class Serving {
     private readonly host: ReplicationContext,
   ) {
     this.newClients = new NewClients(primary.state.dedup, () => this.note(EntryKind.Begin));
+    this.deletes = primary.state.commitPoint;
     this.participant = new Participant(primary, this, host);
     this.coordinator = new Coordinator(primary, this, host);
     this.expiry = new Expiry(primary, host);
@@ -143,7 +147,6 @@ export class Serving {
     const { Delete, Resolve, Commit } = EntryKind;
     if (kind === Delete || kind === Resolve || kind === Commit) this.deletes += 1;
     if (kind === EntryKind.Digest) this.host.onDigestEntry(this.primary.state, entry);
-    if (kind === EntryKind.End) this.host.hastenReport();
     this.feed.onCommitted(entry);
     // Before the locks of the entry end, because requests that wait for them go on at once.
     this.ordered.onCommitted(entry);
@@ -164,7 +167,7 @@ export class Serving {
     }
     this.ordered.forget(entry);
     if (this.replaced.onCommitted(entry)) this.host.parking.retry(this.primary.state.id);
-    // Clients wait from the end of a log until its buckets have new ones.
+    // Clients wait from the end of a log until the new ones begin.
     if (this.primary.isEnding) this.endLog();
   }
 

@@ -45,12 +45,13 @@ export class PrepareAck {
   ) {}
 }
 
-export const RefusedBecause = { Stale: 1, Behind: 2, Gap: 3 } as const;
+export const RefusedBecause = { Stale: 1, Behind: 2, Gap: 3, Ended: 4 } as const;
 export type RefusedBecause = (typeof RefusedBecause)[keyof typeof RefusedBecause];
 
 /**
  * Stale: the sender's ballot is old. Behind: the view of the refusing server is old. Gap: entries
- * after `have` are missing; up to there the logs are equal.
+ * after `have` are missing; up to there the logs are equal. Ended: the End entries of this log and
+ * of the others in its `LogRow.ending` are committed.
  */
 export class PrepareRefused {
   readonly type = 'prepareRefused';
@@ -142,6 +143,8 @@ export class LearnState {
     readonly transfer: number,
     /** Records that it received by snapshots in the running view change. */
     readonly taken: number,
+    /** Its last entry, committed or not. */
+    readonly last: Sequence,
   ) {}
 }
 
@@ -383,12 +386,6 @@ export interface Difference {
   readonly server: Ordinal;
 }
 
-/** A log whose end is on every replica of the set with that epoch. */
-export interface EndedLog {
-  readonly log: LogId;
-  readonly epoch: Epoch;
-}
-
 /** Copy of a log that is not in sync, or was not compared with others since the server started. */
 export interface HeldCopy {
   /** The bucket, or the log that buckets share. */
@@ -424,8 +421,8 @@ export class Heartbeat {
     readonly differences: readonly Difference[],
     /** Sizes of the same buckets; empty in most heartbeats. */
     readonly census: readonly BucketCount[],
-    /** Logs whose primary the server is, and that have ended under this epoch of theirs. */
-    readonly ended: readonly EndedLog[],
+    /** Logs whose primary the server is, and whose former logs have ended: see `LogRow.ending`. */
+    readonly begun: readonly LogId[],
     /** Logs that the server has not compared with other replicas since it started. */
     readonly unverified: readonly LogId[],
     /** See `Replicas.copies`. */

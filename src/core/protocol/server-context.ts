@@ -57,6 +57,7 @@ export interface WaitingOperations {
   add(request: number, operation: Operation, at: Place, code: Code, why: string, key?: Key): void;
   /** Retries the operations that wait at a place. `keys`: only these can have become free. */
   retry(at: Place, keys?: readonly Key[] | null): void;
+  retryAll(): void;
 }
 
 /** What the server machine provides to the parts of a server. */

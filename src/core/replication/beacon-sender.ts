@@ -2,6 +2,7 @@ import { hasCausal } from '../view/namespace.js';
 import type { ReplicationContext } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
 import { Beacon, BeaconAnswer } from '../protocol/messages.js';
+import { MemberState } from '../view/view.js';
 import type { Primary } from './primary.js';
 
 /** Number of beacons in the time of one lease. */
@@ -43,7 +44,20 @@ export class BeaconSender {
     for (const ordinal of this.receivers) peers.add(ordinal);
     // Every replica accepts causal writes, so it must know whether the other replicas have room.
     if (hasCausal(view)) for (const ordinal of view.members.keys()) peers.add(ordinal);
+    peers.add(this.neighbour());
     peers.delete(self);
     for (const ordinal of peers) outbox.send(ordinal, new Beacon(view.epoch, now));
+  }
+
+  /** The next server that is up, in a ring. Views spread along it to servers of other logs (V3). */
+  private neighbour(): Ordinal {
+    const { view, self } = this.host;
+    let [first, next] = [self, Infinity];
+    for (const { ordinal, state } of view.members.values()) {
+      if (state !== MemberState.Up) continue;
+      if (ordinal > self) next = Math.min(next, ordinal);
+      else first = Math.min(first, ordinal);
+    }
+    return next === Infinity ? first : next;
   }
 }

@@ -42,7 +42,7 @@ export class CatchUpReceiver {
   }
 
   onProbe(from: Ordinal, message: LearnProbe, transfer: number, host: ReplicationContext): void {
-    const { id, commitPoint, commitBallot } = this.state;
+    const { id, commitPoint, commitBallot, last } = this.state;
     this.promise(message.ballot);
     // Otherwise the log does not say durably yet that the former copy is void: see `onVoided`.
     if (this.state.empty && this.phase !== 'voiding') this.clear(host);
@@ -52,7 +52,7 @@ export class CatchUpReceiver {
     const taken = this.takenIn === host.view.change.number ? this.taken : 0;
     host.outbox.sendAfter(
       from,
-      new LearnState(id, message.ballot, commitPoint, commitBallot, transfer, taken),
+      new LearnState(id, message.ballot, commitPoint, commitBallot, transfer, taken, last),
     );
   }
 

@@ -39,8 +39,6 @@ interface FollowerSender {
   readonly ready: boolean;
   readonly followers: ReadonlyMap<Ordinal, FollowerProgress>;
   readonly serving: LogOperations;
-  /** True when the view leader may already have admitted this learner. */
-  mayBeAdmitted(follower: FollowerProgress): boolean;
   /** Sends entries that follow the last ones sent to the follower. */
   sendEntries(follower: FollowerProgress, run: EntryRun | null, settle: boolean): void;
   /** Sends what the follower has not been sent, as far as its window allows. */
@@ -95,7 +93,14 @@ export class CatchUpSender {
     // It may have a later commit point than a restarted primary, but our log has all of that.
     if (message.commitPoint > last) return;
     follower.isNew ||= message.commitPoint === 0 || message.taken > 0;
-    if (message.commitPoint === 0 && commitPoint > 0) {
+    // A proposed learner has every committed entry. Commits must not wait for any other one, because
+    // its snapshot would wait for the view leader (V3).
+    if (message.last < commitPoint && follower.mayBeProposed && follower.proposedMs === -Infinity) {
+      follower.mayBeProposed = false;
+      follower.counted = false;
+      this.primary.tryCommit();
+    }
+    if (message.commitPoint === 0 && message.last < commitPoint) {
       this.beginSnapshot(follower, message.transfer);
       return;
     }
@@ -215,7 +220,7 @@ export class CatchUpSender {
   /** Logs a Propose entry and returns true once it is committed, so a restart knows of it. */
   private mayPropose(): boolean {
     const { state, epoch, serving } = this.primary;
-    if (state.proposedIn === epoch || state.ended) return true;
+    if (state.proposedIn === epoch) return true;
     if (!state.mayPropose(epoch)) serving.note(EntryKind.Propose);
     return false;
   }
@@ -315,7 +320,7 @@ export class CatchUpSender {
 
   private beginSnapshot(follower: FollowerProgress, transfer: number): void {
     const { state } = this.primary;
-    if (this.primary.mayBeAdmitted(follower)) {
+    if (mayBeAdmitted(follower)) {
       this.renew(follower);
       return;
     }
@@ -470,4 +475,9 @@ export class CatchUpSender {
     follower.sentMs = now;
     for (const chunk of transfer.sent) this.host.send(follower.ordinal, chunk);
   }
+}
+
+/** True when the view leader may already have admitted this learner. */
+function mayBeAdmitted({ proposedMs, mayBeProposed }: FollowerProgress): boolean {
+  return proposedMs > -Infinity || mayBeProposed;
 }

@@ -37,6 +37,8 @@ export class FollowerProgress {
   /** Time of the last rewind after a reported gap. */
   rewoundMs = -Infinity;
   resendMs: number;
+  /** True when a former incarnation of the primary may have proposed this learner. */
+  mayBeProposed = false;
   /** True while it holds a transfer permit, from the probe until it gets every new entry. */
   permit = false;
   /** Probes since the learner last acknowledged a chunk, or reached the end of the log. */

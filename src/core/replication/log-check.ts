@@ -11,7 +11,7 @@ import {
 } from '../common/ids.js';
 import { Reconfigure, Tail, TailRequest } from '../protocol/messages.js';
 import { logRun } from './secondary.js';
-import { type LogRow, isGivenUp, isUp, learnersOf } from '../view/view.js';
+import { type LogRow, learnersOf, MemberState } from '../view/view.js';
 
 /** Bytes of log entries in one answer. */
 const ANSWER_BYTES = 512 * 1024;
@@ -83,6 +83,14 @@ export class LogCheck {
     return Math.max(0, ...equal.map(({ clockMs }) => clockMs));
   }
 
+  /**
+   * True for a learner whose primary has discarded its former acknowledgements. It follows the log
+   * although the check waits for the view leader, because commits may wait for it (V3).
+   */
+  get mayFollow(): boolean {
+    return this.isLearner && this.tails.size > 0;
+  }
+
   /** Repeats unanswered requests. Returns true when the check is over. */
   tick(): boolean {
     if (this.isDone) return true;
@@ -134,8 +142,10 @@ export class LogCheck {
     if (!this.leads) return row.replicas.slice(0, 1);
     if (this.isAlone) {
       // The learners were replicas when this server died. Each may have all acknowledged writes.
+      // One that is removed or replaced may stay in the target until the next plan.
       return learnersOf(row).filter((learner) => {
-        return isUp(host.view, learner) || (this.hasBeenAway && !isGivenUp(host.view, learner));
+        const state = host.view.members.get(learner)?.state;
+        return state === MemberState.Up || (this.hasBeenAway && state === MemberState.Down);
       });
     }
     return row.replicas.filter((replica) => replica !== host.self);
@@ -153,6 +163,9 @@ export class LogCheck {
 
   private get isDone(): boolean {
     if (this.state.verified) return true;
+    // A server that was removed after its answer sends no entries any more.
+    const { asked, tails } = this;
+    for (const server of tails.keys()) if (!asked.includes(server)) tails.delete(server);
     return !this.isWaiting && (this.tails.size === 0 || this.holds(this.best[1]));
   }
 
@@ -172,7 +185,7 @@ export class LogCheck {
   private ask(): void {
     const { state, host, ballot, source } = this;
     // Only the view leader has not answered. The primary would probe the learner anew each time.
-    if (this.isLearner && this.tails.size > 0) return;
+    if (this.mayFollow) return;
     this.sentMs = host.now;
     const { last, lastBallot } = endOf(state);
     for (const server of this.asked) {

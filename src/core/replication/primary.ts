@@ -24,6 +24,7 @@ import {
   type TailRequest,
 } from '../protocol/messages.js';
 import type { LogOperations } from './log-operations.js';
+import { follows } from '../view/log-layout.js';
 import { type LogRow, isUp, learnersOf } from '../view/view.js';
 
 const MESSAGE_ENTRIES = 1024;
@@ -137,24 +138,14 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return this.hasEnough && !this.isClosed;
   }
 
-  /** Epoch of the replica set on which the End entry is committed, or 0. */
-  get endedIn(): Epoch {
-    return this.begun && this.state.hasEnded ? this.row.epoch : 0;
-  }
-
   /** True when the log is to end. It takes no new distributed commits. */
   get isEnding(): boolean {
-    return this.row.ending;
+    return follows(this.row, this.row.log);
   }
 
   /** True when writes are refused, too: no transaction is left to resolve before the end. */
   get isClosed(): boolean {
-    return this.isEnding && (this.state.ended || !this.serving.inDoubt);
-  }
-
-  /** True when this process or a former incarnation may have proposed the learner. */
-  mayBeAdmitted(follower: FollowerProgress): boolean {
-    return follower.proposedMs > -Infinity || this.row.epoch === this.resumedEpoch;
+    return this.isEnding && (this.state.ended || this.host.mayEnd(this.row));
   }
 
   get epoch(): number {
@@ -278,7 +269,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     if (follower === undefined || message.ballot !== this.ballot) return;
     switch (message.reason) {
       case RefusedBecause.Stale:
-        // Our view is the older one. The newer one is on its way.
+      case RefusedBecause.Ended:
+        // Our view is the older one, and beacons bring the newer one; or the role is about to end.
         return;
       case RefusedBecause.Behind:
         // The follower keeps the message until it has adopted the view.
@@ -445,7 +437,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const { host, state } = this;
     const wanted = new Map<Ordinal, boolean>();
     for (const ordinal of row.replicas) if (ordinal !== host.self) wanted.set(ordinal, false);
-    for (const ordinal of learnersOf(row)) if (ordinal !== host.self) wanted.set(ordinal, true);
+    // A log that ends admits no replica any more.
+    const learners = this.isEnding ? [] : learnersOf(row);
+    for (const ordinal of learners) if (ordinal !== host.self) wanted.set(ordinal, true);
     for (const [ordinal, follower] of this.followers) {
       if (wanted.get(ordinal) === follower.learner) continue;
       this.catchUp.stop(follower);
@@ -455,8 +449,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (this.followers.has(ordinal)) continue;
       const { resendMs } = host.settings;
       const follower = new FollowerProgress(ordinal, learner, state.commitPoint, resendMs);
+      follower.mayBeProposed = learner && row.epoch === this.resumedEpoch;
       // A learner that is down in this view was not proposed in it.
-      if (learner && isUp(host.view, ordinal) && row.epoch === this.resumedEpoch) {
+      if (follower.mayBeProposed && isUp(host.view, ordinal)) {
         follower.counted = true;
         follower.countedFrom = state.last;
       }

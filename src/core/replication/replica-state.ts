@@ -151,9 +151,9 @@ export class ReplicaState {
     return ballotEpoch(this.decisions.get(PROPOSED)?.ballot ?? 0);
   }
 
-  /** True when the log has a Propose entry of this epoch, committed or prepared, or has ended. */
+  /** True when the log has a Propose entry of this epoch, committed or prepared. */
   mayPropose(epoch: Epoch): boolean {
-    if (this.ended || this.proposedIn === epoch) return true;
+    if (this.proposedIn === epoch) return true;
     for (let at = this.last; at > this.commitPoint; at -= 1) {
       const entry = this.prepared.get(at);
       if (entry?.kind === EntryKind.Propose && ballotEpoch(entry.ballot) === epoch) return true;

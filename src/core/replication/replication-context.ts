@@ -2,6 +2,8 @@ import type { Operation } from '../common/operation.js';
 import type { Entry } from '../protocol/entry.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { WatchSlices } from '../protocol/watch-slices.js';
+import type { LogTable } from '../view/log-layout.js';
+import type { LogRow } from '../view/view.js';
 import type { Lease } from './lease.js';
 import type { LogPlace } from './lineage.js';
 import type { TransferThrottle } from './transfer-throttle.js';
@@ -21,6 +23,10 @@ export interface HistorySearch {
 /** The server context, extended by what the roles of a replicated log use. */
 export interface ReplicationContext extends ServerContext {
   readonly lease: Lease;
+  /** The logs that this server runs: see `runningLogs`. */
+  readonly running: LogTable;
+  /** True when no log that ends together with this one has an open transaction. */
+  mayEnd(row: LogRow): boolean;
   /** Applies the committed entries of the log with the next tick. */
   applyLater(state: ReplicaState): void;
   /** Call when a digest entry was applied. */

@@ -37,7 +37,8 @@ export function successorOf(
     causal: null,
   });
   state.clock.set(Math.min(...former.map(({ clock }) => clock.at(now))), now);
-  state.promised = Math.max(...former.map(({ promised }) => promised));
+  // The primary keeps its ballot, because the next one belongs to its next incarnation.
+  state.promised = Math.max(1, ...former.map(({ promised }) => promised)) - 1;
   state.verified = former.every(({ verified }) => verified);
   state.exact = former.every(({ exact }) => exact);
   state.blurredUpTo = state.last;

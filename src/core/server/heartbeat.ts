@@ -1,13 +1,8 @@
 import { causalHalf } from '../protocol/causal-record.js';
 import { causalCounts } from '../replication/follower-progress.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { BucketId, Ordinal } from '../common/ids.js';
-import {
-  type BucketCount,
-  type EndedLog,
-  Heartbeat,
-  type TransferCount,
-} from '../protocol/messages.js';
+import type { BucketId, LogId, Ordinal } from '../common/ids.js';
+import { type BucketCount, Heartbeat, type TransferCount } from '../protocol/messages.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
@@ -85,11 +80,11 @@ export class HeartbeatSender {
       }
     }
     let primaryRecords = 0;
-    const ended: EndedLog[] = [];
-    for (const { state, endedIn } of primaries) {
+    const begun: LogId[] = [];
+    for (const { state } of primaries) {
       primaryRecords += state.counts(host.store).records;
       primaryRecords += causalCounts(host.store, state.buckets).records;
-      if (endedIn > 0) ended.push({ log: state.id, epoch: endedIn });
+      if (rowOf(host.view, state.id)?.ending) begun.push(state.id);
     }
     const census = this.census(primaries);
     const { self, view } = host;
@@ -108,7 +103,7 @@ export class HeartbeatSender {
         this.scrub.damaged,
         this.scrub.differences,
         census,
-        ended,
+        begun,
         replicas.unverified,
         replicas.copies(),
         host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
@@ -175,9 +170,9 @@ export class HeartbeatSender {
   private presentPeers({ primaries, unverified }: Replicas): Set<Ordinal> {
     const { self, view } = this.host;
     const peers = new Set<Ordinal>();
-    for (const { replicas, target } of view.logs.values()) {
+    for (const { replicas, target, ending } of view.logs.values()) {
       const [primary] = replicas;
-      const isHere = replicas.includes(self) || target.includes(self);
+      const isHere = replicas.includes(self) || (target.includes(self) && ending === null);
       if (primary !== undefined && isHere) peers.add(primary);
     }
     for (const { followers } of primaries) for (const peer of followers.keys()) peers.add(peer);

@@ -194,7 +194,11 @@ export class LogReplay {
 
   /** The view with a log was logged before any record of the log. */
   private stateOf(log: LogId): ReplicaState {
-    return this.logs.get(log) ?? this.fresh(log, this.view?.logs.get(log)?.buckets ?? [0]);
+    const known = this.logs.get(log);
+    if (known !== undefined) return known;
+    const rows = Array.from(this.view?.logs.values() ?? []);
+    const named = rows.flatMap((row) => [row, ...(row.ending ?? [])]);
+    return this.fresh(log, named.find((one) => one.log === log)?.buckets ?? [0]);
   }
 
   finish(): Recovered {

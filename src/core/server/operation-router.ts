@@ -1,8 +1,9 @@
 import type { CausalServer } from '../causal/causal-server.js';
 import { Code } from '../common/codes.js';
-import type { BucketId, LogId } from '../common/ids.js';
+import type { BucketId, Epoch, LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { isOfBucket, type Operation, OperationKind } from '../common/operation.js';
+import { ENDS } from '../operations/answers.js';
 import type { ChangeHistory } from '../operations/change-history.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { SnapshotReads } from '../operations/snapshot-read.js';
@@ -10,7 +11,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Scrub } from './scrub.js';
 import { accessObjection } from '../view/access.js';
 import { bucketOf } from '../view/key-location.js';
-import { NO_LOG } from '../view/log-layout.js';
+import { logOf, NO_LOG } from '../view/log-layout.js';
 import { objection } from '../view/validate-operation.js';
 import { type LogRow, MemberState } from '../view/view.js';
 
@@ -25,6 +26,9 @@ interface Parts {
 
 /** Decides where an operation goes: to a log or a causal bucket here, or to another server. */
 export class OperationRouter {
+  /** An epoch that operations wait for, and since when, monotonic ms. */
+  private awaited = { epoch: 0, sinceMs: 0 };
+
   constructor(
     private readonly host: ReplicationContext,
     private readonly parts: Parts,
@@ -63,7 +67,7 @@ export class OperationRouter {
     if (causal.takes(request, operation, bucket, row)) return;
     if (kind === OperationKind.GetR && multiReads.start(request, operation)) return;
     const { log } = row;
-    if (operation.bucketEpoch > row.epoch) {
+    if (operation.bucketEpoch > row.epoch && this.mayComeSoon(operation.bucketEpoch)) {
       const why = 'this server waits for a newer view';
       host.parking.add(request, operation, log, Code.Unavailable, why);
       return;
@@ -73,12 +77,25 @@ export class OperationRouter {
       history.serve(request, operation, ordered);
       return;
     }
-    const primary = primaryOf(log);
+    const primary = primaryOf(row.ending === null ? log : logOf(bucket, host.running));
     if (!primary) this.pass(request, operation, row);
+    else if (primary.isEnding && needsMore(kind, row, primary)) {
+      primary.serving.park(request, operation, ENDS);
+    }
     // After one damaged record, others may have vanished, so absence proves nothing.
     else if (this.isDamaged(kind, bucket, row) && row.replicas.length > 1) {
       host.onDamaged(request, operation, log);
     } else primary.serving.submit(request, operation, bucket);
+  }
+
+  /**
+   * True for one lease after a client first named an epoch that this server lacks. After that the
+   * present view serves, because the view leader may have died before any server received it (V3).
+   */
+  private mayComeSoon(epoch: Epoch): boolean {
+    const { now, view } = this.host;
+    if (this.awaited.epoch <= view.epoch) this.awaited = { epoch, sinceMs: now };
+    return now - this.awaited.sinceMs < view.parameters.leaseMs;
   }
 
   /** True if a bucket that the operation reads is damaged on this server. */
@@ -105,4 +122,10 @@ export class OperationRouter {
       host.refuse(request, log, Code.NotPrimary, `server ${to} holds the key`);
     } else host.forward(to, request, operation, row);
   }
+}
+
+/** True when the caller relies on buckets of the view's log that this former log lacks. */
+function needsMore(kind: OperationKind, row: LogRow, { state }: ServedPrimary): boolean {
+  if (kind !== OperationKind.GetR && !isOfBucket(kind)) return false;
+  return !row.buckets.every((bucket) => state.buckets.includes(bucket));
 }

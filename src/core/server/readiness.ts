@@ -7,7 +7,10 @@ import { type LogRow, isUp, MemberState, onlyMoves } from '../view/view.js';
 const CUT_OFF_MS = 3000;
 
 /** The parts of a server that determine its readiness. */
-export type ServerFacts = Pick<StorageServer, 'view' | 'self' | 'lease' | 'room' | 'held'>;
+export type ServerFacts = Pick<
+  StorageServer,
+  'view' | 'running' | 'self' | 'lease' | 'room' | 'held'
+>;
 
 /** The service that clients of one server get. */
 export interface Service {
@@ -85,7 +88,7 @@ export function bucketsBehind(server: ServerFacts): number {
 }
 
 function hasCompared(server: ServerFacts, bucket: BucketId): boolean {
-  return server.held().get(logOf(bucket, server.view))?.state.verified === true;
+  return server.held().get(logOf(bucket, server.running))?.state.verified === true;
 }
 
 /** Servers that are up and exchange beacons with this one: primaries and their followers. */

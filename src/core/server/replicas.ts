@@ -8,6 +8,7 @@ import {
   type ReplicaMeta,
   type HeldCopy,
   type Prepare,
+  PrepareRefused,
   RefusedBecause,
   Tail,
   type TailRequest,
@@ -19,8 +20,15 @@ import type { Scrub } from './scrub.js';
 import { APPLIED_AT_ONCE, applyCommitted, onPrepare, refuse } from '../replication/secondary.js';
 import { keepCommitted } from '../replication/lineage.js';
 import { successorOf } from '../replication/successors.js';
-import { rowOf } from '../view/log-layout.js';
-import type { LogRow, View } from '../view/view.js';
+import {
+  firstEnding,
+  follows,
+  groupOf,
+  type LogTable,
+  rowOf,
+  runningLogs,
+} from '../view/log-layout.js';
+import { type LogRow, NO_VIEW, type View } from '../view/view.js';
 
 /** Committed entries that may wait for the next tick to be applied. */
 const MOST_LATER = 1024;
@@ -40,6 +48,10 @@ export interface Replica {
 /** The replicas of one server, and the roles that the view gives them. */
 export class Replicas {
   readonly primaries = new Set<ServedPrimary>();
+  /** See `runningLogs`. It is the view itself unless former logs have yet to end. */
+  running: LogTable = NO_VIEW;
+  /** Former logs of the view that are known to have ended, as `firstEnding` names them. */
+  private ended = new Set<LogId>();
   private readonly byLog = new Map<LogId, Replica>();
   private readonly dirty = new Set<ServedPrimary>();
   /** Primaries that get ticks. Most have nothing to do most of the time. */
@@ -92,10 +104,10 @@ export class Replicas {
    * start. An incomplete snapshot is not a copy.
    */
   copies(): HeldCopy[] {
-    const { self, store, view } = this.host;
+    const { self, store } = this.host;
     const copies: HeldCopy[] = [];
     for (const [id, { state, learner }] of this.byLog) {
-      const isReplica = rowOf(view, id)?.replicas.includes(self) ?? true;
+      const isReplica = rowOf(this.running, id)?.replicas.includes(self) ?? true;
       if (state.empty || learner.busy || (isReplica && state.verified)) continue;
       const { newestBallot: ballot, last, commitPoint, exact } = state;
       const { records } = state.counts(store);
@@ -143,15 +155,63 @@ export class Replicas {
    */
   adopt(before: View): void {
     const { view } = this.host;
-    const skipped = view.epoch > before.epoch + 1;
-    let wait: TakeoverWait | null = null;
     if (view.namespaces !== before.namespaces) {
       for (const primary of this.primaries) primary.serving.expiry.wake();
     }
+    this.takeRoles(view.epoch > before.epoch + 1);
+  }
+
+  /** Takes up the roles of the logs that are to run now. */
+  private takeRoles(skipped: boolean): void {
+    const { running: before, ended: known } = this;
+    this.ended = new Set();
+    this.running = runningLogs(this.host.view, (group) => {
+      const first = firstEnding(group[0]!);
+      const isHeld = group.some(({ log }) => this.byLog.get(log)?.state.empty === false);
+      if (isHeld || known.has(first)) this.ended.add(first);
+      return this.ended.has(first);
+    });
     this.continued.clear();
     this.regroup(skipped);
-    for (const [log, row] of view.logs) {
+    let wait: TakeoverWait | null = null;
+    for (const [log, row] of this.running.logs) {
       if (row !== before.logs.get(log)) wait = this.takeRole(row, skipped, wait);
+    }
+  }
+
+  /**
+   * True when all logs that end together with this one are ready, and none has an open transaction.
+   * A log that has ended cannot answer a query, so none may end while another one holds an intent.
+   */
+  mayEnd({ ending }: LogRow): boolean {
+    return (ending ?? []).every(({ log }) => {
+      const primary = this.byLog.get(log)?.primary;
+      return primary?.ready === true && (primary.state.ended || !primary.serving.inDoubt);
+    });
+  }
+
+  /** Call when the End entries of this former log, and of those that end with it, are committed. */
+  onEnded(log: LogId): void {
+    const row = rowOf(this.running, log);
+    if (row === undefined || !follows(row, log)) return;
+    const { host } = this;
+    this.ended.add(firstEnding(row));
+    this.takeRoles(false);
+    host.hastenBeacons();
+    host.hastenReport();
+    host.parking.retryAll();
+  }
+
+  /**
+   * Handles a message for a log that does not run here. A message for a new log shows that the
+   * former ones have ended. The sender of a message for one of these learns that they have.
+   */
+  private onOtherLog(from: Ordinal, { log, ballot }: Prepare | TailRequest): void {
+    const { host } = this;
+    const row = rowOf(host.view, log);
+    if (row !== undefined) this.onEnded(firstEnding(row));
+    else if (Array.from(this.running.logs.values()).some((one) => follows(one, log))) {
+      host.send(from, new PrepareRefused(log, ballot, 0, 0, RefusedBecause.Ended));
     }
   }
 
@@ -161,10 +221,13 @@ export class Replicas {
    */
   private regroup(skipped: boolean): void {
     const { view, self, store, outbox, now } = this.host;
-    const former = Array.from(this.byLog.values()).filter(({ state }) => !view.logs.has(state.id));
+    const { running } = this;
+    const former = Array.from(this.byLog.values()).filter(
+      ({ state }) => !running.logs.has(state.id),
+    );
     if (former.length === 0) return;
     const rows = new Set(
-      former.flatMap(({ state }) => state.buckets.flatMap((bucket) => view.rows[bucket] ?? [])),
+      former.flatMap(({ state }) => state.buckets.flatMap((bucket) => running.rows[bucket] ?? [])),
     );
     const committed = new Map(former.map(({ state }) => [state, state.knownCommitted]));
     const led = new Set(former.filter((one) => one.primary?.ready).map(({ state }) => state));
@@ -203,13 +266,13 @@ export class Replicas {
    * leave a replica that claims records which it has lost.
    */
   onGaveUp(id: LogId): void {
-    const { store, view } = this.host;
+    const { store } = this.host;
     const buckets = this.givingUp.get(id) ?? [];
     for (const bucket of buckets) store.clear(bucket);
     for (const bucket of buckets) this.scrub.onForgotten(bucket);
     this.givingUp.delete(id);
     // Meanwhile the buckets may have got other logs.
-    const rows = new Set(buckets.flatMap((bucket) => view.rows[bucket] ?? []));
+    const rows = new Set(buckets.flatMap((bucket) => this.running.rows[bucket] ?? []));
     for (const row of rows) this.takeRole(row, true, null);
   }
 
@@ -229,23 +292,26 @@ export class Replicas {
   /** Accepts prepares only from the primary of the view, under its bucket epoch (V1). */
   onPrepare(from: Ordinal, message: Prepare): void {
     const { host } = this;
+    if (!this.running.logs.has(message.log)) this.onOtherLog(from, message);
     const replica = this.byLog.get(message.log);
-    const row = rowOf(host.view, message.log);
+    const row = rowOf(this.running, message.log);
     const stale = ballotEpoch(message.ballot) < (row?.epoch ?? 0) || from !== row?.replicas[0];
     if (replica === undefined || stale || message.ballot < replica.state.promised) {
       refuse(from, message, 0, RefusedBecause.Stale, host);
       return;
     }
     if (replica.learner.busy || from === host.self) return;
-    if (replica.state.verified) onPrepare(replica.state, from, message, host);
-    else replica.check?.hurry();
+    const { state, check } = replica;
+    if (state.verified || check?.mayFollow === true) onPrepare(state, from, message, host);
+    else check?.hurry();
   }
 
   /** Answers a restarted server that compares its log with ours. */
   onTailRequest(from: Ordinal, message: TailRequest): void {
     const { host } = this;
     const { log, ballot } = message;
-    const row = rowOf(host.view, log);
+    if (!this.running.logs.has(log)) this.onOtherLog(from, message);
+    const row = rowOf(this.running, log);
     if (row === undefined || ballotEpoch(ballot) < row.epoch) {
       host.shareView(from);
       return;
@@ -262,12 +328,18 @@ export class Replicas {
     if (replica?.check?.onTail(from, message) === true) this.onVerified(replica);
   }
 
-  /** Logs whose check is running, of replica sets that this server belongs to. */
+  /**
+   * Logs of the view whose check is running, of replica sets that this server belongs to. Logs that
+   * begin together count as one, because they have one replica set.
+   */
   get unverified(): LogId[] {
-    const { self } = this.host;
-    return Array.from(this.checking).filter((id) => {
-      return this.byLog.get(id)?.check?.row.replicas.includes(self) === true;
+    const { self, view } = this.host;
+    const logs = Array.from(this.checking).flatMap((id) => {
+      const row = this.byLog.get(id)?.check?.row;
+      if (row?.replicas.includes(self) !== true) return [];
+      return row.ending === null ? id : groupOf(row, view.logs.values()).map(({ log }) => log);
     });
+    return Array.from(new Set(logs));
   }
 
   private onVerified(replica: Replica): void {
@@ -323,7 +395,13 @@ export class Replicas {
       // A flush may begin a role that logs waiting writes, and so marks the primary again.
       this.dirty.delete(primary);
       if (this.primaries.has(primary)) primary.flush();
+      if (primary.isEnding) this.beginSuccessors(primary.state.id);
     }
+  }
+
+  private beginSuccessors(former: LogId): void {
+    const ending = rowOf(this.running, former)?.ending ?? [];
+    if (ending.every(({ log }) => this.byLog.get(log)?.state.hasEnded)) this.onEnded(former);
   }
 
   /** Committed state of the logs that changed since the last call, or null if no longer held. */

@@ -18,6 +18,7 @@ import {
   type PeerMessage,
   Prepare,
   PrepareAck,
+  RefusedBecause,
   type SnapshotChunk,
 } from '../protocol/messages.js';
 import {
@@ -52,7 +53,7 @@ import { Replicas } from './replicas.js';
 import { HeartbeatSender } from './heartbeat.js';
 import { Scrub } from './scrub.js';
 import { ViewExchange } from './view-exchange.js';
-import { logFor, logOf, NO_LOG, rowOf } from '../view/log-layout.js';
+import { logFor, logOf, type LogTable, NO_LOG, rowOf } from '../view/log-layout.js';
 import { SleepDetector } from '../common/sleep-detector.js';
 import { TransferThrottle } from '../replication/transfer-throttle.js';
 import { type LogRow, ChangePhase, isAwaited, NO_VIEW, type View } from '../view/view.js';
@@ -135,7 +136,9 @@ export class StorageServer implements ReplicationContext {
     this.revocations = new Revocations(this, this.open);
     this.view = NO_VIEW;
     this.views = new ViewExchange(this, recovered.view ?? this.view);
-    this.scrub = new Scrub(this, this.incarnation, (one) => this.primaryOf(logOf(one, this.view)));
+    this.scrub = new Scrub(this, this.incarnation, (one) =>
+      this.primaryOf(logOf(one, this.running)),
+    );
     this.replicas = new Replicas(this, this.incarnation, recovered, this.scrub);
     this.reporter = new HeartbeatSender(this, this.incarnation, this.scrub, () => [
       ...this.open.nearlyFull(),
@@ -287,7 +290,7 @@ export class StorageServer implements ReplicationContext {
   /** True if this server would answer a read of the bucket now. For checkers. */
   servesReads(bucket: BucketId, now: number): boolean {
     this.now = now;
-    return this.primaryOf(logOf(bucket, this.view))?.holdsLease ?? false;
+    return this.primaryOf(logOf(bucket, this.running))?.holdsLease ?? false;
   }
 
   /** Logs held here, with their commit points. For status and checkers. */
@@ -296,6 +299,14 @@ export class StorageServer implements ReplicationContext {
   }
 
   // Implementation of `ReplicationContext`, which the roles use.
+
+  get running(): LogTable {
+    return this.replicas.running;
+  }
+
+  mayEnd(row: LogRow): boolean {
+    return this.replicas.mayEnd(row);
+  }
 
   send(to: Ordinal, message: PeerMessage): void {
     if (to === this.self) this.inbox.push(message);
@@ -375,7 +386,8 @@ export class StorageServer implements ReplicationContext {
 
   private rowAt(at: Place): LogRow | undefined {
     const { logs, rows }: { logs: ReadonlyMap<Place, LogRow>; rows: View['rows'] } = this.view;
-    return logs.get(at) ?? rows[at];
+    const running: typeof logs = this.running.logs;
+    return logs.get(at) ?? running.get(at) ?? rows[at];
   }
 
   markDirty(primary: ServedPrimary): void {
@@ -418,7 +430,8 @@ export class StorageServer implements ReplicationContext {
     if ('ballot' in message && this.early.keep(from, message)) return;
     switch (message.type) {
       case 'prepareRefused':
-        this.primaryOf(message.log)?.onRefused(from, message);
+        if (message.reason === RefusedBecause.Ended) this.replicas.onEnded(message.log);
+        else this.primaryOf(message.log)?.onRefused(from, message);
         break;
       case 'tailRequest':
         this.replicas.onTailRequest(from, message);
@@ -429,10 +442,12 @@ export class StorageServer implements ReplicationContext {
       case 'beacon':
         this.lease.beacon(from, message.epoch, this.now);
         this.send(from, this.beacons.answerTo(message));
+        this.views.onEpoch(from, message.epoch);
         break;
       case 'beaconAnswer':
         this.lease.answer(from, message.epoch, message.sentMs, this.view.epoch);
         this.room.note(from, message.isFull);
+        this.views.onEpoch(from, message.epoch);
         break;
       case 'learnProbe':
         this.learnerFor(from, message)?.onProbe(from, message, this.transferNumber(), this);
@@ -532,7 +547,7 @@ export class StorageServer implements ReplicationContext {
     this.beacons.send(this.replicas.primaries);
     // The view leader waits for what this server has to send.
     if (view.change.phase === ChangePhase.Prime) this.reporter.hurry();
-    for (const { request, operation } of this.parking.takeAll()) this.route(request, operation);
+    this.parking.retryAll();
     for (const { from, message } of this.early.takeAll()) this.dispatch(from, message);
   }
 }

@@ -1,4 +1,4 @@
-import type { Ordinal } from '../common/ids.js';
+import type { Epoch, Ordinal } from '../common/ids.js';
 import { ViewUpdate } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { canFollow } from '../view/later-view.js';
@@ -8,6 +8,8 @@ import { applyDelta, type View } from '../view/view.js';
 export class ViewExchange {
   /** Servers that were sent the current view, and when. */
   private readonly shown = new Map<Ordinal, { epoch: number; atMs: number }>();
+  /** Servers with an older view: its epoch, and when that was first seen, monotonic ms. */
+  private readonly behind = new Map<Ordinal, { epoch: Epoch; sinceMs: number }>();
 
   constructor(
     private readonly host: ReplicationContext,
@@ -31,6 +33,18 @@ export class ViewExchange {
     if (delta === null) host.outbox.persist({ type: 'view', view: next });
     else host.outbox.persist({ type: 'viewDelta', delta });
     host.outbox.sendAfter(host.self, { type: 'adopt', view: next });
+  }
+
+  /**
+   * Call with the epoch of each beacon and answer. Sends the view to a server that stays behind,
+   * because the view leader may have died before it had sent the view to all servers (V3).
+   */
+  onEpoch(from: Ordinal, epoch: Epoch): void {
+    const { now, settings, view } = this.host;
+    const known = this.behind.get(from);
+    if (epoch >= view.epoch) this.behind.delete(from);
+    else if (known?.epoch !== epoch) this.behind.set(from, { epoch, sinceMs: now });
+    else if (now - known.sinceMs >= settings.resendMs) this.share(from);
   }
 
   /** See `ServerContext.shareView`. */

@@ -76,6 +76,10 @@ export class ParkedOperations {
     }
   }
 
+  retryAll(): void {
+    for (const { request, operation } of this.takeAll()) this.host.route(request, operation);
+  }
+
   takeAll(): Parked[] {
     return this.take(() => true);
   }

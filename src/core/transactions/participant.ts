@@ -358,7 +358,7 @@ export class Participant {
 
   /** True when this log has the bucket. */
   private isHere(bucket: BucketId): boolean {
-    return logOf(bucket, this.host.view) === this.primary.state.id;
+    return logOf(bucket, this.host.running) === this.primary.state.id;
   }
 
   /** The bucket by which the coordinator has this log. */

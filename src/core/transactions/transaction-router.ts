@@ -32,7 +32,8 @@ export class TransactionRouter {
         this.partnerOf(message.coordinatorBucket)?.coordinator.onVote(message);
         break;
       case 'decide':
-        this.partnerOf(message.bucket)?.participant.onDecide(message);
+        // A log that has ended still confirms, because its successor may wait for the coordinator.
+        this.primaryFor(message.bucket)?.serving.participant.onDecide(message);
         break;
       case 'decideAck':
         this.partnerOf(message.coordinatorBucket)?.coordinator.onConfirmed(message);
@@ -45,7 +46,11 @@ export class TransactionRouter {
 
   /** Returns undefined once the log has ended. */
   private partnerOf(bucket: BucketId): TransactionLog | undefined {
-    const primary = this.primaryOf(logOf(bucket, this.host.view));
+    const primary = this.primaryFor(bucket);
     return primary && !primary.state.ended ? primary.serving : undefined;
+  }
+
+  private primaryFor(bucket: BucketId): Primary<TransactionLog> | null | undefined {
+    return this.primaryOf(logOf(bucket, this.host.running));
   }
 }

@@ -1,5 +1,5 @@
 import type { Epoch, LogId, Ordinal } from '../common/ids.js';
-import { FIRST_LOG } from '../view/log-layout.js';
+import { FIRST_LOG, groupOf } from '../view/log-layout.js';
 import type { Users } from '../view/access.js';
 import type { Namespace } from '../view/namespace.js';
 import {
@@ -245,33 +245,48 @@ export class NextView {
     if (row === undefined) throw new Error(`bug: there is no log ${log} to change`);
     const { replicas, target, floor, sets, before = row.before } = change;
     this.enter({ ...row, replicas, target, floor, before }, reason, dueMs);
-    if (sets) this.newSets.add(log);
     for (const server of [...row.replicas, ...replicas]) {
       const stays = row.replicas.includes(server) && replicas.includes(server);
       if (!stays) this.copiesChangedAt.set(server, this.nextEpoch);
     }
+    if (!sets) return;
+    this.newSets.add(log);
+    // Former logs must end under one primary, whichever of their successors the change is for.
+    for (const other of groupOf(row, this.logs.values())) {
+      this.enter({ ...other, replicas }, '', dueMs);
+      this.newSets.add(other.log);
+    }
   }
 
-  /** Marks a log that is to take no more entries, because its buckets get other logs. */
-  end(row: LogRow, reason: string): void {
-    if (!row.ending) this.enter({ ...row, ending: true }, reason);
-  }
-
-  /** Gives the buckets of logs that have ended to new logs. */
-  replaceLogs(ended: readonly LogRow[], successors: readonly NewLog[], reason: string): void {
-    for (const { log } of ended) {
+  /** Gives the buckets of logs with the same replicas to new logs, which begin when these end. */
+  replaceLogs(former: readonly LogRow[], successors: readonly NewLog[], reason: string): void {
+    const ending = former.map(({ log, buckets, target }) => ({ log, buckets, target }));
+    const isAnew = former.some(({ log }) => this.founded.has(log));
+    for (const { log } of former) {
       this.logs.delete(log);
       this.changedLogs.delete(log);
       this.newSets.delete(log);
     }
-    for (const successor of successors) this.addLog(successor, reason);
+    this.because(reason);
+    for (const successor of successors) {
+      this.addLog(successor, ending);
+      if (isAnew) this.foundAnew(this.lastLog);
+    }
+  }
+
+  /** Notes that the former logs of this one have ended, so that it can change on its own. */
+  begin(log: LogId): void {
+    const row = this.logs.get(log);
+    if (row === undefined || row.ending === null) return;
+    this.because('buckets have new logs');
+    for (const one of groupOf(row, this.logs.values())) this.enter({ ...one, ending: null }, '');
   }
 
   /** Adds a log for buckets that have none. */
-  addLog(row: NewLog, reason: string): void {
+  addLog(row: NewLog, ending: LogRow['ending'] = null): void {
     // Higher than every number that was used, also in views that a recovery has lost.
     this.lastLog = Math.max(FIRST_LOG + this.nextEpoch, this.lastLog + 1);
-    this.enter({ ...row, log: this.lastLog, epoch: 0, ending: false }, reason);
+    this.enter({ ...row, log: this.lastLog, epoch: 0, ending }, '');
     this.newSets.add(this.lastLog);
   }
 

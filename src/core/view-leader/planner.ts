@@ -32,9 +32,7 @@ export class Planner {
     reports: ReadonlyMap<Ordinal, Heartbeat>,
     private readonly guard: Pick<FoundingGuard, 'objection'>,
   ) {
-    this.regrouping = new Regrouping(draft, reports, () => {
-      return draft.candidates().length === 0 ? null : this.place();
-    });
+    this.regrouping = new Regrouping(draft, reports);
   }
 
   /** True while a plan is to come, or waits until logs are divided. */
@@ -133,7 +131,7 @@ export class Planner {
       const present = someone === undefined ? target : [someone.ordinal];
       const replicas = up.length > 0 ? up : present;
       const floor = Math.min(minInSync, target.length);
-      draft.addLog({ buckets, replicas, target, floor, founded: 0, before: [] }, '');
+      draft.addLog({ buckets, replicas, target, floor, founded: 0, before: [] });
     }
   }
 }

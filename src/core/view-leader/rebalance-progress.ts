@@ -92,7 +92,8 @@ export class RebalanceProgress {
       const [primary] = row.replicas;
       if (primary === undefined || !draft.isUp(primary)) continue;
       if (!onlyMoves(row) || learnersOf(row).length === 0) continue;
-      if ((reports.get(primary)?.epoch ?? 0) < planned) missing.add(primary);
+      // A log has no learners to count before it has begun.
+      if (row.ending || (reports.get(primary)?.epoch ?? 0) < planned) missing.add(primary);
     }
     return missing;
   }

@@ -1,30 +1,25 @@
 import type { NewLog, NextView } from './next-view.js';
-import type { BucketId, LogId, Ordinal } from '../common/ids.js';
+import type { BucketId, Ordinal } from '../common/ids.js';
 import type { PlacementTable } from '../placement/placement.js';
 import type { Heartbeat } from '../protocol/messages.js';
 import { learnersOf, type LogRow, onlyMoves } from '../view/view.js';
 import { withTarget } from '../view/replica-set-changes.js';
-
-/** An ended log waits this long for others that are to become one with it, ms. */
-const WAIT_MS = 1000;
 
 type Part = Pick<LogRow, 'buckets' | 'target'>;
 
 /**
  * Keeps one log for all buckets that the same servers hold (see `view/log-layout.ts`). A log whose
  * buckets are to go to different servers is divided before they move. Logs that have come to the
- * same servers are joined. Both take the same steps: the view marks the logs as ending, their
- * primaries end them, and the next view gives their buckets to new logs.
+ * same servers are joined. Both take one view, which gives the buckets to new logs and names
+ * the former ones (`LogRow.ending`). The replicas do the rest, so they never wait for a second view.
  *
  * A bucket with a damaged record gets a log of its own until the record is repaired. So a server
  * drops and copies only that bucket, and keeps its copies of the others, which may be the only good
  * ones (D7).
  */
 export class Regrouping {
-  /** Where the last plan wants each bucket; null: this process has just started. */
-  private table: PlacementTable | null = null;
-  /** When each ended log was first seen, monotonic ms. */
-  private readonly endedMs = new Map<LogId, number>();
+  /** Where the last plan wants each bucket. Buckets that it lacks stay where they are. */
+  private table: PlacementTable = [];
 
   /** Buckets with damaged records, by the server that has reported them. */
   private readonly reported = new Map<Ordinal, readonly BucketId[]>();
@@ -33,8 +28,6 @@ export class Regrouping {
   constructor(
     private readonly draft: NextView,
     private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
-    /** Asks the placement policy; null when there are no servers. */
-    private readonly place: () => PlacementTable | null,
   ) {}
 
   /** Takes the buckets with damaged records on a server. Returns true if they have changed. */
@@ -48,35 +41,38 @@ export class Regrouping {
   /** Number of replicas that will have to move once their logs are divided. */
   get deferred(): number {
     const { table } = this;
-    if (table === null) return 0;
-    const parting = this.draft.rows().filter((row) => this.partsOf(row, table).length > 1);
+    const parting = this.draft.rows().filter((row) => this.parts(row));
     return parting.reduce((sum, { buckets, replicas }) => {
       const lacking = buckets.flatMap((bucket) => table[bucket] ?? []);
       return sum + lacking.filter((server) => !replicas.includes(server)).length;
     }, 0);
   }
 
-  /** Gives each log the target that all of its buckets have in the table, or divides it. */
+  /** Gives each log the target that all of its buckets have in the table, unless they are to part. */
   plan(table: PlacementTable): void {
     const { draft } = this;
     this.table = table;
     for (const row of draft.rows()) {
-      const [{ target } = row, ...others] = this.partsOf(row, table);
-      if (others.length > 0 || row.ending) continue;
+      const [{ target } = row, ...others] = this.partsOf(row);
+      if (others.length > 0) continue;
       const change = withTarget(row, target);
       if (change !== null) draft.setRow(row, change, '');
     }
-    this.divide();
   }
 
-  /** Ends the logs whose buckets are to part. */
-  private divide(): void {
-    const { draft } = this;
-    const table = this.table ?? [];
-    for (const row of draft.rows()) {
-      if (row.ending || this.partsOf(row, table).length < 2 || this.isMending(row)) continue;
-      draft.end(row, 'a log is divided');
+  /** Divides the logs whose buckets are to part. Returns true if there were any. */
+  divide(): boolean {
+    const parting = this.draft.rows().filter((row) => {
+      return row.ending === null && this.parts(row) && !this.isMending(row);
+    });
+    for (const rows of groupsOf(parting, ({ replicas }) => setOf(replicas)).values()) {
+      this.draft.replaceLogs(rows, this.successorsOf(rows), 'a log is divided');
     }
+    return parting.length > 0;
+  }
+
+  private parts(row: LogRow): boolean {
+    return this.partsOf(row).length > 1;
   }
 
   /**
@@ -98,56 +94,23 @@ export class Regrouping {
     this.table = [];
   }
 
-  /** Ends logs that have come to the same servers. Call when nothing is missing. */
+  /** Joins logs that have come to the same servers. Call when nothing is missing. */
   join(): void {
-    if (this.draft.rows().some((row) => row.ending)) return;
+    if (this.draft.rows().some((row) => row.ending !== null)) return;
     this.table = [];
     const groups = groupsOf(this.draft.rows(), (row) => this.placeOf(row, row));
     for (const rows of groups.values()) {
       const isThere = rows.every((row) => setOf(row.replicas) === setOf(row.target));
       if (rows.length < 2 || !isThere) continue;
-      for (const row of rows) this.draft.end(row, 'logs are joined');
+      this.draft.replaceLogs(rows, this.successorsOf(rows), 'logs are joined');
     }
   }
 
-  /** Gives the buckets of ended logs to new ones. Returns true if there were any. */
-  settle(now: number): boolean {
-    this.divide();
-    const ending = this.draft.rows().filter((row) => row.ending);
-    const ended = ending.filter((row) => this.hasEnded(row));
-    if (ended.length === 0) {
-      this.endedMs.clear();
-      return false;
-    }
-    const table = (this.table ??= this.place()) ?? [];
-    const awaited = new Set(
-      ending
-        .filter((row) => !ended.includes(row))
-        .flatMap((row) => this.partsOf(row, table).map((part) => this.placeOf(row, part))),
-    );
-    const ready = ended.filter((row) => {
-      const sinceMs = this.endedMs.get(row.log) ?? now;
-      this.endedMs.set(row.log, sinceMs);
-      const places = this.partsOf(row, table).map((part) => this.placeOf(row, part));
-      return now - sinceMs >= WAIT_MS || !places.some((place) => awaited.has(place));
-    });
-    if (ready.length === 0) return false;
-    for (const { log } of ready) this.endedMs.delete(log);
-    this.draft.replaceLogs(ready, this.successorsOf(ready, table), 'buckets have new logs');
-    return true;
-  }
-
-  /** True when all replicas of the present set have the end of the log. */
-  private hasEnded({ log, epoch, replicas: [primary = 0] }: LogRow): boolean {
-    if (this.draft.changesSet(log)) return false;
-    const ended = this.reports.get(primary)?.ended ?? [];
-    return ended.some((one) => one.log === log && one.epoch === epoch);
-  }
-
-  /** Makes one log for all buckets of the same pool and servers that have the same target. */
-  private successorsOf(ended: readonly LogRow[], table: PlacementTable): NewLog[] {
-    const buckets = ended.flatMap((row) => {
-      return this.partsOf(row, table).flatMap((part) => {
+  /** Makes one log for all buckets of a pool with the same target. The rows have one replica set. */
+  private successorsOf(former: readonly LogRow[]): NewLog[] {
+    const { replicas } = former[0]!;
+    const buckets = former.flatMap((row) => {
+      return this.partsOf(row).flatMap((part) => {
         return part.buckets.map((bucket) => ({ bucket, row, ...part }));
       });
     });
@@ -157,7 +120,7 @@ export class Regrouping {
       const isMoved = target.join() !== row.target.join();
       return {
         buckets: group.map(({ bucket }) => bucket).toSorted((a, b) => a - b),
-        replicas: row.replicas,
+        replicas,
         target,
         floor: Math.max(...group.map((one) => one.row.floor)),
         // Watches must learn that a former log has begun anew.
@@ -175,7 +138,8 @@ export class Regrouping {
   }
 
   /** Buckets of a log that are to stay together, and their target in the table. */
-  private partsOf({ buckets, target }: LogRow, table: PlacementTable): Part[] {
+  private partsOf({ buckets, target }: LogRow): Part[] {
+    const { table } = this;
     const groups = groupsOf(buckets, (bucket) => {
       const apart = this.damaged.has(bucket) ? bucket : '';
       return `${(table[bucket] ?? target).join()}/${apart}`;

@@ -3,6 +3,7 @@ import type { LogId, Ordinal } from '../common/ids.js';
 import type { Heartbeat, HeldCopy } from '../protocol/messages.js';
 import { cannot, type OperatorRefusal, unknownServer } from './operator-refusal.js';
 import { type Survivors, survivorsOf } from './surviving-copies.js';
+import { groupOf } from '../view/log-layout.js';
 import { bucketsIn, type LogRow, type Member, MemberState } from '../view/view.js';
 
 /** Buckets that continue from an older copy, on the server that has it. */
@@ -29,8 +30,6 @@ export type Removal = Removed | OperatorRefusal;
 export interface RemovalContext {
   plan(): void;
   settleRows(): void;
-  /** Ends the waiting of writes for copies on this server. */
-  onRemoved(server: Ordinal): void;
   /** True when the server is up in the view, and sends heartbeats. */
   isLive(server: Ordinal): boolean;
   /** True when the server sends heartbeats, and cannot be reached. */
@@ -46,6 +45,8 @@ export interface RemovalContext {
 interface Orphan {
   readonly row: LogRow;
   readonly survivors: Survivors | null;
+  /** True when the survivors hold former logs, which they still have to end. */
+  readonly isEnding: boolean;
 }
 
 /** Gives up a server that is gone. */
@@ -160,9 +161,14 @@ export class ServerRemoval {
         copies.set(copy.log, known.set(ordinal, copy));
       }
     }
+    const survivorsIn = (log: LogId): Survivors | null => survivorsOf(copies.get(log) ?? new Map());
     return only.map((row) => {
-      const known = copies.get(row.log);
-      return { row, survivors: known === undefined ? null : survivorsOf(known) };
+      const hasBegun = groupOf(row, only).some(({ log }) => copies.has(log));
+      const former = hasBegun ? undefined : row.ending?.find(({ log }) => copies.has(log));
+      if (former === undefined) return { row, survivors: survivorsIn(row.log), isEnding: false };
+      // Copies that agree on one former log may differ in another, so a single server ends them.
+      const { replicas, records } = survivorsIn(former.log)!;
+      return { row, survivors: { replicas: replicas.slice(0, 1), records }, isEnding: true };
     });
   }
 
@@ -200,9 +206,11 @@ export class ServerRemoval {
       const replicas = row.replicas.filter((other) => other !== ordinal);
       draft.setRow(row, { ...row, replicas, sets: true }, '');
     }
-    leader.onRemoved(ordinal);
     leader.plan();
-    for (const { row, survivors } of orphans) this.beginAnew(row.log, survivors);
+    for (const { row, survivors, isEnding } of orphans) {
+      if (!isEnding) draft.begin(row.log);
+      this.beginAnew(row.log, survivors);
+    }
     leader.settleRows();
   }
 

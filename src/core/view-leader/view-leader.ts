@@ -30,6 +30,7 @@ import {
   type ViewDelta,
   type ViewParameters,
 } from '../view/view.js';
+import { follows } from '../view/log-layout.js';
 import { UserCommands } from './user-commands.js';
 import { WriteFloors } from './write-floors.js';
 import {
@@ -129,7 +130,6 @@ export class ViewLeader {
     this.operator = new OperatorCommands(this.draft, {
       plan: planner.plan,
       settleRows: () => this.settleRows(),
-      onRemoved: (server) => this.floors.onRemoved(server),
       isLive: this.isLive,
       isUnreachable: (server) => this.reachability.lost.has(server),
       reports: this.reports,
@@ -229,12 +229,14 @@ export class ViewLeader {
     this.detect(now);
     const isDue = this.planner.isDue(now) && this.brake === '';
     if (isDue && !this.reachability.isUndecided(now)) this.planner.act(now);
-    this.settle(now);
+    this.settle();
+    if (this.brake === '') this.floors.settle(now);
+    else this.floors.restart();
   }
 
   /** Advances the view change, and finishes hand-overs. */
-  private settle(now: number): void {
-    if (this.planner.regrouping.settle(now) && this.change.missing() > 0) this.change.plan();
+  private settle(): void {
+    if (this.planner.regrouping.divide() && this.change.missing() > 0) this.change.plan();
     const { revision } = this.draft;
     if (revision === this.settledAt) return;
     const isTidy = this.tidy();
@@ -317,7 +319,7 @@ export class ViewLeader {
     // Replicas that are down may have stayed only until this one was verified.
     const isNews = before?.epoch !== beat.epoch;
     if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown();
-    if (beat.ended.length > 0) this.settle(now);
+    for (const log of beat.begun) this.draft.begin(log);
     if (beat.leaving) this.leaving.add(from);
     // An unreachable server stays out until it can be reached.
     else if (member.state === MemberState.Up || !this.reachability.lost.has(from)) {
@@ -331,14 +333,17 @@ export class ViewLeader {
 
   private onReconfigure(from: Ordinal, request: Reconfigure, now: number): void {
     const { log, bucketEpoch, admit } = request;
-    const row = this.draft.row(log);
+    // A request for a new log shows that it has begun. A former log only asks for evictions.
+    this.draft.begin(log);
+    const ending = request.evict === NOBODY ? [] : this.draft.rows();
+    const row = this.draft.row(log) ?? ending.find((one) => follows(one, log));
     const { isUp, parameters } = this.draft;
     // A view leader that has just started may have a dead server as up.
     const isHere = (ordinal: Ordinal): boolean => isUp(ordinal) && this.reports.has(ordinal);
     const stale =
       row === undefined ||
       row.epoch !== bucketEpoch ||
-      this.draft.changesSet(log) ||
+      this.draft.changesSet(row.log) ||
       row.replicas[0] !== from ||
       request.recordsSent !== request.recordsTaken ||
       (admit !== NOBODY && !(learns(row, admit) && isHere(admit)));
@@ -409,8 +414,6 @@ export class ViewLeader {
     if (down.length > 0) this.settleRows();
     if (brake === '') this.settleLinks(now);
     this.replace(replaced, now);
-    if (brake === '') this.floors.settle(now);
-    else this.floors.restart();
   }
 
   /** True when the server is up in the view, and sends heartbeats. */
@@ -439,7 +442,7 @@ export class ViewLeader {
   private takeDamaged(from: Ordinal, { damaged, epoch }: Heartbeat): void {
     if (this.planner.regrouping.onDamaged(from, damaged)) this.settledAt = -1;
     if (damaged.length === 0) return;
-    const alone = this.draft.rows().filter(({ buckets }) => buckets.length === 1);
+    const alone = this.draft.rows().filter((row) => row.buckets.length === 1 && !row.ending);
     for (const row of alone.filter(({ buckets: [bucket = 0] }) => damaged.includes(bucket))) {
       // The report is older than this row.
       if (epoch < row.epoch || !row.replicas.includes(from)) continue;
@@ -499,7 +502,7 @@ export class ViewLeader {
       if (swaps >= SWAPS) return false;
       const change = tidied(row, this.draft.isUp);
       if (change === null) continue;
-      if (this.shrunk(row, change) !== change) waits = true;
+      if (row.ending !== null || this.shrunk(row, change) !== change) waits = true;
       else {
         this.draft.setRow(row, change, 'primaries are as planned');
         swaps += 1;

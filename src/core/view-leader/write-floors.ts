@@ -2,7 +2,7 @@ import type { BrokenLinks } from './broken-links.js';
 import type { NextView } from './next-view.js';
 import type { LogId, Ordinal } from '../common/ids.js';
 import type { Reachability } from './reachability.js';
-import { type LogRow, learnersOf } from '../view/view.js';
+import { type LogRow, learnersOf, MemberState } from '../view/view.js';
 
 /**
  * Lowers the number of in-sync replicas that writes need, where servers are gone for good (D2).
@@ -26,22 +26,12 @@ export class WriteFloors {
     private readonly replaceAfterMs: number,
   ) {}
 
-  /** Ends the waiting for `server`, which the operator removed. */
-  onRemoved(server: Ordinal): void {
-    for (const row of this.draft.rows()) {
-      const others = learnersOf(row).filter((other) => other !== server);
-      if (row.target.includes(server) && others.length === 0) {
-        this.shortMs.set(row.log, -Infinity);
-      }
-    }
-  }
-
   /** Starts the waiting anew, because it is not clear now if servers are gone. */
   restart(): void {
     this.shortMs.clear();
   }
 
-  /** Call at each tick, when the rows are in line with the servers that are up. */
+  /** Call at each tick, when the rows are in line with the servers that are up, and are planned. */
   settle(now: number): void {
     const { draft } = this;
     if (this.revision !== draft.revision) this.look();
@@ -58,7 +48,10 @@ export class WriteFloors {
       const sinceMs = this.shortMs.get(log) ?? now;
       this.shortMs.set(log, sinceMs);
       const isEnough = row.replicas.length >= draft.parameters.minInSync;
-      if (!isEnough && now - sinceMs < this.replaceAfterMs) continue;
+      const isExpected = learnersOf(row).some((learner) => {
+        return draft.member(learner)?.state !== MemberState.Replaced;
+      });
+      if (!isEnough && isExpected && now - sinceMs < this.replaceAfterMs) continue;
       const floor = row.replicas.length;
       const what = `buckets take writes with ${floor} in-sync replica${floor > 1 ? 's' : ''}`;
       draft.setRow(row, { ...row, floor, sets: false }, what);

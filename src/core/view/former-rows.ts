@@ -25,12 +25,12 @@ export function tableOfFormer(
   const [first] = rows;
   const isShared = logSharing !== 0 && first !== undefined;
   const shared = Array.from({ length: bucketCount }, (_, bucket): BucketId => bucket);
-  const logs = isShared ? [{ ...first, log: SHARED, buckets: shared, ending: false }] : [];
+  const logs = isShared ? [{ ...first, log: SHARED, buckets: shared, ending: null }] : [];
   const own = rows.map((row, bucket) => ({
     ...row,
     log: bucket,
     buckets: [bucket],
-    ending: false,
+    ending: null,
   }));
   const table = tableOf([...logs, ...own.slice(isShared ? bucketCount : 0)]);
   if (table === null) throw new Error('bug: a former view without a row for each bucket');

@@ -1,5 +1,5 @@
 import type { BucketId, Key, LogId } from '../common/ids.js';
-import type { LogRow, View } from './view.js';
+import { type LogRow, tableOf, type View } from './view.js';
 import { bucketOf, type Spaces } from './key-location.js';
 
 /**
@@ -8,10 +8,13 @@ import { bucketOf, type Spaces } from './key-location.js';
  * separate by bucket.
  *
  * The buckets of a log are fixed. Before some of them move to other servers, or when other logs
- * have come to the same servers, the logs concerned end (`EntryKind.End`), and the view gives their
- * buckets to new logs, which go on from the same state: see `view-leader/regrouping.ts` and
- * `replication/successors.ts`.
+ * have come to the same servers, the view gives the buckets to new logs
+ * (`view-leader/regrouping.ts`). The replicas then end the former logs (`EntryKind.End`) and continue
+ * from the same state (`replication/successors.ts`), for which they do not need the view leader (V3).
  */
+
+/** The rows of logs, by bucket and by log. */
+export type LogTable = Pick<View, 'rows' | 'logs'>;
 
 /** Stands for no log. */
 export const NO_LOG: LogId = -1;
@@ -32,4 +35,39 @@ export function rowOf({ logs }: Pick<View, 'logs'>, log: LogId): LogRow | undefi
 /** The log that a write of the key goes into. */
 export function logFor(key: Key, view: Pick<View, 'rows'> & Spaces): LogId {
   return logOf(bucketOf(key, view), view);
+}
+
+/** The first of the former logs of a row, which identifies them all; `NO_LOG` if there are none. */
+export function firstEnding({ ending }: LogRow): LogId {
+  return ending?.[0]?.log ?? NO_LOG;
+}
+
+/** True when `log` is one of the former logs that must end before the log of the row begins. */
+export function follows({ ending }: LogRow, log: LogId): boolean {
+  return ending !== null && ending.some((former) => former.log === log);
+}
+
+/** Rows that begin together with this one, itself included. Empty if it has no former logs. */
+export function groupOf(row: LogRow, rows: Iterable<LogRow>): LogRow[] {
+  if (row.ending === null) return [];
+  return Array.from(rows).filter((other) => firstEnding(other) === firstEnding(row));
+}
+
+/**
+ * Returns the logs that a server runs: those of the view, but former logs in the place of new ones
+ * that have not begun. A former log has the replicas and the epoch of its successors.
+ */
+export function runningLogs(view: LogTable, hasBegun: (group: LogRow[]) => boolean): LogTable {
+  const former: LogRow[] = [];
+  const seen = new Set([NO_LOG]);
+  for (const row of view.logs.values()) {
+    if (seen.has(firstEnding(row))) continue;
+    seen.add(firstEnding(row));
+    const group = groupOf(row, view.logs.values());
+    if (hasBegun(group)) continue;
+    const floor = Math.max(...group.map((one) => one.floor));
+    const founded = Math.max(...group.map((one) => one.founded));
+    for (const one of row.ending ?? []) former.push({ ...row, ...one, floor, founded });
+  }
+  return former.length === 0 ? view : (tableOf(former, view.rows) ?? view);
 }

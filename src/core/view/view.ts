@@ -45,9 +45,15 @@ export interface LogRow {
   readonly founded: Epoch;
   /** Target before the running view change, if that has changed it; else empty. */
   readonly before: readonly Ordinal[];
-  /** The log is to take no more entries, because its buckets get other logs. */
-  readonly ending: boolean;
+  /**
+   * Former logs that the replicas must end before this log begins; null once the view leader knows
+   * that they have ended. Rows that name the same ones have the same replicas and the same epoch.
+   */
+  readonly ending: readonly EndingLog[] | null;
 }
+
+/** A log whose buckets the view has given to other logs, with the target that it had last. */
+export type EndingLog = Pick<LogRow, 'log' | 'buckets' | 'target'>;
 
 /** The numbers are those of `ViewChangePhase` on the wire. */
 export const ChangePhase = { None: 0, Prime: 1, Move: 2, Done: 3 } as const;

@@ -280,6 +280,27 @@ export function* touchAll(play: Playground): Script {
   yield* readAll(everything(play));
 }
 
+/** Writes plain keys, one or several at once. */
+export function* keepWriting(random: Prng, play: Playground): Script {
+  while (!play.over()) {
+    const key = random.pick(play.keys);
+    yield random.chance(0.5) ? several(random, play) : set(key, play.values.unique('w'));
+    yield 'think';
+  }
+}
+
+/** Commits a transaction on all plain keys, and then uses every key. `onLate`: none committed. */
+export function* commitAll(play: Playground, onLate: () => void): Script {
+  while (!play.over()) {
+    const call: Call | null = yield setr(
+      play.keys.map((key) => write(key, play.values.unique('r'))),
+    );
+    if (call?.outcome === 'ok') return yield* touchAll(play);
+    yield 'think';
+  }
+  onLate();
+}
+
 /** Groups the keys by bucket. */
 export function byBucket(
   keys: readonly Key[],

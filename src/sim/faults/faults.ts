@@ -6,10 +6,12 @@ import { cutPower, DISK_FAULTS } from './disk-faults.js';
 import { EmptyLeader } from './empty-leader.js';
 import { cutGroups, type Injector } from './injector.js';
 import { beginLastingFault, LASTING, type LastingFault } from './lasting-faults.js';
+import { beginLeaderless } from './leaderless.js';
 import { fillDisk } from './full-disk.js';
 import { LINK_FAULTS } from './link-faults.js';
 import { LEADER_NODE } from '../network.js';
 import { OPERATOR_FAULTS } from './operator-faults.js';
+import { disturbRegrouping } from './regrouping-faults.js';
 import type { Settings } from '../settings.js';
 import type { World } from '../world.js';
 
@@ -293,6 +295,8 @@ const COMBINED = [
   ...OPERATOR_FAULTS,
   cutPower,
   fillDisk,
+  disturbRegrouping,
+  disturbRegrouping,
 ];
 
 const RESTART_EVERY_MS = 400;
@@ -367,6 +371,20 @@ export class Faults {
     const fault = beginLastingFault(world, own, keys);
     if (fault === null) return null;
     this.injected.unshift({ number: LASTING, atMs: world.clock.now, what: fault.what });
+    return fault;
+  }
+
+  /**
+   * Kills the view leader during a view change, after the healing phase of some runs. `onBegin` is
+   * called before the change.
+   */
+  beginLeaderless(onBegin: () => void): LastingFault | null {
+    const { world, random, only, early } = this;
+    const own = random.fork('leaderless');
+    if (early || !own.chance(0.6) || only?.has(LASTING) === false) return null;
+    const atMs = world.clock.now;
+    const fault = beginLeaderless(world, own, onBegin);
+    if (fault !== null) this.injected.unshift({ number: LASTING, atMs, what: fault.what });
     return fault;
   }
 

@@ -1,12 +1,13 @@
 import type { Prng } from '../../checkers/prng.js';
 import { bucketInPool } from '../../core/common/hash.js';
 import type { Key, Ordinal } from '../../core/common/ids.js';
-import type { World } from '../world.js';
+import type { Host, World } from '../world.js';
 
 /** Largest `replaceAfterMs` for these faults, as writes wait that time for a missing copy. */
 const LONGEST_WAIT_MS = 2_000;
+const LOOK_MS = 20;
 
-/** Number of the lasting fault among the faults of a run. */
+/** Number of the lasting faults among the faults of a run. */
 export const LASTING = 0;
 
 /** A fault that continues while clients expect answers. */
@@ -36,6 +37,9 @@ export function beginLastingFault(
   const draw = random.real();
   if (draw < 0.3) {
     victim.crash();
+    if (draw < 0.2 && removeWhileOthersRestart(world, random, victim)) {
+      return { what: `${who} removed while the others restart`, end: () => victim.start() };
+    }
     return { what: `${who} dead`, end: () => victim.start() };
   }
   if (draw < 0.6) {
@@ -51,6 +55,25 @@ export function beginLastingFault(
     network.calm();
   };
   return { what: `${who} cut off from host ${node}, an epoch in each lease`, end };
+}
+
+/**
+ * Removes a dead server once the others have continued without it. They restart before they have
+ * the view with the removal. Returns false if the server is still needed.
+ */
+export function removeWhileOthersRestart(world: World, random: Prng, victim: Host): boolean {
+  const { clock, leader, hosts, settings } = world;
+  const { ordinal, id } = victim.disk;
+  const untilMs = clock.now + 3 * settings.leader.downAfterMs;
+  while (leader.dependsOn(ordinal) && clock.now < untilMs) clock.run(clock.now + LOOK_MS);
+  if (leader.dependsOn(ordinal)) return false;
+  leader.remove(id);
+  for (const host of hosts) {
+    if (host === victim) continue;
+    host.crash();
+    clock.after(random.between(1, settings.leader.downAfterMs / 2), () => host.start());
+  }
+  return true;
 }
 
 /** Changes settings in every lease, so no view lasts until its peers have been silent for long. */

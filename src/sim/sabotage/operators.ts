@@ -18,8 +18,8 @@ export const OPERATORS: readonly Sabotage[] = [
     breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
     install: () =>
       wrap(ServerRemoval.prototype, 'orphans', (original, _, args) => {
-        const orphans = original(...args) as { bucket: number }[];
-        return orphans.map(({ bucket }) => ({ bucket, survivors: null }));
+        const orphans = original(...args) as object[];
+        return orphans.map((orphan) => ({ ...orphan, survivors: null, isEnding: false }));
       }),
   },
   {

@@ -24,7 +24,12 @@ export const FIELDS = {
     floor: [6, 'uint32'],
     founded: [7, 'uint64'],
     before: [8, 'uint32', 'repeated'],
-    ending: [9, 'bool'],
+    ending: [10, 'EndingLog', 'repeated'],
+  },
+  EndingLog: {
+    log: [1, 'uint32'],
+    buckets: [2, 'uint32', 'repeated'],
+    target: [3, 'uint32', 'repeated'],
   },
   ViewChange: {
     number: [1, 'uint64'],
@@ -672,7 +677,7 @@ export const FIELDS = {
     damaged: [10, 'uint32', 'repeated'],
     differences: [11, 'Difference', 'repeated'],
     census: [12, 'BucketCount', 'repeated'],
-    ended: [13, 'EndedLog', 'repeated'],
+    begun: [13, 'uint32', 'repeated'],
     unverified: [14, 'uint32', 'repeated'],
     full: [15, 'bool'],
     copies: [20, 'HeldCopy', 'repeated'],
@@ -684,10 +689,6 @@ export const FIELDS = {
     resource: [1, 'string'],
     user: [2, 'string'],
     percent: [3, 'uint32'],
-  },
-  EndedLog: {
-    log: [1, 'uint32'],
-    epoch: [2, 'uint64'],
   },
   HeldCopy: {
     log: [1, 'uint32'],
@@ -925,6 +926,7 @@ export const FIELDS = {
     commitBallot: [4, 'uint64'],
     transfer: [5, 'uint64'],
     taken: [6, 'uint64'],
+    last: [7, 'uint64'],
   },
   DedupEntry: {
     client: [1, 'bytes'],

@@ -181,6 +181,7 @@ describe('a server that starts again', () => {
     cluster.pass(1000);
     expect(cluster.run(1, cluster.set('k', 'b'))?.code).toBe(Code.Ok);
     cluster.node(1).log = old;
+    cluster.lost = ({ message }) => message.type === 'viewUpdate';
     cluster.restart(1, 2);
     cluster.pass(60_000);
     const early = cluster.submit(1, cluster.get('k'));

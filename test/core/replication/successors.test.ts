@@ -68,7 +68,7 @@ describe('a log that follows others', () => {
     const [first, second] = [logOf(1, [0], []), logOf(2, [1], [])];
     first.verified = true;
     first.promised = 20;
-    expect(successor([0, 1], [first, second])).toMatchObject({ verified: false, promised: 20 });
+    expect(successor([0, 1], [first, second])).toMatchObject({ verified: false, promised: 19 });
     second.verified = true;
     expect(successor([0, 1], [first, second])).toMatchObject({ verified: true, exact: true });
     second.exact = false;

@@ -6,9 +6,9 @@ import type { LogId, Ordinal } from '../../../src/core/common/ids.js';
 import { Heartbeat, type ReplicaMeta } from '../../../src/core/protocol/messages.js';
 import { ConditionKind } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
-import type { LogRow, View } from '../../../src/core/view/view.js';
+import { type LogRow, MemberState, type View } from '../../../src/core/view/view.js';
 import { Cluster, entriesIn, MapStore, recover, text } from '../cluster.js';
-import { LOG, rowOf, viewOf, withBuckets } from '../views.js';
+import { following, LOG, rowOf, viewOf, withBuckets } from '../views.js';
 
 const ALL = [1, 2, 3];
 const BUCKETS = [0, 1, 2, 3];
@@ -20,10 +20,10 @@ function bucketOf(key: string): number {
 
 /** The log of all buckets, and those that follow it: two with two buckets each, then one again. */
 const WHOLE = withBuckets(rowOf(1, ALL), BUCKETS);
-const HALVES = [withBuckets(rowOf(3, ALL), [0, 2]), withBuckets(rowOf(3, ALL), [1, 3])].map(
+const HALVES = [withBuckets(rowOf(2, ALL), [0, 2]), withBuckets(rowOf(2, ALL), [1, 3])].map(
   (row, at): LogRow => ({ ...row, log: LOG + 10 + at }),
 );
-const AGAIN: LogRow = { ...withBuckets(rowOf(5, ALL), BUCKETS), log: LOG + 20 };
+const AGAIN: LogRow = { ...withBuckets(rowOf(4, ALL), BUCKETS), log: LOG + 20 };
 
 /** Gives all logs another replica set. */
 function heldBy(
@@ -35,10 +35,14 @@ function heldBy(
   return rows.map((row) => ({ ...row, epoch, replicas, target }));
 }
 
-function ending(epoch: number, rows: readonly LogRow[]): View {
+/** The view that gives the buckets of former logs to new ones. */
+function ending(epoch: number, former: readonly LogRow[], next: readonly LogRow[]): View {
   return viewOf(
     epoch,
-    rows.map((row) => ({ ...row, ending: true })),
+    following(
+      former,
+      next.map((row) => ({ ...row, epoch })),
+    ),
     ALL,
   );
 }
@@ -53,25 +57,29 @@ function filled(): Cluster {
   return cluster;
 }
 
-/** Logs that have ended, as the server's last heartbeat names them. */
-function endedAt(cluster: Cluster, server: Ordinal): LogId[] {
+/** New logs that have begun, as the server's last heartbeat names them. */
+function begunAt(cluster: Cluster, server: Ordinal): LogId[] {
   const beats = cluster.node(server).toLeaderMessages.filter((one) => one instanceof Heartbeat);
-  return beats.at(-1)?.ended.map(({ log }) => log) ?? [];
+  return beats.at(-1)?.begun.toSorted() ?? [];
 }
 
-/** Ends these logs, and gives their buckets to others. */
+/** Gives the buckets of these logs to others, and confirms that in a second view. */
 function regroup(
   cluster: Cluster,
   epoch: number,
   former: readonly LogRow[],
   next: readonly LogRow[],
-  to: readonly Ordinal[] = ALL,
 ): void {
-  cluster.adopt(ending(epoch, former), to);
+  cluster.adopt(ending(epoch, former, next));
   cluster.pass(500);
-  const [primary = 0] = former[0]!.replicas;
-  expect(endedAt(cluster, primary)).toEqual(former.map(({ log }) => log));
-  cluster.adopt(viewOf(epoch + 1, next, ALL), to);
+  expect(begunAt(cluster, 1)).toEqual(next.map(({ log }) => log));
+  cluster.adopt(
+    viewOf(
+      epoch + 1,
+      next.map((row) => ({ ...row, epoch })),
+      ALL,
+    ),
+  );
   cluster.pass(1000);
 }
 
@@ -151,25 +159,11 @@ describe('buckets that get other logs', () => {
     expect(cluster.run(1, cluster.set(other!, 'new'))?.version).toBeGreaterThan(highest);
   });
 
-  test('wait with writes meanwhile, and not with reads', () => {
-    const cluster = filled();
-    cluster.adopt(ending(2, [WHOLE]));
-    cluster.pass(500);
-    const write = cluster.submit(1, cluster.set('key0', 'new'));
-    cluster.pass(500);
-    expect(cluster.results.get(write)).toBeUndefined();
-    expect(text(cluster.run(1, cluster.get('key0')))).toBe('key0');
-    cluster.adopt(viewOf(3, HALVES, ALL));
-    cluster.pass(500);
-    expect(cluster.results.get(write)?.code).toBe(Code.Ok);
-    expect(text(cluster.run(1, cluster.get('key0')))).toBe('new');
-  });
-
   test('are the same on servers that were killed before it, or after', () => {
     const cluster = filled();
-    cluster.adopt(ending(2, [WHOLE]));
-    cluster.pass(500);
+    cluster.adopt(ending(2, [WHOLE], HALVES));
     cluster.restart(2, 2);
+    cluster.pass(500);
     cluster.adopt(viewOf(3, HALVES, ALL));
     cluster.pass(1000);
     cluster.restart(3, 2);
@@ -189,9 +183,9 @@ describe('buckets that get other logs', () => {
     const two = heldBy(2, [WHOLE], [1, 2]);
     cluster.adopt(viewOf(2, two, ALL), [1, 2]);
     cluster.run(1, cluster.set('key5', 'unseen'));
-    cluster.adopt(ending(3, two), [1, 2]);
+    cluster.adopt(ending(3, two, heldBy(3, HALVES, [1, 2])), [1, 2]);
     cluster.pass(500);
-    expect(endedAt(cluster, 1)).toEqual([WHOLE.log]);
+    expect(begunAt(cluster, 1)).toHaveLength(2);
     cluster.lost = () => false;
     cluster.adopt(viewOf(4, heldBy(4, HALVES, [1, 2]), ALL));
     cluster.pass(3000);
@@ -199,6 +193,116 @@ describe('buckets that get other logs', () => {
     expect(log).toContainEqual({ type: 'regrouped', former: [WHOLE.log], successors: [] });
     expect(store.buckets).toEqual(cluster.node(1).store.buckets);
   });
+});
+
+describe('without the view leader (V3)', () => {
+  const CHANGES = [
+    { name: 'division', before: () => undefined, view: ending(2, [WHOLE], HALVES) },
+    { name: 'joining', before: divide, view: ending(4, HALVES, [AGAIN]) },
+  ];
+
+  function writesAll(cluster: Cluster, server = 1): void {
+    const codes = KEYS.map((key) => cluster.run(server, cluster.set(key, 'new'))?.code);
+    expect(new Set(codes)).toEqual(new Set([Code.Ok]));
+  }
+
+  test.each(CHANGES)('a $name ends, whichever single server has its view', ({ before, view }) => {
+    for (const server of ALL) {
+      const cluster = filled();
+      before(cluster);
+      cluster.adopt(view, [server]);
+      cluster.pass(2000);
+      expect(begunAt(cluster, 1)).toEqual(Array.from(view.logs.keys()));
+      expect(valuesAt(cluster, 1)).toEqual(KEYS);
+      writesAll(cluster);
+    }
+  });
+
+  test.each(CHANGES)('a $name ends, whichever servers restart in it', ({ before, view }) => {
+    const [first = 0] = view.logs.keys();
+    // The servers restart before the end is committed, or before all of them know that it is.
+    for (const isLost of [() => true, (log: LogId) => log >= first]) {
+      for (const servers of [[1], [3], ALL]) {
+        const cluster = filled();
+        before(cluster);
+        cluster.lost = ({ to, message }) => to === 3 && 'log' in message && isLost(message.log);
+        cluster.adopt(view);
+        cluster.pass(300);
+        for (const server of servers) cluster.restart(server, 2);
+        cluster.lost = () => false;
+        cluster.pass(3000);
+        expect(valuesAt(cluster, 1)).toEqual(KEYS);
+        writesAll(cluster);
+      }
+    }
+  });
+
+  test('a new primary that has not seen the end committed learns that from a secondary', () => {
+    const cluster = filled();
+    const [first] = HALVES as [LogRow];
+    cluster.lost = ({ to, message }) => to === 2 && 'log' in message && message.log >= first.log;
+    cluster.adopt(ending(2, [WHOLE], HALVES));
+    cluster.pass(300);
+    cluster.nodes.delete(1);
+    cluster.lost = () => false;
+    cluster.adopt(ending(3, [WHOLE], heldBy(3, HALVES, [2, 3])));
+    cluster.pass(3000);
+    expect(valuesAt(cluster, 2)).toEqual(KEYS);
+    writesAll(cluster, 2);
+  });
+
+  test('a view reaches a server that shares no log with those that have it', () => {
+    const cluster = new Cluster([...ALL, 4]);
+    cluster.adopt(viewOf(1, WHOLE, [...ALL, 4]));
+    cluster.adopt(viewOf(2, WHOLE, [...ALL, 4]), [4]);
+    cluster.pass(2000);
+    expect(ALL.map((server) => cluster.node(server).machine.view.epoch)).toEqual([2, 2, 2]);
+  });
+
+  test('a client is served whose view no server has received', () => {
+    const cluster = filled();
+    const write = () => Object.assign(cluster.set('key0', 'new'), { bucketEpoch: 2 });
+    cluster.submit(1, write());
+    cluster.pass(2000);
+    expect(cluster.run(1, write())?.code).toBe(Code.Ok);
+  });
+
+  test('writes continue when a proposed learner restarts', () => {
+    const cluster = new Cluster(ALL);
+    cluster.adopt(viewOf(1, heldBy(1, [WHOLE], [1, 2]), ALL));
+    cluster.pass(2000);
+    expect(cluster.node(1).toLeaderMessages).toContainEqual(expect.objectContaining({ admit: 3 }));
+    cluster.restart(3, 2);
+    cluster.pass(2000);
+    writesAll(cluster);
+  });
+
+  test('writes continue when the primary restarts, and only one of two learners was proposed', () => {
+    const servers = [...ALL, 4];
+    const cluster = new Cluster(servers);
+    cluster.lost = ({ to }) => to === 4;
+    cluster.adopt(viewOf(1, heldBy(1, [WHOLE], [1, 2], servers), servers));
+    cluster.pass(2000);
+    writesAll(cluster);
+    cluster.restart(1, 2);
+    cluster.lost = () => false;
+    cluster.pass(3000);
+    writesAll(cluster);
+  });
+});
+
+test('a restarted primary does not wait for a removed server that is still in its target', () => {
+  const cluster = filled();
+  const alone = (epoch: number, rows: readonly LogRow[]): LogRow[] =>
+    heldBy(epoch, rows, [1], [1, 2]).map((row) => ({ ...row, floor: 1 }));
+  for (const server of [2, 3]) cluster.nodes.delete(server);
+  cluster.adopt(viewOf(2, alone(2, [WHOLE]), ALL));
+  cluster.restart(1, 2);
+  const view = ending(3, alone(2, [WHOLE]), alone(3, HALVES));
+  const removed = { ...view.members.get(2)!, state: MemberState.Replaced };
+  cluster.adopt({ ...view, members: new Map(view.members).set(2, removed) });
+  cluster.pass(2000);
+  expect(valuesAt(cluster, 1)).toEqual(KEYS);
 });
 
 describe('after a loss that was accepted (D6)', () => {
@@ -213,13 +317,18 @@ describe('after a loss that was accepted (D6)', () => {
     expect(cluster.run(3, cluster.set('a', 'b'))?.code).toBe(Code.Ok);
   });
 
-  test('the copy that the buckets went on from is kept, if its log had ended before', () => {
+  test('the copy that the buckets went on from is kept, if its log was ending', () => {
     const cluster = filled();
-    cluster.adopt(ending(2, [WHOLE]));
-    cluster.pass(500);
+    cluster.deliver(ending(2, [WHOLE], HALVES), 2);
     for (const server of [1, 3]) cluster.nodes.delete(server);
     const alone = { replicas: [2], target: [2], floor: 1, founded: 3 };
-    cluster.adopt(ending(3, [{ ...WHOLE, epoch: 3, ...alone }]));
+    cluster.adopt(
+      ending(
+        3,
+        [WHOLE],
+        HALVES.map((row) => ({ ...row, ...alone })),
+      ),
+    );
     cluster.pass(2000);
     cluster.adopt(
       viewOf(
@@ -256,19 +365,21 @@ describe('after a loss that was accepted (D6)', () => {
     const anew = { ...second, epoch: 4, founded: 4 };
     cluster.adopt(viewOf(4, [first, anew], ALL));
     cluster.pass(1000);
-    regroup(cluster, 5, [first, anew], [{ ...AGAIN, epoch: 6, founded: 4 }]);
+    regroup(cluster, 5, [first, anew], [{ ...AGAIN, founded: 4 }]);
     expect(valuesAt(cluster, 1)).toEqual(KEYS);
   });
 });
 
 describe('the replay of a regrouping', () => {
   test.each([
-    ['before the log had ended', false],
-    ['after the log had ended', true],
+    ['before the log was to end', false],
+    ['while the log was ending', true],
   ])('goes on from a checkpoint from %s', (_, hasEnd) => {
     const cluster = filled();
     const three = cluster.node(3);
-    if (hasEnd) cluster.adopt(ending(2, [WHOLE]));
+    // The primary does not receive the view.
+    cluster.lost = ({ message }) => message.type === 'viewUpdate';
+    if (hasEnd) cluster.adopt(ending(2, [WHOLE], HALVES), [3]);
     cluster.pass(500);
     const metas = new Map<number, ReplicaMeta>();
     for (const [id, meta] of three.machine.takeDirty()) if (meta !== null) metas.set(id, meta);
@@ -277,9 +388,9 @@ describe('the replay of a regrouping', () => {
     // The server falls out of the set, misses the division, and learns the buckets again.
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
     const two = heldBy(3, [WHOLE], [1, 2]);
-    cluster.adopt(ending(3, two), [1, 2]);
-    cluster.pass(500);
-    expect(endedAt(cluster, 1)).toEqual([WHOLE.log]);
+    cluster.adopt(ending(3, two, heldBy(3, HALVES, [1, 2])), [1, 2]);
+    cluster.pass(1500);
+    expect(begunAt(cluster, 1)).toHaveLength(2);
     cluster.lost = () => false;
     cluster.adopt(viewOf(4, heldBy(4, HALVES, [1, 2]), ALL));
     cluster.pass(3000);

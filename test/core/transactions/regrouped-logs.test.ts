@@ -8,7 +8,7 @@ import { ConditionKind, type Operation } from '../../../src/core/common/operatio
 import { Code } from '../../../src/core/common/codes.js';
 import type { LogRow, View } from '../../../src/core/view/view.js';
 import { Cluster, text } from '../cluster.js';
-import { LOG, rowOf, viewOf, withBuckets } from '../views.js';
+import { following, LOG, rowOf, viewOf, withBuckets } from '../views.js';
 
 const ALL = [1, 2, 3];
 const BUCKETS = [0, 1, 2, 3];
@@ -33,14 +33,15 @@ function view(epoch: number, ...rows: readonly LogRow[]): View {
   return { ...one, parameters, namespaces: new Map([[SPACE.number, SPACE]]) };
 }
 
-const ENDING = view(2, { ...WHOLE, ending: true });
 /** The buckets have a log each. */
-const DIVIDED = view(
-  3,
-  ...BUCKETS.map((bucket): LogRow => {
-    return { ...withBuckets(rowOf(3, ALL), [bucket]), log: LOG + 100 + bucket };
-  }),
-);
+function parts(epoch: number): LogRow[] {
+  return BUCKETS.map((bucket) => {
+    return { ...withBuckets(rowOf(epoch, ALL), [bucket]), log: LOG + 100 * epoch + bucket };
+  });
+}
+
+const ENDING = view(2, ...following([WHOLE], parts(2)));
+const DIVIDED = view(3, ...parts(2));
 
 function start(): Cluster {
   const cluster = new Cluster(ALL);
@@ -66,17 +67,17 @@ function valuesIn(cluster: Cluster): Set<string | null> {
 
 function hasEnded(cluster: Cluster): boolean {
   const beats = cluster.node(1).toLeaderMessages.filter((one) => one instanceof Heartbeat);
-  return beats.at(-1)?.ended.some(({ log }) => log === WHOLE.log) ?? false;
+  return (beats.at(-1)?.begun.length ?? 0) > 0;
 }
 
-test('one that begins after the log has ended is all or nothing (D3)', () => {
+test('one that is grouped by the former log is all or nothing (D3)', () => {
   const cluster = start();
+  cluster.lost = ({ message }) => message.type === 'voteRequest';
+  const request = cluster.submit(2, commitOf(cluster, KEYS));
   cluster.adopt(ENDING);
   cluster.pass(500);
   expect(hasEnded(cluster)).toBe(true);
-  const request = cluster.submit(2, commitOf(cluster, KEYS));
-  cluster.pass(100);
-  cluster.adopt(DIVIDED);
+  cluster.lost = () => false;
   cluster.pass(4000);
   expect(cluster.results.get(request)?.code).toBe(Code.Conflict);
   expect(valuesIn(cluster)).toEqual(new Set(['old']));
@@ -108,6 +109,7 @@ test('one that is in doubt keeps the log from its end, and no write from the log
   cluster.pass(10_000);
   expect(hasEnded(cluster)).toBe(false);
   expect(cluster.run(1, cluster.set('key5', 'other'))?.code).toBe(Code.Ok);
+  expect(text(cluster.run(1, cluster.get('key5')))).toBe('other');
   cluster.lost = () => false;
   cluster.pass(2000);
   expect(hasEnded(cluster)).toBe(true);
@@ -115,8 +117,7 @@ test('one that is in doubt keeps the log from its end, and no write from the log
 
 test('a retry finds its result after the logs of a commit were joined and divided (D4)', () => {
   const cluster = new Cluster(ALL);
-  const parts = BUCKETS.map((bucket) => withBuckets(rowOf(1, ALL), [bucket]));
-  cluster.adopt(view(1, ...parts));
+  cluster.adopt(view(1, ...parts(1)));
   cluster.pass(1000);
   const { None: condition } = ConditionKind;
   const writes = KEYS.map((key) => ({ key, value: new Uint8Array(1), condition, ifVersion: 0 }));
@@ -124,15 +125,31 @@ test('a retry finds its result after the logs of a commit were joined and divide
   const first = cluster.run(1, commit);
   expect(first).toMatchObject({ code: Code.Ok, participants: 4 });
   cluster.pass(1000);
-  cluster.adopt(view(2, ...parts.map((row) => ({ ...row, ending: true }))));
-  cluster.pass(500);
-  const joined = { ...withBuckets(rowOf(3, ALL), BUCKETS), log: LOG + 50 };
-  cluster.adopt(view(3, joined));
+  const joined = { ...withBuckets(rowOf(2, ALL), BUCKETS), log: LOG + 250 };
+  cluster.adopt(view(2, ...following(parts(1), [joined])));
   cluster.pass(1000);
   expect(cluster.run(1, commit)).toMatchObject({ code: Code.Ok, version: first?.version });
-  cluster.adopt(view(4, { ...joined, ending: true }));
-  cluster.pass(500);
-  cluster.adopt({ ...DIVIDED, epoch: 5 });
+  cluster.adopt(view(3, ...following([joined], parts(3))));
   cluster.pass(1000);
   expect(cluster.run(1, commit)).toMatchObject({ code: Code.Ok, version: first?.version });
+});
+
+test('logs are joined although one holds an intent that the other, its coordinator, has lost', () => {
+  const cluster = new Cluster(ALL);
+  cluster.adopt(view(1, ...parts(1)));
+  cluster.pass(1000);
+  const { None: condition } = ConditionKind;
+  cluster.submit(
+    1,
+    cluster.setr(KEYS.map((key) => ({ key, value: null, condition, ifVersion: 0 }))),
+  );
+  cluster.lost = ({ message }) => message.type === 'prepareAck';
+  cluster.settle();
+  cluster.restart(1, 2);
+  cluster.lost = () => false;
+  const joined = { ...withBuckets(rowOf(2, ALL), BUCKETS), log: LOG + 250 };
+  cluster.adopt(view(2, ...following(parts(1), [joined])));
+  cluster.pass(4000);
+  expect(hasEnded(cluster)).toBe(true);
+  expect(cluster.run(1, cluster.set('key5', 'new'))?.code).toBe(Code.Ok);
 });

@@ -3,7 +3,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import type { LogId } from '../../../src/core/common/ids.js';
-import { type EndedLog, Heartbeat } from '../../../src/core/protocol/messages.js';
+import { Reconfigure } from '../../../src/core/protocol/messages.js';
 import { ChangePhase, learnersOf, type LogRow, tableOf } from '../../../src/core/view/view.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
 
@@ -72,7 +72,7 @@ describe('a log whose buckets are to part', () => {
     harness.alive.delete(primary);
     harness.pass(700);
     expect(isEnding(harness)).toBe(true);
-    expect(harness.view.rows.some(({ target }) => target.includes(4))).toBe(false);
+    expect(harness.view.change.phase).toBe(ChangePhase.Prime);
     harness.alive.set(primary, 1);
     harness.pass(500);
     expect(isEnding(harness)).toBe(false);
@@ -87,7 +87,7 @@ describe('a log whose buckets are to part', () => {
     checkTable(harness);
   });
 
-  test('is divided by the next view leader, if the present one ends meanwhile', () => {
+  test('is moved by the next view leader, if the present one exits meanwhile', () => {
     const { harness, primary } = growing();
     harness.alive.delete(primary);
     harness.pass(700);
@@ -99,37 +99,40 @@ describe('a log whose buckets are to part', () => {
     checkTable(again);
   });
 
-  test('has only ended when its primary reports that, for the present replica set', () => {
+  test('keeps one replica set for all its successors until they have begun', () => {
     const { harness, primary } = growing();
     harness.inDoubt = () => true;
-    harness.pass(700);
-    const { log, epoch, replicas } = harness.logs()[0]!;
-    const beat = (server: number, end: EndedLog): void => {
-      const { view, now, leader } = harness;
-      const none = [[], false, [], [], [], []] as const;
-      const report = new Heartbeat(
-        server,
-        1,
-        view.epoch,
-        0,
-        0,
-        0,
-        ...none,
-        [end],
-        [],
-        [],
-        [],
-        false,
-      );
-      leader.step(server, report, now, harness);
-      leader.tick(now, now);
-      leader.flush(now, now, harness);
-    };
-    beat(replicas[1]!, { log, epoch });
-    beat(primary, { log, epoch: epoch - 1 });
+    harness.pass(2000);
+    expect(sets(harness)).toEqual(Array(4).fill('1,2,3'));
+    const { ending, epoch } = harness.logs()[0]!;
+    const eviction = new Reconfigure(ending![0]!.log, epoch, 0, 0, 0, 0, 3);
+    harness.leader.step(primary, eviction, harness.now, harness);
+    harness.pass(500);
+    expect(sets(harness)).toEqual(Array(4).fill('1,2'));
+    expect(new Set(harness.logs().map((row) => row.epoch)).size).toBe(1);
     expect(isEnding(harness)).toBe(true);
-    beat(primary, { log, epoch });
-    expect(isEnding(harness)).toBe(false);
+  });
+
+  test.each(['former', 'new'])('continues from a copy of the %s log after a loss (D6)', (which) => {
+    const { harness } = growing();
+    harness.inDoubt = () => true;
+    harness.pass(2000);
+    const logs = which === 'new' ? numbers(harness.logs()) : [harness.logs()[0]!.ending![0]!.log];
+    for (const server of [2, 3]) harness.alive.delete(server);
+    harness.pass(3000);
+    expect(sets(harness)).toEqual(Array(4).fill('1'));
+    harness.alive.delete(1);
+    harness.alive.set(2, 1);
+    const copy = { ballot: 1, last: 5, commitPoint: 5, records: 3, exact: true };
+    harness.copies.set(
+      2,
+      logs.map((log) => ({ ...copy, log })),
+    );
+    harness.pass(3000);
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true, lost: 0 });
+    harness.pass(100);
+    expect(new Set(sets(harness))).toEqual(new Set(['2']));
+    if (which === 'former') expect(harness.logs()[0]!.ending![0]!.log).toBe(logs[0]);
   });
 
   test('stays one when the change is cancelled meanwhile; the status shows that it waits', () => {
@@ -239,26 +242,6 @@ describe('logs that have come to the same servers', () => {
     const harness = new LeaderHarness({ ...view, ...table! });
     for (const server of [1, 2, 3]) harness.register(server, { clusterId: 'cluster' });
     harness.pass(3000);
-    expect(harness.logs()).toHaveLength(1);
-    checkTable(harness);
-  });
-
-  test('wait a second for one that cannot end, which is joined with them later', () => {
-    const harness = shrinking();
-    harness.pass(500);
-    // Logs whose primary is to change have a new one, which then has a transaction in doubt.
-    harness.admitAll();
-    harness.pass(50);
-    harness.inDoubt = (row) => row.buckets.includes(0);
-    harness.pass(400);
-    expect(harness.logs().every(({ ending }) => ending)).toBe(true);
-    harness.pass(400);
-    expect(harness.logs()).toHaveLength(4);
-    harness.pass(1000);
-    expect(harness.logs()).toHaveLength(2);
-    expect(harness.logs().filter(({ ending }) => ending)).toHaveLength(1);
-    harness.inDoubt = () => false;
-    harness.pass(1000);
     expect(harness.logs()).toHaveLength(1);
     checkTable(harness);
   });

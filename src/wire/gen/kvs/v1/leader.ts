@@ -379,8 +379,8 @@ export interface Heartbeat {
   differences: Difference[];
   /** How large the buckets are whose primary the server is; empty when that was told already. */
   census: BucketCount[];
-  /** Logs whose primary the server is, and that have ended. */
-  ended: EndedLog[];
+  /** Logs whose primary the server is, and whose former logs have ended: see LogRow.ending. */
+  begun: number[];
   /** Logs that the server has not compared with other replicas since it started. */
   unverified: number[];
   /** The server's disk has no room for more data. */
@@ -405,12 +405,6 @@ export interface Usage {
   /** Empty if the cluster has no certificates. */
   user: string;
   percent: number;
-}
-
-/** A log whose end is on every replica of the set with that epoch. */
-export interface EndedLog {
-  log: number;
-  epoch: number;
 }
 
 /**
@@ -4053,7 +4047,7 @@ function createBaseHeartbeat(): Heartbeat {
     damaged: [],
     differences: [],
     census: [],
-    ended: [],
+    begun: [],
     unverified: [],
     full: false,
     copies: [],
@@ -4109,8 +4103,12 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     for (const v of message.census) {
       BucketCount.encode(v!, writer.uint32(98).fork()).join();
     }
-    for (const v of message.ended) {
-      EndedLog.encode(v!, writer.uint32(106).fork()).join();
+    if (message.begun.length !== 0) {
+      writer.uint32(106).fork();
+      for (const v of message.begun) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     if (message.unverified.length !== 0) {
       writer.uint32(114).fork();
@@ -4271,12 +4269,22 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             continue;
           }
           case 13: {
-            if (tag !== 106) {
-              break;
+            if (tag === 104) {
+              message.begun.push(reader.uint32());
+
+              continue;
             }
 
-            message.ended.push(EndedLog.decode(reader, reader.uint32()));
-            continue;
+            if (tag === 106) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.begun.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
           }
           case 14: {
             if (tag === 112) {
@@ -4375,7 +4383,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.damaged = object.damaged?.map((e) => e) || [];
     message.differences = object.differences?.map((e) => Difference.fromPartial(e)) || [];
     message.census = object.census?.map((e) => BucketCount.fromPartial(e)) || [];
-    message.ended = object.ended?.map((e) => EndedLog.fromPartial(e)) || [];
+    message.begun = object.begun?.map((e) => e) || [];
     message.unverified = object.unverified?.map((e) => e) || [];
     message.full = object.full ?? false;
     message.copies = object.copies?.map((e) => HeldCopy.fromPartial(e)) || [];
@@ -4461,73 +4469,6 @@ export const Usage: MessageFns<Usage> = {
     message.resource = object.resource ?? "";
     message.user = object.user ?? "";
     message.percent = object.percent ?? 0;
-    return message;
-  },
-};
-
-function createBaseEndedLog(): EndedLog {
-  return { log: 0, epoch: 0 };
-}
-
-export const EndedLog: MessageFns<EndedLog> = {
-  encode(message: EndedLog, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.log !== 0) {
-      writer.uint32(8).uint32(message.log);
-    }
-    if (message.epoch !== 0) {
-      writer.uint32(16).uint64(message.epoch);
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): EndedLog {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseEndedLog();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 8) {
-              break;
-            }
-
-            message.log = reader.uint32();
-            continue;
-          }
-          case 2: {
-            if (tag !== 16) {
-              break;
-            }
-
-            message.epoch = longToNumber(reader.uint64());
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-
-  create(base?: DeepPartial<EndedLog>): EndedLog {
-    return EndedLog.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<EndedLog>): EndedLog {
-    const message = createBaseEndedLog();
-    message.log = object.log ?? 0;
-    message.epoch = object.epoch ?? 0;
     return message;
   },
 };

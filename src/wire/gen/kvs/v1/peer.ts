@@ -173,7 +173,7 @@ export interface PrepareRefused {
   bucketEpoch: number;
   /** Where the primary should go on from; entries up to here are equal. */
   have: number;
-  /** "stale", "behind", "gap" */
+  /** "stale", "behind", "gap", "ended" */
   reason: number;
 }
 
@@ -233,6 +233,8 @@ export interface LearnState {
   transfer: number;
   /** Records that it took by a snapshot in the running view change. */
   taken: number;
+  /** Last entry held, committed or not. */
+  last: number;
 }
 
 export interface DedupEntry {
@@ -2469,7 +2471,7 @@ export const LearnProbe: MessageFns<LearnProbe> = {
 };
 
 function createBaseLearnState(): LearnState {
-  return { log: 0, ballot: 0, commitPoint: 0, commitBallot: 0, transfer: 0, taken: 0 };
+  return { log: 0, ballot: 0, commitPoint: 0, commitBallot: 0, transfer: 0, taken: 0, last: 0 };
 }
 
 export const LearnState: MessageFns<LearnState> = {
@@ -2491,6 +2493,9 @@ export const LearnState: MessageFns<LearnState> = {
     }
     if (message.taken !== 0) {
       writer.uint32(48).uint64(message.taken);
+    }
+    if (message.last !== 0) {
+      writer.uint32(56).uint64(message.last);
     }
     return writer;
   },
@@ -2556,6 +2561,14 @@ export const LearnState: MessageFns<LearnState> = {
             message.taken = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.last = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2579,6 +2592,7 @@ export const LearnState: MessageFns<LearnState> = {
     message.commitBallot = object.commitBallot ?? 0;
     message.transfer = object.transfer ?? 0;
     message.taken = object.taken ?? 0;
+    message.last = object.last ?? 0;
     return message;
   },
 };

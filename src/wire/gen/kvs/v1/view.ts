@@ -87,8 +87,19 @@ export interface LogRow {
   founded: number;
   /** The target before the running view change gave it another one; else empty. */
   before: number[];
-  /** The log is to take no more writes, because its buckets get other logs. */
-  ending: boolean;
+  /**
+   * Former logs that the replicas must end before this log begins. Empty once the view leader knows
+   * that they have ended.
+   */
+  ending: EndingLog[];
+}
+
+/** A log whose buckets the view has given to other logs. It has their replicas, and their epoch. */
+export interface EndingLog {
+  log: number;
+  buckets: number[];
+  /** Its last target. Learners keep their copies until the log has ended. */
+  target: number[];
 }
 
 /** The running view change, or the last one. Counts are of what has been handed over. */
@@ -439,7 +450,7 @@ export const Member: MessageFns<Member> = {
 };
 
 function createBaseLogRow(): LogRow {
-  return { log: 0, buckets: [], epoch: 0, replicas: [], target: [], floor: 0, founded: 0, before: [], ending: false };
+  return { log: 0, buckets: [], epoch: 0, replicas: [], target: [], floor: 0, founded: 0, before: [], ending: [] };
 }
 
 export const LogRow: MessageFns<LogRow> = {
@@ -484,8 +495,8 @@ export const LogRow: MessageFns<LogRow> = {
       }
       writer.join();
     }
-    if (message.ending !== false) {
-      writer.uint32(72).bool(message.ending);
+    for (const v of message.ending) {
+      EndingLog.encode(v!, writer.uint32(82).fork()).join();
     }
     return writer;
   },
@@ -607,12 +618,12 @@ export const LogRow: MessageFns<LogRow> = {
 
             break;
           }
-          case 9: {
-            if (tag !== 72) {
+          case 10: {
+            if (tag !== 82) {
               break;
             }
 
-            message.ending = reader.bool();
+            message.ending.push(EndingLog.decode(reader, reader.uint32()));
             continue;
           }
         }
@@ -640,7 +651,114 @@ export const LogRow: MessageFns<LogRow> = {
     message.floor = object.floor ?? 0;
     message.founded = object.founded ?? 0;
     message.before = object.before?.map((e) => e) || [];
-    message.ending = object.ending ?? false;
+    message.ending = object.ending?.map((e) => EndingLog.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseEndingLog(): EndingLog {
+  return { log: 0, buckets: [], target: [] };
+}
+
+export const EndingLog: MessageFns<EndingLog> = {
+  encode(message: EndingLog, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.log !== 0) {
+      writer.uint32(8).uint32(message.log);
+    }
+    if (message.buckets.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.buckets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.target.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.target) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): EndingLog {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEndingLog();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.log = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.buckets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.buckets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.target.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.target.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<EndingLog>): EndingLog {
+    return EndingLog.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<EndingLog>): EndingLog {
+    const message = createBaseEndingLog();
+    message.log = object.log ?? 0;
+    message.buckets = object.buckets?.map((e) => e) || [];
+    message.target = object.target?.map((e) => e) || [];
     return message;
   },
 };
