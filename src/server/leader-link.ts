@@ -78,8 +78,8 @@ export class LeaderLink {
   private readonly servers = new Set<number>();
   /** The last logged reason why the view leader refused this server. */
   private refusal = '';
-  /** Longest pause between two attempts, ms. */
-  private mostPauseMs = RETRY_CAP_MS;
+  /** Number of servers in the view of this server; 0 if it is new. */
+  private members = 0;
   /** Why this server is not registered; '' if it is. */
   problem = 'it has not answered yet';
 
@@ -139,7 +139,7 @@ export class LeaderLink {
     const callMs = Math.min(CALL_MS.most, CALL_MS.least * 2 ** Math.min(failures, 8));
     const options = { deadline: Date.now() + callMs };
     const request = this.describe();
-    this.mostPauseMs = mostPauseMs(request.view?.members.length ?? 0);
+    this.members = request.view?.members.length ?? 0;
     client.register(request, options as never, (error, response) => {
       if (this.closed || attempt !== this.attempt) return;
       if (error !== null) this.onFailure(error, failures, saidMs);
@@ -186,10 +186,8 @@ export class LeaderLink {
       }
     }
     // Another view leader answers at the address. The server continues with its last view (V3).
-    if (
-      ((isFinal && code !== NOT_LEADER) || code === VIEW_LOST) &&
-      this.refusal !== error.details
-    ) {
+    const isOther = code === VIEW_LOST ? this.members > 0 : isFinal && code !== NOT_LEADER;
+    if (isOther && this.refusal !== error.details) {
       this.log.error(`refused by the view leader, serving on without it: ${error.details}`);
       this.refusal = error.details;
     }
@@ -209,7 +207,7 @@ export class LeaderLink {
     }
     this.turn += 1;
     const pause = Math.min(
-      code === TOO_EARLY ? RETRY_MS : this.mostPauseMs,
+      code === TOO_EARLY ? RETRY_MS : mostPauseMs(this.members),
       RETRY_MS * 2 ** Math.min(failures, 8),
     );
     const jittered = pause * (0.5 + Math.random() / 2);
@@ -269,7 +267,7 @@ export class LeaderLink {
   }
 }
 
-/** `members`: number of servers in the view of this server; 0 if it is new. */
+/** Returns the longest pause between two attempts to register. */
 function mostPauseMs(members: number): number {
   if (members === 0) return RETRY_CAP_MS;
   const { least, perServer } = MEMBER_RETRY_MS;

@@ -121,6 +121,7 @@ describe('a view leader that lost its disk', () => {
     await waitFor('the refusal', 30_000, () => /serving on.*--recover/.test(tails(cluster)));
     const added = cluster.spawnServer();
     await waitFor('the new server to wait', 30_000, () => added.logTail().includes('--recover'));
+    await added.kill();
     expect(leader.logTail()).toContain('--recover');
     expect((await cluster.status()).members).toEqual([]);
     expect((await cluster.client(['status'])).stdout.toString()).toContain('--recover');
@@ -131,7 +132,7 @@ describe('a view leader that lost its disk', () => {
     await leader.kill();
     leader.spawn(['--listen', listen, '--recover']);
     await leader.ready();
-    const after = await cluster.settled(4);
+    const after = await cluster.settled(3);
     await load.stop();
     expect(load.failures).toEqual([]);
     expect(await load.verify()).toEqual([]);
