@@ -38,13 +38,13 @@ describe('a causal namespace', () => {
     expect(await run(...carts, 'get', 'anna', ...session)).toEqual({ code: 0, out: 'apples' });
     const token = readFileSync(session[1] ?? '', 'utf8').trim();
     const foreign = join(temporaryDirectory(), 'foreign');
-    for (const [bad, why] of [
-      [`${randomUUID()}${token.slice(36)}`, 'and this one is'],
-      [token.slice(36), 'cannot be read'],
+    for (const [bad, code, why] of [
+      [`${randomUUID()}${token.slice(36)}`, 1, 'WRONG_CLUSTER'],
+      [token.slice(37), 2, 'cannot be read'],
     ] as const) {
       writeFileSync(foreign, bad);
       const refusal = await run(...carts, 'set', 'anna', 'pears', '--session', foreign);
-      expect(refusal).toMatchObject({ code: 2, out: expect.stringContaining(why) });
+      expect(refusal).toMatchObject({ code, out: expect.stringContaining(why) });
     }
     expect(await run('get', 'anna')).toMatchObject({ code: 3 });
     expect(await run(...carts, 'del', 'anna', ...session)).toMatchObject({ code: 0 });

@@ -135,12 +135,12 @@ test('expired values, transactions, prefixes and snapshots', async () => {
       .catch((error: KvsError) => error);
   const [, ...positions] = watch.token.split(':');
   const foreign = ['00000000-0000-0000-0000-000000000000', ...positions].join(':');
-  expect(await begin(cache, foreign)).toMatchObject({ code: 'INVALID' });
+  expect(await begin(cache, foreign)).toMatchObject({ code: 'WRONG_CLUSTER' });
   // The deletions of the former keys would be missing.
   await kvs.admin.deleteNamespace('cache');
   await kvs.admin.createNamespace('cache', Mode.Strong);
   const again = await kvs.namespace('cache');
-  expect(await begin(again, watch.token)).toMatchObject({ code: 'INVALID' });
+  expect(await begin(again, watch.token)).toMatchObject({ code: 'WRONG_NAMESPACE' });
 
   // One key, previous values and tokens are the same in both kinds of namespaces.
   for (const settings of [{ previous: true }, { history: { ms: 3_600_000, bytes: 2 ** 30 } }]) {
