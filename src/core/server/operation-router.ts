@@ -8,6 +8,7 @@ import type { ChangeHistory } from '../operations/change-history.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { SnapshotReads } from '../operations/snapshot-read.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import { denialOf } from './revocations.js';
 import type { Scrub } from './scrub.js';
 import { accessObjection } from '../view/access.js';
 import { bucketOf } from '../view/key-location.js';
@@ -60,7 +61,8 @@ export class OperationRouter {
       }
       const why = accessObjection(operation, host.view);
       if (why !== null) {
-        host.refuse(request, row.log, Code.NotAllowed, why);
+        const { code, detail } = denialOf(operation, host.view, why);
+        host.refuse(request, row.log, code, detail);
         return;
       }
     }

@@ -1,8 +1,10 @@
 import { Code, CODES } from '../common/codes.js';
-import { isRead, type Operation, refused, type Result } from '../common/operation.js';
+import { isRead, keysOf, type Operation, refused, type Result } from '../common/operation.js';
 import { type KeyVersion, onlyKeyOf, rangeOfStep, type StepResult } from '../common/ordered.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { accessObjection, hasLostToken, mayRead, type Users } from '../view/access.js';
+import { namespaceOf } from '../view/namespace.js';
+import type { View } from '../view/view.js';
 import type { OpenOperations } from './open-operations.js';
 
 /** Time for which a write waits for its outcome after its permission was revoked, ms. */
@@ -73,7 +75,10 @@ export class Revocations {
     const { view, self: server } = this.host;
     const from = { epoch: view.epoch, server };
     const why = accessObjection(operation, view);
-    if (why !== null) return refused(Code.NotAllowed, why, from);
+    if (why !== null) {
+      const { code, detail } = denialOf(operation, view, why);
+      return refused(code, detail, from);
+    }
     const { identity } = operation;
     if (!hasLostToken(before, view.users, identity)) return null;
     // A request does not name its token. A client with a valid one retries.
@@ -110,4 +115,19 @@ function withoutSecrets(operation: Operation, result: Result, users: Users): Res
   };
   const ordered = { ...answer, results: answer.results.map(shown) };
   return Object.assign(refused(result.code, ''), result, { ordered });
+}
+
+/**
+ * Returns the refusal of an operation that lacks a permission. Permissions end with their
+ * namespace, and a new grant would not help the handle of a deleted one (I1).
+ */
+export function denialOf(
+  operation: Operation,
+  { namespaces }: View,
+  why: string,
+): { readonly code: Code; readonly detail: string } {
+  const spaces = keysOf(operation).map((key) => namespaces.get(namespaceOf(key)));
+  const gone = spaces.find((space) => space?.deleted === true);
+  if (gone === undefined) return { code: Code.NotAllowed, detail: why };
+  return { code: Code.WrongNamespace, detail: `namespace ${gone.name} was deleted` };
 }

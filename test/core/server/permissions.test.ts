@@ -5,7 +5,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { Operation, type Result } from '../../../src/core/common/operation.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right, type User, type Users } from '../../../src/core/view/access.js';
-import { keyIn } from '../../../src/core/view/namespace.js';
+import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import { Carts, Session } from '../causal/carts.js';
 import { threeServers } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
@@ -45,6 +45,15 @@ describe('an operation', () => {
       expect(write).toMatchObject({ ...refused, detail: 'ann may not write the key "a"' });
       expect(cluster.run(server, as('root', cluster.set('a', 'x')))).toMatchObject({ code: 1 });
     }
+  });
+
+  test('in a deleted namespace is refused for that, not for the permission that ended', () => {
+    const cluster = threeServers();
+    const settings = { mode: Mode.Strong, ttlMs: 0, replicas: 0, pool: 0 };
+    const namespaces = new Map([[1, { number: 1, name: 'gone', ...settings, deleted: true }]]);
+    cluster.adopt({ ...viewWith(2, new Map([reader('ann', 'a')])), namespaces });
+    const read = as('ann', cluster.get(keyIn(1, 'a')), { context: NO_CONTEXT });
+    expect(cluster.run(1, read)).toMatchObject({ code: Code.WrongNamespace });
   });
 
   test('that a server forwards is judged by the next one, too', () => {
