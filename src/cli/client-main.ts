@@ -47,6 +47,8 @@ const TRIAL_MS = 2000;
 export async function main(argv: string[]): Promise<number> {
   const interrupt = new AbortController();
   process.once('SIGINT', () => interrupt.abort());
+  // Restores the default action, because Node.js would open its debugger's port instead.
+  process.on('SIGUSR1', () => undefined).removeAllListeners('SIGUSR1');
   const surroundings = processSurroundings(interrupt.signal);
   process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
     // End quietly if the reader closes the pipe, as `head` does.
@@ -91,7 +93,7 @@ export async function run(
     const isInterrupted = surroundings.interrupted.aborted && !session.endsItself;
     return isInterrupted ? Exit.Interrupted : session.exitCode;
   } catch (error) {
-    if (surroundings.interrupted.aborted) return Exit.Interrupted;
+    if (surroundings.interrupted.aborted && !session.endsItself) return Exit.Interrupted;
     const isUsage = error instanceof CommanderError;
     const failure = isUsage
       ? (usageFailure(withoutArguments(error), helpOf(program, argv)) ??

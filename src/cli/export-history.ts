@@ -39,8 +39,10 @@ async function* historyOf(
     try {
       const options = { after: oldest, previous: true, progressMs: 1, signal };
       for await (const { revision, changes } of space.watch({ prefix }, options)) {
-        hasBegun = true;
-        if (revision <= newest && changes.length > 0) yield { kind: 'change', revision, changes };
+        if (revision <= newest && changes.length > 0) {
+          hasBegun = true;
+          yield { kind: 'change', revision, changes };
+        }
         if (revision >= newest) break;
       }
       break;

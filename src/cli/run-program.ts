@@ -1,104 +1,167 @@
 import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { constants } from 'node:os';
 import process from 'node:process';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import { CommandError } from './exit-code.js';
+import { END_MS, MARK, ProcessTree, Watchdog } from './process-tree.js';
 
-/** Time that a program has to end before it is killed, ms. */
-const END_MS = 2000;
 const LOOK_MS = 50;
-/** Signals that end this process, but only after the program. */
-const ENDING = ['SIGTERM', 'SIGHUP'] as const;
+const LEFT_MS = 1000;
+/** Time that a program has to restore the terminal after Ctrl-Z, ms. */
+const SUSPEND_MS = 100;
+/** Signals that end a process by default and do not report a fault of its own, except SIGINT. */
+const ENDING = (
+  [
+    'SIGHUP',
+    'SIGQUIT',
+    'SIGABRT',
+    'SIGUSR1',
+    'SIGUSR2',
+    'SIGALRM',
+    'SIGTERM',
+    'SIGSTKFLT',
+    'SIGXCPU',
+    'SIGVTALRM',
+    'SIGPROF',
+    'SIGIO',
+    'SIGPWR',
+    'SIGSYS',
+    'SIGTRAP',
+  ] as const
+).filter((name) => name in constants.signals && (name !== 'SIGPROF' || !isProfiled()));
 
 export interface ProgramOptions {
   /** Variables in addition to those of this process. */
   readonly env: Readonly<Record<string, string>>;
   /** Its standard input; if absent, that of this process. */
   readonly input?: Uint8Array;
-  /** Ends the program. */
-  readonly signal?: AbortSignal;
+  /** Aborted by Ctrl-C, which in `kvs-client shell` is no signal. */
+  readonly interrupted?: AbortSignal;
+  /** Aborted when the lock of the program is lost. None of its processes may outlive that lock. */
+  readonly lost?: AbortSignal;
+  /** Called if processes of the program are still awaited a second after it has exited. */
+  readonly onLeftBehind?: () => void;
 }
 
-/** The processes that a program has started, and itself. */
-class ProcessTree {
-  constructor(
-    private readonly child: ChildProcess,
-    /** True if the processes have a group of their own. */
-    private readonly isApart: boolean,
-  ) {}
+/** Passes the signals of this process on to a program, and ends the program if its lock is lost. */
+class Supervisor {
+  private tree: ProcessTree | null = null;
+  private readonly received = new Set<NodeJS.Signals>();
+  private killing: NodeJS.Timeout | undefined;
 
-  /** Returns false if there is no process left. */
-  readonly kill = (name: NodeJS.Signals | 0): boolean => {
-    const { pid } = this.child;
-    if (!this.isApart || pid === undefined) return this.child.kill(name);
-    try {
-      return process.kill(-pid, name);
-    } catch {
-      return false;
+  /** Listens before the program starts, so that no signal ends this process in between. */
+  constructor(private readonly options: ProgramOptions) {
+    for (const name of ['SIGINT', ...ENDING]) process.on(name, this.forward);
+    process.on('SIGTSTP', this.suspend);
+    options.interrupted?.addEventListener('abort', this.interrupt);
+    options.lost?.addEventListener('abort', this.terminate);
+  }
+
+  /** Resolves to the exit code of the program when it and the processes that count have ended. */
+  async run(child: ChildProcess, tree: ProcessTree): Promise<number> {
+    const { received, options } = this;
+    this.tree = tree;
+    if (options.lost?.aborted === true) this.terminate();
+    const [status, killedBy] = (await once(child, 'exit')) as [number | null, NodeJS.Signals];
+    const code = status ?? 128 + constants.signals[killedBy];
+    if (options.lost === undefined && received.size === 0) return code;
+    for (let ms = 0; tree.hasOthers; ms += LOOK_MS) {
+      if (ms === LEFT_MS) options.onLeftBehind?.();
+      // Background processes of a shell script ignore the signals of the keyboard.
+      if (received.has('SIGINT') || received.has('SIGQUIT')) {
+        if (!received.has('SIGTERM')) this.forward('SIGTERM');
+      }
+      await sleep(LOOK_MS);
     }
+    return code;
+  }
+
+  close(): void {
+    this.tree = null;
+    clearTimeout(this.killing);
+    for (const name of ['SIGINT', ...ENDING]) process.off(name, this.forward);
+    process.off('SIGTSTP', this.suspend);
+    this.options.interrupted?.removeEventListener('abort', this.interrupt);
+    this.options.lost?.removeEventListener('abort', this.terminate);
+  }
+
+  private readonly forward = (name: NodeJS.Signals): void => {
+    this.received.add(name);
+    // The terminal has sent these to the program, too.
+    if ((name === 'SIGINT' || name === 'SIGQUIT') && this.tree?.isInForeground === true) return;
+    this.tree?.signal(name);
+    // A stopped process would not act on it.
+    if (name === 'SIGTERM' || name === 'SIGHUP') this.tree?.signal('SIGCONT');
   };
 
-  /** Ends all processes, and kills those that do not end in time. */
-  async end(): Promise<void> {
-    this.kill('SIGTERM');
-    const dueMs = performance.now() + END_MS;
-    while (performance.now() < dueMs) {
-      if (!this.kill(0)) return;
-      await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
-    }
-    this.kill('SIGKILL');
-  }
+  private readonly interrupt = (): void => {
+    // If a signal is the cause, its other listeners come first.
+    setImmediate(() => {
+      if (this.received.has('SIGINT')) return;
+      this.received.add('SIGINT');
+      this.tree?.signal('SIGINT');
+    });
+  };
+
+  private readonly terminate = (): void => {
+    this.forward('SIGTERM');
+    this.killing = setTimeout(() => this.tree?.signal('SIGKILL'), END_MS);
+  };
+
+  /** Stops the program with this process, because a stopped process renews no lease. */
+  private readonly suspend = (): void => {
+    setTimeout(() => {
+      this.tree?.signal('SIGSTOP');
+      process.kill(process.pid, 'SIGSTOP');
+      // After SIGCONT. The timer that ends an expired lease runs before this one.
+      setTimeout(() => this.tree?.signal('SIGCONT'), LOOK_MS);
+    }, SUSPEND_MS);
+  };
 }
 
 /**
- * Runs a program, and does not end before it. Resolves to its exit code, or to 128 and the number
- * of the signal that ended it. If it is told to end, so are the processes that it has started.
+ * Runs a program, passes signals on to it, and does not end before it. Resolves to its exit code,
+ * or to 128 and the number of the signal that ended it. See docs/command-line.md.
  */
 export async function runProgram(
   [program = '', ...args]: readonly string[],
-  { env, input, signal }: ProgramOptions,
+  options: ProgramOptions,
 ): Promise<number> {
+  const { env, input, lost } = options;
   // A program that uses the terminal must stay in the group that may read from it.
   const isApart = input !== undefined || !process.stdin.isTTY;
-  const child = spawn(program, args, {
-    stdio: [input === undefined ? 'inherit' : 'pipe', 'inherit', 'inherit'],
-    env: { ...process.env, ...env },
-    detached: isApart,
-  });
-  // A program that does not read its input may end before it is written.
-  child.stdin?.on('error', () => undefined);
-  child.stdin?.end(input);
-  const tree = new ProcessTree(child, isApart);
-  let ending: Promise<void> | null = null;
-  const end = (): void => void (ending ??= tree.end());
-  // The terminal sends Ctrl-C to both if they are in the same group.
-  const interrupt = (): void => void (isApart && tree.kill('SIGINT'));
-  process.on('SIGINT', interrupt);
-  for (const name of ENDING) process.on(name, end);
-  if (signal?.aborted === true) end();
-  signal?.addEventListener('abort', end);
+  const supervisor = new Supervisor(options);
+  const watchdog = lost === undefined ? null : new Watchdog();
   try {
-    const code = await new Promise<number>((resolve, reject) => {
-      child.on('error', (error) => {
-        const hint = 'check its name and permissions';
-        reject(
-          new CommandError('NO_PROGRAM', `cannot run ${program}: ${error.message}`, hint, 127),
-        );
+    let child: ChildProcess;
+    try {
+      child = spawn(program, args, {
+        stdio: [input === undefined ? 'inherit' : 'pipe', 'inherit', 'inherit'],
+        env: { ...process.env, ...env, ...(!isApart && { [MARK]: '1' }) },
+        detached: isApart,
       });
-      child.on('close', (status, killedBy) => {
-        resolve(status ?? 128 + (killedBy === null ? 0 : constants.signals[killedBy]));
-      });
-    });
-    await ending;
-    return code;
+      if (child.pid === undefined) await once(child, 'spawn');
+    } catch (error) {
+      const { code, message } = error as NodeJS.ErrnoException;
+      const exitCode = code === 'ENOENT' || program === '' ? 127 : 126;
+      const what = `cannot run ${program}: ${message}`;
+      throw new CommandError('NO_PROGRAM', what, 'check its name and permissions', exitCode);
+    }
+    const tree = new ProcessTree(child, isApart);
+    watchdog?.watch(tree);
+    // A program that does not read its input may end before it is written.
+    child.stdin?.on('error', () => undefined);
+    child.stdin?.end(input);
+    return await supervisor.run(child, tree);
   } finally {
-    signal?.removeEventListener('abort', end);
-    process.off('SIGINT', interrupt);
-    for (const name of ENDING) process.off(name, end);
+    watchdog?.dismiss();
+    supervisor.close();
   }
 }
 
-/** Aborts `work` on SIGTERM and SIGHUP. They end this process when the work has stopped. */
+/** Aborts `work` on a signal other than SIGINT, which ends this process when the work has ended. */
 export async function unlessEnded<T>(work: (ends: AbortSignal) => Promise<T>): Promise<T> {
   const ends = new AbortController();
   let by: NodeJS.Signals | null = null;
@@ -113,4 +176,9 @@ export async function unlessEnded<T>(work: (ends: AbortSignal) => Promise<T>): P
     for (const name of ENDING) process.off(name, end);
     if (by !== null) process.kill(process.pid, by);
   }
+}
+
+/** True if the profiler of Node.js uses SIGPROF. */
+function isProfiled(): boolean {
+  return process.execArgv.some((option) => /^--(cpu-)?prof/.test(option));
 }

@@ -26,7 +26,7 @@ import { SELECTION, WATCH_OPTIONS, WATCH_SELECTION } from './ordered/ordered-arg
 import { watchOrdered } from './watch/ordered-key-watch.js';
 import {
   type AskKey,
-  type OrderedNamespace,
+  OrderedNamespace,
   progressFor,
   type WriteUnder,
 } from './ordered/ordered-namespace.js';
@@ -60,6 +60,7 @@ import { CausalSession, contextOf } from './causal-session.js';
 import { Completion } from './completion.js';
 import { conditionalWrite } from './conditions.js';
 import { BucketReads, type ExportedRecord } from './bucket-reads.js';
+import type { Space } from './ordered/lock.js';
 import { Locks } from './ordered/locks.js';
 import { locationOf } from './location.js';
 import { LockedWrites } from './locked-writes.js';
@@ -447,8 +448,8 @@ export class KvsClient extends Locks {
   }
 
   /** Locks are in this namespace if it is ordered, and otherwise in `locks`. */
-  protected lockSpace(): Promise<OrderedNamespace> {
-    return this.orderedSpaces.forLocks(this.space);
+  protected async lockSpace(): Promise<Space> {
+    return OrderedNamespace.forLocks(await this.orderedSpaces.forLocks(this.space));
   }
 
   /** Sends an operation with a single promise. Rejects unless the code is Ok. */

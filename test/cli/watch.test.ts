@@ -2,6 +2,8 @@
 import { expect, test } from '@jest/globals';
 
 import type { KeysChanged } from '../../src/client/index.js';
+import { Code } from '../../src/core/common/codes.js';
+import { KvsError } from '../../src/transport/kvs-error.js';
 import { kvsClient } from './support.js';
 
 async function* watch(): AsyncGenerator<KeysChanged> {
@@ -33,6 +35,22 @@ test('each line has a token with which nothing that follows is missed', async ()
     { kind: 'change', type: 'set', key: 'b', value_base64: '/w==', revision: '3', token: 'end' },
   ]);
   expect(asked).toMatchObject([[{ prefix: 'x/' }, { snapshot: true }]]);
+});
+
+test('--snapshot begins again when the history is gone, and deletes the keys that it lacks', async () => {
+  let watches = 0;
+  async function* twice(): AsyncGenerator<KeysChanged> {
+    watches += 1;
+    if (watches === 1) {
+      yield* watch();
+      throw KvsError.ofCode(Code.Compacted, 'gone');
+    }
+    yield { changes: [{ key: Buffer.from('c'), value: Buffer.from('2'), version: 8 }], token: '' };
+    yield { changes: [], token: 'again' };
+  }
+  const told = await kvsClient(['watch', '--snapshot'], { client: { watch: twice } });
+  expect(told.stdout).toMatch(/\nb .* 3\nc 2 8\nb \(deleted\) 0\n$/);
+  expect(told).toMatchObject({ code: 0, stderr: expect.stringContaining('changes were missed') });
 });
 
 test('a failed command names the token that repeats its change', async () => {

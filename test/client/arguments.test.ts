@@ -142,12 +142,14 @@ async function subjects(): Promise<Subjects & { readonly KvsClient: KvsClient }>
   const ordered = await client.ordered('config');
   const call = async (): Promise<void> => void (await client.get('k'));
   const lease = new Lease(new LeaseTime(1, 60_000, momentNow()), call);
+  const own = { key: Buffer.from(`lock/reports/${'0'.repeat(16)}/1`), created: 1, lease: 1 };
   const held = {
     name: 'config',
     tokens: new Origin('', 1),
     lease: () => Promise.resolve(lease),
     transact: () => Promise.resolve({ succeeded: true, revision: 1, results: [] }),
-    scan: () => Object.assign(Readable.from([]), { revision: 1 }),
+    scan: () => Object.assign(Readable.from([own]), { revision: 1 }),
+    changes: () => new Promise<never>(() => undefined),
     watch: () => Readable.from([]),
   };
   return {

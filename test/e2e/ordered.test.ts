@@ -14,6 +14,7 @@ import {
   type KvsClient,
   type KvsError,
   type Lock,
+  type OrderedValue,
   Mode,
   type OrderedNamespace,
 } from '../../src/client/index.js';
@@ -321,6 +322,37 @@ test('locks need no namespace: the first one creates it', async () => {
   const places = [await kvs.semaphore('pool', 2, options), await kvs.semaphore('pool', 2, options)];
   expect(await codeOf(kvs.semaphore('pool', 2, options))).toBe('LOCK_TIMEOUT');
   for (const place of [own, ...places]) await place.release();
+});
+
+test('holders and waiters notice when their keys are taken from them', async () => {
+  const { kvs, config } = await start();
+  const queue = { prefix: 'lock/job/' };
+  // Renewals are too rare to reveal anything.
+  const options = { ttlMs: 3_600_000 };
+  const ways: ((own: OrderedValue) => Promise<unknown>)[] = [
+    ({ key }) => config.delete(key),
+    ({ key }) => config.set(key, 'without a lease'),
+    async ({ lease }) => (await config.resumeLease(lease)).revoke(),
+    () => config.transact({ do: [{ deleteAll: queue }] }),
+  ];
+  let holder = await config.lock('job', options);
+  for (const breakLock of ways) {
+    const next = config.lock('job', options);
+    await waitFor('the waiter', 20_000, async () => (await config.count(queue)) === 2);
+    const lost = once(holder.signal, 'abort');
+    await breakLock((await config.get(holder.condition.key))!);
+    await lost;
+    expect(holder).toMatchObject({ held: false, signal: { reason: { code: 'LOCK_LOST' } } });
+    await holder.release();
+    holder = await next;
+    expect(await codeOf(config.set('k', 'v', { under: holder }))).toBe('OK');
+  }
+  const refused = codeOf(config.lock('job', options));
+  await waitFor('the waiter', 20_000, async () => (await config.count(queue)) === 2);
+  const lost = once(holder.signal, 'abort');
+  await kvs.admin.deleteNamespace('config');
+  await lost;
+  expect(await refused).not.toBe('OK');
 });
 
 test('several may hold a lock, and others see the holder of an election', async () => {

@@ -193,7 +193,7 @@ function lockOptions(
   };
 }
 
-/** Wins an election, and resigns on Ctrl-C, SIGTERM or SIGHUP. */
+/** Wins an election, and resigns on Ctrl-C or another signal that ends the process. */
 async function lead(session: Session, name: string, value: string, take: Take): Promise<void> {
   await session.withSpace((client) =>
     unlessEnded(async (ends) => {
@@ -206,7 +206,7 @@ async function lead(session: Session, name: string, value: string, take: Take): 
         );
         await anyAborted(lock.signal, resigns);
         if (resigns.aborted) return;
-        const what = 'the lease has ended, and another process may have won the election';
+        const what = 'the lock was lost, and another process may have won the election';
         throw new CommandError('LOCK_LOST', what, 'run the command again', Exit.Unknown);
       } finally {
         await lock[Symbol.asyncDispose]();
@@ -233,19 +233,23 @@ async function runWithLock(
   command: readonly string[],
   take: Take,
 ): Promise<void> {
-  const { runProgram } = session.surroundings;
+  const { runProgram, interrupted } = session.surroundings;
   await session.withSpace(async (client) => {
     const lock = await unlessEnded((ends) => take(client, ends));
     // The lock is needed until the command has ended, also after Ctrl-C.
     session.endsItself = true;
     try {
       const env = { KVS_LOCK_TOKEN: String(lock.token) };
-      session.exitCode = await runProgram(command, { env, signal: lock.signal });
+      const onLeftBehind = (): void => {
+        session.output.note('the lock is held until the background processes of the command end');
+      };
+      const options = { env, interrupted, lost: lock.signal, onLeftBehind };
+      session.exitCode = await runProgram(command, options);
       if (lock.held) return;
     } finally {
       await lock[Symbol.asyncDispose]();
     }
-    const what = 'the lock was lost, and the command was ended';
+    const what = 'the lock was lost while the command ran, and the command has ended';
     throw new CommandError('LOCK_LOST', what, 'check what it has done', Exit.Unknown);
   });
 }

@@ -1,14 +1,18 @@
 import { type Command, Option } from 'commander';
 
-import type { KeysChanged, KeyWatchOptions, WatchSelection } from '../../client/index.js';
+import type { KeysChanged, KeyWatchOptions, KvsError, WatchSelection } from '../../client/index.js';
 import type { Session } from '../command-context.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { rangeOf } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { bytesField, printable } from '../output.js';
+import { unlessEnded } from '../run-program.js';
 
 /** Reports of the servers in each interval of `--progress`, so that a line is not much late. */
 const REPORTS = 4;
+/** Memory for the keys that `--snapshot` needs to begin again, and that of one beside its name. */
+const KNOWN_BYTES = 128 * 1024 * 1024;
+const KEY_BYTES = 64;
 
 interface WatchOptions {
   readonly key?: string;
@@ -61,7 +65,7 @@ export function addWatchCommand(program: Command, session: Session): void {
           'Default: now',
       ).conflicts('snapshot'),
     )
-    .option('--snapshot', 'print the present keys first')
+    .option('--snapshot', 'print the present keys first, and again if changes were missed')
     .option(
       '--previous',
       'also print replaced values; needs a namespace that was created with --ordered or --previous',
@@ -93,7 +97,9 @@ async function watch(session: Session, prefix: string, options: WatchOptions): P
   let left = options.limit ?? Infinity;
   await session.withClient(async (client) => {
     const keys = namespace === undefined ? client : await client.namespace(namespace);
-    for await (const event of eventsOf(keys.watch(selection, wanted), progress)) {
+    const begin = (): AsyncIterable<KeysChanged> => keys.watch(selection, wanted);
+    const elements = options.snapshot === true ? withNewSnapshots(session, begin) : begin();
+    for await (const event of eventsOf(elements, progress)) {
       if (event.kind === 'progress') {
         await output.result({ ...event }, `(progress) ${event.token}`);
         continue;
@@ -101,7 +107,7 @@ async function watch(session: Session, prefix: string, options: WatchOptions): P
       await tellEvent(session, event);
       if (exec !== undefined) await runFor(session, exec, event);
       left -= 1;
-      if (left === 0) return;
+      if (left === 0 || surroundings.interrupted.aborted) return;
     }
   });
 }
@@ -117,6 +123,48 @@ function wantedBy(options: WatchOptions): KeyWatchOptions {
   const wanted = { snapshot, previous, progressMs: Math.ceil(progress / REPORTS) };
   if (from === undefined) return wanted;
   return /^\d+$/.test(from) ? { ...wanted, after: Number(from) } : { ...wanted, from };
+}
+
+/**
+ * Yields the elements of a watch with a snapshot, and begins it again when its history is gone. The
+ * new snapshot ends with deletions of the keys that it lacks, so a copy of the keys stays right.
+ */
+async function* withNewSnapshots(
+  { output }: Session,
+  begin: () => AsyncIterable<KeysChanged>,
+): AsyncGenerator<KeysChanged> {
+  const known = new Set<string>();
+  let knownBytes = 0;
+  const note = (name: string, exists: boolean): void => {
+    if (knownBytes > KNOWN_BYTES || exists === known.has(name)) return;
+    knownBytes += (exists ? 1 : -1) * (KEY_BYTES + name.length);
+    if (exists) known.add(name);
+    else known.delete(name);
+  };
+  for (;;) {
+    const missing = new Set(known);
+    try {
+      for await (const element of begin()) {
+        for (const change of element.changes) {
+          const name = change.key.toString('latin1');
+          missing.delete(name);
+          note(name, !('deleted' in change));
+        }
+        for (const name of element.token === '' ? [] : missing) {
+          missing.delete(name);
+          note(name, false);
+          const key = Buffer.from(name, 'latin1');
+          yield { changes: [{ key, deleted: true, version: 0 }], token: '' };
+        }
+        yield element;
+      }
+      return;
+    } catch (error) {
+      if ((error as Partial<KvsError>).code !== 'COMPACTED' || knownBytes > KNOWN_BYTES)
+        throw error;
+      output.note('changes were missed, because their history is gone; a new snapshot follows');
+    }
+  }
 }
 
 async function* eventsOf(
@@ -163,16 +211,22 @@ async function tellEvent(session: Session, event: WatchEvent): Promise<void> {
 
 async function runFor(session: Session, command: string, event: WatchEvent): Promise<void> {
   const { key, value, revision, token, before } = event;
-  const code = await session.surroundings.runProgram(['/bin/sh', '-c', command], {
-    input: value ?? Buffer.alloc(0),
-    env: {
-      KVS_WATCH_KEY: session.keyText(key),
-      KVS_WATCH_TYPE: value === null ? 'delete' : 'set',
-      KVS_WATCH_REVISION: String(revision),
-      KVS_WATCH_TOKEN: token,
-    },
-  });
-  if (code === 0 || session.surroundings.interrupted.aborted) return;
+  const { runProgram, interrupted } = session.surroundings;
+  const input = value ?? Buffer.alloc(0);
+  const env = {
+    KVS_WATCH_KEY: session.keyText(key),
+    KVS_WATCH_TYPE: value === null ? 'delete' : 'set',
+    KVS_WATCH_REVISION: String(revision),
+    KVS_WATCH_TOKEN: token,
+  };
+  if (interrupted.aborted) return;
+  // A signal ends the watch, but only when the command has ended.
+  session.endsItself = true;
+  const code = await unlessEnded(() =>
+    runProgram(['/bin/sh', '-c', command], { input, env, interrupted }),
+  );
+  session.endsItself = false;
+  if (code === 0 || interrupted.aborted) return;
   const what = `the command failed with exit code ${code} for "${session.keyText(key)}"`;
   const how = before === '' ? '--snapshot' : `--from ${before}`;
   const hint = `to repeat this change, watch with ${how}`;

@@ -31,8 +31,8 @@ export class LeaseTime {
   /** Made on first use, because the first abort of a process delays a release by half a ms. */
   private lost: AbortController | null = null;
   private isEnded = false;
-  /** The refusal of a renewal, if that ended the lease. */
-  private refusal: KvsError | null = null;
+  /** Reason of the signal, if the lease was given up because of an error. */
+  private reason: unknown = null;
   /** Called when the lease may have ended. */
   onEnd: (() => void) | null = null;
   /** When the last renewal was sent, by the monotonic clock. It may be unconfirmed. */
@@ -49,7 +49,7 @@ export class LeaseTime {
 
   get signal(): AbortSignal {
     this.lost ??= new AbortController();
-    if (this.isEnded && !this.lost.signal.aborted) this.lost.abort(this.refusal ?? ended());
+    if (this.isEnded && !this.lost.signal.aborted) this.lost.abort(this.reason ?? ended());
     return this.lost.signal;
   }
 
@@ -59,7 +59,9 @@ export class LeaseTime {
   }
 
   isHeld(now: Moment): boolean {
-    if (this.leftMs(now) <= 0) this.end();
+    if (!this.isEnded && this.leftMs(now) <= 0) {
+      this.end(ended('the lease was not renewed in time, and may have ended'));
+    }
     return !this.isEnded;
   }
 
@@ -70,11 +72,11 @@ export class LeaseTime {
     }
   }
 
-  end(refusal: KvsError | null = null): void {
+  end(reason: unknown = null): void {
     if (this.isEnded) return;
     this.isEnded = true;
-    this.refusal = refusal;
-    this.lost?.abort(refusal ?? ended());
+    this.reason = reason;
+    this.lost?.abort(reason ?? ended());
     this.onEnd?.();
   }
 }
@@ -242,6 +244,12 @@ export class Lease {
     time.onEnd = call;
   }
 
+  /** Abandons the lease, and aborts its signal with a reason. */
+  static lose(lease: Lease, reason: unknown): void {
+    lease.time.end(reason);
+    lease.abandon();
+  }
+
   get id(): LeaseId {
     return this.time.lease;
   }
@@ -293,7 +301,7 @@ function isDeleted(error: unknown): boolean {
 }
 
 /** True if the user may not use the lease, or not any more. */
-export function isDenied(error: unknown): error is KvsError {
+function isDenied(error: unknown): error is KvsError {
   return error instanceof KvsError && error.code === 'NOT_ALLOWED';
 }
 

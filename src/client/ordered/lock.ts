@@ -1,14 +1,15 @@
+import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
 import process from 'node:process';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
-import type { Revision } from '../../core/common/ordered.js';
+import type { KeyRange, KeyVersion, OrderedAnswer, Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
-import { checkCount } from '../arguments.js';
-import { keyFrom } from '../arguments.js';
+import { checkCount, keyFrom } from '../arguments.js';
 import type { Origin } from '../origin.js';
-import { isDenied, Lease } from './lease.js';
+import { Lease } from './lease.js';
 import type {
   Condition,
   LockOptions,
@@ -20,14 +21,20 @@ import type {
   Transaction,
   WatchOptions,
 } from './ordered-types.js';
-import { untilAborted } from './until.js';
+import { untilAborted, untilAnswered } from './until.js';
 import type { Bytes, Scan } from '../types.js';
 
 const TTL_MS = 10_000;
 /** A waiter that gives up waits this long for its key to be deleted, ms. */
 const LEAVE_MS = 1000;
 /** Longest wait of a request for changes, ms. Its timeout is twice its wait. */
-export const QUIET_MS = LIMITS.timeoutMs / 2;
+const QUIET_MS = LIMITS.timeoutMs / 2;
+/** A holder begins to watch its key after this time, so a brief lock needs no request, ms. */
+const UNWATCHED_MS = 20;
+/** Pause after a failed request for changes, before the keys are read again, ms. */
+const AGAIN_MS = 250;
+/** Leases that may end before the caller has ever waited. Then their time to live is too short. */
+const FIRST_TRIES = 3;
 /** All queues have this prefix. A permission for it allows to take and to list locks. */
 export const LOCKS = 'lock/';
 
@@ -38,11 +45,9 @@ export interface Space {
   lease(ttlMs: number): Promise<Lease>;
   transact(transaction: Transaction): Promise<Outcome>;
   scan(options: ReadRangeOptions): Pick<Scan<OrderedValue>, 'toArray' | 'revision'>;
-  watch(
-    selection: Selection,
-    options: WatchOptions,
-    quietMs?: number,
-  ): AsyncIterable<ResumableChange>;
+  watch(selection: Selection, options: WatchOptions): AsyncIterable<ResumableChange>;
+  /** Sends one request for changes. `quietMs`: the server may stay silent for that long. */
+  changes(range: KeyRange, after: Revision, quietMs: number): Promise<OrderedAnswer>;
 }
 
 /** Returns what the keys of a lock's queue begin with: no queue contains another one. */
@@ -66,19 +71,26 @@ export function lockNameIn(key: Buffer): Buffer {
 /**
  * A lock that this process holds. The queue is in the store: each process that wants the lock has a
  * key there, held by its lease, and the oldest key has the lock. The next one is notified when that
- * key is deleted.
+ * key is deleted. Each process also watches its own key, because any client may delete it.
  */
 export class Lock {
+  /** The ordered namespace that has the lock. A write there can depend on it. */
+  readonly namespace: string;
+  /** Tells the namespace from others of that name, in this cluster or another one. */
+  readonly origin: Origin;
+  /** True if another client has overwritten the key, so the end of the lease does not delete it. */
+  private isDetached = false;
+
   private constructor(
+    private readonly space: Space,
     private readonly lease: Lease,
     private readonly key: Buffer,
-    /** The ordered namespace that has the lock. A write there can depend on it. */
-    readonly namespace: string,
     /** Grows with each holder, so that other systems can refuse a former one. */
     readonly token: Revision,
-    /** Tells the namespace from others of that name, in this cluster or another one. */
-    readonly origin: Origin,
-  ) {}
+  ) {
+    this.namespace = space.name;
+    this.origin = space.tokens;
+  }
 
   /** False when the lock may be lost, also if the event loop was blocked. */
   get held(): boolean {
@@ -98,14 +110,23 @@ export class Lock {
   async release(): Promise<void> {
     checkCount(arguments.length, 0);
     await this.lease.revoke();
+    if (!this.isDetached) return;
+    await this.space.transact({ if: [this.condition], do: [{ delete: this.key }] });
   }
 
   /** Releases the lock. If no server answers, it ends by itself after its time to live. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.lease[Symbol.asyncDispose]();
+    try {
+      await this.release();
+    } catch (error) {
+      if (!(error instanceof KvsError && error.retryable)) throw error;
+    }
   }
 
-  /** `value`: what others see of the holder. */
+  /**
+   * Waits for the lock. A waiter that loses its lease or its key queues again, at the end. `value`:
+   * what others see of the holder.
+   */
   static async take(
     space: Space,
     name: Bytes,
@@ -114,141 +135,261 @@ export class Lock {
   ): Promise<Lock> {
     const { ttlMs = TTL_MS, waitMs = Infinity, holders = 1, signal } = options;
     const queue = queueOf(name);
-    signal?.throwIfAborted();
-    const granted = space.lease(ttlMs);
-    const waiting = new AbortController();
-    const stop = (): void => waiting.abort();
-    let timer: NodeJS.Timeout | undefined;
+    const wait = new Wait(waitMs, signal);
+    const quietMs = Math.min(ttlMs, QUIET_MS);
+    let leave: (() => Promise<void>) | null = null;
     try {
-      const lease = await untilAborted(granted, signal);
-      const key = Buffer.concat([queue, Buffer.from(`${placeOf(lease.granted)}/${lease.id}`)]);
-      const queued = space.transact({ do: [{ set: key, value, lease: lease.id }] });
-      const { revision } = await untilAborted(queued, signal);
-      const lock = new Lock(lease, key, space.name, revision, space.tokens);
-      if (waitMs < Infinity) timer = setTimeout(stop, waitMs);
-      Lease.onEnd(lease, stop);
-      if (!lease.held) stop();
-      const ends = signal ? AbortSignal.any([waiting.signal, signal]) : waiting.signal;
-      const quietMs = Math.min(ttlMs, waitMs, QUIET_MS);
-      const turn = lock.waitForTurn(space, queue, holders, quietMs, ends);
-      const isFirst = await untilAborted(turn, signal);
-      Lease.onEnd(lease, null);
-      signal?.throwIfAborted();
-      // If the lease has ended meanwhile, others may have the lock.
-      if (isFirst && lock.held) return lock;
-      throw isDenied(lease.signal.reason) ? lease.signal.reason : notInTime(lock.held);
+      for (let tries = 1; wait.hasBegun || tries <= FIRST_TRIES; tries += 1) {
+        // A former key would keep its place in the queue until its lease ends.
+        if (leave !== null) await untilAnswered(leave, wait.nextAttempt());
+        const granted = space.lease(ttlMs);
+        leave = async () => (await granted.catch(() => null))?.revoke();
+        try {
+          const lease = await untilAborted(granted, wait.attempt);
+          const key = Buffer.concat([queue, Buffer.from(`${placeOf(lease.granted)}/${lease.id}`)]);
+          const queued = space.transact({ do: [{ set: key, value, lease: lease.id }] });
+          const { revision } = await untilAborted(queued, wait.attempt);
+          const lock = new Lock(space, lease, key, revision);
+          leave = () => lock.release();
+          const seen = await lock.waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
+          signal?.throwIfAborted();
+          // If the lease has ended meanwhile, others may have the lock.
+          if (!lock.held) continue;
+          setTimeout(() => void lock.guard(seen, quietMs), UNWATCHED_MS).unref();
+          return lock;
+        } catch (error) {
+          const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
+          if (!isEnded && !(wait.hasBegun && isPassing(error))) throw error;
+        }
+      }
+      throw notInTime('the lease ended while waiting', 'choose a longer time to live');
     } catch (error) {
-      await leave(granted);
+      if (leave !== null) await briefly(leave());
       signal?.throwIfAborted();
-      throw error;
+      throw wait.isLate ? notInTime('the lock was not free in time', 'wait longer') : error;
     } finally {
-      clearTimeout(timer);
+      wait.end();
     }
   }
 
   /**
-   * Resolves when fewer than `holders` older keys are in the queue; false: aborted before.
-   * `quietMs`: time between the requests of a waiter that is not next. There may be hundreds.
+   * Resolves to a revision at which fewer than `holders` older keys are in the queue, unless the
+   * lock is not `held` any more. `quietMs`: time between the requests of a waiter that is not next.
+   * There may be hundreds.
    */
   private async waitForTurn(
-    space: Space,
     queue: Buffer,
     holders: number,
     quietMs: number,
-    signal: AbortSignal,
-  ): Promise<boolean> {
-    for (;;) {
-      // Leases of later places were granted after this key was created.
-      const end = Buffer.concat([queue, Buffer.from(placeOf(this.token))]);
-      const scan = space.scan({ start: queue, end, keysOnly: true });
-      const older = (await scan.toArray()).filter(({ created }) => created < this.token);
-      if (older.length < holders) return true;
-      if (signal.aborted) return false;
-      // When a key is deleted, only the next two in the queue are notified: one gets the lock, and
-      // the other learns that it is the next one.
-      const last = older.toSorted((one, other) => other.created - one.created);
-      const watched = holders > 1 ? last : last.slice(0, 2);
-      const isNext = older.length === holders;
-      const isGone = await isAnyGone(space, watched, scan.revision, isNext ? 0 : quietMs, signal);
-      // No other key can become an older one.
-      if (isGone && isNext) return true;
-      // Another scan could take long while no server answers.
-      if (signal.aborted) return false;
+    wait: Wait,
+  ): Promise<Revision> {
+    const { attempt } = wait;
+    // Leases of later places were granted after this key was created.
+    const end = Buffer.concat([queue, Buffer.from(placeOf(this.token))]);
+    const read = (): Promise<Read> => this.read({ start: queue, end });
+    Lease.onEnd(this.lease, wait.endAttempt);
+    try {
+      while (this.held) {
+        const { keys, revision } = await (wait.hasBegun
+          ? untilAnswered(read, attempt)
+          : untilAborted(read(), attempt));
+        const older = keys.filter(({ created }) => created < this.token);
+        if (older.length < holders) return revision;
+        wait.begin();
+        // When a key is deleted, only the next two in the queue are notified: one gets the lock,
+        // and the other learns that it is the next one.
+        const last = older.toSorted((one, other) => other.created - one.created);
+        const watched = (holders > 1 ? last : last.slice(0, 2)).map(({ key }) => key);
+        const isNext = older.length === holders;
+        const gone = await this.untilGone(watched, revision, isNext ? 0 : quietMs, attempt);
+        // No other key can become an older one.
+        if (gone !== null && isNext) return gone;
+      }
+      return 0;
+    } finally {
+      Lease.onEnd(this.lease, null);
     }
+  }
+
+  /** Watches the key of a holder from a revision on, until the lock is lost or released. */
+  private async guard(after: Revision, quietMs: number): Promise<void> {
+    let seen: Revision | null = after;
+    while (this.held) {
+      try {
+        seen ??= (await this.read({ prefix: this.key })).revision;
+        seen = await this.untilGone([], seen, quietMs);
+      } catch (error) {
+        // The lock of a closed client ends after its time to live.
+        if (hasCode(error, 'CLOSED')) return;
+        if (isPassing(error)) await sleep(AGAIN_MS);
+        else Lease.lose(this.lease, error);
+      }
+    }
+  }
+
+  /** Reads keys of the queue, among which the own one must be. */
+  private async read(selection: Selection): Promise<Read> {
+    const scan = this.space.scan({ ...selection, keysOnly: true });
+    const keys = await scan.toArray();
+    this.verify(keys.find(({ key }) => key.equals(this.key)));
+    return { keys, revision: scan.revision };
+  }
+
+  /** Loses the lock unless this is its key as it was queued. A deletion has the numbers 0. */
+  private verify(own: Pick<KeyVersion, 'created' | 'lease'> | undefined): void {
+    this.isDetached = own?.created === this.token && own.lease !== this.lease.id;
+    if (own?.created === this.token && !this.isDetached) return;
+    const why = `the key of the lock was ${this.isDetached ? 'overwritten' : 'deleted'}`;
+    if (this.held) Lease.lose(this.lease, KvsError.ofCode(Code.LockLost, why));
+  }
+
+  /**
+   * Watches other keys and the own one. Resolves to the revision that was reached when another key
+   * was deleted, or to null if the lock is lost or the keys must be read again.
+   */
+  private async untilGone(
+    others: readonly Buffer[],
+    from: Revision,
+    quietMs: number,
+    signal?: AbortSignal,
+  ): Promise<Revision | null> {
+    const own = this.key.toString('latin1');
+    const names = new Set(others.map((key) => key.toString('latin1')));
+    const sorted = [own, ...names].toSorted();
+    const range = { start: sorted[0]!, end: `${sorted.at(-1)}\0` };
+    try {
+      for (let after = from; this.held;) {
+        const answer = await untilAborted(this.space.changes(range, after, quietMs), signal);
+        const versions = answer.changes.flatMap((change) => change.versions);
+        for (const version of versions) if (version.key === own) this.verify(version);
+        after = answer.revision;
+        if (versions.some(({ key, value }) => value === null && names.has(key))) return after;
+      }
+    } catch (error) {
+      if (!(error instanceof KvsError)) throw error;
+      // The next read reports a failure that lasts. Only a waiter keeps the process running.
+      const pauseMs = error.code === 'COMPACTED' ? 0 : AGAIN_MS;
+      await sleep(pauseMs, undefined, { signal, ref: signal !== undefined });
+    }
+    return null;
   }
 }
 
-/** Revokes the lease of a waiter, also one that is granted later. Resolves within `LEAVE_MS`. */
-async function leave(granted: Promise<Lease>): Promise<void> {
+interface Read {
+  readonly keys: readonly OrderedValue[];
+  readonly revision: Revision;
+}
+
+/** One call that waits for a lock. It consists of attempts, each with its own lease and key. */
+class Wait {
+  /** True once the lock was seen to be taken. From then on, failures do not end the wait. */
+  hasBegun = false;
+  isLate = false;
+  private present = new AbortController();
+  private timer: NodeJS.Timeout | undefined;
+
+  constructor(
+    private readonly waitMs: number,
+    private readonly signal: AbortSignal | undefined,
+  ) {
+    signal?.throwIfAborted();
+    // One signal may end many waits. Node.js warns of eleven.
+    if (signal !== undefined) setMaxListeners(0, signal);
+    signal?.addEventListener('abort', this.endAttempt);
+  }
+
+  /** Aborted when the attempt or the whole wait is over. */
+  get attempt(): AbortSignal {
+    return this.present.signal;
+  }
+
+  readonly endAttempt = (): void => this.present.abort();
+
+  /** Returns the signal of the next attempt, which is aborted if the wait is over. */
+  nextAttempt(): AbortSignal {
+    const isOver = this.isLate || this.signal?.aborted === true;
+    if (this.attempt.aborted && !isOver) this.present = new AbortController();
+    return this.attempt;
+  }
+
+  /** Starts counting `waitMs`. */
+  begin(): void {
+    if (this.hasBegun) return;
+    this.hasBegun = true;
+    if (this.waitMs === Infinity) return;
+    this.timer = setTimeout(() => {
+      this.isLate = true;
+      this.endAttempt();
+    }, this.waitMs);
+  }
+
+  end(): void {
+    clearTimeout(this.timer);
+    this.signal?.removeEventListener('abort', this.endAttempt);
+  }
+}
+
+/** Resolves when the promise is settled, or after `LEAVE_MS`. */
+async function briefly(leaving: Promise<void>): Promise<void> {
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise((resolve) => (timer = setTimeout(resolve, LEAVE_MS)));
-  await Promise.race([granted.then((lease) => lease.revoke()).catch(() => undefined), late]);
+  await Promise.race([leaving.catch(() => undefined), late]);
   clearTimeout(timer);
 }
 
-/** Yields the oldest key of a lock's queue whenever it is another one; null: the queue is empty. */
+/** Yields the oldest key of a lock's queue whenever it changes; null: the queue is empty. */
 export async function* holdersOf(
   space: Space,
   name: Bytes,
   options: Pick<WatchOptions, 'signal'>,
 ): AsyncGenerator<OrderedValue | null> {
-  const queue = new Map<string, OrderedValue>();
-  let shown: Revision | null = null;
-  for await (const { token, changes } of space.watch(
-    { prefix: queueOf(name) },
-    { ...options, snapshot: true },
-  )) {
-    for (const change of changes) {
-      const key = change.key.toString('latin1');
-      if ('deleted' in change) queue.delete(key);
-      else queue.set(key, change);
-    }
-    // The snapshot is not complete yet.
-    if (token === '') continue;
-    const all = Array.from(queue.values());
-    const first = all.reduce<OrderedValue | null>((one, other) => {
+  let shown: string | null = null;
+  for await (const queue of queuesOf(space, name, options)) {
+    const first = queue.reduce<OrderedValue | null>((one, other) => {
       return one !== null && one.created < other.created ? one : other;
     }, null);
-    if (shown === (first?.created ?? 0)) continue;
-    shown = first?.created ?? 0;
+    const version = `${first?.created} ${first?.modified}`;
+    if (shown === version) continue;
+    shown = version;
     yield first;
   }
 }
 
-/**
- * Resolves to true when one of the keys is deleted after a revision. Resolves to false if that is
- * unknown, or when the signal is aborted.
- */
-async function isAnyGone(
+/** Yields the keys of a queue after each change. Skips changes whose history is gone. */
+async function* queuesOf(
   space: Space,
-  keys: readonly OrderedValue[],
-  after: Revision,
-  quietMs: number,
-  signal: AbortSignal,
-): Promise<boolean> {
-  const names = new Set(keys.map(({ key }) => key.toString('latin1')));
-  const range = spanOf(keys.map(({ key }) => key));
-  try {
-    for await (const { changes } of space.watch(range, { after, signal }, quietMs)) {
-      for (const change of changes) {
-        if ('deleted' in change && names.has(change.key.toString('latin1'))) return true;
+  name: Bytes,
+  options: Pick<WatchOptions, 'signal'>,
+): AsyncGenerator<OrderedValue[]> {
+  for (;;) {
+    const queue = new Map<string, OrderedValue>();
+    const watch = space.watch({ prefix: queueOf(name) }, { ...options, snapshot: true });
+    try {
+      for await (const { token, changes } of watch) {
+        for (const change of changes) {
+          const key = change.key.toString('latin1');
+          if ('deleted' in change) queue.delete(key);
+          else queue.set(key, change);
+        }
+        // Without a token, the snapshot is not complete yet.
+        if (token !== '') yield Array.from(queue.values());
       }
+      return;
+    } catch (error) {
+      if (!hasCode(error, 'COMPACTED')) throw error;
     }
-  } catch (error) {
-    // With a short history, a watch may have to begin anew.
-    if (!(error instanceof KvsError && error.code === 'COMPACTED')) throw error;
   }
-  return false;
 }
 
-/** Returns the smallest range that has all of the keys. */
-function spanOf(keys: readonly Buffer[]): Selection {
-  const sorted = keys.toSorted((one, other) => one.compare(other));
-  return { start: sorted[0]!, end: Buffer.concat([sorted.at(-1)!, Buffer.of(0)]) };
+function hasCode(error: unknown, code: string): boolean {
+  return error instanceof KvsError && error.code === code;
 }
 
-function notInTime(isHeld: boolean): KvsError {
-  const why = isHeld ? 'the lock was not free in time' : 'the lease ended while waiting';
-  const hint = `try again, or ${isHeld ? 'wait longer' : 'choose a longer time to live'}`;
-  return new KvsError('LOCK_TIMEOUT', why, hint, 5, true, 'not-done');
+/** True for a failure after which the same request may succeed. */
+function isPassing(error: unknown): boolean {
+  return error instanceof KvsError && (error.retryable || error.code === 'COMPACTED');
+}
+
+function notInTime(why: string, advice: string): KvsError {
+  return new KvsError('LOCK_TIMEOUT', why, `try again, or ${advice}`, 5, true, 'not-done');
 }

@@ -16,7 +16,7 @@ import {
   TEXT,
   whole,
 } from '../arguments.js';
-import { Lock, QUIET_MS } from './lock.js';
+import { Lock } from './lock.js';
 import { isBounds } from './requests.js';
 import type {
   Action,
@@ -119,7 +119,6 @@ export const WATCH_OPTIONS = either(either(WATCH, 'snapshot', ['after', 'from'])
   'after',
 ]);
 export const OBSERVE_OPTIONS = fields<{ signal?: AbortSignal }>({ signal: optional(SIGNAL) });
-export const QUIET = whole(0, QUIET_MS, MS);
 export const HOLDERS = whole(1, MOST);
 const WAIT = {
   ttlMs: optional(LEASE_MS),

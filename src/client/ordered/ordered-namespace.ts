@@ -36,13 +36,12 @@ import {
   PROCESS_RENEWALS,
   type Renewer,
 } from './lease.js';
-import type { Lock } from './lock.js';
+import type { Lock, Space } from './lock.js';
 import { Locks } from './locks.js';
 import {
   LEASE,
   LEASE_MS,
   PUT_OPTIONS,
-  QUIET,
   READ_OPTIONS,
   READ_RANGE_OPTIONS,
   REMOVE_KEY_OPTIONS,
@@ -256,24 +255,20 @@ export class OrderedNamespace extends Locks {
   /**
    * Yields every transaction that changes the selected keys, in order, without gaps, also across
    * failures of servers. Throws `COMPACTED` if the history does not go back to `after` any more;
-   * then begin anew with a `snapshot`. `quietMs` is for locks: a server may stay silent for that
-   * long, up to 30 s. That wakes the process less often, but a silent failure shows later.
+   * then begin anew with a `snapshot`.
    */
   async *watch(
     selection: WatchSelection = {},
     options: WatchOptions = {},
-    quietMs = 0,
   ): AsyncGenerator<ResumableChange> {
-    checkCount(arguments.length, 3);
+    checkCount(arguments.length, 2);
     check('selection', selection, WATCH_SELECTION);
     check('options', options, WATCH_OPTIONS);
-    check('quietMs', quietMs, QUIET);
     if (selection.key?.length === 0) throw KvsError.ofCode(Code.Invalid, 'the key is empty');
     const { tokens } = this;
     const { from, signal, snapshot = false, previous = false, progressMs = 0 } = options;
     const range = rangeOf(selection);
-    const mostMs = Math.max(quietMs, this.progressMs);
-    const waitMs = progressMs > 0 ? Math.min(progressMs, mostMs) : mostMs;
+    const waitMs = Math.min(progressMs || Infinity, this.progressMs);
     const insist: Send = (request) => untilAnswered(request, signal);
     try {
       let after = from === undefined ? options.after : tokens.revisionIn(from);
@@ -365,8 +360,24 @@ export class OrderedNamespace extends Locks {
     return (await this.ask({ ...part, type: 'restore' })).succeeded;
   }
 
-  protected lockSpace(): Promise<this> {
-    return Promise.resolve(this);
+  /** Returns what locks use of a namespace. */
+  static forLocks(space: OrderedNamespace): Space {
+    return {
+      name: space.name,
+      tokens: space.tokens,
+      lease: (ttlMs) => space.lease(ttlMs),
+      transact: (transaction) => space.transact(transaction),
+      scan: (options) => space.scan(options),
+      watch: (selection, options) => space.watch(selection, options),
+      changes: (range, after, quietMs) => {
+        const waitMs = Math.max(quietMs, space.progressMs);
+        return space.ask({ type: 'changes', range, after, waitMs, previous: false });
+      },
+    };
+  }
+
+  protected lockSpace(): Promise<Space> {
+    return Promise.resolve(OrderedNamespace.forLocks(this));
   }
 
   private carryOut(request: Request, lock: Lock | undefined): Promise<OrderedAnswer> {

@@ -1,4 +1,5 @@
 import type { Revision } from '../../core/common/ordered.js';
+import { KvsError } from '../../transport/kvs-error.js';
 import type { ScanPosition } from './position.js';
 import type { Scan } from '../types.js';
 
@@ -10,6 +11,8 @@ export interface Pages<T> {
 }
 
 const NO_PAGE: readonly never[] = [];
+/** Times that `toArray` reads a range whose revision is compacted meanwhile. */
+const TRIES = 3;
 
 /**
  * Yields the elements of pages one by one. An async generator would do the same, but costs several
@@ -55,6 +58,21 @@ export class Paged<T extends { readonly key: Buffer }> implements Scan<T> {
   }
 
   async toArray(): Promise<T[]> {
+    for (let tries = 1; ; tries += 1) {
+      const isNew = this.pages === null;
+      try {
+        return await this.rest();
+      } catch (error) {
+        const isCompacted = error instanceof KvsError && error.code === 'COMPACTED';
+        if (!isCompacted || !isNew || tries === TRIES) throw error;
+        // The caller has seen nothing of the scan, so it may begin again at the newest revision.
+        this.pages = null;
+        this.coming = null;
+      }
+    }
+  }
+
+  private async rest(): Promise<T[]> {
     const all: T[] = [];
     const { page, at } = this;
     try {

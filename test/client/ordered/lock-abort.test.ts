@@ -5,24 +5,22 @@ import { expect, test } from '@jest/globals';
 
 import { OrderedNamespace } from '../../../src/client/ordered/ordered-namespace.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { answerAt, type OrderedRequest } from '../../../src/core/common/ordered.js';
+import type { OrderedRequest } from '../../../src/core/common/ordered.js';
 import { KvsError } from '../../../src/transport/kvs-error.js';
+import { FakeQueue } from './fake-queue.js';
 
 const TIMEOUT_MS = 1000;
 
 test('the wait for a lock can be ended during an outage', async () => {
   let isAway = false;
-  const versions = [
-    { key: 'lock/a/0000000000000000/1', value: null, created: 1, modified: 1, writes: 1, lease: 1 },
-  ];
+  const queue = new FakeQueue();
   const ask = async (request: OrderedRequest) => {
     if (request.type === 'changes') isAway = true;
     if (isAway) {
       await new Promise((resolve) => setTimeout(resolve, TIMEOUT_MS));
       throw KvsError.ofCode(Code.Unavailable, 'no answer in time');
     }
-    const results = request.type === 'read' ? [{ versions, count: 1 }] : [];
-    return { ...answerAt(9, { results, succeeded: true }), hasMore: false };
+    return queue.answer(request);
   };
   const space = new OrderedNamespace(ask, () => new Promise(() => undefined), TIMEOUT_MS);
   const end = new AbortController();
@@ -41,14 +39,13 @@ test.each(['grant', 'transact', 'read', 'changes'])(
     const end = new AbortController();
     const types: string[] = [];
     const back = new EventEmitter();
-    const key = 'lock/a/0000000000000000/1';
-    const versions = [{ key, value: null, created: 1, modified: 1, writes: 1, lease: 1 }];
-    const ask = async ({ type }: OrderedRequest) => {
+    const queue = new FakeQueue();
+    const ask = async (request: OrderedRequest) => {
+      const { type } = request;
       types.push(type);
       if (type === silent) end.abort(new Error('ended by the user'));
       if (end.signal.aborted) await once(back, 'answers');
-      const results = type === 'read' ? [{ versions, count: 1 }] : [];
-      return { ...answerAt(9, { results, succeeded: true }), hasMore: false };
+      return queue.answer(request);
     };
     const space = new OrderedNamespace(ask, () => new Promise(() => undefined), TIMEOUT_MS);
     await expect(space.lock('a', { signal: end.signal })).rejects.toThrow('ended by the user');

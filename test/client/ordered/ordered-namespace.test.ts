@@ -182,3 +182,19 @@ test('observe reports a free lock in a namespace without any transaction', async
   const { space } = answering(page(0, false), changed(1, 'lock/a/1'));
   expect((await space.observe('a').next()).value).toBeNull();
 });
+
+const GONE = KvsError.ofCode(Code.Compacted, 'gone');
+
+test('observe begins again when its history is gone', async () => {
+  const { space } = answering(page(1, false, 'lock/a/1'), GONE, page(9, false));
+  const holders = space.observe('a');
+  expect((await holders.next()).value).toMatchObject({ created: 1 });
+  expect((await holders.next()).value).toBeNull();
+});
+
+test('toArray begins again when the revision of its first page is gone', async () => {
+  const { space } = answering(page(1, true, 'a'), GONE, page(9, false, 'b'));
+  const scan = space.scan();
+  expect((await scan.toArray()).map(({ key }) => key.toString())).toEqual(['b']);
+  expect(scan.revision).toBe(9);
+});
