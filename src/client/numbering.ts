@@ -22,8 +22,8 @@ export class Numbering {
   }
 
   /**
-   * Continues the numbering of a closed connection, if there is one. Servers keep each client id for
-   * ten minutes, so a program that connects for each request must not use a new one each time (R2).
+   * Continues the numbering of a closed connection, if there is one. Servers keep each id for ten
+   * minutes, so a program that connects for each request must not use a new one each time (R2).
    */
   static take(): Numbering {
     return unused.pop() ?? new Numbering();

@@ -8,8 +8,8 @@ let last = { user: '', client: '', own: '' };
 
 /**
  * Returns the id under which the results of a user's writes are kept. It depends on the user, so
- * that a user cannot number the writes of another one, whose client ids may be known. It begins with
- * the user's tag: see `tagOf`.
+ * that a user cannot number the writes of another one, whose client ids may be known. It begins
+ * with the user's tag: see `tagOf`.
  */
 export function clientIdOf(user: string, client: ClientId): ClientId {
   if (user === '' || client === '') return client;

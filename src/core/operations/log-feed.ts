@@ -130,7 +130,8 @@ export class LogFeed {
   /** Requests that wait go to the next primary. */
   end(): void {
     this.askedMs = -Infinity;
-    for (const { request, operation } of this.watchers.end()) this.host.route(request, operation);
+    for (const { request, operation } of this.watchers.end())
+      this.host.slices.route(request, operation);
   }
 
   private tell(watcher: Watcher, recent: readonly Change[], newest: Sequence): void {

@@ -159,7 +159,7 @@ export class Serving {
     for (let one = this.waits.take(sequence); one !== null; one = one.next) {
       const { request, operation, result } = one;
       if (result === 'written') this.tellWritten(request, operation, entry);
-      else if (result === 'again') this.host.route(request, operation);
+      else if (result === 'again') this.host.slices.route(request, operation);
       // The entry that the condition was checked against is committed, but may not be the newest
       // one. Without the lease another primary may have continued from here (D1).
       else if (this.primary.holdsLease) this.host.answer(request, result);

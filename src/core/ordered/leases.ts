@@ -108,7 +108,7 @@ export class Leases {
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 
-  /** Refuses a request for a new lease, and returns true, if its user has used up its share (R2). */
+  /** Refuses a new lease, and returns true, if the user has used up its share (R2). */
   refusesNew(request: number, { identity }: Operation, space: Space): boolean {
     const { shares } = this.tableOf(space).timers;
     if (shares.hasRoom(identity)) return false;

@@ -171,7 +171,7 @@ export function keysShownBy({ keys, start, heldBytes }: LeaseRow): readonly Key[
 }
 
 /** Counted for each changed key, besides its name and its value. Bounds the number of keys, too. */
-const ROW_BYTES = LIMITS.orderedBytes / LIMITS.orderedKeys;
+const ROW_BYTES = Math.floor(LIMITS.orderedBytes / LIMITS.orderedKeys);
 /** An entry has the name of a changed key at most this often, without the one of a large value. */
 const NAMES = 2;
 

@@ -20,8 +20,8 @@ export const EntryKind = {
   /** Last entry of a log that buckets share. Each bucket continues with its own log. */
   End: 9,
   /**
-   * Changes no record. A new primary logs it first, so that the ballot of the last entry shows which
-   * of two logs is more complete (Raft, §5.4). Later ones record the time (`LogClock`), by
+   * Changes no record. A new primary logs it first, so that the ballot of the last entry shows
+   * which of two logs is more complete (Raft, §5.4). Later ones record the time (`LogClock`), by
    * which results of silent clients are dropped.
    */
   Begin: 10,

@@ -3,6 +3,7 @@ import type { DiskRoom } from './disk-room.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Completion, Outbox, StateStore } from './outbox.js';
+import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
 import type { Bounds } from '../common/shares.js';
 import type { LogRow, View } from '../view/view.js';
@@ -29,6 +30,8 @@ export interface ServerSettings {
   readonly windowBytes: number;
   /** Memory for the newest versions of an ordered namespace that ranges were read of, in bytes. */
   readonly rangeBytes: number;
+  /** Work for waiting operations in one batch of inputs: see `Slices`. */
+  readonly sliceBytes: number;
   readonly bounds: Bounds;
 }
 
@@ -42,6 +45,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   digestEveryMs: 10_000,
   windowBytes: 4 * 1024 * 1024,
   rangeBytes: 16 * 1024 * 1024,
+  sliceBytes: 8 * 1024 * 1024,
   bounds: {},
 };
 
@@ -83,6 +87,7 @@ export interface ServerContext {
   sendToPrimary(bucket: BucketId, message: PeerMessage): void;
   /** Operations that cannot be served yet. */
   readonly parking: WaitingOperations;
+  readonly slices: Slices;
   /** Routes an operation as if it had just arrived. */
   route(request: number, operation: Operation): void;
   /** Routes an operation that may have taken effect already, or may still. */

@@ -1,7 +1,6 @@
 import type { Operation } from '../common/operation.js';
 import type { Entry } from '../protocol/entry.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import type { WatchSlices } from '../protocol/watch-slices.js';
 import type { LogTable } from '../view/log-layout.js';
 import type { LogRow } from '../view/view.js';
 import type { Lease } from './lease.js';
@@ -35,5 +34,4 @@ export interface ReplicationContext extends ServerContext {
   markDirty(role: Flushed): void;
   readonly throttle: TransferThrottle;
   readonly history: HistorySearch;
-  readonly slices: WatchSlices;
 }

@@ -7,7 +7,7 @@ import { WindowMap } from '../common/window-map.js';
 /** Memory of an operation, and of each further key or step, beside keys and values. */
 const OPERATION_BYTES = 1024;
 const PART_BYTES = 256;
-/** Memory of a watched range. Its keys count three times: in the request, the index and its name. */
+/** Memory of a watched range. Its keys count three times, because the index has copies. */
 const RANGE_BYTES = 1024;
 /** An operation that stays open for this time, ms, was dropped, as after a damaged record. */
 const ABANDONED_MS = 2 * LIMITS.timeoutMs;
@@ -21,7 +21,7 @@ export class OpenOperations {
   private readonly operations: Shares;
   /** Watches wait for long, so they must not take the room of other operations. */
   private readonly watches: Shares;
-  /** Operations since the disk fell behind, so that the user who caused it is refused first. */
+  /** Operations since the disk fell behind. The busiest user is refused first. */
   private readonly reserve: Shares;
   private wasDiskBehind = false;
   private lastRequest = 0;

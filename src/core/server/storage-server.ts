@@ -40,7 +40,7 @@ import {
 import { ChangeHistory } from '../operations/change-history.js';
 import { SnapshotReads } from '../operations/snapshot-read.js';
 import { AwaitedResults } from './awaited-results.js';
-import { WatchSlices } from '../protocol/watch-slices.js';
+import { Slices } from '../protocol/slices.js';
 import { OpenOperations } from './open-operations.js';
 import type { Usage } from '../common/shares.js';
 import { ParkedOperations } from './waiting-operations.js';
@@ -104,7 +104,7 @@ export class StorageServer implements ReplicationContext {
   private readonly awaited = new AwaitedResults();
   private readonly revocations: Revocations;
   readonly history: ChangeHistory;
-  readonly slices = new WatchSlices();
+  readonly slices: Slices;
   /** Messages to this server itself, delivered at the end of the step. */
   private readonly inbox: PeerMessage[] = [];
   private readonly early = new EarlyMessages(this);
@@ -131,6 +131,7 @@ export class StorageServer implements ReplicationContext {
     this.throttle = new TransferThrottle(settings, now);
     // A server that never had a view cannot have answered a beacon.
     this.lease = new Lease(recovered.view === null ? -Infinity : now);
+    this.slices = new Slices(settings.sliceBytes, this);
     this.parking = new ParkedOperations(this);
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
@@ -276,7 +277,7 @@ export class StorageServer implements ReplicationContext {
     this.enter(now, outbox);
     this.replicas.flush();
     this.guarded(() => this.causal.flush());
-    if (this.slices.resume(this)) outbox.flushIn(0);
+    if (this.slices.resume()) outbox.flushIn(0);
     this.leave();
   }
 

@@ -66,7 +66,7 @@ export class ParkedOperations {
     const group = groups.get(name) ?? [];
     groups.delete(name);
     for (const [at, parked] of group.entries()) {
-      this.host.route(parked.request, parked.operation);
+      this.host.slices.route(parked.request, parked.operation);
       const again = groups.get(name);
       if (again?.at(-1)?.request !== parked.request) continue;
       // The retried operation waits again, so the rest of the group stays.
@@ -77,7 +77,7 @@ export class ParkedOperations {
   }
 
   retryAll(): void {
-    for (const { request, operation } of this.takeAll()) this.host.route(request, operation);
+    for (const { request, operation } of this.takeAll()) this.host.slices.route(request, operation);
   }
 
   takeAll(): Parked[] {

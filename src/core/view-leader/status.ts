@@ -278,7 +278,8 @@ function fullShares({ members }: View, { reports, isLive, usages }: StatusInputs
 
 function shareWarning({ resource, user, percent }: Usage, where: string): string {
   const who = user === '' ? 'clients use' : `user ${user} uses`;
-  const what = `${percent} % of ${user === '' ? 'the' : 'its share of the'} ${resource} on ${where}`;
+  const whole = user === '' ? 'the' : 'its share of the';
+  const what = `${percent} % of ${whole} ${resource} on ${where}`;
   return `${who} ${what}; at 100 % more are refused: see "Shared resources" in docs/limits.md`;
 }
 

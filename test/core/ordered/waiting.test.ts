@@ -61,9 +61,7 @@ test('requests that were answered leave no trace', () => {
   cluster.pass(1000);
   for (let lease = 1; lease <= 20; lease += 1) cluster.submit(1, asked({ type: 'revoke', lease }));
   cluster.pass(6000);
-  // At 100,000 the server refuses everything that has to wait: "too many operations wait".
-  const { parking } = cluster.node(1).machine as unknown as { parking: { count: number } };
-  expect(parking.count).toBe(0);
+  expect(cluster.node(1).machine.parking.takeAll()).toEqual([]);
 });
 
 test('nothing is read for a client that does not wait any more', () => {

@@ -5,8 +5,10 @@ import { LIMITS } from '../../../src/core/common/limits.js';
 import { sizeOf } from '../../../src/core/common/operation.js';
 import type { Change, KeyRange } from '../../../src/core/common/ordered.js';
 import { pageOf, type Watcher, Watchers } from '../../../src/core/ordered/watches/watchers.js';
-import { WatchSlices } from '../../../src/core/protocol/watch-slices.js';
+import { Slices } from '../../../src/core/protocol/slices.js';
 import { ALL, asked, ordered, put, transaction } from './namespace.js';
+
+const UNSLICED = new Slices(Infinity, { route: () => undefined });
 
 function changeOf(revision: number, bytes = 1): Change {
   const numbers = { created: revision, modified: revision, writes: 1, lease: 0 };
@@ -14,7 +16,7 @@ function changeOf(revision: number, bytes = 1): Change {
 }
 
 test('transactions are kept without gaps, and neither too many nor too large ones', () => {
-  const watchers = new Watchers(new WatchSlices());
+  const watchers = new Watchers(UNSLICED);
   expect(watchers.since('p', 0, 1)).toBeNull();
   for (let revision = 5; revision <= 12_000; revision += 1) {
     watchers.onCommitted('p', changeOf(revision), () => undefined);
@@ -81,7 +83,7 @@ test.each(['memory', 'the store'])('watchers share an event from %s and its enco
 });
 
 test('a range notes its latest changes between requests, until it is not watched any more', () => {
-  const watchers = new Watchers(new WatchSlices());
+  const watchers = new Watchers(UNSLICED);
   const at = (after: number) =>
     ({ space: { prefix: 'p' }, range: ALL, after, untilMs: 0 }) as Watcher;
   watchers.answered(at(0), 4);
@@ -117,7 +119,7 @@ test('replaced values that are too large for one answer are left out', () => {
 });
 
 test('the changes of all namespaces together have one limit of memory', () => {
-  const watchers = new Watchers(new WatchSlices());
+  const watchers = new Watchers(UNSLICED);
   const spaces = Array.from({ length: 40 }, (_, at) => `p${at}`);
   for (const prefix of spaces) {
     watchers.since(prefix, 0, 0);
@@ -129,7 +131,7 @@ test('the changes of all namespaces together have one limit of memory', () => {
 });
 
 test('tiny versions count by their number, in memory and in pages', () => {
-  const watchers = new Watchers(new WatchSlices());
+  const watchers = new Watchers(UNSLICED);
   watchers.since('p', 0, 0);
   const [version] = changeOf(1).versions;
   const versions = Array.from({ length: 10_000 }, () => version!);

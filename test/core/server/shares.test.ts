@@ -14,7 +14,7 @@ import {
 } from '../../../src/core/common/shares.js';
 import { type Heartbeat, VoteRequest } from '../../../src/core/protocol/messages.js';
 import { DEDUP_AGE_MS } from '../../../src/core/protocol/request-results.js';
-import { SLICE_BYTES } from '../../../src/core/protocol/watch-slices.js';
+import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
 import { WaitingVotes } from '../../../src/core/transactions/waiting-votes.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import type { View } from '../../../src/core/view/view.js';
@@ -27,6 +27,7 @@ import { write } from '../transactions/two-logs.js';
 import { viewOfTwo } from '../views.js';
 
 const MIB = 1024 * 1024;
+const SLICE_BYTES = DEFAULT_SERVER_SETTINGS.sliceBytes;
 const USERS = new Map(
   ['ann', 'eve'].map((name) => [name, { name, isAdmin: true, grants: [], tokens: [] }]),
 );
@@ -311,6 +312,20 @@ describe('work that grows with the input of one user', () => {
     expect(order.toSorted((left, right) => left - right)).toEqual([...ofEve, ofAnn]);
     expect(order.indexOf(ofAnn)).toBeLessThan(60);
     expect(scans.mock.calls.length).toBeGreaterThan(10);
+  });
+
+  test('operations that have waited for a namespace continue in slices, by turns', () => {
+    const cluster = clusterWith({});
+    const steps = Array.from({ length: 256 }, (_, at) => put(`k${at}`, ''));
+    // It reserves the namespace until it has read its range.
+    cluster.submit(1, as('eve', asked(transaction([{ type: 'delete', range: ALL }]))));
+    const ofEve = Array.from({ length: 60 }, () => {
+      return cluster.submit(1, as('eve', asked(transaction(steps))));
+    });
+    const ofAnn = cluster.submit(1, as('ann', asked(transaction([put('a', 'x')]))));
+    cluster.pass(100);
+    expect(cluster.results.get(ofAnn)?.version).toBeLessThan(20);
+    expect(ofEve.filter((one) => cluster.results.get(one)?.code === Code.Ok)).toHaveLength(60);
   });
 
   test('a transaction may not compare a large range again and again', () => {

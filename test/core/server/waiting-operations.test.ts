@@ -4,6 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 import type { ServerContext } from '../../../src/core/protocol/server-context.js';
 import { Operation, OperationKind } from '../../../src/core/common/operation.js';
 import { ParkedOperations } from '../../../src/core/server/waiting-operations.js';
+import { Slices } from '../../../src/core/protocol/slices.js';
 import { Code } from '../../../src/core/common/codes.js';
 
 const LOG = 7;
@@ -14,6 +15,7 @@ class BusyServer {
   readonly served: number[] = [];
   tries = 0;
   now = 0;
+  readonly slices = new Slices(Infinity, this);
   readonly parking = new ParkedOperations(this as unknown as ServerContext);
 
   route(request: number, operation: Operation): void {

@@ -9,7 +9,7 @@ import {
   type OrderedRequest,
   type Revision,
 } from '../../common/ordered.js';
-import { countedBytes } from '../../protocol/watch-slices.js';
+import { countedBytes } from '../../protocol/slices.js';
 import type { ReplicationContext } from '../../replication/replication-context.js';
 import type { OrderedLog } from '../ordered-log.js';
 import type { FormerVersions } from '../former-versions.js';
@@ -83,7 +83,7 @@ export class ChangeFeed {
 
   end(): void {
     const all = [...this.watchers.end(), ...this.lagging.end()];
-    for (const { request, operation } of all) this.host.route(request, operation);
+    for (const { request, operation } of all) this.host.slices.route(request, operation);
   }
 
   /**

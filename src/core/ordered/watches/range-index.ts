@@ -18,9 +18,9 @@ interface Node<T> {
 }
 
 /**
- * Finds the items whose range has one of some keys, without looking at the others. It is an interval
- * tree (Cormen et al., Introduction to Algorithms, 3rd ed., §14.3) with AVL balancing, whose depth
- * no order of insertions can raise.
+ * Finds the items whose range has one of some keys, without looking at the others. It is an
+ * interval tree (Cormen et al., Introduction to Algorithms, 3rd ed., §14.3) with AVL balancing,
+ * whose depth no order of insertions can raise.
  */
 export class RangeIndex<T extends Ranged> {
   private root: Node<T> | null = null;

@@ -3,7 +3,7 @@ import type { Key } from '../../common/ids.js';
 import { LIMITS } from '../../common/limits.js';
 import type { Operation } from '../../common/operation.js';
 import { type Change, isInRange, type KeyRange, type Revision } from '../../common/ordered.js';
-import { COMPARED_BYTES, countedBytes, type WatchSlices } from '../../protocol/watch-slices.js';
+import { COMPARED_BYTES, countedBytes, type Slices } from '../../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
 
 /**
@@ -106,7 +106,7 @@ export class Watchers {
   private recentBytes = 0;
   private lastWritten: Recent | null = null;
 
-  constructor(private readonly slices: WatchSlices) {}
+  constructor(private readonly slices: Slices) {}
 
   get any(): boolean {
     return this.waiting > 0;
