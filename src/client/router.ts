@@ -337,7 +337,7 @@ export class Router implements CallKeeper {
   private reasonFor({ lastRefusal, address, operation }: Call): string {
     const { view, replaced } = this.views;
     if (replaced !== undefined) return replaced;
-    if (lastRefusal !== null) return `not done in time: ${refusalIn(view, lastRefusal)}`;
+    if (lastRefusal !== null) return `no result in time: ${refusalIn(view, lastRefusal)}`;
     const now = performance.now();
     const trouble = new Map(
       Array.from(this.broken).flatMap(([one, { untilMs, why }]) => {

@@ -15,6 +15,8 @@ export interface Trial {
   readonly tried: number;
   readonly readable: number;
   readonly writable: number;
+  /** True if the client lacks a permission. Its operations then show only that servers answer. */
+  readonly isDenied?: boolean;
   /** Reasons why buckets were not served, each one once. */
   readonly problems: readonly string[];
 }
@@ -26,12 +28,14 @@ export interface Trial {
 export async function tryBuckets(client: KvsClient): Promise<Trial> {
   const view = await client.view();
   const problems = new Set<string>();
+  let isDenied = false;
   const attempt = async (operation: Promise<unknown>): Promise<boolean> => {
     try {
       await operation;
       return true;
     } catch (error) {
       if (!(error instanceof KvsError)) throw error;
+      isDenied ||= error.code === 'NOT_ALLOWED';
       // A server that refuses the trial for lack of a permission answers.
       if (['CONDITION_NOT_MET', 'NOT_ALLOWED'].includes(error.code)) return true;
       problems.add(`${error.code}: ${error.message}`);
@@ -53,6 +57,7 @@ export async function tryBuckets(client: KvsClient): Promise<Trial> {
     tried: sum(results),
     readable: sum(results.filter(({ isReadable }) => isReadable)),
     writable: sum(results.filter(({ isWritable }) => isWritable)),
+    isDenied,
     problems: Array.from(problems),
   };
 }

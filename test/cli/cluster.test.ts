@@ -126,6 +126,13 @@ describe('status', () => {
     ]);
   });
 
+  test('claims nothing about buckets that it could not try', async () => {
+    const denied = await kvsClient(['status'], { status, trial: { isDenied: true } });
+    expect(denied.stdout).not.toContain('take reads and writes');
+    const pooled = await kvsClient(['status'], { status: { ...status, poolReplicas: [1] } });
+    expect(pooled.stdout).toContain('tried        2 buckets take reads and writes');
+  });
+
   test('has stable names for programs', async () => {
     const { stdout } = await kvsClient(['status', '-o', 'json'], { status });
     expect(JSON.parse(stdout)).toMatchObject({

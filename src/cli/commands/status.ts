@@ -192,6 +192,7 @@ function screen(output: Output, findings: Findings, warnings: readonly string[])
   const { answer, trial, up, down, isHearsay } = findings;
   const isLastKnown = findings.leaderProblem !== '';
   const { unavailable, underReplicated, bucketCount, replicaCount, poolReplicas } = answer;
+  const allBuckets = bucketCount * (1 + poolReplicas.length);
   const change = answer.viewChange;
   // The reason why a view change does not continue is a warning, too.
   const waitsFor = answer.brake === '' ? (change?.waitsFor ?? '') : '';
@@ -206,7 +207,7 @@ function screen(output: Output, findings: Findings, warnings: readonly string[])
       `${count(bucketCount)} of namespaces, ${plural(replicas, 'replica')} each`,
     ]),
     ['', `${count(underReplicated)} under-replicated, ${count(unavailable)} unavailable`],
-    ...(trial === null ? [] : [['tried', triedLine(trial, bucketCount)]]),
+    ...(trial === null ? [] : [['tried', triedLine(trial, allBuckets)]]),
     ['records', isLastKnown ? 'not known' : count(answer.records)],
     ['view change', change === undefined ? 'not known' : changeLine({ ...change, waitsFor })],
     ...warnings.map((warning) => ['warning', warning]),
@@ -214,8 +215,9 @@ function screen(output: Output, findings: Findings, warnings: readonly string[])
   return lines.map(([name = '', text = '']) => `${name.padEnd(12)} ${text}`).join('\n');
 }
 
-function triedLine({ tried, readable, writable }: Trial, buckets: number): string {
+function triedLine({ tried, readable, writable, isDenied }: Trial, buckets: number): string {
   if (readable === tried && writable === tried) {
+    if (isDenied === true) return 'servers answer; this user may not read and write to try them';
     const isAll = tried >= buckets;
     return `${isAll ? 'all' : count(tried)} buckets take reads and writes`;
   }

@@ -29,7 +29,7 @@ const REASONS = 5;
  * changes at once; `publish` makes one epoch of them.
  */
 export class NextView {
-  /** Last epoch in which each server entered or left a replica set, since this process runs. */
+  /** Last epoch in which each server completed or lost a copy, since this process runs. */
   readonly copiesChangedAt = new Map<Ordinal, Epoch>();
   private readonly changedMembers = new Map<Ordinal, Member>();
   /** Every log as it will be. */
@@ -245,9 +245,10 @@ export class NextView {
     if (row === undefined) throw new Error(`bug: there is no log ${log} to change`);
     const { replicas, target, floor, sets, before = row.before } = change;
     this.enter({ ...row, replicas, target, floor, before }, reason, dueMs);
-    for (const server of [...row.replicas, ...replicas]) {
-      const stays = row.replicas.includes(server) && replicas.includes(server);
-      if (!stays) this.copiesChangedAt.set(server, this.nextEpoch);
+    for (const server of [...row.replicas, ...row.target, ...replicas]) {
+      const isHeld = replicas.includes(server) || target.includes(server);
+      const isSame = isHeld && row.replicas.includes(server) === replicas.includes(server);
+      if (!isSame) this.copiesChangedAt.set(server, this.nextEpoch);
     }
     if (!sets) return;
     this.newSets.add(log);

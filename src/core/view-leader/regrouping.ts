@@ -48,6 +48,17 @@ export class Regrouping {
     }, 0);
   }
 
+  /** True if servers will lose copies once their logs are divided. */
+  get defersDrops(): boolean {
+    const { table } = this;
+    const parting = this.draft.rows().filter((row) => this.parts(row));
+    return parting.some(({ buckets, replicas }) => {
+      return buckets.some((bucket) =>
+        replicas.some((one) => table[bucket]?.includes(one) === false),
+      );
+    });
+  }
+
   /** Gives each log the target that all of its buckets have in the table, unless they are to part. */
   plan(table: PlacementTable): void {
     const { draft } = this;

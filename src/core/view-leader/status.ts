@@ -91,9 +91,11 @@ export interface StatusInputs {
   /** A plan is due, and waits for more servers to join. */
   readonly waiting: boolean;
   readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
+  /** True if servers will lose copies once their logs are divided. */
+  readonly defersDrops: boolean;
   /** Size of each bucket, as its primary has last reported it. */
   readonly census: ReadonlyMap<BucketId, BucketCount>;
-  /** Last epoch in which each server entered or left a replica set. */
+  /** Last epoch in which each server completed or lost a copy. */
   readonly copiesChangedAt: ReadonlyMap<Ordinal, Epoch>;
   readonly change: RebalanceProgress;
   readonly wallMs: number;
@@ -336,7 +338,9 @@ function recordsLedBy(server: Ordinal, { rows }: View, { census }: StatusInputs)
 }
 
 /** True until all copies that are not wanted are dropped, and the servers have reported that. */
-function isDropping(view: View, { copiesChangedAt, reports, isLive }: StatusInputs): boolean {
+function isDropping(view: View, inputs: StatusInputs): boolean {
+  const { copiesChangedAt, defersDrops, reports, isLive } = inputs;
+  if (defersDrops) return true;
   if (Array.from(view.logs.values()).some((row) => tidied(row, isLive) !== null)) return true;
   return Array.from(copiesChangedAt).some(([server, epoch]) => {
     return isLive(server) && (reports.get(server)?.epoch ?? 0) < epoch;

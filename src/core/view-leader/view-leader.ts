@@ -279,6 +279,7 @@ export class ViewLeader {
       lostView: this.founding.objection,
       waiting: this.planner.isWaiting,
       reports: this.reports,
+      defersDrops: this.planner.regrouping.defersDrops,
       census: this.census,
       copiesChangedAt: this.draft.copiesChangedAt,
       wallMs: now + this.wallOffsetMs,

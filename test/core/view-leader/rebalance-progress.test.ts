@@ -250,6 +250,19 @@ describe('the status of a move', () => {
     expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
   });
 
+  test('is not idle during a reshard that only drops copies', () => {
+    const harness = founded(4, { policy: 'shards', shardCount: 1 });
+    const phase = (): string => harness.leader.status(harness.now).viewChange.phase;
+    harness.finish();
+    harness.inDoubt = () => true;
+    expect(harness.leader.shards.reshard(2)).toMatchObject({ ok: true });
+    harness.pass(2000);
+    expect(phase()).toBe('dropping');
+    harness.inDoubt = () => false;
+    harness.finish();
+    expect(phase()).toBe('idle');
+  });
+
   test('counts a bucket once, even if two servers have reported it as theirs', () => {
     const harness = planned();
     const all = harness.view.rows.map((_, bucket) => ({ bucket, records: 10, bytes: 100 }));
