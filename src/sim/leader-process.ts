@@ -5,6 +5,7 @@ import { type LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
 import type { HistoryLimits, Mode } from '../core/view/namespace.js';
 import type { Steering } from '../core/view-leader/operator-commands.js';
 import type { RegisterAnswer, Registrant } from '../core/view-leader/registration.js';
+import type { Access } from '../core/view-leader/user-commands.js';
 import { isUp, type View, type ViewDelta } from '../core/view/view.js';
 import type { ProcessClock } from './clock.js';
 import { LEADER_NODE } from './network.js';
@@ -33,6 +34,8 @@ export class LeaderProcess implements LeaderOutbox {
   private readonly connected = new Set<Ordinal>();
   /** Writes and the actions that wait for them, in order. */
   private readonly queue: { readonly view: View | null; readonly done: () => void }[] = [];
+  /** The permissions that this process has last set for each user. */
+  private readonly access = new Map<string, string>();
   private writing = false;
   private pausedUntilMs = 0;
   private readonly backlog: (() => void)[] = [];
@@ -181,6 +184,18 @@ export class LeaderProcess implements LeaderOutbox {
   ): void {
     this.input((now) => {
       this.machine.namespaces.create(name, mode, ttlMs, replicas, history, previous);
+      this.machine.flush(now, this.processClock.wallMs(), this);
+    });
+  }
+
+  /** An operator gives a user exactly these permissions, unless it has them. */
+  setAccess(name: string, wanted: readonly Access[]): void {
+    this.input((now) => {
+      const { users, view } = this.machine;
+      const text = JSON.stringify(wanted);
+      if (view.rows.length === 0 || this.access.get(name) === text) return;
+      users.remove(name);
+      if (wanted.every((access) => users.grant(name, access).ok)) this.access.set(name, text);
       this.machine.flush(now, this.processClock.wallMs(), this);
     });
   }

@@ -25,6 +25,7 @@ import { KeyWatcher } from './clients/key-watcher.js';
 import { PreviousClients } from './clients/previous-clients.js';
 import { OrderedClients } from './clients/ordered-clients.js';
 import { Client, type Patience, type Script } from './clients/client.js';
+import { SimulatedUsers } from './clients/users.js';
 import { type Fault, Faults } from './faults/faults.js';
 import { writeToFullDisk } from './faults/full-disk.js';
 import { changeLoads } from './faults/loads.js';
@@ -58,6 +59,8 @@ const REST_MS = 3_000;
 /** A view change ends within this time if no server leaves and returns, ms. */
 const MOVED_WITHIN_MS = 10_000;
 const BRIEF_CLIENTS = 2;
+/** Share of the runs in which clients have users with changing permissions. */
+const WITH_USERS = 0.4;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
 
@@ -146,6 +149,9 @@ class Run {
     const hasSums = !isRecorded && this.random.fork('sums').chance(0.5);
     const loads = this.random.fork('loads');
     if (!isRecorded && loads.chance(0.3)) changeLoads(world, loads);
+    const users = this.random.fork('users');
+    const hasUsers = sabotage === HONEST ? !isRecorded && users.chance(WITH_USERS) : sabotage.users;
+    if (hasUsers === true) world.users = new SimulatedUsers(world, users);
     const names = {
       keys: named('key', settings.keys),
       accounts: named('account', settings.accounts),
@@ -170,6 +176,7 @@ class Run {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
       this.violations.push({ promise: 'bug', what, keys: [] });
     }
+    this.violations.push(...(this.world.users?.checker.violations ?? []));
     this.violations.push(...this.world.watch.violations);
     const { seed, limits, settings, violations, undecided, history, world } = this;
     const { hash, events } = world.trace;

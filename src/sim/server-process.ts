@@ -10,11 +10,19 @@ import { type Operation, readdressed, type Result } from '../core/common/operati
 import type { StoredRecord } from '../core/common/operation.js';
 import { DamagedBucket } from '../core/protocol/outbox.js';
 import type { View } from '../core/view/view.js';
-import type { Alarm, Completion, LogRecord, Outbox, SelfMessage } from '../core/protocol/outbox.js';
+import type {
+  Alarm,
+  Completion,
+  IndirectDeletion,
+  LogRecord,
+  Outbox,
+  SelfMessage,
+} from '../core/protocol/outbox.js';
 import { StorageServer } from '../core/server/storage-server.js';
 import type { ProcessClock } from './clock.js';
 import type { Disk } from './disk.js';
 import { LEADER_NODE, type Node } from './network.js';
+import { ServerPermissions } from '../checkers/permissions.js';
 import type { Prng } from '../checkers/prng.js';
 import type { World } from './world.js';
 
@@ -45,6 +53,7 @@ export class ServerProcess implements Outbox {
   private readonly starts = new Map<Ordinal, number>();
   /** The outbox of the state machine, which a sabotage may replace. */
   private readonly effects: Outbox;
+  private readonly permissions: ServerPermissions | null;
 
   constructor(
     private readonly world: World,
@@ -56,6 +65,8 @@ export class ServerProcess implements Outbox {
     this.effects = world.sabotage.outbox?.(this) ?? this;
     const { ordinal, incarnation } = disk;
     this.start = disk.starts;
+    const users = (): View['users'] => this.machine.view.users;
+    this.permissions = world.users && new ServerPermissions(world.users.checker, ordinal, users);
     const recovered = disk.recover();
     if (world.suspect?.disk === disk) world.onOldDisk(ordinal, recovered.causal.number);
     const now = processClock.monotonicMs();
@@ -146,8 +157,10 @@ export class ServerProcess implements Outbox {
       const request = this.nextRequest++;
       this.requests.set(request, (result) => {
         this.world.watch.answered(this.machine, operation, result);
+        this.permissions?.answered(request, operation, result);
         answer(result);
       });
+      this.permissions?.submitted(request, operation);
       this.machine.submit(request, operation, now, this.effects);
     });
   }
@@ -173,6 +186,7 @@ export class ServerProcess implements Outbox {
 
   persist(record: LogRecord): void {
     this.onPersist?.(record);
+    this.permissions?.logged(record);
     if (record.type === 'causal') this.world.onCausal(this.machine.self, record.change);
     this.disk.log.append(record);
   }
@@ -279,7 +293,9 @@ export class ServerProcess implements Outbox {
     this.world.onAlarm(alarm);
   }
 
-  deleted(): void {}
+  deleted(deletion: IndirectDeletion): void {
+    this.permissions?.deleted(deletion);
+  }
 
   flushIn(ms: number): void {
     this.world.clock.after(ms, () => this.input(() => undefined));
@@ -317,6 +333,7 @@ export class ServerProcess implements Outbox {
   private input(action: (now: number) => void): void {
     this.whenRunning(() => {
       this.readWall();
+      this.permissions?.look();
       action(this.nowMs);
       if (this.flushing) return;
       this.flushing = true;
@@ -324,6 +341,7 @@ export class ServerProcess implements Outbox {
         this.whenRunning(() => {
           this.flushing = false;
           this.machine.flush(this.nowMs, this.effects);
+          this.permissions?.endBatch();
         });
       });
     });

@@ -7,6 +7,7 @@ import type { Operation, Result } from '../core/common/operation.js';
 import type { Alarm } from '../core/protocol/outbox.js';
 import type { View } from '../core/view/view.js';
 import { Watch } from './watch.js';
+import type { SimulatedUsers } from './clients/users.js';
 import { Clock, ProcessClock } from './clock.js';
 import { type Codec, codecOf } from './codec.js';
 import { Disk } from './disk.js';
@@ -172,6 +173,8 @@ export class World {
   readonly clusterId = 'simulated';
   readonly leaderSettings: LeaderSettings;
   leader: LeaderProcess;
+  /** Null: requests have no users, as in a cluster without certificates. */
+  users: SimulatedUsers | null = null;
   refusedRegistrations = 0;
   shortChunks: number;
   /** Most records that a scan of a store returns at once. */
@@ -293,11 +296,11 @@ export class World {
   operate(from: Node, to: Ordinal, operation: Operation, onAnswer: (result: Result) => void): void {
     const host = this.host(to);
     if (host === undefined) return;
-    const { network, codec } = this;
-    const arriving = codec.operation(operation);
+    const { network, codec, users } = this;
+    const arriving = codec.operation(users?.sentBy(from, operation) ?? operation);
     network.sendOnce(from, host.node, 'operation', () => {
       host.process?.submit(arriving, (result) => {
-        const answer = codec.result(result);
+        const answer = codec.result(users?.seenBy(from, arriving, result) ?? result);
         network.sendOnce(host.node, from, 'answer', () => onAnswer(answer));
       });
     });

@@ -14,6 +14,7 @@ import type { Host, World } from '../world.js';
 
 /** Time until a server accepts a causal write after it left the in-sync set, ms. */
 const WRITTEN_WITHIN_MS = 1500;
+export const LONE_NODE = CLIENTS + 300;
 const EVERY_MS = 50;
 const KEYS = 64;
 /** With a higher loss of messages, every attempt of a client may fail. */
@@ -25,7 +26,7 @@ const MOST_LOSS = 0.1;
  * (D5). The check is skipped if anything else happens to the server meanwhile.
  */
 export class LoneWriter {
-  private readonly node = CLIENTS + 300;
+  private readonly node = LONE_NODE;
   private readonly key: Key | undefined;
   private isAnswered = false;
   private isDisturbed = false;

@@ -2,6 +2,7 @@ import { OrderedHistory } from '../../checkers/ordered.js';
 import type { Prng } from '../../checkers/prng.js';
 import { FIRST_ORDERED, type HistoryLimits, Mode } from '../../core/view/namespace.js';
 import type { World } from '../world.js';
+import { intrude, INTRUDER_INDEX } from './intruder.js';
 import { LockContender } from './lock-contender.js';
 import { OrderedCaller } from './ordered-caller.js';
 import { ORDERED_KEYS, OrderedClient, type OrderedPlay } from './ordered-client.js';
@@ -45,6 +46,10 @@ export class OrderedClients {
       const own = random.fork(`watcher ${index}`);
       const start = own.pick(ORDERED_KEYS);
       this.watch(own, { start, end: own.pick([`${start}\0`, `${start}\xff`]) }, play.isOver);
+    }
+    if (world.users !== null) {
+      const own = random.fork('intruder');
+      intrude(new OrderedCaller(world, this.history, INTRUDER_INDEX, own.fork('caller')), own);
     }
     const holders = random.pick([1, 1, 1, 2]);
     for (let index = 1; index <= CONTENDERS; index += 1) {

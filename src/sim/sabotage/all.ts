@@ -7,6 +7,7 @@ import { IDENTITY } from './identity.js';
 import { REACH } from './reach.js';
 import { OPERATORS } from './operators.js';
 import { ORDERED } from './ordered.js';
+import { PERMISSIONS } from './permissions.js';
 import { REPLICATION } from './replication.js';
 import type { Sabotage } from './sabotage.js';
 import { SHARING } from './sharing.js';
@@ -31,4 +32,5 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...OPERATORS,
   ...ORDERED,
   ...WATCHES,
+  ...PERMISSIONS,
 ];

@@ -27,6 +27,8 @@ export interface Sabotage {
   readonly ordered?: number;
   /** Number of clients that are needed to watch hashed keys. */
   readonly watchers?: number;
+  /** True if clients need users with changing permissions. Other sabotages run without users. */
+  readonly users?: boolean;
   /** Number of durable log records that a crash loses, as on a disk that lies. */
   readonly lostLogRecords?: number;
   /** Replaces methods for one run. The returned function restores them. */
