@@ -259,6 +259,11 @@ const OPERATIONS = {
   OrderedWatch: { after: NUMBER, waitMs: WAIT },
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
   LeaseGrant: { lease: LEASE, ttlMs: whole(1, LIMITS.ttlMs) },
+  RestoredLease: {
+    lease: LEASE,
+    ttlMs: whole(1, LIMITS.ttlMs),
+    owner: size(0, LIMITS.userNameBytes),
+  },
   LeaseRenewal: { leases: many(LIMITS.renewedLeases, LEASE, Code.TooLarge) },
   OrderedRequest: { revoke: NUMBER, compact: NUMBER, leases: NUMBER, timeToLive: NUMBER },
   ExchangeRequest: { client: CLIENT, resolvedBelow: NUMBER, operations: many(LIMITS.frameCount) },

@@ -14,8 +14,11 @@ import {
   refused,
   type Result,
 } from '../../src/core/common/operation.js';
+import { answerAt, only, type OrderedRequest, type Step } from '../../src/core/common/ordered.js';
 import { keyIn } from '../../src/core/view/namespace.js';
-import { AuditedOperations } from '../../src/server/audited-operations.js';
+import { kindOf } from '../../src/core/view/validate-operation.js';
+import { NO_VIEW } from '../../src/core/view/view.js';
+import { AuditedOperations, recordDeletion } from '../../src/server/audited-operations.js';
 import type { Inbound } from '../../src/server/inbound.js';
 import { type AuditLog, MOST_SUBJECT, outcomeOf } from '../../src/transport/security/audit-log.js';
 import { TRUSTED, userCalled } from '../../src/transport/security/identity.js';
@@ -131,4 +134,57 @@ test('what a server forwards was recorded where it was taken; a client cannot pr
   const forwarded = [operation(Put, 'k', null, 1)];
   expect(recorded(TRUSTED, forwarded, [resultOf(1)])).toEqual([]);
   expect(recorded(userCalled('alice', ''), forwarded, [resultOf(1)])).toHaveLength(1);
+});
+
+function ordered(request: OrderedRequest): Operation {
+  return Object.assign(operation(kindOf(request), keyIn(3, ''), null), { ordered: request });
+}
+
+test('an ordered transaction is recorded with the keys that it changed, or may have', () => {
+  const put = (key: string): Step => ({ type: 'put', key, value: new Uint8Array(1), lease: 0 });
+  const remove = (key: string): Step => ({ type: 'delete', range: only(key) });
+  const success = [put('a'), remove('absent'), remove('b')];
+  const sent = ordered({ type: 'transact', conditions: [], success, failure: [put('c')] });
+  const results = [0, 0, 1].map((count) => ({ versions: [], count }));
+  const answers = [true, false].map((succeeded) => {
+    return { ...resultOf(1), ordered: answerAt(1, { succeeded, results }) };
+  });
+  const unknown = refused(Code.OutcomeUnknown, '');
+  expect(recorded(userCalled('a', ''), [sent, sent, sent], [...answers, unknown])).toMatchObject([
+    { method: 'Transact', namespace: 'sessions', keys: ['a', 'b'] },
+    { keys: ['c'] },
+    { keys: ['a', 'absent', 'b', 'c'], outcome: 'OUTCOME_UNKNOWN' },
+  ]);
+});
+
+test('a revocation of a lease is recorded, and each namespace of a setr has its line', () => {
+  const sent = [ordered({ type: 'revoke', lease: 7 }), operation(SetR, 'a', ['a', keyIn(3, 'b')])];
+  const lines = recorded(userCalled('a', ''), sent, [resultOf(1), resultOf(2)]);
+  expect(lines).toEqual([
+    { method: 'RevokeLease', namespace: 'sessions', lease: 7, outcome: 'OK', version: 1 },
+    { method: 'SetR', namespace: 'sessions', keys: ['b'], outcome: 'OK', version: 2 },
+    { method: 'SetR', keys: ['a'], outcome: 'OK', version: 2 },
+  ]);
+});
+
+test('the condition of a trial hides neither a refusal nor a write', () => {
+  const trial = { condition: ConditionKind.IfVersion, ifVersion: NO_SUCH_VERSION };
+  const sent = [Get, Put, Add].map((kind) => Object.assign(operation(kind, 'k', null), trial));
+  const denied = refused(Code.NotAllowed, 'no');
+  const results = [denied, denied, refused(Code.OutcomeUnknown, '')];
+  expect(recorded(userCalled('a', ''), sent, results)).toHaveLength(3);
+});
+
+test('every key of a large deletion is recorded', () => {
+  const subjects: string[] = [];
+  const log = {
+    write: (...parts: string[]) => subjects.push(parts.find((one) => one.includes('"keys"'))!),
+  };
+  const names = Array.from({ length: 1000 }, (_, at) => `key ${at}`);
+  const keys = names.map((name) => keyIn(3, name));
+  const deletion = { cause: 'ExpireLease', user: 'a', keys, revision: 1, lease: 7 } as const;
+  recordDeletion(log as unknown as AuditLog, NO_VIEW, deletion);
+  const lines = subjects.map((one) => JSON.parse(`{${one.slice(1)}}`) as { keys: string[] });
+  expect(lines.flatMap((line) => line.keys)).toEqual(names);
+  expect(lines).toHaveLength(4);
 });

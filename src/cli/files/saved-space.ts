@@ -1,6 +1,6 @@
 import type { FileHandle } from 'node:fs/promises';
 
-import type { Change, KeyVersion, LeaseStatus, Revision } from '../../core/common/ordered.js';
+import type { Change, KeyVersion, RestoredLease, Revision } from '../../core/common/ordered.js';
 import {
   APART,
   BEFORE_KEYS,
@@ -37,7 +37,7 @@ interface Span {
  * its leases and the positions of its large values are kept in memory.
  */
 export class SavedSpace {
-  readonly leases: LeaseStatus[] = [];
+  readonly leases: RestoredLease[] = [];
   /** Number of present keys. */
   keys = 0;
   /** Size of these keys and their values in bytes. */
@@ -83,8 +83,8 @@ export class SavedSpace {
     else if (name.startsWith(Row.block)) this.noteBlock(firstIn(name), value);
     else if (name.startsWith(Row.value)) this.noteLarge(name, value, page);
     else if (name.startsWith(Row.lease)) {
-      const { ttlMs } = unpackLease(value);
-      if (ttlMs > 0) this.leases.push({ lease: leaseIn(name), ttlMs });
+      const { ttlMs, owner } = unpackLease(value);
+      if (ttlMs > 0) this.leases.push({ lease: leaseIn(name), ttlMs, owner });
     }
   }
 

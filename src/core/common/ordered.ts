@@ -132,6 +132,11 @@ export type OrderedRequest =
   | ({ readonly type: 'restore' } & RestorePart)
   | Follow;
 
+export interface RestoredLease extends LeaseGrant {
+  /** The user that it was granted to. */
+  readonly owner: string;
+}
+
 /** A part of a backup: see `OrderedRestore` in `ordered.proto`. */
 export interface RestorePart {
   /** Identifies the backup; not 0. */
@@ -145,7 +150,7 @@ export interface RestorePart {
     readonly revision: Revision;
     readonly versions: readonly KeyVersion[];
   }[];
-  readonly leases: readonly { readonly lease: LeaseId; readonly ttlMs: number }[];
+  readonly leases: readonly RestoredLease[];
   readonly isLast: boolean;
 }
 

@@ -143,9 +143,9 @@ export class Restores {
   /** Logs the leases of a part, or the end of the restore, with the request. */
   private conclude(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { rows } = this.spaces;
-    const written = part.leases.map(({ lease, ttlMs }): EntryWrite => {
+    const written = part.leases.map(({ lease, ttlMs, owner }): EntryWrite => {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
-      return { key: leaseRow(lease), value: packLease({ ...held, ttlMs }) };
+      return { key: leaseRow(lease), value: packLease({ ...held, ttlMs, owner }) };
     });
     if (part.isLast) written.push({ key: Row.restore, value: null });
     const answer = answerAt(rows.stateOf(space, false).revision);

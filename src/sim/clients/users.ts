@@ -52,8 +52,6 @@ export class SimulatedUsers {
     if (node < CLIENTS || identity === '') return result;
     if (result.code === Code.NotAllowed) return refused(Code.Unavailable, result.detail, result);
     // Other checkers need the replaced values, which a user that may only write does not get.
-    const isCut = ({ versions, count }: StepResult): boolean =>
-      versions.length < count || versions.some(({ value }) => value?.length === 0);
     const isPartial = ordered?.type === 'transact' && result.ordered?.results.some(isCut) === true;
     return isPartial ? refused(Code.OutcomeUnknown, 'values are missing', result) : result;
   }
@@ -103,4 +101,8 @@ export class SimulatedUsers {
     }
     clock.after(REPEAT_MS, () => this.repeat());
   }
+}
+
+function isCut({ versions, count }: StepResult): boolean {
+  return versions.length < count || versions.some(({ value }) => value?.length === 0);
 }

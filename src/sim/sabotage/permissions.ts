@@ -62,6 +62,7 @@ export const PERMISSIONS: readonly Sabotage[] = [
     name: 'commit-keeps-permission',
     breaks: 'S2: a transaction commits although its permission was revoked during the vote',
     users: true,
+    seedFrom: 2,
     settings: (drawn) => ({
       ...twoReplicas(drawn),
       clients: 6,

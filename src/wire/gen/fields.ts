@@ -242,12 +242,17 @@ export const FIELDS = {
   LeaseRenewal: {
     leases: [1, 'uint64', 'repeated'],
   },
+  RestoredLease: {
+    lease: [1, 'uint64'],
+    ttlMs: [2, 'uint64'],
+    owner: [3, 'string'],
+  },
   OrderedRestore: {
     backup: [1, 'uint64'],
     oldest: [2, 'uint64'],
     keys: [3, 'KeyVersion', 'repeated'],
     changes: [4, 'OrderedChange', 'repeated'],
-    leases: [5, 'LeaseGrant', 'repeated'],
+    leases: [5, 'RestoredLease', 'repeated'],
     last: [6, 'bool'],
   },
   OrderedRequest: {

@@ -2,18 +2,14 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { Operation, type Result } from '../../../src/core/common/operation.js';
+import type { Result } from '../../../src/core/common/operation.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right, type User, type Users } from '../../../src/core/view/access.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import { Carts, Session } from '../causal/carts.js';
 import { threeServers } from '../cluster.js';
+import { as } from '../users.js';
 import { rowOf, viewOf } from '../views.js';
-
-function as(identity: string, operation: Operation, more: Partial<Operation> = {}): Operation {
-  const copy = Object.create(Operation.prototype) as Operation;
-  return Object.assign(copy, operation, { identity, ...more });
-}
 
 function reader(name: string, prefix: string): [string, User] {
   const grants = [{ namespace: 0, prefix, right: Right.Read }];

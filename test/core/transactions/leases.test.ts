@@ -101,7 +101,7 @@ describe.each(['here', 'home', 'far'] as const)('a lease of a namespace that is 
 
   test('is not reported as ended while the namespace is being restored', () => {
     const space = spaceIn(place);
-    const leases = [{ lease: LEASE, ttlMs: 60_000 }];
+    const leases = [{ lease: LEASE, ttlMs: 60_000, owner: '' }];
     const part = { type: 'restore', backup: 1, oldest: 0, keys: [], changes: [] } as const;
     const code = () => space.after(300, space.cluster.submit(1, space.leased('a')))?.code;
     space.ask({ ...part, leases, isLast: false });

@@ -158,6 +158,13 @@ export interface LeaseRenewal {
   leases: number[];
 }
 
+export interface RestoredLease {
+  lease: number;
+  ttlMs: number;
+  /** The user that the lease was granted to. */
+  owner: string;
+}
+
 /**
  * A part of a backup, for a namespace without transactions. Only for administrators. The first part
  * closes the namespace to other requests, and the last one opens it. Send all keys, then all changes,
@@ -174,7 +181,7 @@ export interface OrderedRestore {
   /** Later transactions, without gaps. */
   changes: OrderedChange[];
   /** Leases that no part names end when the namespace is opened. */
-  leases: LeaseGrant[];
+  leases: RestoredLease[];
   /** The last part has no keys, changes or leases. */
   last: boolean;
 }
@@ -1453,6 +1460,85 @@ export const LeaseRenewal: MessageFns<LeaseRenewal> = {
   },
 };
 
+function createBaseRestoredLease(): RestoredLease {
+  return { lease: 0, ttlMs: 0, owner: "" };
+}
+
+export const RestoredLease: MessageFns<RestoredLease> = {
+  encode(message: RestoredLease, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.lease !== 0) {
+      writer.uint32(8).uint64(message.lease);
+    }
+    if (message.ttlMs !== 0) {
+      writer.uint32(16).uint64(message.ttlMs);
+    }
+    if (message.owner !== "") {
+      writer.uint32(26).string(message.owner);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestoredLease {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestoredLease();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.lease = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.ttlMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.owner = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<RestoredLease>): RestoredLease {
+    return RestoredLease.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RestoredLease>): RestoredLease {
+    const message = createBaseRestoredLease();
+    message.lease = object.lease ?? 0;
+    message.ttlMs = object.ttlMs ?? 0;
+    message.owner = object.owner ?? "";
+    return message;
+  },
+};
+
 function createBaseOrderedRestore(): OrderedRestore {
   return { backup: 0, oldest: 0, keys: [], changes: [], leases: [], last: false };
 }
@@ -1472,7 +1558,7 @@ export const OrderedRestore: MessageFns<OrderedRestore> = {
       OrderedChange.encode(v!, writer.uint32(34).fork()).join();
     }
     for (const v of message.leases) {
-      LeaseGrant.encode(v!, writer.uint32(42).fork()).join();
+      RestoredLease.encode(v!, writer.uint32(42).fork()).join();
     }
     if (message.last !== false) {
       writer.uint32(48).bool(message.last);
@@ -1530,7 +1616,7 @@ export const OrderedRestore: MessageFns<OrderedRestore> = {
               break;
             }
 
-            message.leases.push(LeaseGrant.decode(reader, reader.uint32()));
+            message.leases.push(RestoredLease.decode(reader, reader.uint32()));
             continue;
           }
           case 6: {
@@ -1562,7 +1648,7 @@ export const OrderedRestore: MessageFns<OrderedRestore> = {
     message.oldest = object.oldest ?? 0;
     message.keys = object.keys?.map((e) => KeyVersion.fromPartial(e)) || [];
     message.changes = object.changes?.map((e) => OrderedChange.fromPartial(e)) || [];
-    message.leases = object.leases?.map((e) => LeaseGrant.fromPartial(e)) || [];
+    message.leases = object.leases?.map((e) => RestoredLease.fromPartial(e)) || [];
     message.last = object.last ?? false;
     return message;
   },

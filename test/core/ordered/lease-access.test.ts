@@ -1,0 +1,121 @@
+// A lease stands for its keys (S2).
+import { describe, expect, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import type { Result } from '../../../src/core/common/operation.js';
+import type { OrderedRequest } from '../../../src/core/common/ordered.js';
+import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
+import type { Cluster } from '../cluster.js';
+import { spread, write } from '../transactions/two-logs.js';
+import { as, both, setUsers, viewWithUsers } from '../users.js';
+import { answerOf, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
+
+const lease = 7;
+const { NotAllowed, Ok } = Code;
+const USERS = {
+  ann: [...both(0, ''), ...both(FIRST_ORDERED, 'a', 'b')],
+  bob: both(FIRST_ORDERED, 'a', 'b'),
+  eve: [...both(0, ''), ...both(FIRST_ORDERED, 'b', 'e')],
+};
+const USES: readonly OrderedRequest[] = [
+  { type: 'renew', leases: [lease] },
+  { type: 'grant', lease, ttlMs: 1000 },
+  { type: 'timeToLive', lease },
+  { type: 'revoke', lease },
+];
+
+function ask(cluster: Cluster, user: string, request: OrderedRequest): Result | undefined {
+  return answerOf(cluster, 1, as(user, asked(request)));
+}
+
+/** Ann has a lease with these keys. */
+function leased(keys: readonly string[], cluster = ordered(), ttlMs = 60_000): Cluster {
+  setUsers(cluster, USERS);
+  expect(ask(cluster, 'ann', { type: 'grant', lease, ttlMs })?.code).toBe(Ok);
+  for (const key of keys) ask(cluster, 'ann', transaction([put(key, '1', lease)]));
+  return cluster;
+}
+
+function codesOf(cluster: Cluster, user: string): unknown[] {
+  return USES.map((use) => ask(cluster, user, use)?.code);
+}
+
+describe.each([[['a']], [['a1', 'a2']], [['a', 'b']]])('a lease with the keys %j', (keys) => {
+  test('is only for users that may write all of them', () => {
+    const cluster = leased(keys);
+    expect(codesOf(cluster, 'eve')).toEqual(USES.map(() => NotAllowed));
+    expect(keysOf(ask(cluster, '', read()))).toEqual(keys);
+    expect(codesOf(cluster, 'bob')).toEqual(USES.map(() => Ok));
+    expect(keysOf(ask(cluster, '', read()))).toEqual([]);
+    const stored = keys.map((key) => PREFIX + key);
+    expect(cluster.node(1).deletions).toMatchObject([
+      { cause: 'RevokeLease', user: 'bob', keys: stored, lease },
+    ]);
+  });
+
+  test('is lost to its owner with the permission, or with a foreign key', () => {
+    const cluster = leased(keys);
+    setUsers(cluster, { ann: USERS.eve });
+    expect(codesOf(cluster, 'ann')).toEqual(USES.map(() => NotAllowed));
+    setUsers(cluster, USERS);
+    ask(cluster, 'root', transaction([put('foreign', '1', lease)]));
+    expect(codesOf(cluster, 'ann')).toEqual(USES.map(() => NotAllowed));
+    ask(cluster, 'root', transaction([put('foreign', '1')]));
+    expect(codesOf(cluster, 'ann')).toEqual(USES.map(() => Ok));
+  });
+});
+
+test('a lease without keys is only for its owner', () => {
+  const cluster = leased([]);
+  expect(codesOf(cluster, 'bob')).toEqual(USES.map(() => NotAllowed));
+  expect(codesOf(cluster, 'ann')).toEqual(USES.map(() => Ok));
+});
+
+test('a forbidden lease does not keep others of the same renewal from being renewed', () => {
+  const cluster = leased(['a']);
+  ask(cluster, 'eve', { type: 'grant', lease: 8, ttlMs: 60_000 });
+  const answer = ask(cluster, 'eve', { type: 'renew', leases: [lease, 8] });
+  expect(answer?.ordered?.leases).toEqual([{ lease: 8, ttlMs: 60_000 }]);
+});
+
+test('a revocation is checked again when the keys are deleted', () => {
+  const cluster = leased(['a1', 'a2']);
+  const request = cluster.submit(1, as('ann', asked({ type: 'revoke', lease })));
+  // The view is adopted while the keys are read.
+  const { machine } = cluster.node(1);
+  machine.durable(
+    { type: 'adopt', view: viewWithUsers(cluster, {}) },
+    cluster.now,
+    cluster.node(1),
+  );
+  cluster.pass(200);
+  expect(cluster.results.get(request)?.code).toBe(NotAllowed);
+  expect(keysOf(ask(cluster, '', read()))).toEqual(['a1', 'a2']);
+});
+
+test('no kind of write gives a key the lease of another user', () => {
+  const { cluster, near, far } = spread();
+  leased([], cluster);
+  const ifNew = { lease, ttlMs: 1000 };
+  const codes = (user: string): unknown[] => {
+    const own = { ...write(`${PREFIX}b`), lease };
+    const commits = [near, far].map((key) => cluster.setr([write(key), own]));
+    const steps = [put('b', '1', lease), { type: 'add', key: 'b2', amount: 1, ifNew } as const];
+    const all = [...commits, ...steps.map((step) => asked(transaction([step])))];
+    return all.map((one, at) => {
+      const more = { client: `${user} ${at}`.padEnd(16, '.'), context: NO_CONTEXT };
+      return answerOf(cluster, 1, as(user, one, more))?.code;
+    });
+  };
+  expect(codes('eve')).toEqual([NotAllowed, NotAllowed, NotAllowed, NotAllowed]);
+  expect(codes('ann')).toEqual([Ok, Ok, Ok, Ok]);
+});
+
+test('the keys of an expired lease are reported with its owner', () => {
+  const cluster = leased(['a'], ordered(), 500);
+  cluster.pass(1000);
+  expect(cluster.node(1).deletions).toEqual([
+    { cause: 'ExpireLease', user: 'ann', keys: [`${PREFIX}a`], revision: 2, lease },
+  ]);
+});

@@ -1,0 +1,130 @@
+// What happens to open requests when their user loses a permission (S2).
+import { describe, expect, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import { type Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { Right } from '../../../src/core/view/access.js';
+import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
+import { type Cluster, text, threeServers } from '../cluster.js';
+import { ALL, answerOf, asked, ordered, PREFIX, put, transaction } from '../ordered/namespace.js';
+import { resolving, two, write } from '../transactions/two-logs.js';
+import { as, both, setUsers } from '../users.js';
+
+const ANN = { ann: [...both(0, ''), ...both(FIRST_ORDERED, '')] };
+const { NotAllowed, Ok, OutcomeUnknown, Unavailable } = Code;
+
+/** Submits an operation of ann, and checks that it waits. */
+function open(cluster: Cluster, at: number, operation: Operation): number {
+  const request = cluster.submit(at, as('ann', operation));
+  cluster.pass(40);
+  expect(cluster.results.get(request)).toBeUndefined();
+  return request;
+}
+
+describe.each([1, 2, 3])('at server %d', (at) => {
+  test('an idle watch of either kind ends at once, and one of another user stays', () => {
+    const cluster = ordered();
+    setUsers(cluster, { ...ANN, bob: ANN.ann });
+    const waits = { range: ALL, after: 0, waitMs: 30_000, previous: false };
+    const changes = asked({ type: 'changes', ...waits });
+    const followAfter = (after: number, epoch: number): Operation => {
+      const follow = { type: 'follow', ...waits, after, epoch, log: 0, server: 0 } as const;
+      return as('', cluster.get(''), { kind: OperationKind.Follow, ordered: follow });
+    };
+    const now = cluster.run(1, followAfter(0, 0))!;
+    const watches = [changes, followAfter(now.ordered!.revision, now.epoch)];
+    const ended = watches.map((watch) => open(cluster, at, watch));
+    const other = cluster.submit(at, as('bob', changes));
+    setUsers(cluster, { bob: ANN.ann });
+    const codes = (): unknown[] => [...ended, other].map((one) => cluster.results.get(one)?.code);
+    expect(codes()).toEqual([NotAllowed, NotAllowed, undefined]);
+    cluster.run(1, asked(transaction([put('a', 'secret')])));
+    expect(codes()).toEqual([NotAllowed, NotAllowed, Ok]);
+  });
+
+  test('what waits for a locked key is refused, and has no effect', () => {
+    const cluster = two();
+    setUsers(cluster, ANN);
+    resolving(cluster, [write('a'), write('b')]);
+    const waiting = [cluster.get('b'), cluster.getr(['a', 'b']), cluster.set('b', 'late')];
+    const requests = waiting.map((operation) => open(cluster, at, operation));
+    setUsers(cluster, {});
+    for (const request of requests) expect(cluster.results.get(request)?.code).toBe(NotAllowed);
+    setUsers(cluster, ANN);
+    cluster.lost = () => false;
+    cluster.pass(2000);
+    expect(text(cluster.run(2, cluster.get('b')))).toBe('x');
+  });
+
+  test.each([0, 200])('a setr is aborted if its last vote comes %d ms later', (lateMs) => {
+    const cluster = two();
+    setUsers(cluster, ANN);
+    const votes: typeof cluster.packets = [];
+    cluster.lost = (packet) => packet.message.type === 'vote' && votes.push(packet) > 0;
+    const request = open(cluster, at, cluster.setr([write('a'), write('b')]));
+    setUsers(cluster, {});
+    cluster.pass(lateMs);
+    cluster.lost = () => false;
+    cluster.packets.push(...votes);
+    cluster.settle();
+    expect(cluster.results.get(request)?.code).toBe(NotAllowed);
+    expect(cluster.run(1, cluster.getr(['a', 'b']))).toMatchObject({ code: Ok, records: [] });
+  });
+});
+
+test('a write that waits is refused when a token of its user is revoked', () => {
+  const cluster = two();
+  setUsers(cluster, ANN, [{ hash: 'ab', expiresMs: 0 }]);
+  resolving(cluster, [write('a'), write('b')]);
+  const request = open(cluster, 2, cluster.set('b', 'late'));
+  setUsers(cluster, ANN);
+  expect(cluster.results.get(request)?.code).toBe(Unavailable);
+});
+
+test.each([
+  [100, Ok],
+  [600, OutcomeUnknown],
+])('a logged write that waits for %d ms is not refused, and shows no value', (ms, code) => {
+  const cluster = threeServers();
+  setUsers(cluster, ANN);
+  cluster.lost = ({ message }) => message.type === 'prepareAck';
+  const [set, add] = [cluster.set('a', '1'), cluster.add('n', 7)].map((one) =>
+    open(cluster, 1, one),
+  );
+  setUsers(cluster, {});
+  cluster.pass(ms);
+  cluster.lost = () => false;
+  cluster.pass(2000);
+  expect(cluster.results.get(set!)?.code).toBe(code);
+  expect(cluster.results.get(add!)).toMatchObject({ code: OutcomeUnknown, value: null });
+  expect(text(cluster.run(1, cluster.get('n')))).toBe('7');
+});
+
+test('a transaction shows a writer neither values nor the names of a deleted range', () => {
+  const cluster = ordered();
+  cluster.run(1, asked(transaction([put('a', 'secret'), put('b', 'secret'), put('c', 'open')])));
+  const writer = { namespace: FIRST_ORDERED, prefix: '', right: Right.Write };
+  setUsers(cluster, { ann: [writer, ...both(FIRST_ORDERED, 'c')] });
+  const range = { start: 'b', end: '' };
+  const sent = as('ann', asked(transaction([put('a', 'new'), { type: 'delete', range }])));
+  // The second attempt is answered from the history.
+  for (const answer of [answerOf(cluster, 1, sent), answerOf(cluster, 1, sent)]) {
+    expect(answer?.ordered?.results).toMatchObject([
+      { count: 1, versions: [{ key: 'a', value: { length: 0 }, modified: 1 }] },
+      { count: 2, versions: [{ key: 'c', value: { length: 4 } }] },
+    ]);
+  }
+  const keys = [`${PREFIX}b`, `${PREFIX}c`];
+  const deletion = { cause: 'DeleteRange', user: 'ann', keys, revision: 2, lease: 0 };
+  expect(cluster.node(1).deletions).toEqual([deletion]);
+});
+
+test('a scan reads neither a snapshot of an administrator nor the rows of a history', () => {
+  const cluster = ordered();
+  setUsers(cluster, ANN);
+  const ofSnapshot = as('ann', cluster.scan(0), { snapshot: 1 });
+  expect(cluster.run(1, ofSnapshot)?.code).toBe(NotAllowed);
+  const ofRows = as('ann', cluster.scan(0), { prefix: `${PREFIX}\0`, context: NO_CONTEXT });
+  expect(cluster.run(1, ofRows)?.code).toBe(Code.Invalid);
+});
