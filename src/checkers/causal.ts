@@ -64,6 +64,8 @@ export class CausalHistory {
   private readonly taken = new Map<string, Copy[]>();
   /** Copies that the disk of their writer has lost. */
   private readonly forgotten = new Set<Copy>();
+  /** Their numbers, as `writer/number`, which no other write may get. */
+  private readonly spent = new Set<string>();
   readonly writes: CausalWrite[] = [];
   reads = 0;
   /**
@@ -94,6 +96,9 @@ export class CausalHistory {
       return;
     }
     this.taken.set(name, [...copies, record]);
+    if (this.spent.has(`${record.writer}/${record.number}`)) {
+      this.violated(key, `server ${record.writer} used number ${record.number} twice`);
+    }
     const ttlMs = this.byValue.get(toText(value) ?? '')?.ttlMs ?? 0;
     const errorMs = expires / STEPS - wallMs - ttlMs;
     if (!this.isCalm || ttlMs === 0 || Math.abs(errorMs) < END_ERROR_MS) return;
@@ -101,9 +106,13 @@ export class CausalHistory {
   }
 
   /** Called when a server starts whose disk has lost its writes with numbers above `kept`. */
-  forget(server: Ordinal, kept: number): void {
+  forget(server: Ordinal, kept: number, wallMs: number): void {
+    // Numbers continue from the time, which is no bound for numbers that are ahead of it.
+    const isBound = kept < (wallMs - END_ERROR_MS) * STEPS && this.isTimeRight();
     for (const copy of Array.from(this.taken.values()).flat()) {
-      if (copy.writer === server && copy.number > kept) this.forgotten.add(copy);
+      if (copy.writer !== server || copy.number <= kept) continue;
+      this.forgotten.add(copy);
+      if (isBound) this.spent.add(`${server}/${copy.number}`);
     }
   }
 

@@ -252,7 +252,7 @@ class Run {
         forger.took(record);
       }
     };
-    world.onOldDisk = (server, kept) => causal.forget(server, kept);
+    world.onOldDisk = (server, kept) => causal.forget(server, kept, world.wallMs);
     for (let index = 0; index < clients; index++) {
       const own = drawn.fork(`client ${index}`);
       this.sessions.push(new CausalClient(world, causal, index, own, keys, isOver));

@@ -20,7 +20,7 @@ import { Code } from '../common/codes.js';
 import { Shares } from '../common/shares.js';
 import { including, provisional } from '../common/version-vector.js';
 
-/** Numbers that a process may have used after the last one that another server has seen. */
+/** Numbers that a process may have used after the last known one, if the time is no bound. */
 const UNSEEN = 2 ** 20;
 
 /** A request that is answered when the write with that number is durable. */
@@ -86,8 +86,7 @@ export class CausalWrites {
    */
   skip(used: number): void {
     if (this.first !== null && used <= this.number) return;
-    const least = Math.max(this.number, this.clock.time);
-    const number = used > least ? used + UNSEEN : least;
+    const number = Math.max(Math.max(this.number, used) + UNSEEN, this.clock.time);
     this.number = number;
     this.first ??= number;
     // The number belongs to the server, so any bucket can log it.

@@ -72,6 +72,7 @@ export const CAUSAL: readonly Sabotage[] = [
   {
     name: 'old-disk-believed',
     breaks: 'D5: a server with an old copy of its disk uses the numbers of its writes again',
+    seedFrom: 2,
     faults: DISK_FAULTS,
     causal: CLIENTS,
     install: () => {

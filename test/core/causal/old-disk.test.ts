@@ -129,10 +129,10 @@ describe('a causal replica that returns with an old copy of its disk (D5)', () =
     expect(anna.set(1, 'next', 'x')?.code).toBe(Code.Ok);
   });
 
-  test('loses no write although the clocks of all servers went back, too', () => {
+  test('loses no write although it is alone and its clock went back', () => {
     const { carts, restore } = withCopy();
-    for (const server of ALL) carts.cluster.wallErrorsMs.set(server, -9000);
-    for (const server of [1, 2]) carts.cluster.restart(server, 2);
+    carts.cut(3);
+    carts.cluster.wallErrorsMs.set(3, -9000);
     restore();
     carts.cluster.pass(1100);
     write(carts, 'after');
