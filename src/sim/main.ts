@@ -10,7 +10,7 @@ import { type Limits, run } from './run.js';
 import { SABOTAGES } from './sabotage/all.js';
 import { HONEST, type Sabotage } from './sabotage/sabotage.js';
 import { shrink } from './shrink.js';
-import { crashAtEveryStep, SCENES } from './steps.js';
+import { crashAtEveryStep, loseAtEveryStep, REGROUPINGS, SCENES } from './steps.js';
 import type { Task, Told } from './worker.js';
 
 /** A sabotage must be caught within this number of seeds. */
@@ -157,21 +157,25 @@ async function catchAll(from: number): Promise<boolean> {
   return missed === 0;
 }
 
-/** Runs a view change in each scene, with a crash at every step. */
+/** Runs a view change in each scene, with a fault at every step. */
 function runSteps(sabotage: Sabotage): boolean {
   let failed = 0;
-  for (const scene of SCENES) {
+  const scenes = [
+    ...SCENES.map((scene) => [scene, crashAtEveryStep(scene, sabotage)] as const),
+    ...REGROUPINGS.map((scene) => [`${scene}, a process lost`, loseAtEveryStep(scene, sabotage)] as const),
+  ];
+  for (const [scene, outcomes] of scenes) {
     let runs = 0;
-    for (const { step, victim, awayMs, violations } of crashAtEveryStep(scene, sabotage)) {
+    for (const { step, what: fault, violations } of outcomes) {
       runs += 1;
       const { number, kind, from, to } = step;
       if (violations.length > 0) {
         failed += 1;
-        say(`step ${number}, ${kind} from ${from} to ${to}: ${victim} away for ${awayMs} ms`);
+        say(`step ${number}, ${kind} from ${from} to ${to}: ${fault}`);
       }
       for (const { promise, what } of violations) say(`  broken ${promise}: ${what}`);
     }
-    say(`${scene}: ${runs} view changes, a crash in each, ${failed} failed so far`);
+    say(`${scene}: ${runs} view changes, a fault in each, ${failed} failed so far`);
   }
   return failed === 0;
 }

@@ -5,32 +5,35 @@ import { checkHistory, checkLastWrites } from '../checkers/register.js';
 import { checkReplicas } from '../checkers/replicas.js';
 import { DEFAULT_SERVER_SETTINGS } from '../core/protocol/server-context.js';
 import { POLICIES } from '../core/placement/place.js';
-import { ChangePhase } from '../core/view/view.js';
+import { ChangePhase, MemberState } from '../core/view/view.js';
 import { Client, type Script } from './clients/client.js';
 import { CALM, LEADER_NODE, type Node } from './network.js';
 import { HONEST, type Sabotage } from './sabotage/sabotage.js';
 import type { Settings } from './settings.js';
-import { byBucket, Values, work } from './clients/workload.js';
+import { byBucket, type Playground, touchAll, Values, work } from './clients/workload.js';
 import { World } from './world.js';
 
 /** Each policy, and one log that is divided when a server joins: see `view/log-layout.ts`. */
 export const SCENES = [...POLICIES, 'division'] as const;
 
+/** Scenes with faults while former logs end. In `joining`, one of four servers is drained. */
+export const REGROUPINGS = ['division', 'joining'] as const;
+
 /** Returns small and fast settings, so that one view change has a few hundred steps. */
 function settingsOf(scene: string): Settings {
   const leaseMs = 160;
-  const divides = scene === 'division';
-  const policy = divides ? 'ring' : scene;
+  const regroups = REGROUPINGS.some((one) => one === scene);
+  const policy = regroups ? 'ring' : scene;
   return {
-    servers: policy === 'shards' ? 4 : 3,
-    joinsLater: 1,
+    servers: policy === 'shards' || scene === 'joining' ? 4 : 3,
+    joinsLater: scene === 'joining' ? 0 : 1,
     clients: 2,
     keys: 24,
     accounts: 0,
     lists: 0,
     view: {
       bucketCount: 8,
-      replicaCount: divides ? 3 : 2,
+      replicaCount: regroups ? 3 : 2,
       minInSync: 2,
       policy,
       shardCount: policy === 'shards' ? 2 : 0,
@@ -74,6 +77,9 @@ const REST_MS = 2000;
 /** Downtimes: back at once, and back after the server was removed from the in-sync set. */
 const AWAYS_MS = [5, 500];
 const SEED = 7;
+/** Without the view leader, all keys are written within this time, ms. */
+const SERVED_MS = 5000;
+const REMOVE_AGAIN_MS = 100;
 
 /** Messages that advance a view change. Those of clients and leases do not. */
 const STEPS: ReadonlySet<string> = new Set([
@@ -89,6 +95,7 @@ const STEPS: ReadonlySet<string> = new Set([
   'snapshotAck',
   'prepare',
   'prepareAck',
+  'prepareRefused',
   'reconfigure',
 ]);
 
@@ -98,14 +105,21 @@ export interface Step {
   readonly kind: string;
   readonly from: Node;
   readonly to: Node;
+  /** True if the view leader had not heard yet that former logs have ended. */
+  readonly isEnding: boolean;
 }
 
-/** The result of one run with one crash. */
+/** The result of one run with one fault. */
 export interface StepOutcome {
   readonly step: Step;
-  readonly victim: Node;
-  readonly awayMs: number;
+  readonly what: string;
   readonly violations: readonly Violation[];
+}
+
+/** A fault at one step. */
+interface StepFault {
+  readonly what: string;
+  begin(scene: Scene): void;
 }
 
 class Scene {
@@ -113,6 +127,8 @@ class Scene {
   private readonly world: World;
   private readonly history = new History();
   private readonly clients: Client[] = [];
+  private readonly play: Playground;
+  private readonly violations: Violation[] = [];
   private over = false;
 
   constructor(scene: string, sabotage: Sabotage) {
@@ -123,7 +139,7 @@ class Scene {
     for (const host of hosts.slice(0, settings.servers)) host.start();
     clock.run(START_MS);
     const keys = Array.from({ length: settings.keys }, (_, at) => `key${at}`);
-    const play = {
+    this.play = {
       keys,
       accounts: keys,
       lists: keys,
@@ -133,39 +149,48 @@ class Scene {
       values: new Values(),
       over: () => this.over,
     };
-    const patience = { attemptMs: settings.attemptMs, deadlineMs: MOVED_MS, once: 0 };
     for (let index = 0; index < settings.clients; index += 1) {
       const own = random.fork(`client ${index}`);
-      const script = singles(work(own, play));
-      this.clients.push(new Client(this.world, this.history, index, own, script, () => patience));
+      this.addClient(own, singles(work(own, this.play)));
     }
     clock.run(START_MS * 2);
   }
 
-  /** Lets a server join. When the message of step `crashAt` arrives, `victim` dies for `awayMs`. */
-  change(crashAt: number, victim: Node, awayMs: number): Violation[] {
+  private addClient(random: Prng, script: Script): Client {
+    const { world, history, clients } = this;
+    const patience = { attemptMs: world.settings.attemptMs, deadlineMs: MOVED_MS, once: 0 };
+    const client = new Client(world, history, clients.length, random, script, () => patience);
+    clients.push(client);
+    return client;
+  }
+
+  /** Lets the last server join, or drains it. The fault begins when the message of step `at` arrives. */
+  change(at: number, fault: StepFault | null): Violation[] {
     const { world } = this;
     const { network, hosts, clock } = world;
     const begun = world.view.change.number;
     network.onArrival = (kind, from, to) => {
-      if (!STEPS.has(kind) || world.view.change.phase === ChangePhase.Done) return;
+      const isEnding = world.leader.views.some(({ rows }) => rows.some(({ ending }) => ending));
+      if (!STEPS.has(kind) || (world.view.change.phase === ChangePhase.Done && !isEnding)) return;
       const number = this.steps.length;
-      this.steps.push({ number, kind, from, to });
-      if (number === crashAt) this.kill(victim, awayMs);
+      this.steps.push({ number, kind, from, to, isEnding });
+      if (number === at) fault?.begin(this);
     };
-    hosts.at(-1)?.start();
+    const last = hosts.at(-1)!;
+    if (last.up) world.leader.drain(last.disk.id, false);
+    else last.start();
     const untilMs = clock.now + MOVED_MS;
-    const { change } = world.view;
     const moved = (): boolean => {
       const { number, phase } = world.view.change;
       return number > begun && phase === ChangePhase.Done && this.settled();
     };
     while (clock.now < untilMs && !moved()) clock.run(clock.now + 50);
+    if (!moved()) this.violations.push({ promise: 'V4', what: 'the change does not end', keys: [] });
     network.onArrival = null;
-    return this.judge(change.number);
+    return this.judge();
   }
 
-  private kill(victim: Node, awayMs: number): void {
+  kill(victim: Node, awayMs: number): void {
     const { world } = this;
     const { clock, leader } = world;
     if (victim === LEADER_NODE) {
@@ -178,22 +203,51 @@ class Scene {
     clock.after(awayMs, () => host?.start());
   }
 
-  /** True if all processes run and all replicas are in sync. */
-  private settled(): boolean {
-    const { hosts, leader, view } = this.world;
-    const present = leader.alive && hosts.every(({ process }) => process !== null);
-    return (
-      present && view.rows.every((row) => row.target.every((one) => row.replicas.includes(one)))
-    );
+  /** V3: kills the view leader, which returns only when a client has used every key. */
+  withoutLeader(): void {
+    const { world, play, violations } = this;
+    const { clock } = world;
+    world.leader.crash();
+    const untilMs = clock.now + SERVED_MS;
+    const script = touchAll({ ...play, accounts: [], lists: [], counters: [] });
+    const client = this.addClient(new Prng(SEED), script);
+    const look = (): void => {
+      if (!client.idle && clock.now < untilMs) return clock.after(50, look);
+      const what = 'operations wait for the view leader';
+      if (!client.idle) violations.push({ promise: 'V3', what, keys: [] });
+      world.restartLeader();
+    };
+    look();
   }
 
-  private judge(before: number): Violation[] {
+  /** Kills a server for good, and repeats its removal until the view has it. */
+  remove(victim: Node): void {
+    const { world } = this;
+    const host = world.hosts[victim - 1]!;
+    host.breakDown();
+    const again = (): void => {
+      const member = Array.from(world.view.members.values()).find(({ id }) => id === host.disk.id);
+      if (member?.state === MemberState.Replaced) return;
+      world.remove(host);
+      world.clock.after(REMOVE_AGAIN_MS, again);
+    };
+    again();
+  }
+
+  /** True if all processes run that were not removed, and all replicas are as planned. */
+  private settled(): boolean {
+    const { hosts, leader } = this.world;
+    const present = leader.alive && hosts.every(({ process, broken }) => process !== null || broken);
+    const rows = leader.views.flatMap((view) => view.rows);
+    return present && rows.every(({ target, replicas, ending }) => {
+      return ending === null && target[0] === replicas[0] && target.every((one) => replicas.includes(one));
+    });
+  }
+
+  private judge(): Violation[] {
     const { world, history, clients } = this;
     const { clock } = world;
-    const violations = [...checkChanges(world.view)];
-    if (world.view.change.number <= before) {
-      violations.push({ promise: 'V4', what: 'there was no view change', keys: [] });
-    }
+    const violations = [...this.violations, ...checkChanges(world.view)];
     clock.run(clock.now + REST_MS);
     this.over = true;
     const untilMs = clock.now + MOVED_MS;
@@ -230,30 +284,58 @@ function* singles(script: Script): Script {
  * step. When the message arrives, that process dies and returns later. All cases are enumerated,
  * not sampled. `every`: 2 takes only every second step and the first one of each kind, and so on.
  */
-export function* crashAtEveryStep(
+export function crashAtEveryStep(scene: string, sabotage: Sabotage = HONEST, every = 1): Generator<StepOutcome> {
+  return atEveryStep(scene, sabotage, every, ({ from, to }) => {
+    return Array.from(new Set([LEADER_NODE, from, to])).flatMap((victim) =>
+      AWAYS_MS.map((awayMs): StepFault => ({
+        what: `${victim} away for ${awayMs} ms`,
+        begin: (run) => run.kill(victim, awayMs),
+      })),
+    );
+  });
+}
+
+/**
+ * Like `crashAtEveryStep`, for the steps in which former logs end. The view leader stays dead,
+ * without and with a restart of the server in that step; or that server is removed for good.
+ */
+export function loseAtEveryStep(scene: string, sabotage: Sabotage = HONEST, every = 1): Generator<StepOutcome> {
+  return atEveryStep(scene, sabotage, every, ({ from, to, isEnding }) => {
+    if (!isEnding) return [];
+    const server = to === LEADER_NODE ? from : to;
+    const restart = (run: Scene): void => {
+      run.withoutLeader();
+      run.kill(server, AWAYS_MS[0]!);
+    };
+    return [
+      { what: 'the view leader dead', begin: (run) => run.withoutLeader() },
+      { what: `the view leader dead, ${server} restarts`, begin: restart },
+      { what: `${server} removed`, begin: (run) => run.remove(server) },
+    ];
+  });
+}
+
+function* atEveryStep(
   scene: string,
-  sabotage: Sabotage = HONEST,
-  every = 1,
+  sabotage: Sabotage,
+  every: number,
+  faultsAt: (step: Step) => readonly StepFault[],
 ): Generator<StepOutcome> {
   const restore = sabotage.install?.();
   try {
     const calm = new Scene(scene, sabotage);
-    const violations = calm.change(-1, LEADER_NODE, 0);
+    const violations = calm.change(-1, null);
     const first = calm.steps[0];
     if (first === undefined) throw new Error('bug: a view change without a step');
-    yield { step: first, victim: LEADER_NODE, awayMs: 0, violations };
+    yield { step: first, what: 'no fault', violations };
     const kinds = new Set<string>();
-    const isTaken = ({ number, kind }: Step): boolean => {
-      const isFirst = !kinds.has(kind);
-      kinds.add(kind);
-      return isFirst || number % every === 0;
-    };
-    for (const step of calm.steps.filter(isTaken)) {
-      for (const victim of new Set([LEADER_NODE, step.from, step.to])) {
-        for (const awayMs of AWAYS_MS) {
-          const run = new Scene(scene, sabotage);
-          yield { step, victim, awayMs, violations: run.change(step.number, victim, awayMs) };
-        }
+    for (const step of calm.steps) {
+      const faults = faultsAt(step);
+      if (faults.length === 0 || (kinds.has(step.kind) && step.number % every !== 0)) continue;
+      kinds.add(step.kind);
+      for (const fault of faults) {
+        const run = new Scene(scene, sabotage);
+        yield { step, what: fault.what, violations: run.change(step.number, fault) };
       }
     }
   } finally {

@@ -3,12 +3,12 @@ import { expect, test } from '@jest/globals';
 
 import { SABOTAGES } from '../../src/sim/sabotage/all.js';
 import { HONEST } from '../../src/sim/sabotage/sabotage.js';
-import { crashAtEveryStep, type StepOutcome } from '../../src/sim/steps.js';
+import { crashAtEveryStep, loseAtEveryStep, REGROUPINGS, type StepOutcome } from '../../src/sim/steps.js';
 
-function told({ step, victim, awayMs, violations }: StepOutcome): string[] {
+function told({ step, what: fault, violations }: StepOutcome): string[] {
   const when = `step ${step.number} (${step.kind} ${step.from} → ${step.to})`;
   return violations.map(({ promise, what }) => {
-    return `${when}, ${victim} away for ${awayMs} ms: ${promise}: ${what}`;
+    return `${when}, ${fault}: ${promise}: ${what}`;
   });
 }
 
@@ -21,6 +21,12 @@ test('a crash at a step changes nothing', () => {
   for (const kind of ['heartbeat', 'viewUpdate', 'snapshotChunk', 'snapshotAck', 'reconfigure']) {
     expect(kinds).toContain(kind);
   }
+});
+
+test.each(REGROUPINGS)('a %s needs neither the view leader nor a removed server (V3)', (scene) => {
+  const outcomes = Array.from(loseAtEveryStep(scene, HONEST, 32));
+  expect(outcomes.flatMap(told)).toEqual([]);
+  expect(outcomes.length).toBeGreaterThan(10);
 });
 
 test.each(['plan-forgotten', 'donor-deletes-early', 'handover-without-tail'])(

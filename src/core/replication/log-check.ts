@@ -190,8 +190,8 @@ export class LogCheck {
     const { last, lastBallot } = endOf(state);
     for (const server of this.asked) {
       const after = server === source ? this.after : state.commitPoint;
-      // Request the entries of a server that has more than this one.
-      const isShort = this.tails.has(server) && !this.isWaiting;
+      // A secondary needs the entries of its primary also if its own log seems more complete.
+      const isShort = !this.leads && this.tails.has(server) && !this.isWaiting;
       const end = isShort ? { last: after, lastBallot: 0 } : { last, lastBallot };
       host.send(server, new TailRequest(state.id, ballot, after, end.last, end.lastBallot));
     }
@@ -228,7 +228,7 @@ export function endOf(state: ReplicaState): LogEnd {
  * `onTruncated` is called if our log no longer has the entries that it lacks.
  */
 export function answerTail(
-  { id, promised, clock }: ReplicaState,
+  state: ReplicaState,
   from: Ordinal,
   request: TailRequest,
   end: LogEnd,
@@ -236,7 +236,12 @@ export function answerTail(
   onTruncated: () => void = () => undefined,
 ): void {
   const { last, lastBallot } = end;
-  const { after, ballot } = request;
+  const { id, promised, clock } = state;
+  const { ballot } = request;
+  // Entries that both hold are not read, because the disk may not have them any more, and an
+  // eviction would need the view leader (V3).
+  const isPrefix = state.ballotAt(request.last) === request.lastBallot;
+  const after = isPrefix ? Math.max(request.after, request.last) : request.after;
   const answer = (isTruncated: boolean, run: EntryRun | null): void => {
     const clockMs = clock.at(host.now);
     host.send(from, new Tail(id, ballot, last, lastBallot, promised, isTruncated, run, clockMs));

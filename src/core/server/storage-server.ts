@@ -46,6 +46,7 @@ import type { Usage } from '../common/shares.js';
 import { ParkedOperations } from './waiting-operations.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Recovered } from './log-replay.js';
+import { LIMITS } from '../common/limits.js';
 import { Code } from '../common/codes.js';
 import { OperationRouter } from './operation-router.js';
 import { Revocations } from './revocations.js';
@@ -212,7 +213,10 @@ export class StorageServer implements ReplicationContext {
    */
   submitAgain(request: number, operation: Operation, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
-    this.reroute(request, operation);
+    // Each attempt counts as a hop. Without time left, the refusal names the silent server.
+    const { bucketEpoch, hops } = operation;
+    const isLast = hops >= LIMITS.hops;
+    this.reroute(request, isLast ? readdressed(operation, bucketEpoch, 0, hops) : operation);
     this.leave();
   }
 

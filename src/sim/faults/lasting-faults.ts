@@ -61,7 +61,7 @@ export function beginLastingFault(
  * Removes a dead server once the others have continued without it. They restart before they have
  * the view with the removal. Returns false if the server is still needed.
  */
-export function removeWhileOthersRestart(world: World, random: Prng, victim: Host): boolean {
+function removeWhileOthersRestart(world: World, random: Prng, victim: Host): boolean {
   const { clock, leader, hosts, settings } = world;
   const { ordinal, id } = victim.disk;
   const untilMs = clock.now + 3 * settings.leader.downAfterMs;

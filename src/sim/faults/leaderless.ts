@@ -8,15 +8,19 @@ import type { World } from '../world.js';
 /** The view leader dies after this time at the latest, also if it makes too few epochs, ms. */
 const CHANGE_MS = 1_000;
 
+function isEnding({ rows }: View): boolean {
+  return rows.some(({ ending }) => ending !== null);
+}
+
 /** True if V3 promises service under this view: all replica sets are up, and large enough. */
-export function isServed(view: View): boolean {
+function isServed(view: View): boolean {
   return Array.from(view.logs.values()).every(({ replicas, floor }) => {
     return replicas.length >= floor && replicas.every((server) => isUp(view, server));
   });
 }
 
 /** True if V3 lets the server restart under this view, because it has no single in-sync copy. */
-export function mayRestart({ rows }: View, server: Ordinal): boolean {
+function mayRestart({ rows }: View, server: Ordinal): boolean {
   return rows.every(({ replicas }) => replicas.length > 1 || replicas[0] !== server);
 }
 
@@ -44,11 +48,13 @@ export function beginLeaderless(
   };
   leader.steer({ rateBytes: 0 });
   onBegin();
-  let epochs = random.whole(1, 6);
+  // Counts all epochs, or only those in which logs end.
+  const isAimed = random.chance(0.5);
+  let epochs = isAimed ? random.pick([1, 1, 2]) : random.whole(1, 6);
   let deathMs = clock.now + CHANGE_MS;
   leader.onPublish = (view) => {
     views.push(view);
-    epochs -= view.rows.some(({ ending }) => ending !== null) ? 3 : 1;
+    if (!isAimed || isEnding(view)) epochs -= 1;
     if (epochs > 0) return;
     epochs = Infinity;
     deathMs = clock.now + random.between(0, random.pick([15, 100]));
@@ -62,7 +68,8 @@ export function beginLeaderless(
     if (clock.now >= undoMs && clock.now < undoMs + 1) leader.drain(disk.id, true);
   }
   leader.crash();
-  const what = `the view leader dead while server ${disk.ordinal} is drained`;
+  const step = `epoch ${leader.durable.epoch} (${leader.durable.reason})`;
+  const what = `server ${disk.ordinal} drained, the view leader dead after ${step}`;
   // A stalled disk has taken a server out, which only the view leader can bring back.
   if (!views.every(isServed)) {
     end();

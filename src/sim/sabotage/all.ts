@@ -4,6 +4,7 @@ import { CHANGES } from './changes.js';
 import { CLOCKS } from './clocks.js';
 import { COMMIT } from './commit.js';
 import { IDENTITY } from './identity.js';
+import { LIVENESS } from './liveness.js';
 import { REACH } from './reach.js';
 import { OPERATORS } from './operators.js';
 import { ORDERED } from './ordered.js';
@@ -29,6 +30,7 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...CAUSAL_CLOCKS,
   ...TRUST,
   ...REACH,
+  ...LIVENESS,
   ...OPERATORS,
   ...ORDERED,
   ...WATCHES,

@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
+import { LIMITS } from '../../../src/core/common/limits.js';
 import type { Operation } from '../../../src/core/common/operation.js';
 import { two } from '../transactions/two-logs.js';
 
@@ -24,4 +25,15 @@ test('a part of a getr that is sent again leaves nothing in memory', () => {
   expect(broken.length).toBe(10);
   expect(reads.map((read) => cluster.results.get(read)?.code)).toEqual(reads.map(() => Code.Ok));
   expect(node.machine['doubted'].size).toBe(0);
+});
+
+test('an operation whose forwards all break is refused because the primary is silent', () => {
+  const cluster = two();
+  const node = cluster.node(3);
+  const broken: Operation[] = [];
+  node.forward = (_, __, operation) => broken.push(operation);
+  const read = cluster.submit(3, cluster.get('b'));
+  for (const operation of broken) node.machine.submitAgain(read, operation, cluster.now, node);
+  expect(broken).toHaveLength(LIMITS.hops);
+  expect(cluster.results.get(read)?.code).toBe(Code.Unavailable);
 });
