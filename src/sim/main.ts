@@ -162,7 +162,9 @@ function runSteps(sabotage: Sabotage): boolean {
   let failed = 0;
   const scenes = [
     ...SCENES.map((scene) => [scene, crashAtEveryStep(scene, sabotage)] as const),
-    ...REGROUPINGS.map((scene) => [`${scene}, a process lost`, loseAtEveryStep(scene, sabotage)] as const),
+    ...REGROUPINGS.map(
+      (scene) => [`${scene}, a process lost`, loseAtEveryStep(scene, sabotage)] as const,
+    ),
   ];
   for (const [scene, outcomes] of scenes) {
     let runs = 0;

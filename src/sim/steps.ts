@@ -185,7 +185,8 @@ class Scene {
       return number > begun && phase === ChangePhase.Done && this.settled();
     };
     while (clock.now < untilMs && !moved()) clock.run(clock.now + 50);
-    if (!moved()) this.violations.push({ promise: 'V4', what: 'the change does not end', keys: [] });
+    if (!moved())
+      this.violations.push({ promise: 'V4', what: 'the change does not end', keys: [] });
     network.onArrival = null;
     return this.judge();
   }
@@ -237,11 +238,19 @@ class Scene {
   /** True if all processes run that were not removed, and all replicas are as planned. */
   private settled(): boolean {
     const { hosts, leader } = this.world;
-    const present = leader.alive && hosts.every(({ process, broken }) => process !== null || broken);
+    const present =
+      leader.alive && hosts.every(({ process, broken }) => process !== null || broken);
     const rows = leader.views.flatMap((view) => view.rows);
-    return present && rows.every(({ target, replicas, ending }) => {
-      return ending === null && target[0] === replicas[0] && target.every((one) => replicas.includes(one));
-    });
+    return (
+      present &&
+      rows.every(({ target, replicas, ending }) => {
+        return (
+          ending === null &&
+          target[0] === replicas[0] &&
+          target.every((one) => replicas.includes(one))
+        );
+      })
+    );
   }
 
   private judge(): Violation[] {
@@ -284,7 +293,11 @@ function* singles(script: Script): Script {
  * step. When the message arrives, that process dies and returns later. All cases are enumerated,
  * not sampled. `every`: 2 takes only every second step and the first one of each kind, and so on.
  */
-export function crashAtEveryStep(scene: string, sabotage: Sabotage = HONEST, every = 1): Generator<StepOutcome> {
+export function crashAtEveryStep(
+  scene: string,
+  sabotage: Sabotage = HONEST,
+  every = 1,
+): Generator<StepOutcome> {
   return atEveryStep(scene, sabotage, every, ({ from, to }) => {
     return Array.from(new Set([LEADER_NODE, from, to])).flatMap((victim) =>
       AWAYS_MS.map((awayMs): StepFault => ({
@@ -299,7 +312,11 @@ export function crashAtEveryStep(scene: string, sabotage: Sabotage = HONEST, eve
  * Like `crashAtEveryStep`, for the steps in which former logs end. The view leader stays dead,
  * without and with a restart of the server in that step; or that server is removed for good.
  */
-export function loseAtEveryStep(scene: string, sabotage: Sabotage = HONEST, every = 1): Generator<StepOutcome> {
+export function loseAtEveryStep(
+  scene: string,
+  sabotage: Sabotage = HONEST,
+  every = 1,
+): Generator<StepOutcome> {
   return atEveryStep(scene, sabotage, every, ({ from, to, isEnding }) => {
     if (!isEnding) return [];
     const server = to === LEADER_NODE ? from : to;

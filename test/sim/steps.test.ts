@@ -3,7 +3,12 @@ import { expect, test } from '@jest/globals';
 
 import { SABOTAGES } from '../../src/sim/sabotage/all.js';
 import { HONEST } from '../../src/sim/sabotage/sabotage.js';
-import { crashAtEveryStep, loseAtEveryStep, REGROUPINGS, type StepOutcome } from '../../src/sim/steps.js';
+import {
+  crashAtEveryStep,
+  loseAtEveryStep,
+  REGROUPINGS,
+  type StepOutcome,
+} from '../../src/sim/steps.js';
 
 function told({ step, what: fault, violations }: StepOutcome): string[] {
   const when = `step ${step.number} (${step.kind} ${step.from} → ${step.to})`;

@@ -71,9 +71,11 @@ export class CatchUpSender {
     follower.sentMs = -Infinity;
     // A learner that is down would keep a permit from other transfers.
     if (!isUp(host.view, follower.ordinal) || this.held(follower)) return;
-    if (this.lacksRoom(follower) || !host.throttle.begin()) return;
+    if (this.lacksRoom(follower)) return;
+    follower.permit = host.throttle.begin();
+    // Commits wait for a counted learner, and paused transfers may hold all permits.
+    if (!follower.permit && !follower.counted) return;
     follower.needsSnapshot = false;
-    follower.permit = true;
     follower.probes += 1;
     follower.sentMs = host.now;
     host.send(follower.ordinal, new LearnProbe(primary.state.id, primary.ballot));

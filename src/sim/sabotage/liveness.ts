@@ -12,7 +12,12 @@ import { type Settings, twoReplicas } from '../settings.js';
 function fourServers(drawn: Settings): Settings {
   const { view, leader, ...rest } = twoReplicas(drawn);
   const sizes = { servers: 4, joinsLater: 0, keys: 6, clients: 2, chaosMs: 1_000 };
-  return { ...rest, ...sizes, view: { ...view, bucketCount: 16 }, leader: { ...leader, replaceAfterMs: 2_000 } };
+  return {
+    ...rest,
+    ...sizes,
+    view: { ...view, bucketCount: 16 },
+    leader: { ...leader, replaceAfterMs: 2_000 },
+  };
 }
 
 const SETUP = { settings: fourServers, faults: [crashOne] };
