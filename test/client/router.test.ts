@@ -282,3 +282,11 @@ test('a watch that waits at a silent server goes to the new primary with the vie
   router.onView(view);
   expect(await answer).toMatchObject({ code: Code.Ok });
 }, 30_000);
+
+test('in a replaced cluster a write that was sent stays unknown, and others are refused (I1)', async () => {
+  const { router, views } = routerOf(await serverOf((_operation, _answer, crash) => crash()));
+  Object.assign(views, { replaced: 'another cluster answers' });
+  const submit = (): Promise<Result> => new Promise((done) => router.submit(write, { done }));
+  expect(await submit()).toMatchObject({ code: Code.OutcomeUnknown });
+  expect(await submit()).toMatchObject({ code: Code.WrongCluster });
+});
