@@ -8,10 +8,22 @@ import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
 import { FrameClient } from '../transport/streams/exchange.js';
 import type { Network } from './driver.js';
 
+/** Interval at which streams that have forwarded nothing in the last one are closed, ms. */
+const UNUSED_MS = 30_000;
+
+/** The stream on which the operations of one user are forwarded to one server. */
+interface Forwarder {
+  readonly address: string;
+  readonly frames: FrameClient;
+  isUsed: boolean;
+}
+
 /** Links to the other servers of the view, by ordinal. A new address gets a new link. */
 export class PeerNetwork implements Network {
   private readonly links = new Map<Ordinal, PeerLink>();
-  private readonly forwarders = new Map<Ordinal, { address: string; frames: FrameClient }>();
+  /** By user, because operations that fill a stream delay all others on it (promise R2). */
+  private readonly forwarders = new Map<string, Map<Ordinal, Forwarder>>();
+  private readonly sweeper = setInterval(() => this.closeUnused(), UNUSED_MS).unref();
 
   constructor(
     private readonly sender: Sender,
@@ -51,7 +63,12 @@ export class PeerNetwork implements Network {
       done(null);
       return;
     }
-    let forwarder = this.forwarders.get(to);
+    let own = this.forwarders.get(operation.identity);
+    if (own === undefined) {
+      own = new Map();
+      this.forwarders.set(operation.identity, own);
+    }
+    let forwarder = own.get(to);
     if (forwarder?.address !== address) {
       forwarder?.frames.close();
       const frames = new FrameClient(
@@ -60,9 +77,10 @@ export class PeerNetwork implements Network {
         this.credentials,
         this.sender.clusterId,
       );
-      forwarder = { address, frames };
-      this.forwarders.set(to, forwarder);
+      forwarder = { address, frames, isUsed: true };
+      own.set(to, forwarder);
     }
+    forwarder.isUsed = true;
     const { bucketEpoch, timeoutMs } = operation;
     const onBroken = (): void => done(null);
     forwarder.frames.submit({ operation, bucketEpoch, timeoutMs, onResult: done, onBroken });
@@ -70,7 +88,21 @@ export class PeerNetwork implements Network {
 
   close(): void {
     for (const link of this.links.values()) link.close();
-    for (const { frames } of this.forwarders.values()) frames.close();
+    clearInterval(this.sweeper);
+    for (const own of this.forwarders.values()) for (const { frames } of own.values()) frames.close();
+  }
+
+  private closeUnused(): void {
+    for (const [user, own] of this.forwarders) {
+      for (const [to, forwarder] of own) {
+        if (!forwarder.isUsed && forwarder.frames.isIdle) {
+          forwarder.frames.close();
+          own.delete(to);
+        }
+        forwarder.isUsed = false;
+      }
+      if (own.size === 0) this.forwarders.delete(user);
+    }
   }
 
   private addressOf(to: Ordinal): string | undefined {

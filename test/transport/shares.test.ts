@@ -13,12 +13,14 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { Code } from '../../src/core/common/codes.js';
 import { Operation, OperationKind, type Result } from '../../src/core/common/operation.js';
+import type { View } from '../../src/core/view/view.js';
 import { leaderRelay, RELAYED } from '../../src/server/leader-relay.js';
+import { PeerNetwork } from '../../src/server/network.js';
 import { parseAddress } from '../../src/transport/address.js';
 import { HttpListener } from '../../src/transport/http.js';
 import { Memory } from '../../src/transport/http2/memory.js';
 import { Turns } from '../../src/transport/http2/turns.js';
-import { CLIENT_PATIENCE } from '../../src/transport/limits.js';
+import { CLIENT_PATIENCE, STREAM_LIMITS } from '../../src/transport/limits.js';
 import { Listener, type ListenerOptions } from '../../src/transport/listener.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
 import { ClientLimits } from '../../src/transport/security/client-limits.js';
@@ -152,6 +154,22 @@ test('connections: the user with the most gives up busy ones, and takes none of 
   }
   await fill();
   expect(lost).toEqual([]);
+});
+
+test('forwarding: a user that fills its stream to another server delays no other user', async () => {
+  const memory = new Memory();
+  const [address] = await serve({ memory });
+  const view = { members: new Map([[2, { address }]]) } as unknown as View;
+  const sender = { clusterId: '', from: 1, incarnation: 1 };
+  const network = new PeerNetwork(sender, () => view, () => undefined, guard().credentials);
+  undo.push(() => network.close());
+  const forward = (operation: Operation, identity: string): Promise<Result | null> =>
+    new Promise((resolve) => network.forward(2, Object.assign(operation, { identity, hops: 1 }), resolve));
+  for (let count = 0; count < 20; count += 1) {
+    void forward(operationOf(OperationKind.Set, Buffer.alloc(MiB)), 'eve');
+  }
+  await until(() => (memory.accounts.get('eve')?.used ?? 0) >= STREAM_LIMITS.outstandingBytes);
+  expect(await forward(get('k'), 'ann')).toMatchObject(OK);
 });
 
 test('time: the connections of a user wait in order when its part of a turn is used up', async () => {

@@ -92,11 +92,12 @@ export function userOf({ role, name }: Identity): string | null {
  */
 export function identityOfPeer(socket: TLSSocket, isAccepted: (chain: Chain) => boolean): Identity {
   const address = addressOf(socket);
-  const chain = chainOf(socket);
-  const [certificate] = chain;
+  // The chain of a stranger is not read, because it may be long.
+  const chain = socket.authorized ? chainOf(socket) : [];
+  const [certificate = socket.getPeerX509Certificate()] = chain;
   if (certificate === undefined)
     return unknown(address, 'the request has no certificate and no token');
-  if (!socket.authorized) {
+  if (chain.length === 0) {
     // Documented as an error, but a code such as `CERT_HAS_EXPIRED`.
     return unknown(
       address,

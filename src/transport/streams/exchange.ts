@@ -24,7 +24,7 @@ import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
 import { EXCHANGE } from '../methods.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
 import { IS_OVER } from '../security/guard.js';
-import { userOf } from '../security/identity.js';
+import { Role, userOf } from '../security/identity.js';
 import { Batch, type OperationSink } from './operation-sink.js';
 import { type FrameStream, Outflow } from './outflow.js';
 import { ScanQueue, withoutScans } from './scan-queue.js';
@@ -87,9 +87,14 @@ export class FrameClient {
     private readonly clusterId = '',
   ) {}
 
+  /** True if no operation waits to be sent or answered. */
+  get isIdle(): boolean {
+    return this.queue.length + this.waiting.size === 0;
+  }
+
   submit(asker: Asker): void {
     const { client } = asker.operation;
-    if (this.queue.length + this.waiting.size === 0) {
+    if (this.isIdle) {
       this.client = client;
       this.isMixed = false;
     } else if (client !== this.client) this.isMixed = true;
@@ -402,6 +407,8 @@ export class ExchangeServer {
       return;
     }
     if (ids.length === 0) return;
+    // A server forwards the operations of each user on a connection of their own.
+    if (this.call.sender.role === Role.Server) this.call.memory.assign(operations[0]!.identity);
     this.outstanding += ids.length;
     const bytes = frame.length + ids.length * OBJECT_BYTES;
     let refusal = this.throttle?.refusalOf(operations[0]!) ?? null;
@@ -439,7 +446,7 @@ export class ExchangeServer {
     else if (this.throttle?.isOn === true) this.call.pause(false);
   }
 
-  /** Refuses one operation. The others of the frame, maybe of other users, are carried out. */
+  /** Refuses one operation. The others of the frame are carried out. */
   private refuse(why: Result, id: number): void {
     this.outstanding += 1;
     this.answer(id, why);

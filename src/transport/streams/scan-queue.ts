@@ -29,11 +29,11 @@ interface Waiting {
 
 /**
  * The scans of one stream. A small request can cause a large answer, so memory for the answer is
- * counted before the scan begins, and scans wait while there is none. Users of a stream that
- * servers share take turns.
+ * counted before the scan begins, and scans wait while there is none.
  */
 export class ScanQueue {
-  private readonly waiting = new Map<string, Waiting[]>();
+  /** In the order of their arrival. */
+  private readonly waiting = new Set<Waiting>();
   private underWay = 0;
   private isBeginning = false;
   private isClosed = false;
@@ -49,7 +49,7 @@ export class ScanQueue {
   add(operation: Operation, id: number, answers: Answers): void {
     const waiting: Waiting = { operation, id, answers, sinceMs: performance.now() };
     if (operation.kind === OperationKind.Follow) this.follow(waiting);
-    else this.enqueue(waiting);
+    else this.waiting.add(waiting);
   }
 
   /**
@@ -64,7 +64,7 @@ export class ScanQueue {
         this.unreadBytes() + ANSWER_BYTES <= MOST_BYTES && this.memory.hasRoom(ANSWER_BYTES);
       if (isSmall || hasRoom || this.isClosed) answers.answer(id, result);
       else {
-        this.enqueue(waiting);
+        this.waiting.add(waiting);
         this.beginSoon();
       }
     };
@@ -72,29 +72,17 @@ export class ScanQueue {
     this.sink.submit([operation], [id], from === undefined ? { answer } : { from, answer });
   }
 
-  private enqueue(waiting: Waiting): void {
-    const { identity } = waiting.operation;
-    const own = this.waiting.get(identity);
-    if (own === undefined) this.waiting.set(identity, [waiting]);
-    else own.push(waiting);
-  }
-
   /** Begins the scans for which there is room. Call when some were added or answers were read. */
   begin(): void {
     // A scan may be answered at once.
     if (this.waiting.size === 0 || this.isBeginning) return;
     this.isBeginning = true;
-    for (const [user, own] of this.waiting) {
-      const [first] = own;
-      const { timeoutMs } = first!.operation;
-      const isLate = performance.now() - first!.sinceMs >= timeoutMs;
+    for (const first of this.waiting) {
+      const isLate = performance.now() - first.sinceMs >= first.operation.timeoutMs;
       if (!isLate && !this.takeRoom()) break;
-      // The next one is that of another user.
-      own.shift();
-      this.waiting.delete(user);
-      if (own.length > 0) this.waiting.set(user, own);
-      if (isLate) first!.answers.answer(first!.id, refused(Code.Overloaded, NO_MEMORY));
-      else this.submit(first!);
+      this.waiting.delete(first);
+      if (isLate) first.answers.answer(first.id, refused(Code.Overloaded, NO_MEMORY));
+      else this.submit(first);
     }
     this.isBeginning = false;
     if (this.waiting.size > 0 && this.underWay === 0) this.beginSoon();
@@ -130,7 +118,7 @@ export class ScanQueue {
   close(): void {
     this.isClosed = true;
     if (this.timer !== null) clearTimeout(this.timer);
-    const all = Array.from(this.waiting.values()).flat();
+    const all = Array.from(this.waiting);
     this.waiting.clear();
     for (const { answers, id } of all) answers.answer(id, refused(Code.Overloaded, NO_MEMORY));
   }
