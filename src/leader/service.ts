@@ -102,7 +102,7 @@ export function leaderService(
       call.on('cancelled', stop);
       call.on('close', stop);
       call.on('error', stop);
-      unsubscribe = driver.watch((update) => void call.write(shownToWire(update)));
+      unsubscribe = driver.watch((update) => call.write(shownToWire(update)));
       // Sending the first view can end the call.
       if (!isOpen) unsubscribe();
     },

@@ -86,20 +86,20 @@ test('a unary call that it has no room for is refused, and nothing of it is kept
 const EMPTY = { condition: 0, ifVersion: 0, client: Buffer.alloc(0), clientSequence: 0 };
 
 test('messages that never end take no more than there is, and go with their connection', async () => {
-  const memory = new Memory(8 * MiB);
+  const memory = new Memory(2 * MiB);
   const address = await listenWith(
     memory,
     exchange(() => undefined),
   );
-  const clients = await Promise.all(Array.from({ length: 40 }, () => rawClient(address)));
-  const start = Buffer.concat([Buffer.of(0, 0, 0xff, 0xff, 0xff), Buffer.alloc(1000)]);
+  const clients = await Promise.all(Array.from({ length: 50 }, () => rawClient(address)));
+  const start = Buffer.concat([Buffer.of(0, 0, 0xff, 0xff, 0xff), Buffer.alloc(16_000)]);
   for (const client of clients) {
     client.send(headers(1, requestFields(EXCHANGE.path), Flag.EndHeaders), data(1, start));
   }
-  await until(() => memory.used > 7 * MiB);
+  await until(() => memory.used > 1.75 * MiB);
   const isRefused = (flags: number): boolean => (flags & Flag.EndStream) !== 0;
   await until(() => clients.some(({ frames }) => frames.some(({ flags }) => isRefused(flags))));
-  expect(memory.used).toBeLessThanOrEqual(10 * MiB);
+  expect(memory.used).toBeLessThanOrEqual(2.5 * MiB);
   for (const { socket } of clients) socket.destroy();
   await until(() => memory.used === 0);
 });
