@@ -89,7 +89,8 @@ export class PeerNetwork implements Network {
   close(): void {
     for (const link of this.links.values()) link.close();
     clearInterval(this.sweeper);
-    for (const own of this.forwarders.values()) for (const { frames } of own.values()) frames.close();
+    for (const own of this.forwarders.values())
+      for (const { frames } of own.values()) frames.close();
   }
 
   private closeUnused(): void {

@@ -77,7 +77,7 @@ export class HttpListener {
       this.server.maxConnections = CONNECTIONS;
     } else {
       this.server = guard.renews(createTlsServer({ ...TIMES, ...tls }, serve));
-      // Clients need no identity to connect, so the oldest connection that holds no place gives way.
+      // Clients need no identity to connect, so the oldest connection without a place gives way.
       this.server.on('connection', (socket: Socket) => places.add(socket));
     }
     this.server.setTimeout(UNREAD_MS);

@@ -243,7 +243,7 @@ export class Listener implements ServiceHost {
     return this.idlestOf(own) ?? this.idlestOf(largest);
   }
 
-  /** Returns an idle connection: one without any request so far, or with the oldest last request. */
+  /** Returns an idle connection: one without any request, or with the oldest last request. */
   private idlestOf(sockets: ReadonlySet<Socket>): Socket | undefined {
     let least: Socket | undefined;
     let leastMs = Infinity;

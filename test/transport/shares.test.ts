@@ -161,10 +161,17 @@ test('forwarding: a user that fills its stream to another server delays no other
   const [address] = await serve({ memory });
   const view = { members: new Map([[2, { address }]]) } as unknown as View;
   const sender = { clusterId: '', from: 1, incarnation: 1 };
-  const network = new PeerNetwork(sender, () => view, () => undefined, guard().credentials);
+  const network = new PeerNetwork(
+    sender,
+    () => view,
+    () => undefined,
+    guard().credentials,
+  );
   undo.push(() => network.close());
   const forward = (operation: Operation, identity: string): Promise<Result | null> =>
-    new Promise((resolve) => network.forward(2, Object.assign(operation, { identity, hops: 1 }), resolve));
+    new Promise((resolve) =>
+      network.forward(2, Object.assign(operation, { identity, hops: 1 }), resolve),
+    );
   for (let count = 0; count < 20; count += 1) {
     void forward(operationOf(OperationKind.Set, Buffer.alloc(MiB)), 'eve');
   }

@@ -25,7 +25,8 @@ interface ScopeOptions {
 }
 
 const SCOPES =
-  '\nA scope is NAMESPACE or NAMESPACE/PREFIX; for keys without a namespace /PREFIX, or / with\n--all-keys.';
+  '\nA scope is NAMESPACE or NAMESPACE/PREFIX; for keys without a namespace /PREFIX,' +
+  '\nor / with --all-keys.';
 
 /** Options that name permissions. `verb`: what the command does with them. */
 function rightOptions(verb: string): Option[] {

@@ -306,7 +306,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     const { definition, read } = this.method;
     if (!this.mayContinue()) return;
     if (!definition.requestStream && bytes.length > KEPT_REQUEST_BYTES) {
-      const details = `the request has ${bytes.length} bytes; at most ${KEPT_REQUEST_BYTES} are allowed`;
+      const details = `the request has ${bytes.length} bytes, more than ${KEPT_REQUEST_BYTES}`;
       this.fail({ code: status.RESOURCE_EXHAUSTED, details });
       return;
     }

@@ -47,8 +47,8 @@ class Account {
 
 /**
  * Memory that the connections of one port share: requests that are read or carried out, and answers
- * that the clients have not read. When it or a user's share is used up, requests are refused. A user
- * or a connection that uses less than its equal part is still served (promises R1 and R2).
+ * that the clients have not read. When it or a user's share is used up, requests are refused. A
+ * user or a connection that uses less than its equal part is still served (promises R1 and R2).
  */
 export class Memory {
   used = 0;

@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import type { DetailedPeerCertificate, TLSSocket } from 'node:tls';
 
-/** Most certificates of a chain that are looked at, because the search tries them in every order. */
+/** Most certificates of a chain that are used, because the search tries them in every order. */
 const LONGEST = 5;
 
 /** A certificate, followed by certificates of the CAs above it. */

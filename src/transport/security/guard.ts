@@ -50,8 +50,8 @@ export interface Guard {
   /** Returns the sender of a request. `peer`: the client of its connection. */
   identityOf(peer: Identity, fields: Fields): Identity;
   /**
-   * Returns why the sender may not call a method with this rule now; null if it may. `method`: its name
-   * or path.
+   * Returns why the sender may not call a method with this rule now; null if it may. `method`: its
+   * name or path.
    */
   refusal(rule: Rule, sender: Identity, method: string): Partial<ServiceError> | null;
 }

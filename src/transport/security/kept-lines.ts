@@ -33,7 +33,7 @@ class Newest {
 }
 
 /**
- * Moves the lines of the file `leaving` to the file `kept`, which has at most `sizeBytes` afterwards.
+ * Moves the lines of the file `leaving` to the file `kept`, which then has at most `sizeBytes`.
  * Each owner has an equal part of it for its newest lines, so its lines push out only its own.
  */
 export async function keepNewest(

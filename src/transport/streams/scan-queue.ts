@@ -53,7 +53,7 @@ export class ScanQueue {
   }
 
   /**
-   * Submits the request of a watcher without counting its answer, because most wait for a long time.
+   * Submits the request of a watcher without counting its answer, because most wait long.
    * If there is no room for the changes when they come, it is repeated as a scan.
    */
   private follow(waiting: Waiting): void {
