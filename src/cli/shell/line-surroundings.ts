@@ -4,6 +4,7 @@ import type { ClientOptions, KvsClient } from '../../client/index.js';
 import type { Surroundings } from '../command-context.js';
 import { CommandError } from '../exit-code.js';
 import type { Terminal } from '../output.js';
+import { unlessEnded } from '../run-program.js';
 
 const LINE_END = 10;
 
@@ -53,6 +54,8 @@ export class LineSurroundings {
       stderr,
       interrupted: AbortSignal.any([outer.interrupted, this.interrupt.signal]),
       connect: (options) => connection.connect(options),
+      // A signal that is passed on to a program also ends the shell, before its next line.
+      runProgram: (argv, options) => unlessEnded(() => outer.runProgram(argv, options)),
     };
   }
 
