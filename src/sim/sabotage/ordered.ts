@@ -238,6 +238,7 @@ export const ORDERED: readonly Sabotage[] = [
   },
   {
     name: 'checkpoint-kept',
+    seedFrom: 8,
     breaks: 'L1: a renewal leaves the checkpoint in the log, and the next primary ends the lease',
     ordered: CLIENTS,
     install: () =>

@@ -181,3 +181,14 @@ test('a renewal waits until its checkpoint is cleared, and the next ones log not
   handOver(cluster, 2);
   expect(remainingMs(cluster, 2)).toBeGreaterThan(58_000);
 });
+
+test('a lease counts its keys exactly, however often they come and go', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
+  const counts = [LEASE, 0, LEASE, 0, LEASE].map((lease) => {
+    for (const key of ['a', 'b']) cluster.run(1, asked(transaction([put(key, '1', lease)])));
+    const answer = cluster.run(1, asked({ type: 'timeToLive', lease: LEASE }));
+    return answer?.ordered?.leases[0]?.keys;
+  });
+  expect(counts).toEqual([2, 0, 2, 0, 2]);
+});
