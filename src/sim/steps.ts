@@ -164,7 +164,7 @@ class Scene {
     return client;
   }
 
-  /** Lets the last server join, or drains it. The fault begins when the message of step `at` arrives. */
+  /** Lets the last server join, or drains it. The fault begins at the step `at`. */
   change(at: number, fault: StepFault | null): Violation[] {
     const { world } = this;
     const { network, hosts, clock } = world;

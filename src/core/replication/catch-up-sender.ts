@@ -95,8 +95,8 @@ export class CatchUpSender {
     // It may have a later commit point than a restarted primary, but our log has all of that.
     if (message.commitPoint > last) return;
     follower.isNew ||= message.commitPoint === 0 || message.taken > 0;
-    // A proposed learner has every committed entry. Commits must not wait for any other one, because
-    // its snapshot would wait for the view leader (V3).
+    // A proposed learner has every committed entry. Commits must not wait for any other one,
+    // because its snapshot would wait for the view leader (V3).
     if (message.last < commitPoint && follower.mayBeProposed && follower.proposedMs === -Infinity) {
       follower.mayBeProposed = false;
       follower.counted = false;

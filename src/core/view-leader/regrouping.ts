@@ -11,7 +11,7 @@ type Part = Pick<LogRow, 'buckets' | 'target'>;
  * Keeps one log for all buckets that the same servers hold (see `view/log-layout.ts`). A log whose
  * buckets are to go to different servers is divided before they move. Logs that have come to the
  * same servers are joined. Both take one view, which gives the buckets to new logs and names
- * the former ones (`LogRow.ending`). The replicas do the rest, so they never wait for a second view.
+ * the former ones (`LogRow.ending`). The replicas do the rest without the view leader (V3).
  *
  * A bucket with a damaged record gets a log of its own until the record is repaired. So a server
  * drops and copies only that bucket, and keeps its copies of the others, which may be the only good
@@ -59,7 +59,7 @@ export class Regrouping {
     });
   }
 
-  /** Gives each log the target that all of its buckets have in the table, unless they are to part. */
+  /** Gives each log the target of its buckets in the table, unless they are to part. */
   plan(table: PlacementTable): void {
     const { draft } = this;
     this.table = table;
@@ -117,7 +117,7 @@ export class Regrouping {
     }
   }
 
-  /** Makes one log for all buckets of a pool with the same target. The rows have one replica set. */
+  /** Makes one log for the buckets of a pool with one target. The rows have one replica set. */
   private successorsOf(former: readonly LogRow[]): NewLog[] {
     const { replicas } = former[0]!;
     const buckets = former.flatMap((row) => {

@@ -9,8 +9,8 @@ import { bucketOf, type Spaces } from './key-location.js';
  *
  * The buckets of a log are fixed. Before some of them move to other servers, or when other logs
  * have come to the same servers, the view gives the buckets to new logs
- * (`view-leader/regrouping.ts`). The replicas then end the former logs (`EntryKind.End`) and continue
- * from the same state (`replication/successors.ts`), for which they do not need the view leader (V3).
+ * (`view-leader/regrouping.ts`). The replicas then end the former logs (`EntryKind.End`) and
+ * continue from the same state (`replication/successors.ts`), without the view leader (V3).
  */
 
 /** The rows of logs, by bucket and by log. */

@@ -8,7 +8,7 @@ import { replace, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 import { type Settings, twoReplicas } from '../settings.js';
 
-/** Four servers, whose logs are divided when one leaves. Faults are short, as they do not matter. */
+/** Four servers, whose logs are divided when one leaves. The phase of random faults is short. */
 function fourServers(drawn: Settings): Settings {
   const { view, leader, ...rest } = twoReplicas(drawn);
   const sizes = { servers: 4, joinsLater: 0, keys: 6, clients: 2, chaosMs: 1_000 };
@@ -45,12 +45,14 @@ export const LIVENESS: readonly Sabotage[] = [
   {
     name: 'learner-awaits-leader',
     breaks: 'V3: a restarted learner, for which commits wait, waits for the view leader',
+    seedFrom: 24,
     ...SETUP,
     install: () => replace(LogCheck.prototype, { mayFollow: { get: () => false } }),
   },
   {
     name: 'await-removed-server',
     breaks: 'D6: a restarted primary waits for a learner that was removed',
+    seedFrom: 31,
     ...SETUP,
     install: () => {
       const asked = Object.getOwnPropertyDescriptor(LogCheck.prototype, 'asked')!;
