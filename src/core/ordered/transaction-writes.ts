@@ -140,8 +140,7 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
     const sign = isHeld ? 1 : -1;
     held.set(lease, {
       ...row,
-      // Rows store whole numbers. A fraction would be lost each time, until the sum is negative.
-      heldBytes: row.heldBytes + sign * Math.floor(bytesToDelete(key)),
+      heldBytes: row.heldBytes + sign * bytesToDelete(key),
       keys: row.keys + sign,
       start: isHeld ? startWith(key, row) : row.start,
     });
