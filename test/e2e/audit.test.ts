@@ -46,6 +46,12 @@ test('changes and refusals are recorded once, without reads and values', async (
   expect(await run('user', 'grant', 'alice', '--write', '/', '--all-keys')).toBe(0);
   await client.setr(keys.map((key) => ({ key, value: 'hidden' })));
   await client.delete(Buffer.of(0xfe));
+  expect(await run('namespace', 'create', 'config', '--mode', 'strong', '--ordered')).toBe(0);
+  expect(await run('user', 'grant', 'alice', '--read', 'config', '--write', 'config')).toBe(0);
+  const config = await client.ordered('config');
+  const lease = await config.lease(60_000);
+  await config.set('leased', 'hidden', { lease: lease.id });
+  await lease.revoke();
   expect(await cluster.stopAll()).toEqual([]);
 
   const texts = files.map((file) => readFileSync(file, 'utf8'));
@@ -63,7 +69,13 @@ test('changes and refusals are recorded once, without reads and values', async (
   // Refusals are written up to a second later.
   const inOrder = (lines: readonly Line[]): Line[] =>
     lines.toSorted((a, b) => String(a['time']).localeCompare(String(b['time'])));
-  const writes = inOrder(servers.flat());
+  const all = inOrder(servers.flat());
+  const inConfig = { user: 'alice', namespace: 'config', outcome: 'OK' };
+  expect(all.filter((line) => 'namespace' in line && 'keys' in line)).toMatchObject([
+    { ...inConfig, method: 'Transact', keys: ['leased'] },
+    { ...inConfig, method: 'RevokeLease', keys: ['leased'], lease: lease.id },
+  ]);
+  const writes = all.filter((line) => !('namespace' in line));
   expect(writes).toEqual([
     { ...root, method: 'Set', keys: ['k'], outcome: 'OK', version },
     { ...root, method: 'Set', keys: ['k'], outcome: 'CONDITION_NOT_MET' },
@@ -77,6 +89,8 @@ test('changes and refusals are recorded once, without reads and values', async (
     { ...root, method: 'CreateNamespace', arguments: { name: 'sessions' }, outcome: 'OK' },
     { ...alice, method: 'CreateNamespace', outcome: 'NOT_ALLOWED' },
     { ...root, method: 'GrantAccess', arguments: { name: 'alice', write: true }, outcome: 'OK' },
+    { method: 'CreateNamespace' },
+    { method: 'GrantAccess' },
   ]);
   // A server repeats a registration whose answer is late, and each call is recorded.
   const registered = leader

@@ -207,7 +207,9 @@ export class OrderedSpaces implements SpaceWriter {
     const { answer } = logged;
     if (operation.ordered === null)
       return this.keys.written(operation, space, answer, logged.replaced);
-    return this.resultOf(space, answer);
+    // Another request with the same number must not get keys that were not checked for it (S2).
+    const isAlike = operation.ordered.type === 'transact' && logged.prefix === space.prefix;
+    return this.resultOf(space, isAlike ? answer : { ...answer, results: [] });
   }
 
   /** Call after the requests that waited for the entry are answered. */

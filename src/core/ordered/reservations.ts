@@ -19,7 +19,7 @@ export class Reservations {
   private readonly held = new Map<Key, Reservation>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'now'>,
+    private readonly host: Pick<ServerContext, 'now' | 'isOpen'>,
     private readonly log: Pick<OrderedLog, 'isLocked'>,
   ) {}
 
@@ -30,13 +30,18 @@ export class Reservations {
   isFreeFor({ prefix }: Space, holder: number): boolean {
     if (this.log.isLocked(prefix)) return false;
     const held = this.held.get(prefix);
-    return held === undefined || held.holder === holder || this.host.now >= held.untilMs;
+    return held === undefined || held.holder === holder || !this.isValid(held);
   }
 
   /** True while an operation has reserved the namespace. */
   isReserved(prefix: Key): boolean {
     const held = this.held.get(prefix);
-    return held !== undefined && this.host.now < held.untilMs;
+    return held !== undefined && this.isValid(held);
+  }
+
+  /** A holder may be refused while it waits, for example because it lost its permission. */
+  private isValid({ holder, untilMs }: Reservation): boolean {
+    return this.host.now < untilMs && (holder < 0 || this.host.isOpen(holder));
   }
 
   /** Returns false if another operation has reserved the namespace. */

@@ -93,6 +93,8 @@ export interface ServerContext {
   /** Routes an operation that may have taken effect already, or may still. */
   reroute(request: number, operation: Operation): void;
   answer(request: number, result: Result): void;
+  /** True until a request of a client or of another server is answered. */
+  isOpen(request: number): boolean;
   /** Returns the refusal of a request that lost its permission while it was open, or null. */
   revocationOf(request: number): Result | null;
   /** Records of the log are damaged here, so another replica may serve the operation soon. */

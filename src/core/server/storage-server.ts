@@ -372,6 +372,10 @@ export class StorageServer implements ReplicationContext {
     }
   }
 
+  isOpen(request: number): boolean {
+    return this.open.get(request) !== undefined;
+  }
+
   revocationOf(request: number): Result | null {
     return this.revocations.revocationOf(request);
   }

@@ -120,6 +120,29 @@ test('a transaction shows a writer neither values nor the names of a deleted ran
   expect(cluster.node(1).deletions).toEqual([deletion]);
 });
 
+test('another request with the number of a transaction does not get its values', () => {
+  const cluster = ordered();
+  cluster.run(1, asked(transaction([put('a', 'secret')])));
+  setUsers(cluster, { ann: [{ namespace: FIRST_ORDERED, prefix: '', right: Right.Write }] });
+  const requests = [transaction([put('a', 'new')]), { type: 'compact', revision: 1 } as const];
+  const [, second] = requests.map((one) => cluster.submit(1, as('ann', asked(one, 1e6))));
+  cluster.pass(100);
+  expect(cluster.results.get(second!)?.ordered).toMatchObject({ revision: 2, results: [] });
+});
+
+test('a transaction that is refused while it waits to read a range delays no other write', () => {
+  const cluster = ordered();
+  setUsers(cluster, ANN);
+  cluster.lost = ({ message }) => message.type === 'prepareAck';
+  cluster.submit(1, asked(transaction([put('a', '1')])));
+  const request = open(cluster, 1, asked(transaction([{ type: 'delete', range: ALL }])));
+  setUsers(cluster, {});
+  cluster.lost = () => false;
+  cluster.pass(460);
+  expect(cluster.results.get(request)?.code).toBe(NotAllowed);
+  expect(answerOf(cluster, 1, asked(transaction([put('b', '1')])))?.code).toBe(Ok);
+});
+
 test('a scan reads neither a snapshot of an administrator nor the rows of a history', () => {
   const cluster = ordered();
   setUsers(cluster, ANN);
