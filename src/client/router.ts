@@ -228,6 +228,7 @@ export class Router implements CallKeeper {
   private takeLaterClock(call: Call, least: number): void {
     this.clock.correct(wallMs(), least);
     call.refusedClocks += 1;
+    call.refusal = null;
     call.operation = stamped(call.operation, null);
     const now = performance.now();
     this.attempt(call, now);
@@ -247,13 +248,8 @@ export class Router implements CallKeeper {
     if (!noEffect) call.uncertain = true;
     call.lastRefusal = result;
     const isStale = result.code === Code.StaleClock;
-    if (isStale && !call.uncertain && call.open === 0 && call.refusal === null) {
-      this.takeLaterClock(call, result.version);
-      return;
-    }
     // A permission may be newer than the view of the server.
     const isOld = result.code === Code.NotAllowed && result.epoch < (this.views.view?.epoch ?? 0);
-    // A write that may have taken effect keeps its clock.
     if ((!retryable && !isOld) || isStale) call.refusal = result;
     this.goOn(call);
   }
@@ -278,6 +274,11 @@ export class Router implements CallKeeper {
   /** Continues after a failed attempt: waits for the others, gives up, or tries again. */
   private goOn(call: Call): void {
     if (call.open > 0) return;
+    // A write that may have taken effect keeps its clock.
+    if (call.refusal?.code === Code.StaleClock && !call.uncertain) {
+      this.takeLaterClock(call, call.refusal.version);
+      return;
+    }
     if (call.refusal !== null) {
       const { operation, refusal: final, uncertain } = call;
       this.finish(call, uncertain ? afterDoubt(operation, final) : final);

@@ -250,6 +250,18 @@ describe('the router', () => {
     expect(clocks[2]).toBe(clocks[1]);
   });
 
+  test('gives a causal write a later clock after two slow servers have both refused it', async () => {
+    const late = 2 ** 51;
+    const stale = new Result(Code.StaleClock, false, null, late, 0, 1, 0, 1, '', NO_RECORDS, false, 0);
+    const waiting: ((result: Result) => void)[] = [];
+    const serve: Serve = ({ stamp }, answer) => {
+      if (stamp!.clock > late) answer(resultOf(Code.Ok, 1));
+      else if (waiting.push(answer) === 2) for (const one of waiting) one(stale);
+    };
+    const { router } = routerOf(await serverOf(serve), await serverOf(serve));
+    expect((await ask(router, readdressed(causalWrite, 0, 20_000, 0))).code).toBe(Code.Ok);
+  });
+
   test('asks for the view when an answer comes from a newer one', async () => {
     const address = await serverOf((_, answer) => answer(resultOf(Code.Ok, 9)));
     const { router, views } = routerOf(address);
