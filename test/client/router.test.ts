@@ -252,7 +252,20 @@ describe('the router', () => {
 
   test('gives a causal write a later clock after two slow servers have both refused it', async () => {
     const late = 2 ** 51;
-    const stale = new Result(Code.StaleClock, false, null, late, 0, 1, 0, 1, '', NO_RECORDS, false, 0);
+    const stale = new Result(
+      Code.StaleClock,
+      false,
+      null,
+      late,
+      0,
+      1,
+      0,
+      1,
+      '',
+      NO_RECORDS,
+      false,
+      0,
+    );
     const waiting: ((result: Result) => void)[] = [];
     const serve: Serve = ({ stamp }, answer) => {
       if (stamp!.clock > late) answer(resultOf(Code.Ok, 1));
