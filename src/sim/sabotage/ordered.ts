@@ -194,7 +194,7 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'cohort-too-far',
     breaks: 'W1: a watcher that is behind shares a read which begins after its position',
-    seedFrom: 34,
+    seedFrom: 73,
     ordered: CLIENTS,
     install: () =>
       wrap<{ upTo: Revision }>(Cohort.prototype, 'join', (original, self, [watcher]) => {
