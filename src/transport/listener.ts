@@ -61,7 +61,7 @@ export class Listener implements ServiceHost {
   private readonly connections = new Map<Socket, ServerConnection>();
   /** Connections of known clients, with the first sender of each. Without certificates: all. */
   private readonly known = new Map<Socket, Identity>();
-  /** The same connections by their owner (see `ownerOf`), oldest first. */
+  /** The connections of `known` by their owner (see `ownerOf`), oldest first. */
   private readonly owned = new Map<string, Set<Socket>>();
   private readonly mostKnown: number;
   /** Null without certificates. */

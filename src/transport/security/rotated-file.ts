@@ -37,7 +37,7 @@ export interface RotatedFileCallbacks {
   onLoss(): void;
   /** Returns the line that is written in place of `count` lines that were dropped. */
   lossLine(count: number): string;
-  /** Returns who has caused a line. */
+  /** Returns the user that has caused a line. */
   ownerOf(line: string): string;
 }
 
@@ -58,7 +58,7 @@ export class RotatedFile {
   private readonly chunks = [new Chunk()];
   /** Characters in `chunks` and in the write under way. */
   private waiting = 0;
-  /** The same by owner. */
+  /** The characters of `waiting` by owner. */
   private readonly owners = new Map<string, number>();
   /** When the write under way began, monotonic ms. */
   private beganMs = Infinity;
