@@ -1,7 +1,7 @@
 import { types } from 'node:util';
 
 import { LIMITS } from '../../core/common/limits.js';
-import type { LeaseId, RestorePart, Revision } from '../../core/common/ordered.js';
+import type { LeaseId, RestoredLease, RestorePart, Revision } from '../../core/common/ordered.js';
 import {
   BYTES,
   COUNT,
@@ -214,6 +214,6 @@ export const RESTORE_PART = fields<RestorePart>({
   oldest: REVISION,
   keys: VERSIONS,
   changes: listOf(fields({ revision: REVISION, versions: VERSIONS })),
-  leases: listOf(fields({ lease: LEASE, ttlMs: LEASE_MS })),
+  leases: listOf(fields<RestoredLease>({ lease: LEASE, ttlMs: LEASE_MS, owner: TEXT })),
   isLast: FLAG,
 });
