@@ -225,8 +225,7 @@ export class Router implements CallKeeper {
   }
 
   /** Retries with a later clock, which is safe because no other attempt is open. */
-  private takeLaterClock(call: Call, least: number): void {
-    this.clock.correct(wallMs(), least);
+  private takeLaterClock(call: Call): void {
     call.refusedClocks += 1;
     call.refusal = null;
     call.operation = stamped(call.operation, null);
@@ -248,6 +247,7 @@ export class Router implements CallKeeper {
     if (!noEffect) call.uncertain = true;
     call.lastRefusal = result;
     const isStale = result.code === Code.StaleClock;
+    if (isStale) this.clock.correct(wallMs(), result.version);
     // A permission may be newer than the view of the server.
     const isOld = result.code === Code.NotAllowed && result.epoch < (this.views.view?.epoch ?? 0);
     if ((!retryable && !isOld) || isStale) call.refusal = result;
@@ -276,7 +276,7 @@ export class Router implements CallKeeper {
     if (call.open > 0) return;
     // A write that may have taken effect keeps its clock.
     if (call.refusal?.code === Code.StaleClock && !call.uncertain) {
-      this.takeLaterClock(call, call.refusal.version);
+      this.takeLaterClock(call);
       return;
     }
     if (call.refusal !== null) {

@@ -275,6 +275,19 @@ describe('the router', () => {
     expect((await ask(router, readdressed(causalWrite, 0, 20_000, 0))).code).toBe(Code.Ok);
   });
 
+  test('follows the clock of a refusal also if the outcome of that write stays unknown', async () => {
+    const stale = new Result(Code.StaleClock, false, null, 7, 0, 1, 0, 1, '', NO_RECORDS, false, 0);
+    const clocks: number[] = [];
+    const serve: Serve = ({ stamp }, answer, crash) => {
+      if (clocks.push(stamp!.clock) === 1) crash();
+      else answer(clocks.length === 2 ? stale : resultOf(Code.Ok));
+    };
+    const { router } = routerOf(await serverOf(serve), await serverOf(serve));
+    expect((await ask(router, causalWrite)).code).toBe(Code.OutcomeUnknown);
+    expect((await ask(router, causalWrite)).code).toBe(Code.Ok);
+    expect(clocks[2]).toBeLessThan(clocks[0]!);
+  });
+
   test('asks for the view when an answer comes from a newer one', async () => {
     const address = await serverOf((_, answer) => answer(resultOf(Code.Ok, 9)));
     const { router, views } = routerOf(address);
