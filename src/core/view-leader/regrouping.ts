@@ -76,7 +76,12 @@ export class Regrouping {
     const parting = this.draft.rows().filter((row) => {
       return row.ending === null && this.parts(row) && !this.isMending(row);
     });
-    for (const rows of groupsOf(parting, ({ replicas }) => setOf(replicas)).values()) {
+    // After a loss, one server ends all former logs of a group. Their best copies may be on
+    // different servers, so logs whose primary is down are divided separately (D6).
+    const groups = groupsOf(parting, ({ log, replicas }) => {
+      return this.draft.isUp(replicas[0] ?? 0) ? setOf(replicas) : `log ${log}`;
+    });
+    for (const rows of groups.values()) {
       this.draft.replaceLogs(rows, this.successorsOf(rows), 'a log is divided');
     }
     return parting.length > 0;

@@ -163,12 +163,14 @@ export class ServerRemoval {
     }
     const survivorsIn = (log: LogId): Survivors | null => survivorsOf(copies.get(log) ?? new Map());
     return only.map((row) => {
-      const hasBegun = groupOf(row, only).some(({ log }) => copies.has(log));
+      const group = groupOf(row, only);
+      const hasBegun = group.some(({ log }) => copies.has(log));
       const former = hasBegun ? undefined : row.ending?.find(({ log }) => copies.has(log));
       if (former === undefined) return { row, survivors: survivorsIn(row.log), isEnding: false };
       // Copies that agree on one former log may differ in another, so a single server ends them.
       const { replicas, records } = survivorsIn(former.log)!;
-      return { row, survivors: { replicas: replicas.slice(0, 1), records }, isEnding: true };
+      const survivors = { replicas: replicas.slice(0, 1), records: row === group[0] ? records : 0 };
+      return { row, survivors, isEnding: true };
     });
   }
 

@@ -1,8 +1,10 @@
-import { expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { LeaseId, LeaseStatus } from '../../../src/core/common/ordered.js';
-import type { Cluster } from '../cluster.js';
+import type { LogRow } from '../../../src/core/view/view.js';
+import { Cluster } from '../cluster.js';
+import { following, LOG, rowOf, viewOf, withBuckets } from '../views.js';
 import { answerOf, asked, keysOf, ordered, put, read, transaction } from './namespace.js';
 
 const LEASE = 7;
@@ -191,4 +193,51 @@ test('a lease counts its keys exactly, however often they come and go', () => {
     return answer?.ordered?.leases[0]?.keys;
   });
   expect(counts).toEqual([2, 0, 2, 0, 2]);
+});
+
+describe('a lease whose namespace gets another log', () => {
+  const SERVERS = [1, 2, 3];
+  const HALVES = [0, 1].map((bucket) => withBuckets(rowOf(1, SERVERS), [bucket]));
+  const WHOLE = { ...withBuckets(rowOf(1, SERVERS), [0, 1]), log: LOG + 10 };
+
+  /** Grants the lease for a minute, and lets 30 s pass. */
+  function granted(rows: readonly LogRow[]): Cluster {
+    const cluster = new Cluster(SERVERS);
+    const { namespaces } = ordered().node(1).machine.view;
+    cluster.adopt({ ...viewOf(2, rows, SERVERS), namespaces });
+    cluster.pass(1000);
+    cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
+    cluster.pass(30_000);
+    return cluster;
+  }
+
+  function change(cluster: Cluster, rows: readonly LogRow[]): void {
+    const { epoch: last, namespaces } = cluster.node(1).machine.view;
+    const epoch = last + 1;
+    const next = rows.map((row) => ({ ...row, epoch }));
+    cluster.adopt({ ...viewOf(epoch, next, SERVERS), namespaces });
+    cluster.pass(2000);
+  }
+
+  test('continues after a division, and on a server that has copied it', () => {
+    const cluster = granted([{ ...WHOLE, replicas: [1, 2], target: [1, 2] }]);
+    const halves = HALVES.map((row) => ({ ...row, replicas: [1, 2] }));
+    change(cluster, following([{ ...WHOLE, target: [1, 2] }], halves));
+    change(cluster, halves);
+    change(
+      cluster,
+      HALVES.map((row) => ({ ...row, replicas: [3, 1, 2] })),
+    );
+    expect(remainingMs(cluster, 3)).toBeGreaterThan(23_800);
+    expect(remainingMs(cluster, 3)).toBeLessThan(25_000);
+  });
+
+  test('continues after a join, and at the next primary', () => {
+    const cluster = granted(HALVES);
+    change(cluster, following(HALVES, [WHOLE]));
+    change(cluster, [WHOLE]);
+    change(cluster, [{ ...WHOLE, replicas: [2, 1, 3] }]);
+    expect(remainingMs(cluster, 2)).toBeGreaterThan(23_800);
+    expect(remainingMs(cluster, 2)).toBeLessThan(25_000);
+  });
 });

@@ -4,6 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import type { LogId } from '../../../src/core/common/ids.js';
 import { Reconfigure } from '../../../src/core/protocol/messages.js';
+import { Mode } from '../../../src/core/view/namespace.js';
 import { ChangePhase, learnersOf, type LogRow, tableOf } from '../../../src/core/view/view.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
 
@@ -129,10 +130,37 @@ describe('a log whose buckets are to part', () => {
       logs.map((log) => ({ ...copy, log })),
     );
     harness.pass(3000);
-    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true, lost: 0 });
+    const older = [{ records: 3 * logs.length }];
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true, lost: 0, older });
     harness.pass(100);
     expect(new Set(sets(harness))).toEqual(new Set(['2']));
     if (which === 'former') expect(harness.logs()[0]!.ending![0]!.log).toBe(logs[0]);
+  });
+
+  test('continues from its own best copy if it was divided while its primary was dead (D6)', () => {
+    const harness = founded(3);
+    harness.leader.namespaces.create('other', Mode.Strong, 0, 4);
+    for (const server of [2, 3, 1]) {
+      harness.alive.delete(server);
+      harness.pass(8000);
+    }
+    const former = harness.logs();
+    harness.unheard.set(4, [1]);
+    for (const server of [4, 5]) harness.register(server);
+    harness.pass(5000);
+    expect(harness.logs().every(({ ending }) => ending)).toBe(true);
+    const copy = { ballot: 1, last: 5, commitPoint: 5, records: 3, exact: true };
+    for (const [at, { log }] of former.entries()) {
+      harness.alive.set(2 + at, 1);
+      harness.copies.set(2 + at, [{ ...copy, log }]);
+    }
+    harness.pass(3000);
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true, lost: 0 });
+    harness.pass(100);
+    expect(former.map(({ buckets }) => harness.view.rows[buckets[0]!]!.replicas)).toEqual([
+      [2],
+      [3],
+    ]);
   });
 
   test('stays one when the change is cancelled meanwhile; the status shows that it waits', () => {
