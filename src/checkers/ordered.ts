@@ -130,7 +130,7 @@ export class OrderedHistory {
     call.endedMs = nowMs;
     call.isRefused = hasNoEffect;
     const { request, client } = call;
-    if (code === Code.ConditionNotMet) this.leases.refused(call);
+    if (code === Code.LeaseEnded) this.leases.refused(call);
     if (code === Code.LockLost) this.under.refused(call);
     if (code === Code.Compacted) {
       const asked = request.type === 'read' ? request.options.revision : 0;

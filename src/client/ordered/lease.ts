@@ -1,5 +1,6 @@
 import { randomInt } from 'node:crypto';
 
+import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { LeaseId, LeaseStatus, Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../transport/kvs-error.js';
@@ -305,17 +306,7 @@ function isDenied(error: unknown): error is KvsError {
   return error instanceof KvsError && error.code === 'NOT_ALLOWED';
 }
 
-/**
- * Returns the error of a write that may name a lease. Unmet conditions of a transaction are an
- * answer, so a refusal because of a condition is about the lease.
- */
-export function leaseErrorFrom(error: unknown): unknown {
-  const { code, message } = error as Partial<KvsError>;
-  return code === 'CONDITION_NOT_MET' ? ended(message) : error;
-}
-
 /** Creates the error for what needs a lease that is over. */
 export function ended(why = 'the lease has ended'): KvsError {
-  const hint = 'stop what needs it, and take a new one';
-  return new KvsError('LEASE_ENDED', why, hint, 4, false, 'not-done');
+  return KvsError.ofCode(Code.LeaseEnded, why);
 }

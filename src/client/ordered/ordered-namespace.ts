@@ -28,7 +28,6 @@ import { transactByCommit } from './by-commit.js';
 import {
   ended,
   Lease,
-  leaseErrorFrom,
   LeaseTime,
   type Moment,
   momentNow,
@@ -114,15 +113,14 @@ const PROGRESS_MS = 2000;
  * for await (const { changes } of config.watch({ prefix: '' }, { after: revision })) …
  */
 export class OrderedNamespace extends Locks {
-  private readonly ask: AskOrdered;
   private readonly progressMs: number;
   private readonly renewer: Renewer = async (leases) => {
     return (await this.ask({ type: 'renew', leases })).leases;
   };
 
-  /** `timeoutMs`: longest time that `send` waits. */
+  /** `timeoutMs`: longest time that `ask` waits. */
   constructor(
-    private readonly send: AskOrdered,
+    private readonly ask: AskOrdered,
     private readonly askKey: AskKey,
     private readonly timeoutMs: number,
     readonly name = '',
@@ -134,13 +132,6 @@ export class OrderedNamespace extends Locks {
   ) {
     super();
     whenClosed(() => PROCESS_RENEWALS.close(this.renewer));
-    this.ask = async (request) => {
-      try {
-        return await send(request);
-      } catch (error) {
-        throw leaseErrorFrom(error);
-      }
-    };
     this.progressMs = progressFor(timeoutMs);
   }
 
@@ -273,7 +264,7 @@ export class OrderedNamespace extends Locks {
     try {
       let after = from === undefined ? options.after : tokens.revisionIn(from);
       if (snapshot) {
-        const pages = new OrderedPages(this.send, new ScanPosition(range, NOTHING, true, tokens));
+        const pages = new OrderedPages(this.ask, new ScanPosition(range, NOTHING, true, tokens));
         while (pages.position.hasMore) {
           const changes = await insist(() => pages.fetch());
           after = pages.position.revision;
@@ -421,7 +412,7 @@ export class OrderedNamespace extends Locks {
   private pages(options: ReadRangeOptions): OrderedPages {
     check('options', options, READ_RANGE_OPTIONS);
     return new OrderedPages(
-      this.send,
+      this.ask,
       new ScanPosition(rangeOf(options), options, true, this.tokens),
     );
   }

@@ -334,7 +334,7 @@ export class Leases {
     }
     // Another primary may have granted it.
     if (this.log.unleased(request, operation)) return;
-    this.host.refuse(request, this.log.id, Code.ConditionNotMet, hasEnded(lease));
+    this.host.refuse(request, this.log.id, Code.LeaseEnded, hasEnded(lease));
   }
 
   tick(spaces: readonly Space[]): void {

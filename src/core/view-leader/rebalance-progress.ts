@@ -130,8 +130,9 @@ export class RebalanceProgress {
     }
     if (!this.runs) return;
     draft.setChange({ ...change, phase: ChangePhase.Done });
-    const what = change.cancelled ? 'is taken back' : 'is done';
-    draft.because(`view change ${change.number} ${what}: ${recordsSent} records`);
+    // The change is not done yet, because the former copies are dropped afterwards.
+    const what = change.cancelled ? 'is taken back:' : 'has sent';
+    draft.because(`view change ${change.number} ${what} ${recordsSent} records`);
   }
 
   /** Number of replicas that are wanted and not there. */

@@ -55,9 +55,9 @@ test('the end of a lease is told only when it is committed', () => {
   expect(all.map((request) => cluster.results.get(request))).toEqual(all.map(() => undefined));
   cluster.lost = () => false;
   cluster.pass(3000);
-  const { Ok, ConditionNotMet } = Code;
+  const { Ok, LeaseEnded } = Code;
   const codes = all.map((request) => cluster.results.get(request)?.code);
-  expect(codes).toEqual([Ok, Ok, ConditionNotMet]);
+  expect(codes).toEqual([Ok, Ok, LeaseEnded]);
   expect(cluster.results.get(renewed)?.ordered?.leases).toEqual([{ lease: LEASE, ttlMs: 0 }]);
   expect(keysOf(cluster.run(1, asked(read())))).toEqual([]);
 });

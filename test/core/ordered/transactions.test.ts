@@ -44,7 +44,7 @@ test('a retry after a fail-over gets the first answer', () => {
 test('a key is not written under a lease that does not exist, also if it is deleted at once', () => {
   const cluster = ordered();
   const steps = [put('a', '1', 7), { type: 'delete', range: ALL } as const, put('b', '2')];
-  expect(answerOf(cluster, 1, asked(transaction(steps)))?.code).toBe(Code.ConditionNotMet);
+  expect(answerOf(cluster, 1, asked(transaction(steps)))?.code).toBe(Code.LeaseEnded);
   cluster.run(1, asked({ type: 'grant', lease: 7, ttlMs: 1000 }));
   expect(answerOf(cluster, 1, asked(transaction(steps)))?.code).toBe(Code.Ok);
 });

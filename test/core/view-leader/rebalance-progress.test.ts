@@ -105,7 +105,7 @@ describe('a counted view change (V4)', () => {
     });
     expect(harness.view.rows.every(({ before }) => before.length === 0)).toBe(true);
     const reasons = harness.published.map(({ reason }) => reason).join('\n');
-    expect(reasons).toMatch(new RegExp(`view change \\d+ is done: ${records} records`));
+    expect(reasons).toMatch(new RegExp(`view change \\d+ has sent ${records} records`));
     expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
   });
 

@@ -120,7 +120,7 @@ export enum ResultCode {
   RESULT_CODE_COMPACTED = 17,
   /** RESULT_CODE_LOCK_LOST - The writer's lock is lost, so nothing was written. */
   RESULT_CODE_LOCK_LOST = 18,
-  /** RESULT_CODE_LEASE_ENDED - A write of a setr names a lease that has ended, so nothing was written. */
+  /** RESULT_CODE_LEASE_ENDED - A write names a lease that has ended, so nothing was written. */
   RESULT_CODE_LEASE_ENDED = 30,
   /** RESULT_CODE_WRONG_CLUSTER - The request metadata `kvs-cluster` names another cluster. Nothing changed. */
   RESULT_CODE_WRONG_CLUSTER = 45,
