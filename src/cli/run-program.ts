@@ -161,8 +161,14 @@ export async function runProgram(
   }
 }
 
-/** Aborts `work` on a signal other than SIGINT, which ends this process when the work has ended. */
-export async function unlessEnded<T>(work: (ends: AbortSignal) => Promise<T>): Promise<T> {
+/**
+ * Aborts `work` on a signal other than SIGINT. When the work has ended, `onEnded` gets the signal,
+ * and by default ends this process with it.
+ */
+export async function unlessEnded<T>(
+  work: (ends: AbortSignal) => Promise<T>,
+  onEnded = (name: NodeJS.Signals): void => void process.kill(process.pid, name),
+): Promise<T> {
   const ends = new AbortController();
   let by: NodeJS.Signals | null = null;
   const end = (name: NodeJS.Signals): void => {
@@ -174,7 +180,7 @@ export async function unlessEnded<T>(work: (ends: AbortSignal) => Promise<T>): P
     return await work(ends.signal);
   } finally {
     for (const name of ENDING) process.off(name, end);
-    if (by !== null) process.kill(process.pid, by);
+    if (by !== null) onEnded(by);
   }
 }
 

@@ -51,7 +51,10 @@ export function bar(share: number): string {
   return '█'.repeat(Math.round(share * BAR)).padEnd(BAR, '·');
 }
 
-/** Shows the text that `look` returns for the status, until it returns null or after Ctrl-C. */
+/**
+ * Shows the text that `look` returns for the status, until it returns null or after Ctrl-C. Fails
+ * if another cluster answers meanwhile (I1).
+ */
 export async function follow(
   session: Session,
   label: string,
@@ -60,6 +63,7 @@ export async function follow(
   const { surroundings, target } = session;
   const progress = new Progress(surroundings.stderr, label);
   let answeredMs = performance.now();
+  let clusterId: string | undefined;
   const ask = async (): Promise<string | null> => {
     let answer: GetStatusResponse;
     try {
@@ -72,6 +76,12 @@ export async function follow(
       throw new CommandError(code, message, hint, Exit.Unknown);
     }
     answeredMs = performance.now();
+    clusterId ??= answer.clusterId;
+    if (answer.clusterId !== clusterId) {
+      const what = `the view leader belongs to cluster ${answer.clusterId} now, not ${clusterId}`;
+      const hint = 'stop no server; if the view leader lost its disk, start it with --recover';
+      throw new CommandError('WRONG_CLUSTER', what, hint, Exit.Unknown);
+    }
     return look(answer);
   };
   for (;;) {

@@ -238,6 +238,8 @@ export class Router implements CallKeeper {
     if (result.epoch > (this.views.view?.epoch ?? 0)) {
       this.views.newer(result.epoch, call.address);
     }
+    // An answer shows that the own cluster is back.
+    if (this.views.replaced !== undefined) this.views.doubt();
     if (call.finished) return;
     const { retryable, noEffect } = CODES[result.code];
     if (result.code === Code.Ok) {

@@ -24,8 +24,6 @@ const DOUBT_MS = 1000;
 /** Interval at which a client that knows only servers requests a new view, ms. */
 const POLL_MS = 5000;
 const CALL_MS = 1000;
-/** Time that a new client waits for its other addresses after the first view, ms. */
-const OTHERS_MS = 500;
 /** Time to wait for a namespace that is not in the view yet. */
 const NAMESPACE_MS = 500;
 
@@ -138,8 +136,9 @@ export class ViewSource {
 
   /** Waits a moment for the view of this epoch, so that names are not resolved by a former one. */
   async reach(epoch: Epoch): Promise<void> {
-    if (this.view !== null && this.view.epoch < epoch && !this.closed)
-      await this.changes(NAMESPACE_MS);
+    while (this.view !== null && this.view.epoch < epoch && !this.closed) {
+      if (!(await this.changes(NAMESPACE_MS))) return;
+    }
   }
 
   /** Returns the newest view; waits for the first one. */
@@ -295,12 +294,7 @@ export class ViewSource {
 
   /** Requests the view from all addresses. Throws `WRONG_CLUSTER` if they lead to two clusters. */
   private async fetchFirst(): Promise<void> {
-    const asked = this.relays.map((address) => this.from(address));
-    if (!(await anyOf(asked))) return;
-    let timer: NodeJS.Timeout | undefined;
-    const late = new Promise((resolve) => (timer = setTimeout(resolve, OTHERS_MS)));
-    await Promise.race([Promise.all(asked), late]);
-    clearTimeout(timer);
+    await Promise.all(this.relays.map((address) => this.from(address)));
     if (new Set(this.clusters.values()).size < 2) return;
     const found = Array.from(this.clusters, ([address, id]) => `${address} is of ${id}`);
     throw KvsError.ofCode(

@@ -141,7 +141,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const http = new HttpListener(guard, {
       readiness: () => ({
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
-        limits: gate.driver?.status().warnings ?? [],
+        limits: gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : [],
       }),
       metrics: metricsOf(gate, guard),
     });

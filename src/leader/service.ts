@@ -144,7 +144,7 @@ export function leaderService(
       });
     },
     getStatus: (_call, done) => {
-      const driver = gate.driver ?? ready(done);
+      const driver = ready(done);
       if (driver !== null) done(null, statusToWire(driver.status()));
     },
   };

@@ -239,6 +239,25 @@ describe('members', () => {
   });
 });
 
+test('a drain is not reported as finished because another cluster lacks the server', async () => {
+  const [first] = status.members;
+  const answers = [0, 1].map(() => ({
+    ...status,
+    members: [{ ...first!, member: { ...member(1, MemberState.Up), drained: true } }],
+  }));
+  const other = { ...status, clusterId: 'other', members: [] };
+  const drainServer = (): Promise<unknown> => Promise.resolve({ epoch: 6, buckets: 2 });
+  const told = await kvsClient(['server', 'drain', '1'], {
+    status: () => answers.pop() ?? other,
+    client: { admin: { drainServer } } as never,
+  });
+  expect(told).toMatchObject({
+    code: 6,
+    stdout: '',
+    stderr: expect.stringContaining('WRONG_CLUSTER'),
+  });
+});
+
 test('a server is named by its number, its id or its address', async () => {
   const removed: string[] = [];
   const removeServer = (id: string): Promise<unknown> => {

@@ -11,7 +11,7 @@ import type { GetStatusResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 export interface Fakes {
   readonly client?: Partial<KvsClient>;
   /** An error: the view leader does not answer. */
-  readonly status?: GetStatusResponse | Error;
+  readonly status?: GetStatusResponse | Error | (() => GetStatusResponse);
   /** Addresses of the servers that answer; default: all. */
   readonly answering?: string[];
   readonly trial?: Partial<Trial>;
@@ -53,6 +53,7 @@ export async function kvsClient(argv: string[], fakes: Fakes = {}): Promise<Told
     status: (options) => {
       targets.push(options);
       if (fakes.status instanceof Error) return Promise.reject(fakes.status);
+      if (typeof fakes.status === 'function') return Promise.resolve(fakes.status());
       return Promise.resolve(fakes.status as GetStatusResponse);
     },
     tryBuckets: () =>

@@ -328,3 +328,11 @@ test('in a replaced cluster a write that was sent stays unknown, and others are 
   expect(await submit()).toMatchObject({ code: Code.OutcomeUnknown });
   expect(await submit()).toMatchObject({ code: Code.WrongCluster });
 });
+
+test('a cluster that counted as replaced is checked again when one of its servers answers', async () => {
+  const { router, views } = routerOf(await serverOf((_, answer) => answer(resultOf(Code.Ok))));
+  const doubt = (): void => void Object.assign(views, { replaced: undefined });
+  Object.assign(views, { replaced: 'another cluster answers', doubt });
+  await ask(router, write);
+  expect(views.replaced).toBeUndefined();
+});

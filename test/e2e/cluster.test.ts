@@ -123,8 +123,11 @@ describe('a view leader that lost its disk', () => {
     await waitFor('the new server to wait', 30_000, () => added.logTail().includes('--recover'));
     await added.kill();
     expect(leader.logTail()).toContain('--recover');
-    expect((await cluster.status()).members).toEqual([]);
-    expect((await cluster.client(['status'])).stdout.toString()).toContain('--recover');
+    expect((await cluster.client(['status'])).stderr).toContain('--recover');
+    // Its empty view must not pass for that of the cluster.
+    const known = `${listen},${cluster.servers[0]?.listen}`;
+    const status = await cluster.client(['--leader', known, 'status']);
+    expect(status.stdout.toString()).toMatch(/last known view[^]*3 up[^]*--recover/);
     const refused = await cluster.client(['--timeout', '2s', 'set', 'k', 'v']);
     expect(refused.stderr).toContain('--recover');
     const seen = load.samples.length;

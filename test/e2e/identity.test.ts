@@ -143,8 +143,10 @@ test.each([
 test('addresses of two clusters are refused, and so is a gRPC call for the other one', async () => {
   const [one, other] = await Promise.all([startCluster(1), startCluster(1)]);
   const { listen } = other.servers[0]!;
-  const mixed = await one.client(['--leader', `${one.leaderAddress},${listen}`, 'set', 'a', '1']);
-  expect(mixed).toMatchObject({ code: 1, stderr: expect.stringContaining('WRONG_CLUSTER') });
+  for (const command of [['set', 'a', '1'], ['status']]) {
+    const mixed = await one.client(['--leader', `${one.leaderAddress},${listen}`, ...command]);
+    expect(mixed).toMatchObject({ code: 1, stderr: expect.stringContaining('WRONG_CLUSTER') });
+  }
   const client = new KeyValueServiceClient(listen, credentials.createInsecure());
   afterTest(() => client.close());
   const get = async (cluster: LocalCluster | null): Promise<unknown> => {

@@ -1,6 +1,7 @@
 // Ordered namespaces on real servers: transactions, watches, leases, locks, history, permissions.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { closeSync, openSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 import { fileURLToPath } from 'node:url';
@@ -283,6 +284,36 @@ test('a process that is ended while it waits for a lock leaves the queue', async
   expect(signal).toBe('SIGTERM');
   expect(await config.count(queue)).toBe(1);
   await lock.release();
+});
+
+test('a signal ends `watch --exec` and the shell only after their command, and frees the lock', async () => {
+  const { cluster, config } = await start();
+  await config.set('k', 'v');
+  const env = { ...process.env, KVS_LEADER: cluster.leaderAddress, KVS_NAMESPACE: 'config' };
+  const script =
+    'trap "sleep 0.2; echo stopped; exit" TERM INT; echo running; while :; do sleep 0.1; done';
+  const watch = ['watch', '--key', 'k', '--snapshot', '--exec', script];
+  const lines = `lock job --ttl 1h -- sh -c '${script}'\nset next line\n`;
+  for (const [argv, name, end] of [
+    [watch, 'SIGTERM', [null, 'SIGTERM']],
+    [watch, 'SIGINT', [130, null]],
+    [['shell'], 'SIGTERM', [null, 'SIGTERM']],
+  ] as const) {
+    const file = join(temporaryDirectory(), 'output');
+    const output = openSync(file, 'w');
+    const child = spawn(process.execPath, [CLIENT, ...argv], {
+      env,
+      stdio: ['pipe', output, 'ignore'],
+    });
+    closeSync(output);
+    afterTest(() => void child.kill());
+    child.stdin?.end(lines);
+    await waitFor('the command', 20_000, () => readFileSync(file, 'utf8').includes('running'));
+    child.kill(name);
+    expect(await once(child, 'exit')).toEqual(end);
+    expect(readFileSync(file, 'utf8')).toContain('stopped');
+  }
+  expect(await keysOf(config.scan())).toEqual(['k']);
 });
 
 test('what ordered and other strong namespaces export can be imported again', async () => {

@@ -69,8 +69,8 @@ async function look(session: Session): Promise<Findings> {
     leaderProblem = leaderProblemIn(error);
     try {
       trial = await surroundings.tryBuckets(target);
-    } catch {
-      throw error;
+    } catch (second) {
+      throw failureOf(second).code === 'WRONG_CLUSTER' ? second : error;
     }
     const silent = await silentIn(session, trial.view);
     isHearsay = silent === null;
@@ -86,6 +86,7 @@ async function look(session: Session): Promise<Findings> {
   if (trial === null && up > 0) {
     trial = await surroundings.tryBuckets(target).catch((error: unknown) => {
       const { code, message } = failureOf(error);
+      if (code === 'WRONG_CLUSTER') throw error;
       return { ...NOTHING_SERVED, tried: answer.bucketCount, problems: [`${code}: ${message}`] };
     });
   }

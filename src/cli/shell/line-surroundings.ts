@@ -1,3 +1,4 @@
+import process from 'node:process';
 import { Readable, Writable } from 'node:stream';
 
 import type { ClientOptions, KvsClient } from '../../client/index.js';
@@ -42,6 +43,8 @@ export class LineSurroundings {
   readonly interrupt = new AbortController();
   readonly surroundings: Surroundings;
   private readonly outputs: readonly LineOutput[];
+  /** A signal that was passed on to a program. It ends the shell once the lock is released. */
+  private ending: NodeJS.Signals | null = null;
 
   constructor(outer: Surroundings, connection: SharedConnection) {
     const stdout = new LineOutput(outer.stdout);
@@ -54,13 +57,17 @@ export class LineSurroundings {
       stderr,
       interrupted: AbortSignal.any([outer.interrupted, this.interrupt.signal]),
       connect: (options) => connection.connect(options),
-      // A signal that is passed on to a program also ends the shell, before its next line.
-      runProgram: (argv, options) => unlessEnded(() => outer.runProgram(argv, options)),
+      runProgram: (argv, options) =>
+        unlessEnded(
+          () => outer.runProgram(argv, options),
+          (name) => (this.ending = name),
+        ),
     };
   }
 
   async end(): Promise<void> {
     await Promise.all(this.outputs.map((output) => output.finish()));
+    if (this.ending !== null) process.kill(process.pid, this.ending);
   }
 }
 

@@ -86,8 +86,6 @@ export interface StatusInputs {
   readonly brake: string;
   /** Reason why nothing can be placed; '' when there is none. */
   readonly lacks: string;
-  /** See `FoundingGuard.objection`. */
-  readonly lostView: string;
   /** A plan is due, and waits for more servers to join. */
   readonly waiting: boolean;
   readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
@@ -133,7 +131,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
   const warnings = [
     brake,
     inputs.lacks,
-    inputs.lostView || (view.members.size === 0 ? UNFOUNDED : ''),
+    view.members.size === 0 ? UNFOUNDED : '',
     dead.length > 0 ? withoutReplica(dead, view) : '',
     ...comparisons(view, inputs),
     ...floorWarnings(view),

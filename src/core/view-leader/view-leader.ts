@@ -276,7 +276,6 @@ export class ViewLeader {
       now,
       brake: this.brake,
       lacks: this.planner.lacks,
-      lostView: this.founding.objection,
       waiting: this.planner.isWaiting,
       reports: this.reports,
       defersDrops: this.planner.regrouping.defersDrops,

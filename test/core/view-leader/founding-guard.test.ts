@@ -14,7 +14,7 @@ describe('a view leader without a view (I1)', () => {
     expect(harness.register(2)).toEqual(LOST);
     harness.pass(60_000);
     expect(harness.published).toEqual([]);
-    expect(harness.leader.status(harness.now).warnings).toEqual([LOST.message]);
+    expect(harness.leader.founding.objection).toEqual(LOST.message);
   });
 
   test('founds nothing on a new server that came first, also not for a command', () => {
