@@ -11,7 +11,7 @@ import {
   ConditionKind,
   isGuard,
   isOfBucket,
-  isRead,
+  isWrite,
   keysOf,
   NO_SUCH_VERSION,
   type Operation,
@@ -78,8 +78,7 @@ export class AuditedOperations implements OperationSink {
     const { kind, ordered } = operation;
     const { name, grpcStatus } = CODES[code];
     const isDenied = grpcStatus === status.PERMISSION_DENIED;
-    // A revocation may be repeated like a read, but it deletes keys.
-    if (!isDenied && isRead(kind) && ordered?.type !== 'revoke') return;
+    if (!isDenied && !isWrite(operation)) return;
     if (code === Code.ConditionNotMet && isTrial(operation)) return;
     const { log } = this;
     const { view } = this.inbound;

@@ -217,8 +217,9 @@ export function isOfBucket(kind: OperationKind): boolean {
 }
 
 /** True when the operation changes data, so that its outcome may be unknown. */
-export function isWrite(operation: Operation): boolean {
-  return !isRead(operation.kind);
+export function isWrite({ kind, ordered }: Operation): boolean {
+  // The revocation of a lease is sent as a read, because it may be repeated without a number.
+  return !isRead(kind) || ordered?.type === 'revoke';
 }
 
 /** Keys that the operation names. */
@@ -327,7 +328,10 @@ export function isRecordedAbort(operation: Operation, code: Code): boolean {
 export function afterDoubt(operation: Operation, result: Result): Result {
   if (!isWrite(operation) || !CODES[result.code].noEffect) return result;
   if (isRecordedAbort(operation, result.code)) return result;
-  const { epoch, bucket, server } = result;
+  const { code, epoch, bucket, server } = result;
+  // A lease ends with its namespace, whatever the earlier attempt did.
+  const isGone = code === Code.WrongNamespace || code === Code.WrongCluster;
+  if (isGone && operation.ordered?.type === 'revoke') return result;
   const detail = `an earlier attempt may have taken effect; the last one said: ${result.detail}`;
   return refused(Code.OutcomeUnknown, detail, { epoch, bucket, server });
 }

@@ -320,7 +320,8 @@ export class Leases {
         table.timers.revoke(lease, operation.identity);
         this.endNext(space, table);
       }
-      this.awaitEnd(request, operation, space, lease, Code.OutcomeUnknown);
+      this.host.doubt(request, operation);
+      this.awaitEnd(request, operation, space, lease);
     } else if (rows.newest(space, name) !== null) {
       this.log.awaits(rows.pendingAt(space, name), request, operation, 'again');
     } else this.spaces.answer(request, space, answerAt(rows.stateOf(space, true).revision));
@@ -370,18 +371,11 @@ export class Leases {
     this.awaited.clear();
   }
 
-  /** `code`: of the refusal if the lease does not end in time. */
-  private awaitEnd(
-    request: number,
-    operation: Operation,
-    space: Space,
-    lease: LeaseId,
-    code: Code = Code.Unavailable,
-  ): void {
+  private awaitEnd(request: number, operation: Operation, space: Space, lease: LeaseId): void {
     const { id } = this.log;
     const why = `lease ${lease} is being ended`;
     this.awaited.add(space.prefix);
-    this.host.parking.add(request, operation, id, code, why, space.prefix);
+    this.host.parking.add(request, operation, id, Code.Unavailable, why, space.prefix);
   }
 
   private start(space: Space, lease: LeaseId, ttlMs: number, leftMs = ttlMs): void {

@@ -90,6 +90,8 @@ export interface ServerContext {
   readonly slices: Slices;
   /** Routes an operation as if it had just arrived. */
   route(request: number, operation: Operation): void;
+  /** Notes that an operation may take effect, so that no refusal of it claims otherwise (D4). */
+  doubt(request: number, operation: Operation): void;
   /** Routes an operation that may have taken effect already, or may still. */
   reroute(request: number, operation: Operation): void;
   answer(request: number, result: Result): void;

@@ -18,6 +18,8 @@ const ABANDONED_MS = 2 * LIMITS.timeoutMs;
  */
 export class OpenOperations {
   private readonly open = new WindowMap<Operation>();
+  /** Apart from `open`, because one old entry there would send all later ones to its slow map. */
+  private readonly watching = new Map<number, Operation>();
   private readonly operations: Shares;
   /** Watches wait for long, so they must not take the room of other operations. */
   private readonly watches: Shares;
@@ -46,26 +48,27 @@ export class OpenOperations {
     } else if (this.wasDiskBehind) this.reserve.clear();
     this.wasDiskBehind = isDiskBehind;
     shares.add(identity, bytes);
-    this.open.set(request, operation);
+    (shares === this.watches ? this.watching : this.open).set(request, operation);
     this.lastRequest = request;
     return '';
   }
 
   get(request: number): Operation | undefined {
-    return this.open.get(request);
+    return this.open.get(request) ?? this.watching.get(request);
   }
 
   /** Returns a copy, so that the caller may answer them. */
   all(): (readonly [request: number, operation: Operation])[] {
-    return Array.from(this.open.entries());
+    return [...this.open.entries(), ...this.watching].toSorted(([one], [other]) => one - other);
   }
 
   /** Call when the request is answered. */
   release(request: number): void {
-    const operation = this.open.get(request);
+    const operation = this.get(request);
     if (operation === undefined) return;
-    this.open.delete(request);
-    this.sharesOf(operation).add(operation.identity, -memoryOf(operation));
+    const shares = this.sharesOf(operation);
+    (shares === this.watches ? this.watching : this.open).delete(request);
+    shares.add(operation.identity, -memoryOf(operation));
   }
 
   /** Returns the requests that were never answered. They would reduce a share for ever. */

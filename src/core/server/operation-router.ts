@@ -54,6 +54,8 @@ export class OperationRouter {
       return;
     }
     if (operation.identity !== '') {
+      // `Revocations` has answered it while it waited.
+      if (request >= 0 && !host.isOpen(request)) return;
       const revocation = host.revocationOf(request);
       if (revocation !== null) {
         host.answer(request, revocation);

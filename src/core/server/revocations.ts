@@ -1,5 +1,5 @@
 import { Code, CODES } from '../common/codes.js';
-import { isRead, keysOf, type Operation, refused, type Result } from '../common/operation.js';
+import { isWrite, keysOf, type Operation, refused, type Result } from '../common/operation.js';
 import { type KeyVersion, onlyKeyOf, rangeOfStep, type StepResult } from '../common/ordered.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { accessObjection, hasLostToken, mayRead, type Users } from '../view/access.js';
@@ -46,7 +46,7 @@ export class Revocations {
       if (operation.identity === '' || this.revoked.has(request)) continue;
       const refusal = this.refusalOf(operation, before);
       if (refusal === null) continue;
-      if (isRead(operation.kind)) host.answer(request, refusal);
+      if (!isWrite(operation)) host.answer(request, refusal);
       else this.revoked.set(request, { refusal, untilMs: host.now + OUTCOME_MS });
     }
   }

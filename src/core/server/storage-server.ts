@@ -23,7 +23,7 @@ import {
 } from '../protocol/messages.js';
 import {
   afterDoubt,
-  isRead,
+  isWrite,
   type Operation,
   readdressed,
   refused,
@@ -241,7 +241,7 @@ export class StorageServer implements ReplicationContext {
       this.refuse(request, at, code, why);
     }
     for (const request of this.open.abandoned(now)) {
-      const code = isRead(this.open.get(request)!.kind) ? Code.Unavailable : Code.OutcomeUnknown;
+      const code = isWrite(this.open.get(request)!) ? Code.OutcomeUnknown : Code.Unavailable;
       this.refuse(request, NO_LOG, code, 'the operation did not end within its timeout');
     }
     this.revocations.tick();
@@ -347,8 +347,12 @@ export class StorageServer implements ReplicationContext {
     this.scrub.onEntry(state, entry);
   }
 
-  reroute(request: number, operation: Operation): void {
+  doubt(request: number, operation: Operation): void {
     this.doubted.set(request, operation);
+  }
+
+  reroute(request: number, operation: Operation): void {
+    this.doubt(request, operation);
     const { stamp } = operation;
     const again = stamp === null ? operation : stamped(operation, { ...stamp, isFirm: true });
     if (operation.timeoutMs > 0 && this.causal.mayRepeat(operation)) this.route(request, again);

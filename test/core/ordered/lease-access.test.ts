@@ -12,7 +12,7 @@ import { as, both, setUsers, viewWithUsers } from '../users.js';
 import { answerOf, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
 
 const lease = 7;
-const { NotAllowed, Ok } = Code;
+const { NotAllowed, Ok, OutcomeUnknown } = Code;
 const USERS = {
   ann: [...both(0, ''), ...both(FIRST_ORDERED, 'a', 'b')],
   bob: both(FIRST_ORDERED, 'a', 'b'),
@@ -90,8 +90,20 @@ test('a revocation is checked again when the keys are deleted', () => {
     cluster.node(1),
   );
   cluster.pass(200);
-  expect(cluster.results.get(request)?.code).toBe(NotAllowed);
+  expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
   expect(keysOf(ask(cluster, '', read()))).toEqual(['a1', 'a2']);
+});
+
+test.each([1, 2, 3])('a logged revocation that waits at server %d is not refused', (at) => {
+  const cluster = leased(['a']);
+  cluster.lost = ({ message }) => message.type === 'prepareAck';
+  const request = cluster.submit(at, as('ann', asked({ type: 'revoke', lease })));
+  cluster.pass(40);
+  setUsers(cluster, {});
+  cluster.lost = () => false;
+  cluster.pass(1000);
+  expect(keysOf(ask(cluster, '', read()))).toEqual([]);
+  expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
 });
 
 test('no kind of write gives a key the lease of another user', () => {

@@ -7,7 +7,7 @@ import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right } from '../../../src/core/view/access.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import { type Cluster, text, threeServers } from '../cluster.js';
-import { ALL, answerOf, asked, ordered, PREFIX, put, transaction } from '../ordered/namespace.js';
+import { ALL, answerOf, asked, keysOf, ordered, PREFIX, put, read, transaction } from '../ordered/namespace.js';
 import { resolving, two, write } from '../transactions/two-logs.js';
 import { as, both, setUsers } from '../users.js';
 
@@ -80,6 +80,20 @@ test('a write that waits is refused when a token of its user is revoked', () => 
   const request = open(cluster, 2, cluster.set('b', 'late'));
   setUsers(cluster, ANN);
   expect(cluster.results.get(request)?.code).toBe(Unavailable);
+});
+
+test('a write does not continue after it was answered because of a revoked token', () => {
+  const cluster = ordered();
+  setUsers(cluster, ANN, [{ hash: 'ab', expiresMs: 0 }]);
+  cluster.lost = ({ message }) => message.type === 'prepareAck';
+  cluster.submit(1, asked(transaction([put('a', '1')])));
+  const request = open(cluster, 1, asked(transaction([{ type: 'delete', range: ALL }])));
+  setUsers(cluster, ANN);
+  cluster.pass(600);
+  expect(cluster.results.get(request)?.code).toBe(OutcomeUnknown);
+  cluster.lost = () => false;
+  cluster.pass(2000);
+  expect(keysOf(answerOf(cluster, 1, asked(read())))).toEqual(['a']);
 });
 
 test.each([
