@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import type { ClientId } from '../core/common/ids.js';
 import { afterDoubt, type Operation, readdressed, type Result } from '../core/common/operation.js';
 import { CODES } from '../core/common/codes.js';
-import type { Identity } from '../transport/security/identity.js';
+import { type Identity, timeLeftOf } from '../transport/security/identity.js';
 import type { OperationSink } from '../transport/streams/operation-sink.js';
 import { clientIdOf } from '../wire/client-id.js';
 import { monotonicMs } from './driver.js';
@@ -31,7 +31,7 @@ export class Gateway {
   }
 
   submit(operation: Operation, sender: Identity, answer: (result: Result) => void): void {
-    const deadlineMs = monotonicMs() + operation.timeoutMs;
+    const deadlineMs = monotonicMs() + Math.min(operation.timeoutMs, timeLeftOf(sender));
     this.attempt({ operation, sender, deadlineMs }, false, (result) => {
       const { client, clientSequence, identity } = operation;
       if (clientSequence > 0 && client === clientIdOf(identity, this.id)) {

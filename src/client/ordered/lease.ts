@@ -83,8 +83,8 @@ export class LeaseTime {
 }
 
 /**
- * Sends a renewal to one namespace, with the identity of one connection. Leases that are missing in
- * the answer are renewed again later.
+ * Sends a renewal to one namespace, with the identity of one connection. The answer leaves out the
+ * leases that are being granted or ended, and those that the user may not use.
  */
 export type Renewer = (leases: LeaseId[]) => Promise<readonly LeaseStatus[]>;
 
@@ -193,6 +193,9 @@ export class LeaseRenewals {
           this.remove(renewer, lease);
         }
       }
+      // The server waits or refuses only if it can report on no lease of a request.
+      const missing = leases.filter(({ lease }) => !ttls.has(lease));
+      if (missing.length > 0 && missing.length < leases.length) void this.send(renewer, missing);
     } catch (error) {
       // Otherwise the leases are renewed again when they are due.
       if (isDeleted(error)) this.end(renewer);

@@ -202,7 +202,11 @@ export class TlsGuard implements Guard {
   private bearer(name: string, hash: string, address: string): Identity {
     const problem = this.problemOfToken(name, hash);
     if (problem !== '') return unknown(address, problem, this.users().has(name) ? name : '');
-    return userCalled(name, address, () => this.problemOfToken(name, hash) !== '', hash);
+    const user = userCalled(name, address, () => this.problemOfToken(name, hash) !== '', hash);
+    const { expiresMs } = this.users()
+      .get(name)!
+      .tokens.find((token) => token.hash === hash)!;
+    return expiresMs === 0 ? user : { ...user, endsMs: expiresMs };
   }
 
   /** Returns why a token is refused; '' if it is valid. */

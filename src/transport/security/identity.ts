@@ -2,7 +2,7 @@ import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 
 import { isUserName } from '../../core/view/access.js';
-import { type Chain, chainOf } from './chain.js';
+import { type Chain, chainOf, endOf } from './chain.js';
 
 /** `Trusted`: the cluster has no certificates, so every client may do everything. */
 export const Role = { Unknown: 0, User: 1, Server: 2, Trusted: 3 } as const;
@@ -24,6 +24,8 @@ export interface Identity {
   readonly isOver: () => boolean;
   /** SHA-256 of the sender's token in hexadecimal; absent if it has sent none. */
   readonly tokenHash?: string | undefined;
+  /** When the user's token or certificate expires, ms since 1970; absent if it never does. */
+  readonly endsMs?: number;
 }
 
 const never = (): boolean => false;
@@ -53,6 +55,11 @@ export function userCalled(
  */
 export function isForwarded({ hops }: { readonly hops: number }, { role }: Identity): boolean {
   return hops > 0 && role !== Role.User;
+}
+
+/** Returns the longest timeout that an operation of the sender may have (promise S2), ms. */
+export function timeLeftOf({ endsMs }: Identity): number {
+  return endsMs === undefined ? Infinity : Math.max(1, endsMs - Date.now());
 }
 
 /** Owner of the share of all senders without an identity. No user has this name. */
@@ -109,7 +116,7 @@ export function identityOfPeer(socket: TLSSocket, isAccepted: (chain: Chain) => 
   if (name === undefined) return unknown(address, 'the certificate has no name');
   if (unit !== 'node') {
     return isUserName(name)
-      ? userCalled(name, address, isOver)
+      ? { ...userCalled(name, address, isOver), endsMs: endOf([certificate]) }
       : unknown(address, 'the certificate has no name of a user');
   }
   return { role: Role.Server, name, address, problem: '', isOver };

@@ -8,9 +8,11 @@ import {
   isOfBucket,
   type Operation,
   OperationKind,
+  readdressed,
   refused,
   type Result,
 } from '../../core/common/operation.js';
+import { LIMITS } from '../../core/common/limits.js';
 import { WindowMap } from '../../core/common/window-map.js';
 import { Code, CODES } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
@@ -24,7 +26,7 @@ import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
 import { EXCHANGE } from '../methods.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
 import { IS_OVER } from '../security/guard.js';
-import { Role, userOf } from '../security/identity.js';
+import { Role, timeLeftOf, userOf } from '../security/identity.js';
 import { Batch, type OperationSink } from './operation-sink.js';
 import { type FrameStream, Outflow } from './outflow.js';
 import { ScanQueue, withoutScans } from './scan-queue.js';
@@ -426,7 +428,7 @@ export class ExchangeServer {
   }
 
   private submit(
-    operations: readonly Operation[],
+    sent: readonly Operation[],
     ids: readonly number[],
     batch: Batch,
     frameBytes: number,
@@ -436,6 +438,7 @@ export class ExchangeServer {
       return;
     }
     this.passing = true;
+    const operations = endingWithin(sent, timeLeftOf(this.call.sender));
     const toQueue = (scan: Operation, id: number): void => this.scans.add(scan, id, batch);
     const [others, otherIds] = withoutScans(operations, ids, toQueue);
     if (others.length > 0) this.sink.submit(others, otherIds, batch);
@@ -520,4 +523,12 @@ export class ExchangeServer {
     this.frames = [];
     this.call.emit('error', { code, details });
   }
+}
+
+/** Returns the operations with timeouts of at most `leftMs`. */
+function endingWithin(operations: readonly Operation[], leftMs: number): readonly Operation[] {
+  if (leftMs >= LIMITS.timeoutMs) return operations;
+  return operations.map((one) => {
+    return readdressed(one, one.bucketEpoch, Math.min(one.timeoutMs, leftMs), one.hops);
+  });
 }

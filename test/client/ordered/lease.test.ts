@@ -90,6 +90,14 @@ test('only the leases end whose end the server reports', async () => {
   expect(leases.map(({ signal }) => signal.aborted)).toEqual([true, false, true]);
 });
 
+test('a forbidden lease ends at its next renewal, also beside an allowed one', async () => {
+  const denied = KvsError.ofCode(Code.NotAllowed, 'ann may not use lease 2');
+  const begin = leasesWith((ids) => (ids.includes(1) ? answers([1]) : Promise.reject(denied)));
+  const leases = [begin(1), begin(2)];
+  await jest.advanceTimersByTimeAsync(TTL_MS / 3);
+  expect(leases.map(({ signal }) => signal.reason as unknown)).toEqual([undefined, denied]);
+});
+
 test('it ends when its namespace is deleted, and can still be revoked', async () => {
   const isGone = KvsError.ofCode(Code.WrongNamespace, 'namespace config was deleted');
   const lease = leasesWith(() => Promise.reject(isGone))();

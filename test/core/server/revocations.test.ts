@@ -7,7 +7,17 @@ import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right } from '../../../src/core/view/access.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import { type Cluster, text, threeServers } from '../cluster.js';
-import { ALL, answerOf, asked, keysOf, ordered, PREFIX, put, read, transaction } from '../ordered/namespace.js';
+import {
+  ALL,
+  answerOf,
+  asked,
+  keysOf,
+  ordered,
+  PREFIX,
+  put,
+  read,
+  transaction,
+} from '../ordered/namespace.js';
 import { resolving, two, write } from '../transactions/two-logs.js';
 import { as, both, setUsers } from '../users.js';
 

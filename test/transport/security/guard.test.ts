@@ -19,6 +19,7 @@ import {
   retireCas,
 } from '../../../src/cli/files/certs-directory.js';
 import { Code, CODES } from '../../../src/core/common/codes.js';
+import type { Result } from '../../../src/core/common/operation.js';
 import type { Users } from '../../../src/core/view/access.js';
 import { parseAddress } from '../../../src/transport/address.js';
 import { channelOptions } from '../../../src/transport/channel.js';
@@ -40,12 +41,13 @@ import {
   TOKEN_FIELD,
   USER_FIELD,
 } from '../../../src/transport/security/guard.js';
+import { FrameClient } from '../../../src/transport/streams/exchange.js';
 import { REQUESTS } from '../../../src/wire/gen/fields.js';
 import { HealthService } from '../../../src/wire/gen/grpc/health/v1/health.js';
 import { LeaderServiceService } from '../../../src/wire/gen/kvs/v1/leader.js';
 import { temporaryDirectory } from '../../e2e/support.js';
 import { hashOf, userOf } from './support.js';
-import { undo, until } from '../support.js';
+import { exchange as serving, get, resultOf, undo, until } from '../support.js';
 
 const all = mkdtempSync(join(tmpdir(), 'kvs-certs-'));
 const [certs, foreign, expired] = ['own', 'foreign', 'expired'].map((name) => join(all, name)) as [
@@ -472,4 +474,27 @@ test('chains with an intermediate CA are accepted, and end when the first of the
   await once(direct, 'open');
   expect(daysLeft(direct.certificateEndsMs!)).toBe(10);
   expect(() => credentialsOf({ certsDir: own, user: 'bare' })).toThrow(/not in ca.crt/);
+});
+
+test('the timeout of an operation ends with its token or certificate', async () => {
+  const validMs = 30_000;
+  const brief = temporaryDirectory();
+  await createClient('ann', brief, { caDir: certs, validMs });
+  const known = new Map([userOf('app', hashOf(SECRET), Date.now() + validMs)]);
+  const listening = new Listener([], { guard: guardIn(certs, known) });
+  undo.push(() => listening.stop(0));
+  serving(({ timeoutMs }, done) => done(resultOf(timeoutMs)))(listening);
+  const address = await listening.listen('127.0.0.1:0');
+  for (const options of [
+    { certsDir: certs, token: SECRET },
+    { certsDir: brief, user: 'ann' },
+  ]) {
+    const client = new FrameClient(address, CLIENT_PATIENCE, credentialsOf(options));
+    undo.push(() => client.close());
+    const { version: timeoutMs } = await new Promise<Result>((onResult, onBroken) => {
+      client.submit({ operation: get('a'), bucketEpoch: 0, timeoutMs: 60_000, onResult, onBroken });
+    });
+    expect(timeoutMs).toBeLessThanOrEqual(validMs);
+    expect(timeoutMs).toBeGreaterThan(1);
+  }
 });
