@@ -201,6 +201,8 @@ export class ViewSource {
   }
 
   async status(): Promise<GetStatusResponse> {
+    this.assertOpen();
+    if (this.view === null && this.relays.length > 1) await this.fetchFirst();
     for (const address of this.relays) {
       this.assertOpen();
       const answer = await this.call<GetStatusResponse>(

@@ -86,9 +86,7 @@ test('a backup is restored into a cluster of another size, and an export importe
     const lines = join(temporaryDirectory(), 'export');
     writeFileSync(lines, exported.stdout);
     const told = await run(target, 'import', lines);
-    // A write in a causal namespace does not tell what it replaced.
-    const replaced = name === 'carts' ? 0 : 300;
-    expect(told).toMatchObject({ records: 300, replaced, skipped: 0, failed: 0 });
+    expect(told).toMatchObject({ records: 300, replaced: 300, skipped: 0, failed: 0 });
   }
   expect(await recordsOf(to)).toEqual(expected);
 });

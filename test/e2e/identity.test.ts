@@ -143,7 +143,7 @@ test.each([
 test('addresses of two clusters are refused, and so is a gRPC call for the other one', async () => {
   const [one, other] = await Promise.all([startCluster(1), startCluster(1)]);
   const { listen } = other.servers[0]!;
-  for (const command of [['set', 'a', '1'], ['status']]) {
+  for (const command of [['set', 'a', '1'], ['status'], ['members']]) {
     const mixed = await one.client(['--leader', `${one.leaderAddress},${listen}`, ...command]);
     expect(mixed).toMatchObject({ code: 1, stderr: expect.stringContaining('WRONG_CLUSTER') });
   }
