@@ -36,6 +36,8 @@ export class Host {
   broken = false;
   /** Error of the wall clock until it is corrected. */
   wallErrorMs = 0;
+  /** True if the wall clock of the machine was ever ahead. */
+  wasAhead = false;
   /** Number of starts and crashes, so that a pending start can be cancelled. */
   private life = 0;
   private registeredWith: LeaderProcess | null = null;
@@ -99,6 +101,7 @@ export class Host {
   /** Sets the wall clock, also for later starts of the server. */
   setWall(errorMs: number): void {
     this.wallErrorMs = errorMs;
+    this.wasAhead ||= errorMs > 0;
     if (this.process !== null) this.process.processClock.wallErrorMs = errorMs;
   }
 

@@ -28,7 +28,7 @@ export const restartPrimary: Injector = (world, random) => {
 /** In leases: some sleeps go unnoticed, some exceed the time after which a server is down. */
 const SLEEPS = [0.04, 1, 6, 20];
 
-const sleepServer: Injector = (world, random) => {
+export const sleepServer: Injector = (world, random) => {
   const host = somePrimary(world, random) ?? random.pick(world.hosts);
   const forMs = world.settings.view.leaseMs * random.pick(SLEEPS);
   host.process?.sleep(forMs);

@@ -34,7 +34,7 @@ export const crashOne: Injector = (world, random) => {
   return `kill -9 server on host ${host.node}, back in ${backMs.toFixed(0)} ms`;
 };
 
-const crashSeveral: Injector = (world, random) => {
+export const crashSeveral: Injector = (world, random) => {
   const all = random.chance(0.4);
   const victims = world.hosts.filter((host) => host.up && (all || random.chance(0.6)));
   const mostMs = random.pick([5, 100, 1_500]);
@@ -175,7 +175,7 @@ const damageRecord: Injector = (world, random) => {
  * A disk breaks, in some runs after its server was cut off, so no other server has its last writes.
  * The cluster continues, and a new server with an empty disk takes its place.
  */
-const loseDisk: Injector = (world, random) => {
+export const loseDisk: Injector = (world, random) => {
   const host = random.pick(world.hosts);
   const aloneMs = random.pick([0, 200, 800]);
   const afterMs = world.settings.leader.downAfterMs * random.between(0, 2);
@@ -191,7 +191,7 @@ const loseDisk: Injector = (world, random) => {
   return `server on host ${host.node} alone for ${aloneMs} ms, killed, its disk lost`;
 };
 
-const partition: Injector = (world, random) => {
+export const partition: Injector = (world, random) => {
   const nodes = [LEADER_NODE, ...world.hosts.map(({ node }) => node)];
   const one = nodes.filter(() => random.chance(0.5));
   const other = nodes.filter((node) => !one.includes(node));
@@ -285,7 +285,7 @@ const INJECTORS: readonly Injector[] = [
 const ROT: readonly Injector[] = [damageRecord, stepWall];
 
 /** Also in runs of their own, because values with a time to live must expire in time. */
-const RESTARTS: readonly Injector[] = [restartPrimary];
+export const RESTARTS: readonly Injector[] = [restartPrimary];
 
 /** Drawn separately, so that runs without them keep their events. */
 const COMBINED = [
@@ -328,7 +328,8 @@ export class Faults {
   ) {
     this.draws = random.fork('each fault');
     const others = rots(settings, random) ? ROT : INJECTORS;
-    world.isPunctual = !early && random.fork('restarts').chance(0.1);
+    const isDrawn = !early && random.fork('restarts').chance(0.1);
+    world.isPunctual = isDrawn || world.sabotage.faults === RESTARTS;
     if (world.isPunctual) world.network.weather = { ...settings.weather, tail: 0, loss: 0 };
     const known = world.isPunctual ? RESTARTS : others;
     const kinds = known.filter(() => random.chance(0.5));

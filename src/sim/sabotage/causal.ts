@@ -9,23 +9,24 @@ import { Expiry } from '../../core/operations/expiry.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import type { CausalChange } from '../../core/protocol/causal-change.js';
 import type { CausalPush } from '../../core/protocol/causal-messages.js';
-import type { ServerContext } from '../../core/protocol/server-context.js';
-import type { Result, StoredRecord } from '../../core/common/operation.js';
+import type { StoredRecord } from '../../core/common/operation.js';
 import { Code } from '../../core/common/codes.js';
+import { resultFrom } from '../../core/operations/answers.js';
+import type { ReplicationContext } from '../../core/replication/replication-context.js';
 import { Serving } from '../../core/operations/serving.js';
 import type { Clock } from '../clock.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { Network } from '../network.js';
+import { crashSeveral, loseDisk } from '../faults/faults.js';
 import { replace, wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 const CLIENTS = 4;
 
 /** Fields of `Serving` that a sabotage uses. */
 interface ServesReads {
   readonly expiry: Expiry;
-  readonly host: ServerContext;
-  result(...fields: readonly unknown[]): Result;
+  readonly host: ReplicationContext;
 }
 
 interface Taker {
@@ -89,9 +90,10 @@ export const CAUSAL: readonly Sabotage[] = [
   },
   {
     name: 'told-before-durable',
-    seedFrom: 507,
     breaks: 'D5: a write is answered, seen and sent on before it is durable anywhere',
     causal: CLIENTS,
+    settings: stormy(({ disk }) => ({ disk: { ...disk, minFlushMs: 20, maxFlushMs: 40 } })),
+    faults: [crashSeveral],
     install: () =>
       wrap<Taker>(CausalWrites.prototype, 'log', (original, self, args) => {
         original(...args);
@@ -102,6 +104,8 @@ export const CAUSAL: readonly Sabotage[] = [
     name: 'given-up-awaited',
     breaks: 'D5: a session waits for ever for what went with a server that was given up',
     causal: CLIENTS,
+    settings: stormy(),
+    faults: [loseDisk],
     install: () => replace(CausalServer.prototype, { hasRest: { value: () => false } }),
   },
   {
@@ -161,6 +165,8 @@ export const CAUSAL: readonly Sabotage[] = [
     name: 'expiry-not-agreed',
     breaks: 'TTL: the primary answers that a value is over, and nobody else hears of it',
     causal: CLIENTS,
+    settings: stormy(() => ({ clients: 1, thinkMs: 150 })),
+    faults: [crashSeveral],
     install: () => {
       const undo = replace(Serving.prototype, { sweep: { value: () => false } });
       const answer = 'awaitsEnd';
@@ -170,7 +176,7 @@ export const CAUSAL: readonly Sabotage[] = [
         (_, serving, [request, , records]) => {
           const isDue = (record: StoredRecord): boolean => serving.expiry.isDue(record);
           if (!(records as StoredRecord[]).some(isDue)) return false;
-          const nothing = serving.result(Code.Ok, false, null, 0, 0, '');
+          const nothing = resultFrom(serving.host, 0, Code.Ok, false, null, 0);
           serving.host.answer(request as number, nothing);
           return true;
         },

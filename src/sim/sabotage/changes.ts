@@ -5,8 +5,9 @@ import type { Primary } from '../../core/replication/primary.js';
 import { Replicas } from '../../core/server/replicas.js';
 import { type LogRow, NO_CHANGE, tableOf, type View } from '../../core/view/view.js';
 import { World } from '../world.js';
+import { changeView } from '../faults/faults.js';
 import { wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 interface Forgetful {
   viewDisk: { newest: View | null };
@@ -21,6 +22,8 @@ export const CHANGES: readonly Sabotage[] = [
   {
     name: 'count-ignored',
     breaks: 'V4: a receiver keeps a snapshot that does not have all its records',
+    settings: stormy(() => ({ shortChunks: 0.3 })),
+    faults: [changeView],
     install: () => wrap(CatchUpReceiver.prototype, 'isWhole', () => true),
   },
   {

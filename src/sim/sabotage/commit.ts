@@ -17,7 +17,7 @@ import { Commits } from '../../core/operations/commits.js';
 import { Serving } from '../../core/operations/serving.js';
 import type { StateStore } from '../../core/protocol/outbox.js';
 import { type Method, replace, wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of conditions and of the distributed commit. */
 export const COMMIT: readonly Sabotage[] = [
@@ -71,6 +71,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'abort-unrecorded',
     breaks: 'D3: a participant is told of an abort that the coordinator did not record',
+    settings: stormy(({ server, weather }) => ({ server: { ...server, intentAgeMs: 50 }, weather: { ...weather, tail: 0.02 } })),
     install: () =>
       wrap<{ host: ServerContext; find(query: DecisionQuery): unknown }>(
         Coordinator.prototype,
@@ -136,7 +137,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'scan-past-commits',
     breaks: 'D3: a scan does not wait for a transaction that is not resolved in its bucket',
-    seedFrom: 32,
+    settings: stormy(() => ({ clients: 6, thinkMs: 4 })),
     install: () => wrap(Scans.prototype, 'isUndecided', () => false),
   },
   {

@@ -2,8 +2,9 @@ import type { ClusterSettings } from '../../core/view-leader/cluster-settings.js
 import { ViewLeader } from '../../core/view-leader/view-leader.js';
 import { ServerRemoval } from '../../core/view-leader/server-removal.js';
 import type { ViewParameters } from '../../core/view/view.js';
+import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
 import { wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 /** Fields of `ViewLeader` that a sabotage uses. */
 interface Settings {
@@ -16,6 +17,8 @@ export const OPERATORS: readonly Sabotage[] = [
   {
     name: 'wipe-live-copies',
     breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
+    settings: stormy(),
+    faults: OPERATOR_FAULTS,
     install: () =>
       wrap(ServerRemoval.prototype, 'orphans', (original, _, args) => {
         const orphans = original(...args) as object[];

@@ -37,3 +37,18 @@ export interface Sabotage {
 
 /** No sabotage. */
 export const HONEST: Sabotage = { name: '', breaks: '' };
+
+/**
+ * Returns the `settings` of a sabotage that shows only under frequent faults, with `more` changes.
+ * A sabotage that is caught in a few seeds needs no `seedFrom`, which any change of a trace spoils.
+ */
+export function stormy(
+  more: (drawn: Settings) => Partial<Settings> = () => ({}),
+): (drawn: Settings) => Settings {
+  return (drawn) => ({
+    ...drawn,
+    servers: Math.max(3, drawn.servers),
+    faultEveryMs: 400,
+    ...more(drawn),
+  });
+}

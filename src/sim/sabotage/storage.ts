@@ -7,8 +7,9 @@ import { type Beacon, BeaconAnswer, SnapshotChunk } from '../../core/protocol/me
 import { DamagedBucket } from '../../core/protocol/outbox.js';
 import { Scrub } from '../../core/server/scrub.js';
 import { SimulatedStore } from '../store.js';
+import { changeView } from '../faults/faults.js';
 import { wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of the protection of stored data. */
 export const STORAGE: readonly Sabotage[] = [
@@ -30,7 +31,8 @@ export const STORAGE: readonly Sabotage[] = [
   {
     name: 'lose-pieces',
     breaks: 'D4: of the state beside the records only the first piece reaches a new replica',
-    seedFrom: 135,
+    settings: stormy(({ weather }) => ({ weather: { ...weather, loss: 0.1 }, attemptMs: 400 })),
+    faults: [changeView],
     install: () =>
       wrap(CatchUpReceiver.prototype, 'onChunk', (original, _, [message, host]) => {
         const {

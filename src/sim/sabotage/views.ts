@@ -6,8 +6,9 @@ import { NextView } from '../../core/view-leader/next-view.js';
 import type { LogRow } from '../../core/view/view.js';
 import { LeaderProcess } from '../leader-process.js';
 import type { ServerProcess } from '../server-process.js';
+import { partition } from '../faults/faults.js';
 import { replace, wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of leases, takeovers and epochs. */
 export const VIEWS: readonly Sabotage[] = [
@@ -32,7 +33,8 @@ export const VIEWS: readonly Sabotage[] = [
   {
     name: 'lease-from-receipt',
     breaks: 'V2: the lease counts from after the answer arrived, not from when the beacon left',
-    seedFrom: 42,
+    settings: stormy(({ leader, view }) => ({ leader: { ...leader, downAfterMs: view.leaseMs / 2 + 100 }, thinkMs: 4, keys: 1 })),
+    faults: [partition],
     install: () =>
       wrap<StorageServer>(
         StorageServer.prototype,
