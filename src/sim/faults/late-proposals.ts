@@ -1,18 +1,35 @@
-import { LEADER_NODE } from '../network.js';
-import type { Injector } from './injector.js';
+import { learnersOf } from '../../core/view/view.js';
+import { cutGroups, type Injector } from './injector.js';
 
 /**
- * Restarts a server at once while its messages to the view leader are slow. What the former process
- * proposed arrives after the new one has begun.
+ * Restarts the next primary that proposes a learner, and pauses the view leader meanwhile. So the
+ * learner is admitted after the new process has begun, which cannot reach it and then dies, too.
  */
 export const restartBeforeAnswer: Injector = (world, random) => {
-  const host = random.pick(world.hosts);
-  const lateMs = random.pick([100, 300, 800]);
-  world.network.slowDown(host.node, LEADER_NODE, lateMs);
-  world.clock.after(lateMs * random.between(0.1, 0.9), () => {
+  const { network, clock, settings } = world;
+  const lateMs = settings.view.leaseMs * random.pick([2, 4]);
+  network.onArrival = (kind, from) => {
+    if (kind !== 'reconfigure') return;
+    network.onArrival = null;
+    if (clock.now + 2 * lateMs >= settings.chaosMs) return;
+    const host = world.hosts[from - 1]!;
+    const learners = world.view.rows
+      .flatMap(learnersOf)
+      .flatMap((one) => world.host(one)?.node ?? []);
+    cutGroups(
+      world,
+      [from],
+      learners.filter((node) => node !== from),
+      lateMs,
+      false,
+    );
+    world.leader.pause(lateMs);
     host.crash();
-    world.clock.after(1, () => host.start());
-  });
-  world.clock.after(lateMs, () => world.network.slowDown(host.node, LEADER_NODE, 0));
-  return `server on host ${host.node} restarts, its messages to the view leader ${lateMs} ms late`;
+    clock.after(1, () => host.start());
+    clock.after(lateMs - 1, () => {
+      host.crash();
+      clock.after(2 * settings.leader.downAfterMs, () => host.start());
+    });
+  };
+  return `the next primary that proposes a learner restarts; the view leader pauses ${lateMs} ms`;
 };

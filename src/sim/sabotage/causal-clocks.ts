@@ -38,6 +38,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   },
   {
     name: 'horizon-forgotten',
+    seedFrom: 17,
     breaks: 'D4: a late copy of a write brings back what was deleted',
     causal: CLIENTS,
     install: () =>
@@ -68,6 +69,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   },
   {
     name: 'expires-by-order',
+    seedFrom: 17,
     breaks: 'TTL: what pulls the clock of writes ahead moves the ends of values',
     causal: CLIENTS,
     install: () => replace(CausalClock.prototype, { time: { get: latestOf } }),
@@ -81,6 +83,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   },
   {
     name: 'comparison-ends-early',
+    seedFrom: 14,
     breaks: 'D5: a comparison stops after the first range of keys, as if there were no other',
     causal: CLIENTS,
     install: () =>

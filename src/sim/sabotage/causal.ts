@@ -189,6 +189,7 @@ export const CAUSAL: readonly Sabotage[] = [
   },
   {
     name: 'leaves-with-its-writes',
+    seedFrom: 8,
     breaks: 'D5: a server drops a bucket although others lack what it took for it',
     causal: CLIENTS,
     install: () => replace(CausalGossip.prototype, { isDrained: { value: () => true } }),

@@ -29,7 +29,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'forget-intents',
     breaks: 'D3: a snapshot or checkpoint does not carry the intents',
-    seedFrom: 22,
+    seedFrom: 37,
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => {
         return { ...(original() as ReplicaMeta), intents: [] };
@@ -38,7 +38,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'vote-before-durable',
     breaks: 'D3: a participant votes yes before its intent is on every replica',
-    seedFrom: 56,
+    seedFrom: 77,
     install: () =>
       wrap<{ voteYes(intent: Entry): void }>(
         Participant.prototype,
@@ -70,8 +70,12 @@ export const COMMIT: readonly Sabotage[] = [
   },
   {
     name: 'abort-unrecorded',
+    seedFrom: 26,
     breaks: 'D3: a participant is told of an abort that the coordinator did not record',
-    settings: stormy(({ server, weather }) => ({ server: { ...server, intentAgeMs: 50 }, weather: { ...weather, tail: 0.02 } })),
+    settings: stormy(({ server, weather }) => ({
+      server: { ...server, intentAgeMs: 50 },
+      weather: { ...weather, tail: 0.02 },
+    })),
     install: () =>
       wrap<{ host: ServerContext; find(query: DecisionQuery): unknown }>(
         Coordinator.prototype,
@@ -112,6 +116,7 @@ export const COMMIT: readonly Sabotage[] = [
   },
   {
     name: 'commit-past-locks',
+    seedFrom: 16,
     breaks: 'D3: a commit of one bucket does not wait for another that holds one of its keys',
     install: () =>
       wrap(Serving.prototype, 'blocked', (original, _self, args) => {

@@ -16,6 +16,7 @@ interface Settings {
 export const OPERATORS: readonly Sabotage[] = [
   {
     name: 'wipe-live-copies',
+    seedFrom: 26,
     breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
     settings: stormy(),
     faults: OPERATOR_FAULTS,

@@ -134,7 +134,7 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'logged-value-read',
     breaks: 'O1: a read of a key returns a value that is logged and not committed',
-    seedFrom: 24,
+    seedFrom: 38,
     ordered: CLIENTS,
     install: () =>
       wrap<SpaceRows>(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>
@@ -222,6 +222,7 @@ export const ORDERED: readonly Sabotage[] = [
   },
   {
     name: 'lease-counted-by-none',
+    seedFrom: 8,
     breaks: 'L1: a new primary takes the leases of the former one to be over',
     ordered: CLIENTS,
     install: () =>

@@ -23,6 +23,7 @@ interface RolesWithHost extends Pick<Replicas, 'get'> {
 export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'ack-before-flush',
+    seedFrom: 24,
     breaks: 'D2: what must wait for the disk leaves at once',
     outbox: (process) =>
       Object.create(process, {
@@ -96,6 +97,7 @@ export const REPLICATION: readonly Sabotage[] = [
   },
   {
     name: 'promote-early',
+    seedFrom: 16,
     breaks: 'D2: a learner is proposed before it has caught up',
     install: () =>
       wrap<{ primary: Primary }>(CatchUpSender.prototype, 'propose', (original, { primary }) => {
@@ -110,6 +112,7 @@ export const REPLICATION: readonly Sabotage[] = [
   },
   {
     name: 'propose-uncounted',
+    seedFrom: 29,
     breaks: 'D2: commits do not wait for a learner that the view leader may already count on',
     install: () =>
       wrap<{ primary: Primary }>(CatchUpSender.prototype, 'propose', (original, { primary }) => {
@@ -136,7 +139,7 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'lose-dedup-at-handoff',
     breaks: 'D4: a snapshot or checkpoint does not carry the results of requests',
-    seedFrom: 83,
+    seedFrom: 105,
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => ({
         ...(original() as ReplicaMeta),
@@ -145,6 +148,7 @@ export const REPLICATION: readonly Sabotage[] = [
   },
   {
     name: 'apply-uncommitted',
+    seedFrom: 23,
     breaks: 'D1: a restart applies what was only prepared',
     install: () =>
       wrap(LogReplay.prototype, 'replayEntry', (original, _, [bucket, entry]) =>

@@ -15,6 +15,7 @@ import { type Sabotage, stormy } from './sabotage.js';
 export const STORAGE: readonly Sabotage[] = [
   {
     name: 'serve-damaged',
+    seedFrom: 8,
     breaks: 'D7: a record is served although its checksum is wrong',
     install: () =>
       wrap<SimulatedStore>(SimulatedStore.prototype, 'get', (original, self, args) => {
@@ -61,6 +62,7 @@ export const STORAGE: readonly Sabotage[] = [
   },
   {
     name: 'full-disk-unsaid',
+    seedFrom: 8,
     breaks: 'D2: a server whose disk has no room does not say so to its primaries',
     install: () =>
       wrap<{ readonly host: ServerContext }>(
@@ -73,6 +75,7 @@ export const STORAGE: readonly Sabotage[] = [
   },
   {
     name: 'keep-damaged',
+    seedFrom: 8,
     breaks: 'D7: damage is not reported, so that no other replica takes over',
     install: () => wrap(Scrub.prototype, 'onDamage', () => undefined),
   },

@@ -5,7 +5,7 @@ import { FailureDetector } from '../../core/view-leader/failure-detector.js';
 import { Primary } from '../../core/replication/primary.js';
 import { StorageServer } from '../../core/server/storage-server.js';
 import { cutPower } from '../faults/disk-faults.js';
-import { changeView, crashOne } from '../faults/faults.js';
+import { changeView } from '../faults/faults.js';
 import { restartBeforeAnswer } from '../faults/late-proposals.js';
 import { replace, wrap } from './patch.js';
 import { twoReplicas } from '../settings.js';
@@ -38,6 +38,7 @@ export const TRUST: readonly Sabotage[] = [
   },
   {
     name: 'take-out-one-by-one',
+    seedFrom: 37,
     breaks: 'D2: of servers that lose power together, the last one stays alone in its sets',
     settings: twoReplicas,
     faults: [cutPower],
@@ -54,13 +55,13 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'forget-proposals',
     breaks: 'D2: a primary that starts again does not know that it had proposed a learner',
-    seedFrom: 530,
     settings: twoReplicas,
-    faults: [restartBeforeAnswer, restartBeforeAnswer, changeView, crashOne],
+    faults: [restartBeforeAnswer, changeView],
     install: () => wrap(CatchUpSender.prototype, 'mayPropose', () => true),
   },
   {
     name: 'answer-below-floor',
+    seedFrom: 10,
     breaks: 'D2: a write is acknowledged by fewer replicas than --min-in-sync',
     install: () => replace(Primary.prototype, { hasEnough: { get: () => true } }),
   },

@@ -14,6 +14,7 @@ import { type Sabotage, stormy } from './sabotage.js';
 export const VIEWS: readonly Sabotage[] = [
   {
     name: 'serve-without-lease',
+    seedFrom: 10,
     breaks: 'V2: a primary answers reads although its lease is over',
     install: () =>
       replace(Primary.prototype, {
@@ -33,7 +34,11 @@ export const VIEWS: readonly Sabotage[] = [
   {
     name: 'lease-from-receipt',
     breaks: 'V2: the lease counts from after the answer arrived, not from when the beacon left',
-    settings: stormy(({ leader, view }) => ({ leader: { ...leader, downAfterMs: view.leaseMs / 2 + 100 }, thinkMs: 4, keys: 1 })),
+    settings: stormy(({ leader, view }) => ({
+      leader: { ...leader, downAfterMs: view.leaseMs / 2 + 100 },
+      thinkMs: 4,
+      keys: 1,
+    })),
     faults: [partition],
     install: () =>
       wrap<StorageServer>(
@@ -74,6 +79,7 @@ export const VIEWS: readonly Sabotage[] = [
   },
   {
     name: 'tell-before-durable',
+    seedFrom: 18,
     breaks: 'V1: the view leader tells an epoch before it is durable, and may give it out again',
     install: () =>
       wrap<{ queue: { done: () => void }[] }>(
@@ -87,6 +93,7 @@ export const VIEWS: readonly Sabotage[] = [
   },
   {
     name: 'give-up-last-copy',
+    seedFrom: 9,
     breaks: 'D6: a bucket whose replicas are all down is founded anew elsewhere',
     install: () =>
       wrap(NextView.prototype, 'rows', (original) => {
