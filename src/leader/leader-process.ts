@@ -130,7 +130,9 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     if (recovered !== null && recovery === null) {
       const { clusterId, epoch } = recovered;
       log.info(`cluster ${clusterId} goes on from epoch ${epoch} in ${directory}`);
-    } else if (recovery === null) log.info(`${directory} has no view: a new cluster begins`);
+    } else if (recovery === null) {
+      log.info(`${directory} has no view: a new cluster begins, unless former servers register`);
+    }
     const addresses = new AddressChecks(credentials);
     const gate = new RecoveryGate(recovery, store, begin, log, recovered, addresses);
     cluster = () => gate.cluster;

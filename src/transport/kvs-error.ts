@@ -81,7 +81,7 @@ export function denialIn(error: ServiceError): KvsError | null {
   const isUnknown = error.code === status.UNAUTHENTICATED;
   if (!isUnknown && error.code !== status.PERMISSION_DENIED) return null;
   const hint = isUnknown
-    ? 'name your certificate (--certs-dir, --user) or your token (--token-file)'
+    ? 'name a valid certificate (--certs-dir, --user) or token (--token-file)'
     : 'an administrator may change permissions with `kvs-client user grant`';
   return new KvsError(codeOf(error), error.details, hint, NOT_ALLOWED, false, 'not-done', error);
 }
