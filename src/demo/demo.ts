@@ -161,7 +161,7 @@ export class Demo {
       const change = status.viewChange;
       // Until this change begins, the status has the figures of the one before.
       if (change !== undefined && change.number > before.epoch) {
-        progress.update(() => changeLine(change));
+        if (change.phase !== 'idle') progress.update(() => changeLine(change));
         moved = Math.max(moved, change.recordsMoved);
         least = Math.max(least, change.replicasLeast);
         elapsedMs = Math.max(elapsedMs, change.elapsedMs);

@@ -25,7 +25,7 @@ export interface Identity {
   readonly incarnation: number;
 }
 
-const FORMAT = 6;
+const FORMAT = 7;
 const IDENTITY = 'identity.json';
 const LOCK = 'lock';
 /** Directory of a server's state engine. */

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 
-import { BackupWriter, FORMAT, FORMER_FORMAT } from '../../src/cli/files/backup-file.js';
+import { BackupWriter, FORMAT } from '../../src/cli/files/backup-file.js';
 import { partsOf } from '../../src/cli/files/restore-parts.js';
 import { type Contents, verify } from '../../src/cli/files/restore.js';
 import { Code } from '../../src/core/common/codes.js';
@@ -161,14 +161,8 @@ test('a namespace that is in use gets the present keys without leases', async ()
   });
 });
 
-test('a backup of the former rows gives its present keys', async () => {
-  const rows = [2, 1].map((revision) => {
-    const value = packed([revision, 1, revision, 0], new Uint8Array(revision));
-    return recordOf(`\0\0vport\0\x01${9_999_999 - revision}`, value);
-  });
-  await save(rows, FORMER_FORMAT);
-  const stderr = expect.stringContaining('an earlier version');
-  expect(await restoreKeys()).toEqual({ stderr, written: ['port 2'] });
+test('a backup of another format is refused', async () => {
+  await expect(save(rowsOf(source()), FORMAT - 1)).rejects.toThrow(/has format 2; .* reads 3/);
 });
 
 test('a namespace that was half restored during the backup is left out', async () => {

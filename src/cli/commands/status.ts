@@ -45,7 +45,7 @@ export async function showStatus(session: Session): Promise<void> {
       pool_replicas: answer.poolReplicas,
       records: leaderProblem === '' ? answer.records : null,
       under_replicated: answer.underReplicated,
-      unavailable: answer.unavailable,
+      unavailable: withoutReads(findings),
       readable: trial?.readable ?? 0,
       writable: trial?.writable ?? 0,
       view_change: change === undefined ? null : changeFields(change),
@@ -173,9 +173,13 @@ function isWell(findings: Findings): boolean {
 
 /** True if all keys can be read and written. */
 function servesAll(findings: Findings): boolean {
-  const { answer, trial, up } = findings;
-  if (up === 0 || trial === null || answer.unavailable > 0) return false;
-  return trial.readable === trial.tried && withoutWrites(trial) === 0;
+  const { trial, up } = findings;
+  return up > 0 && trial !== null && withoutReads(findings) + withoutWrites(trial) === 0;
+}
+
+/** Counts buckets that cannot be read, by the view leader's report or by the trial. */
+function withoutReads({ answer, trial }: Findings): number {
+  return Math.max(answer.unavailable, trial === null ? 0 : trial.tried - trial.readable);
 }
 
 /** Counts buckets that take no writes. The view decides for those that are not tried. */
@@ -192,7 +196,8 @@ function hasAll(findings: Findings): boolean {
 function screen(output: Output, findings: Findings, warnings: readonly string[]): string {
   const { answer, trial, up, down, isHearsay } = findings;
   const isLastKnown = findings.leaderProblem !== '';
-  const { unavailable, underReplicated, bucketCount, replicaCount, poolReplicas } = answer;
+  const unavailable = withoutReads(findings);
+  const { underReplicated, bucketCount, replicaCount, poolReplicas } = answer;
   const allBuckets = bucketCount * (1 + poolReplicas.length);
   const change = answer.viewChange;
   // The reason why a view change does not continue is a warning, too.
@@ -231,8 +236,7 @@ function health(output: Output, findings: Findings): string {
   const { answer, trial, up } = findings;
   if (answer.members.length === 0) return red('not founded: no server has registered');
   if (up === 0) return red('no server is up');
-  const { tried = 0, readable = 0 } = trial ?? {};
-  const closed = Math.max(answer.unavailable, tried - readable);
+  const closed = withoutReads(findings);
   if (closed > 0) return red(`${plural(closed, 'bucket')} unavailable`);
   const readOnly = trial === null ? 0 : withoutWrites(trial);
   if (readOnly > 0) return red(`${plural(readOnly, 'bucket')} without writes`);

@@ -5,12 +5,10 @@ import { BackupBlock } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
 
 /**
- * Format number of the file, which `proto/kvs/v1/backup.proto` describes. 2: rows of ordered
- * namespaces as in `core/ordered/rows.ts`.
+ * Format number of the file, which `proto/kvs/v1/backup.proto` describes. Rows of ordered
+ * namespaces are as in `core/ordered/rows.ts`.
  */
-export const FORMAT = 2;
-/** Differs in these rows: see `FormerRows`. */
-export const FORMER_FORMAT = 1;
+export const FORMAT = 3;
 
 /** Size of the length and checksum before each block. */
 const HEAD_BYTES = 8;

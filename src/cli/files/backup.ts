@@ -227,8 +227,7 @@ export class Backup {
           throw refused(`${path} is a backup of another cluster`);
         }
         if (block.end !== undefined) throw refused(`${path} is a complete backup already`);
-        const isFormer = part?.buckets.length === 0 && part.namespace === 0;
-        if (isFormer || (isFirst && header?.format !== FORMAT)) {
+        if (isFirst && header?.format !== FORMAT) {
           throw refused(`an earlier version of kvs began ${path}, and this one cannot continue it`);
         }
         if (part !== undefined) {

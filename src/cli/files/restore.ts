@@ -4,11 +4,10 @@ import type { FileHandle } from 'node:fs/promises';
 import { type KvsClient, KvsError, Mode, type OrderedNamespace } from '../../client/index.js';
 import { FIRST_ORDERED } from '../../core/view/namespace.js';
 import type { BackupHeader, BackupNamespace, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
-import { BadBackup, blocksOf, FORMAT, FORMER_FORMAT, UNFINISHED } from './backup-file.js';
+import { BadBackup, blocksOf, FORMAT, UNFINISHED } from './backup-file.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { durationText } from '../output.js';
 import { type Keys, keysIn } from '../ordered-keys.js';
-import { FormerRows } from './former-rows.js';
 import { firstPartOf, partsOf } from './restore-parts.js';
 import { SavedSpace } from './saved-space.js';
 import { WritePool } from './write-pool.js';
@@ -23,8 +22,6 @@ export interface Contents {
   readonly id: number;
   /** The ordered namespaces that have rows, by number. */
   readonly ordered: ReadonlyMap<number, SavedSpace>;
-  /** Set if an earlier version of kvs wrote the file. */
-  readonly former: FormerRows | null;
 }
 
 /** Reads the whole file and resolves to a summary. Throws BadBackup. */
@@ -37,14 +34,13 @@ export async function verify(file: FileHandle): Promise<Contents> {
     const { block, end } = placed;
     header ??= block.header;
     if (header === undefined) throw notOne('this is not a backup of kvs');
-    const isFormer = header.format === FORMER_FORMAT;
-    if (header.format !== FORMAT && !isFormer) {
-      throw notOne(`the backup has format ${header.format}; this program reads 1 to ${FORMAT}`);
+    if (header.format !== FORMAT) {
+      throw notOne(`the backup has format ${header.format}; this program reads ${FORMAT}`);
     }
     for (const record of block.page?.records ?? []) {
       records += 1;
       const { namespace } = record;
-      if (namespace < FIRST_ORDERED || isFormer) continue;
+      if (namespace < FIRST_ORDERED) continue;
       if (!ordered.has(namespace)) ordered.set(namespace, new SavedSpace(file, namespace));
       ordered.get(namespace)!.note(record, placed);
     }
@@ -52,8 +48,7 @@ export async function verify(file: FileHandle): Promise<Contents> {
     if (block.end === undefined) continue;
     const { namespaces } = block.end;
     if (block.end.records === records) {
-      const former = isFormer ? new FormerRows() : null;
-      return { namespaces, records, id: idOf(header), ordered, former };
+      return { namespaces, records, id: idOf(header), ordered };
     }
     throw notOne(`the backup has ${records} records instead of ${block.end.records}`);
   }
@@ -164,14 +159,13 @@ export class Restore {
 
   /** Closes an ordered namespace for its history. Returns false if its keys are written instead. */
   private async beginHistory(number: number, name: string): Promise<boolean> {
-    const { ordered, former } = this.contents;
-    const saved = ordered.get(number);
-    if (saved === undefined && former === null) return true;
-    if (saved?.isHalfRestored === true) {
+    const saved = this.contents.ordered.get(number);
+    if (saved === undefined) return true;
+    if (saved.isHalfRestored) {
       this.notes.push(`namespace ${name} is left out: it was being restored during the backup`);
       return true;
     }
-    const why = saved ? await this.close(saved, name) : 'an earlier version wrote the backup';
+    const why = await this.close(saved, name);
     if (why === null) return true;
     this.notes.push(
       `namespace ${name} gets only present keys without a lease, as new writes: ${why}`,
@@ -211,7 +205,7 @@ export class Restore {
     const space = this.spaces.get(stored.namespace);
     // The namespace was deleted during the backup, or is restored with its history.
     if (space === undefined) return;
-    const rows = this.contents.former ?? this.contents.ordered.get(stored.namespace);
+    const rows = this.contents.ordered.get(stored.namespace);
     const record = space.isOrdered ? await rows!.recordIn(stored) : stored;
     if (record === null) return;
     const { namespace, key, value, ttlMs } = record;

@@ -22,7 +22,7 @@ export interface BackupBlock {
 
 /** The first block. */
 export interface BackupHeader {
-  /** 2. Ordered namespaces have their stored rows here. In format 1 these had another form. */
+  /** Always 3. Other formats are refused. */
   format: number;
   clusterId: string;
   /** Milliseconds since 1970. */
