@@ -4,16 +4,21 @@ import process from 'node:process';
 
 /** Time that processes have between SIGTERM and SIGKILL when their lock is lost, ms. */
 export const END_MS = 2000;
-/** Variable that marks the processes of a program which shares the group of this process. */
+/** Variable that marks the processes of a program, for when they have no known group. */
 export const MARK = `KVS_PARENT_${process.pid}`;
 const HAS_PROC = existsSync('/proc/self/stat');
 
-/** Reads the target of `kill`, and ends it if the input is closed. */
+/**
+ * Reads the target of `kill`, and ends it if the input is closed. If this process dies between the
+ * start of the program and naming it, the target is every process with the variable `MARK`.
+ */
 const WATCHDOG = `trap '' HUP INT QUIT TERM USR1 USR2
-read target && ! read nothing && kill -s TERM -- "$target" || exit
-kill -s CONT -- "$target"
+if read target; then read nothing; else sleep 0.1; fi
+targets() { echo \${target:-$(grep -ls ${MARK}= /proc/[0-9]*/environ | cut -d/ -f3)}; }
+kill -s TERM -- $(targets) || [ -z "$target" ] || exit
+kill -s CONT -- $(targets)
 sleep ${END_MS / 1000}
-kill -s KILL -- "$target"`;
+kill -s KILL -- $(targets)`;
 
 /** Fields of /proc/PID/stat: see proc(5). */
 interface Stat {

@@ -139,7 +139,7 @@ export async function runProgram(
     try {
       child = spawn(program, args, {
         stdio: [input === undefined ? 'inherit' : 'pipe', 'inherit', 'inherit'],
-        env: { ...process.env, ...env, ...(!isApart && { [MARK]: '1' }) },
+        env: { ...process.env, ...env, [MARK]: '1' },
         detached: isApart,
       });
       if (child.pid === undefined) await once(child, 'spawn');

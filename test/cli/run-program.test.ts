@@ -7,6 +7,7 @@ import process from 'node:process';
 
 import { expect, test } from '@jest/globals';
 
+import { MARK, Watchdog } from '../../src/cli/process-tree.js';
 import { runProgram } from '../../src/cli/run-program.js';
 import { waitFor } from '../../src/harness/local-cluster.js';
 import { temporaryDirectory } from '../storage/support.js';
@@ -87,6 +88,16 @@ test('a program that ignores SIGTERM does not outlive a holder that is killed', 
   holder.kill('SIGKILL');
   await until('the process to end', () => !isAlive(pid));
   expect(isAlive(pid)).toBe(false);
+});
+
+test('the watchdog finds a program whose holder died before it could name it', async () => {
+  const watchdog = new Watchdog();
+  const env = { ...process.env, [MARK]: '1' };
+  const program = spawn('sleep', ['30'], { env, detached: true, stdio: 'ignore' });
+  const exited = once(program, 'exit');
+  watchdog['shell'].stdin?.end();
+  expect(await exited).toEqual([null, 'SIGTERM']);
+  watchdog.dismiss();
 });
 
 test('a program stops and continues with its holder', async () => {
