@@ -130,6 +130,8 @@ export class LeaderDriver implements LeaderOutbox {
 
   async remove(id: string, acceptLoss: boolean, dryRun: boolean): Promise<Removal> {
     const { operator } = this.machine;
+    // The command may be the first event after a stall, which only a tick notices.
+    this.tick();
     if (dryRun) return operator.remove(id, acceptLoss, true);
     return this.changed(() => operator.remove(id, acceptLoss, false));
   }

@@ -54,6 +54,8 @@ export class FailureDetector {
   private readonly sleeps = new SleepDetector();
   /** When the clocks were last read, monotonic ms. */
   private readMs = Infinity;
+  /** When the view leader last continued after a stall or a sleep, monotonic ms. */
+  private resumedMs = -Infinity;
   /** Servers that were silent at the last look, whatever their state in the view. */
   private silent: ReadonlySet<Ordinal> = new Set();
 
@@ -80,6 +82,7 @@ export class FailureDetector {
     this.readMs = now;
     const hasSlept = this.sleeps.read(now, wallMs, downAfterMs);
     if (!hasSlept && lostMs === 0) return 0;
+    this.resumedMs = now;
     const graceMs = hasSlept ? startupGraceMs : Math.min(startupGraceMs, downAfterMs + lostMs);
     for (const [server, heardMs] of this.heardMs) {
       const givenMs = this.givenMs.get(server) ?? 0;
@@ -90,6 +93,11 @@ export class FailureDetector {
       this.downMs.set(server, Math.min(now, downMs + lostMs));
     }
     return lostMs;
+  }
+
+  /** True while the newest heartbeats may still be from before a stall of the view leader. */
+  get hasJustResumed(): boolean {
+    return this.readMs - this.resumedMs < this.settings.downAfterMs;
   }
 
   /** The server is not down within `graceMs`. */

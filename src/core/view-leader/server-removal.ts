@@ -34,6 +34,8 @@ export interface RemovalContext {
   isLive(server: Ordinal): boolean;
   /** True when the server sends heartbeats, and cannot be reached. */
   isUnreachable(server: Ordinal): boolean;
+  /** True while `reports` may be from before a stall of the view leader. */
+  hasJustResumed(): boolean;
   /** The last heartbeat of each server. */
   readonly reports: ReadonlyMap<Ordinal, Heartbeat>;
 }
@@ -134,6 +136,11 @@ export class ServerRemoval {
     if (!dryRun && this.leader.isUnreachable(ordinal)) {
       const what = `server ${id} cannot be reached, but it runs: it sends heartbeats`;
       return cannot('SERVER_IS_UP', `${what}; nothing was changed; stop it first`);
+    }
+    // Meanwhile the server may have returned and taken writes, without the view leader (V3).
+    if (this.leader.hasJustResumed()) {
+      const what = 'the view leader was stalled, so its reports of the servers may be old';
+      return cannot('NOT_YET_KNOWN', `${what}; nothing was changed; try again in a few seconds`);
     }
     const newest = Math.max(...only.map(({ epoch }) => epoch));
     for (const other of live) {

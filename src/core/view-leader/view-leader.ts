@@ -132,6 +132,7 @@ export class ViewLeader {
       settleRows: () => this.settleRows(),
       isLive: this.isLive,
       isUnreachable: (server) => this.reachability.lost.has(server),
+      hasJustResumed: () => this.detector.hasJustResumed,
       reports: this.reports,
       change: this.change,
       forgetPlan: () => planner.forgetPlan(),

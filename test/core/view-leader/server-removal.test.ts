@@ -32,6 +32,16 @@ function alone(harness = founded(3)): LeaderHarness {
 }
 
 describe('removing the server with the only in-sync copies (D6)', () => {
+  test('is refused while the reports may be from before a stall of the view leader', () => {
+    const harness = alone();
+    harness.stall(3000);
+    const refused = harness.operator.remove('id 1', true);
+    expect(refused).toMatchObject({ ok: false, code: 'NOT_YET_KNOWN' });
+    harness.copies.set(2, copiesOf(harness, 5, 100));
+    harness.pass(8000);
+    expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true, lost: 0 });
+  });
+
   test('goes on from the most complete copy that a live server has', () => {
     const harness = alone();
     harness.copies.set(2, copiesOf(harness, 5, 100));
