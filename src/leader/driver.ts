@@ -26,7 +26,7 @@ import type { Removal } from '../core/view-leader/server-removal.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-commands.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import type { View, ViewDelta } from '../core/view/view.js';
-import type { ViewStore } from '../viewstore/port.js';
+import type { AppendOnlyStore } from '../viewstore/port.js';
 import { type Guard, OpenGuard } from '../transport/security/guard.js';
 import { certificateWarnings } from './certificate-ends.js';
 import { Connector } from './connector.js';
@@ -65,7 +65,7 @@ export class LeaderDriver implements LeaderOutbox {
     settings: LeaderSettings,
     recovered: View | null,
     clusterId: string,
-    private readonly store: ViewStore,
+    private readonly store: AppendOnlyStore,
     private readonly fatal: (error: Error) => void,
     private readonly onEpoch: (view: View) => void,
     /** True if the disk has room for more than the changes that failures require. */

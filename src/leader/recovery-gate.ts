@@ -6,7 +6,7 @@ import type { Logger } from '../transport/logger.js';
 import { viewFromWire } from '../wire/convert-view.js';
 import { PLAIN } from '../transport/security/credentials.js';
 import type { RegisterRequest } from '../wire/gen/kvs/v1/leader.js';
-import type { ViewStore } from '../viewstore/port.js';
+import type { AppendOnlyStore } from '../viewstore/port.js';
 import type { LeaderDriver } from './driver.js';
 
 const NOT_FOUNDED =
@@ -27,7 +27,7 @@ export class RecoveryGate {
 
   constructor(
     private readonly recovery: ViewRecovery | null,
-    private readonly store: ViewStore,
+    private readonly store: AppendOnlyStore,
     private readonly begin: (view: View | null) => LeaderDriver,
     private readonly log: Logger,
     recovered: View | null,

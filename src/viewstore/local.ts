@@ -12,7 +12,7 @@ import { WireError } from '../wire/binary.js';
 import { decodeView, encodeView } from '../wire/convert-view.js';
 import { EpochMark } from './epoch-mark.js';
 import { formerView } from './former.js';
-import type { ViewStore } from './port.js';
+import type { AppendOnlyStore } from './port.js';
 
 /** Key of the whole view, encoded as in messages. */
 const VIEW = 'view';
@@ -40,7 +40,7 @@ export class ViewStoreError extends Error {
  * The view in an embedded store. A new epoch replaces it in one atomic, flushed write, so a crash
  * leaves the old epoch or the new one. A checksum protects it (D7).
  */
-export class LocalViewStore implements ViewStore {
+export class LocalViewStore implements AppendOnlyStore {
   waitsForRoom = false;
   private isClosed = false;
 

@@ -1,7 +1,7 @@
 import type { View } from '../core/view/view.js';
 
 /** The view leader's durable state. */
-export interface ViewStore {
+export interface AppendOnlyStore {
   /** The newest stored view; null in a new store. */
   load(): Promise<View | null>;
   /**
@@ -11,5 +11,31 @@ export interface ViewStore {
   append(view: View): Promise<void>;
   /** True while an `append` waits for room on the disk. */
   readonly waitsForRoom: boolean;
+  close(): Promise<void>;
+}
+
+/** The value of a view store, and the version by which it is replaced. */
+export interface StoredValue {
+  /** Opaque. It changes with every write, and is compared only for equality. */
+  readonly version: string;
+  readonly bytes: Uint8Array;
+}
+
+/**
+ * Holds one value that changes by compare-and-set: the view, and which view leader is active.
+ * Calls may overlap, and end when `signal` aborts. They reject with a `KvsError` that names the
+ * store and the cause. A rejected `write` has an unknown outcome, and may still take effect later.
+ */
+export interface ViewStore {
+  /** The directory or URL without credentials, for messages. */
+  readonly name: string;
+  /** Linearizable read. Resolves to null if the store has no value. */
+  read(signal: AbortSignal): Promise<StoredValue | null>;
+  /**
+   * Stores `bytes` durably if the present version is `expected`, or if there is no value and
+   * `expected` is null. Resolves to the new version, or to null if the comparison failed and this
+   * call has changed nothing.
+   */
+  write(expected: string | null, bytes: Uint8Array, signal: AbortSignal): Promise<string | null>;
   close(): Promise<void>;
 }

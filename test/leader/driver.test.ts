@@ -3,11 +3,11 @@ import { expect, test } from '@jest/globals';
 import { Mode } from '../../src/core/view/namespace.js';
 import type { View } from '../../src/core/view/view.js';
 import { LeaderDriver } from '../../src/leader/driver.js';
-import type { ViewStore } from '../../src/viewstore/port.js';
+import type { AppendOnlyStore } from '../../src/viewstore/port.js';
 import { LEADER_SETTINGS } from '../core/leader-harness.js';
 
 /** Returns a view leader on this store, and the errors that ended it. */
-function driverOn(store: ViewStore) {
+function driverOn(store: AppendOnlyStore) {
   const failures: Error[] = [];
   const driver = new LeaderDriver(
     LEADER_SETTINGS,
@@ -22,7 +22,7 @@ function driverOn(store: ViewStore) {
 
 test('a view leader that waits for room on its disk says so, and can be stopped', async () => {
   const appended: View[] = [];
-  const store: ViewStore = {
+  const store: AppendOnlyStore = {
     waitsForRoom: true,
     load: async () => null,
     append: (view) => {
@@ -42,7 +42,7 @@ test('a view leader that waits for room on its disk says so, and can be stopped'
 });
 
 test('a command is not acknowledged when its view could not be written', async () => {
-  const store: ViewStore = {
+  const store: AppendOnlyStore = {
     waitsForRoom: false,
     load: async () => null,
     append: () => Promise.reject(new Error('EIO')),
