@@ -32,6 +32,8 @@ export interface Ports {
 /** One kvs daemon, in a directory of its own: `data`, `ports.json` and `log`. */
 export class Daemon {
   ports: Ports | null = null;
+  /** Like `ports`, but kept while the daemon restarts. */
+  lastPorts: Ports | null = null;
   private child: ChildProcess | null = null;
 
   constructor(
@@ -93,6 +95,7 @@ export class Daemon {
       return existsSync(portsFile);
     });
     this.ports = JSON.parse(readFileSync(portsFile, 'utf8')) as Ports;
+    this.lastPorts = this.ports;
   }
 
   signal(signal: NodeJS.Signals): void {
@@ -136,6 +139,8 @@ export interface LocalClusterOptions {
   /** Contains one directory for each process. Created if it does not exist. */
   readonly directory: string;
   readonly leaderOptions?: readonly string[];
+  /** Number of view leaders; default 1. Several need a `--view-store` in `leaderOptions`. */
+  readonly leaders?: number;
   readonly serverOptions?: readonly string[];
   /** Options of Node.js for the servers. */
   readonly serverNodeOptions?: readonly string[];
@@ -167,17 +172,23 @@ export interface Ran {
 
 /** A cluster of real processes on this machine, on free ports, for the demo and the tests. */
 export class LocalCluster {
+  /** The first of `leaders`. */
   readonly leader: Daemon;
+  readonly leaders: readonly Daemon[];
   readonly servers: Daemon[] = [];
 
   constructor(private readonly options: LocalClusterOptions) {
-    this.leader = this.daemon('leader', 'kvs-viewleader', options.leaderOptions ?? []);
+    this.leaders = Array.from({ length: options.leaders ?? 1 }, (_, at) => {
+      const name = at === 0 ? 'leader' : `leader-${at + 1}`;
+      return this.daemon(name, 'kvs-viewleader', options.leaderOptions ?? []);
+    });
+    this.leader = this.leaders[0]!;
   }
 
-  /** Starts the view leader and the servers. Resolves when all of them serve. */
+  /** Starts the view leaders and the servers. Resolves when all of them serve. */
   async start(servers: number): Promise<void> {
-    this.leader.spawn();
-    await this.leader.ready();
+    for (const leader of this.leaders) leader.spawn();
+    await Promise.all(this.leaders.map((leader) => leader.ready()));
     // Started together, so that one epoch adds them all.
     const added = Array.from({ length: servers }, () => this.spawnServer());
     await Promise.all(added.map((server) => server.ready()));
@@ -191,7 +202,25 @@ export class LocalCluster {
 
   /** Value of `--leader` for every client and server. */
   get leaderAddress(): string {
-    return this.leader.listen;
+    if (this.leaders.length === 1) return this.leader.listen;
+    return this.leaders.map(({ lastPorts }) => lastPorts?.listen).join(',');
+  }
+
+  /** Waits until a view leader that runs is active, and returns it. */
+  async activeLeader(deadlineMs = SETTLE_MS): Promise<Daemon> {
+    let found: Daemon | undefined;
+    await this.waitForStatus('an active view leader', deadlineMs, ({ leaders }) => {
+      const address = leaders.find(({ role }) => role === 'active')?.address;
+      found = this.leaders.find(({ alive, ports }) => alive && ports?.listen === address);
+      return found !== undefined;
+    });
+    return found!;
+  }
+
+  /** Starts a view leader that has ended again, at its former address. */
+  async restartLeader(leader: Daemon): Promise<void> {
+    leader.spawn(['--listen', leader.lastPorts!.listen]);
+    await leader.ready();
   }
 
   /** Options for the client library. */
@@ -200,9 +229,9 @@ export class LocalCluster {
     return { leader: this.leaderAddress, ...(certsDir !== undefined && { certsDir }) };
   }
 
-  /** All processes, the view leader first. */
+  /** All processes, the view leaders first. */
   get daemons(): readonly Daemon[] {
-    return [this.leader, ...this.servers];
+    return [...this.leaders, ...this.servers];
   }
 
   /** Returns the view leader's status. */
@@ -284,7 +313,9 @@ export class LocalCluster {
     const alive = this.servers.filter((server) => server.alive);
     const codes = await Promise.all(alive.map((server) => server.stop()));
     const bad = alive.filter((_, index) => codes[index] !== 0);
-    if (this.leader.alive && (await this.leader.stop()) !== 0) bad.push(this.leader);
+    for (const leader of this.leaders) {
+      if (leader.alive && (await leader.stop()) !== 0) bad.push(leader);
+    }
     return bad.map(({ name }) => name);
   }
 

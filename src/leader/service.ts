@@ -13,6 +13,7 @@ import {
   preconditionError,
   refusalError,
   serviceError,
+  standbyError,
   unavailableError,
 } from '../transport/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
@@ -53,6 +54,7 @@ import type {
 } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderDriver } from './driver.js';
 import type { RecoveryGate } from './recovery-gate.js';
+import { ALONE, type Roles } from './roles.js';
 import { previewToWire, shardService } from './shard-service.js';
 import { statusToWire } from './status.js';
 import { userService } from './user-service.js';
@@ -63,9 +65,17 @@ export function leaderService(
   gate: RecoveryGate,
   heartbeatIntervalMs: number,
   watches = new Shares(VIEW_WATCHES),
+  roles: Roles = ALONE,
 ): LeaderServiceServer {
-  /** Returns the view leader, or refuses the call while it has no view yet. */
+  /** Refuses the call and returns true if this process is a standby. */
+  const standsBy = (refuse: (error: Partial<ServiceError>) => void): boolean => {
+    const { role, active } = roles.list();
+    if (role !== 'active') refuse(standbyError(active));
+    return role !== 'active';
+  };
+  /** Returns the view leader, or refuses the call while it is a standby or has no view yet. */
   const ready = (refuse: (error: Partial<ServiceError>) => void): LeaderDriver | null => {
+    if (standsBy(refuse)) return null;
     const { driver, obstacle } = gate;
     if (obstacle === '') return driver;
     refuse(unavailableError(driver === null ? 'RECOVERING' : VIEW_LOST, obstacle));
@@ -74,7 +84,13 @@ export function leaderService(
   return {
     ...shardService(ready),
     ...userService(ready),
-    register: (call, done) => register(gate, call, heartbeatIntervalMs, done),
+    listLeaders: (call, done) => {
+      const { id, address } = call.request;
+      if (id !== '' && senderOf(call).role !== Role.User) roles.onProbe(id, address);
+      done(null, roles.list());
+    },
+    register: (call, done) =>
+      standsBy(done) ? undefined : register(gate, call, heartbeatIntervalMs, done),
     heartbeat: (call) => {
       const driver = ready((error) => call.emit('error', error));
       if (driver !== null) serveHeartbeats(call, driver);
@@ -145,7 +161,7 @@ export function leaderService(
     },
     getStatus: (_call, done) => {
       const driver = ready(done);
-      if (driver !== null) done(null, statusToWire(driver.status()));
+      if (driver !== null) done(null, statusToWire(driver.status(), roles.list()));
     },
   };
 }

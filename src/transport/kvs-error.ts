@@ -64,6 +64,24 @@ export function unavailableError(code: string, detail: string): Partial<ServiceE
   return { code: status.UNAVAILABLE, details: detail, metadata: codeMetadata(code) };
 }
 
+/** Code of every refusal by a standby view leader. It proves that nothing was changed. */
+export const STANDBY = 'STANDBY';
+/** Metadata key of such a refusal that carries the address of the active view leader. */
+const LEADER_KEY = 'kvs-leader';
+
+/** Creates the refusal of a standby. `active`: address of the active view leader; '' if unknown. */
+export function standbyError(active: string): Partial<ServiceError> {
+  const next = active === '' ? 'try another one' : `the active one is at ${active}`;
+  const error = unavailableError(STANDBY, `this view leader is a standby; ${next}`);
+  if (/^[\x21-\x7e]+$/.test(active)) error.metadata!.set(LEADER_KEY, active);
+  return error;
+}
+
+/** Returns the address of the active view leader in the refusal of a standby; '' if it has none. */
+export function activeIn(error: ServiceError): string {
+  return String(error.metadata.get(LEADER_KEY)[0] ?? '');
+}
+
 /** Creates the refusal of a request whose sender is unknown or has no permission. */
 export function refusalError(
   grpcStatus: status,

@@ -54,6 +54,8 @@ const view: View = {
 const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
 const held = { buckets: 2, primaries: 2, records: 1500, bytes: 4096, isSilent: false, ...work };
 const status: GetStatusResponse = {
+  leaders: [],
+  store: undefined,
   clusterId: 'c',
   epoch: 5,
   reason: 'server 2 is down',

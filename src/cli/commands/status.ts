@@ -149,6 +149,8 @@ function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse
     // A primary needs all of its replica set, and only the view leader can change that.
     unavailable: rows.filter(({ replicas }) => replicas.some(isGone)).length,
     viewChange: undefined,
+    leaders: [],
+    store: undefined,
     brake: '',
     warnings: silent.size === 0 ? [] : [`no answer from server ${Array.from(silent).join(', ')}`],
   };

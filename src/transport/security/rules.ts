@@ -22,6 +22,7 @@ const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.LeaderService/GetView': Rule.User,
   '/kvs.v1.LeaderService/WatchView': Rule.User,
   '/kvs.v1.LeaderService/GetStatus': Rule.User,
+  '/kvs.v1.LeaderService/ListLeaders': Rule.User,
   '/kvs.v1.LeaderService/RemoveServer': Rule.Admin,
   '/kvs.v1.LeaderService/ChangeView': Rule.Admin,
   '/kvs.v1.LeaderService/DrainServer': Rule.Admin,

@@ -751,6 +751,29 @@ export const FIELDS = {
   WatchViewResponse: {
     update: [1, 'ViewUpdate'],
   },
+  ListLeadersRequest: {
+    id: [1, 'string'],
+    address: [2, 'string'],
+  },
+  ListLeadersResponse: {
+    id: [1, 'string'],
+    role: [2, 'string'],
+    active: [3, 'string'],
+    leaders: [4, 'ViewLeaderStatus', 'repeated'],
+    store: [5, 'ViewStoreStatus'],
+  },
+  ViewLeaderStatus: {
+    id: [1, 'string'],
+    address: [2, 'string'],
+    role: [3, 'string'],
+    silentMs: [4, 'uint64'],
+    sinceMs: [5, 'uint64'],
+  },
+  ViewStoreStatus: {
+    name: [1, 'string'],
+    shared: [2, 'bool'],
+    problem: [3, 'string'],
+  },
   GetStatusRequest: {
   },
   MemberStatus: {
@@ -800,6 +823,8 @@ export const FIELDS = {
     brake: [11, 'string'],
     warnings: [12, 'string', 'repeated'],
     poolReplicas: [13, 'uint32', 'repeated'],
+    leaders: [30, 'ViewLeaderStatus', 'repeated'],
+    store: [31, 'ViewStoreStatus'],
   },
   IdentifyRequest: {
   },
@@ -1159,6 +1184,7 @@ export const REQUESTS = {
   '/kvs.v1.LeaderService/GetView': 'GetViewRequest',
   '/kvs.v1.LeaderService/WatchView': 'WatchViewRequest',
   '/kvs.v1.LeaderService/GetStatus': 'GetStatusRequest',
+  '/kvs.v1.LeaderService/ListLeaders': 'ListLeadersRequest',
   '/kvs.v1.LeaderService/RemoveServer': 'RemoveServerRequest',
   '/kvs.v1.LeaderService/ChangeView': 'ChangeViewRequest',
   '/kvs.v1.LeaderService/DrainServer': 'DrainServerRequest',

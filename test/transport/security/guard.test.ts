@@ -155,7 +155,7 @@ const EXPECTED: Readonly<Record<string, Expected>> = {
     ]),
   ),
   ...Object.fromEntries(
-    ['GetView', 'WatchView', 'GetStatus', 'ListShards'].map((name) => [
+    ['GetView', 'WatchView', 'GetStatus', 'ListLeaders', 'ListShards'].map((name) => [
       `/kvs.v1.LeaderService/${name}`,
       OF_USERS,
     ]),

@@ -496,6 +496,44 @@ export interface WatchViewResponse {
   update: ViewUpdate | undefined;
 }
 
+/** Empty, except in the probe of a standby. Ignored unless the sender has a node certificate. */
+export interface ListLeadersRequest {
+  /** Id and advertised address of the standby. */
+  id: string;
+  address: string;
+}
+
+export interface ListLeadersResponse {
+  /** Id and role of the view leader that answers. */
+  id: string;
+  role: string;
+  /** Advertised address of the active view leader; empty if none is known. */
+  active: string;
+  /** All known view leaders, including the one that answers. */
+  leaders: ViewLeaderStatus[];
+  store: ViewStoreStatus | undefined;
+}
+
+export interface ViewLeaderStatus {
+  id: string;
+  address: string;
+  /** "active" or "standby". */
+  role: string;
+  /** Milliseconds since the last contact with the view leader that answers; 0 for that one. */
+  silentMs: number;
+  /** When it took its role, in milliseconds since 1970; 0: unknown. */
+  sinceMs: number;
+}
+
+export interface ViewStoreStatus {
+  /** The directory, or the URL without credentials. */
+  name: string;
+  /** Several view leaders can use it. */
+  shared: boolean;
+  /** Why the last call to the store failed; empty if it succeeded. */
+  problem: string;
+}
+
 export interface GetStatusRequest {
 }
 
@@ -572,6 +610,8 @@ export interface GetStatusResponse {
   warnings: string[];
   /** Of namespaces with a number of their own, which have another `bucket_count` buckets for each. */
   poolReplicas: number[];
+  leaders: ViewLeaderStatus[];
+  store: ViewStoreStatus | undefined;
 }
 
 function createBaseRegisterRequest(): RegisterRequest {
@@ -5394,6 +5434,360 @@ export const WatchViewResponse: MessageFns<WatchViewResponse> = {
   },
 };
 
+function createBaseListLeadersRequest(): ListLeadersRequest {
+  return { id: "", address: "" };
+}
+
+export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
+  encode(message: ListLeadersRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.address !== "") {
+      writer.uint32(18).string(message.address);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ListLeadersRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseListLeadersRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ListLeadersRequest>): ListLeadersRequest {
+    return ListLeadersRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ListLeadersRequest>): ListLeadersRequest {
+    const message = createBaseListLeadersRequest();
+    message.id = object.id ?? "";
+    message.address = object.address ?? "";
+    return message;
+  },
+};
+
+function createBaseListLeadersResponse(): ListLeadersResponse {
+  return { id: "", role: "", active: "", leaders: [], store: undefined };
+}
+
+export const ListLeadersResponse: MessageFns<ListLeadersResponse> = {
+  encode(message: ListLeadersResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.role !== "") {
+      writer.uint32(18).string(message.role);
+    }
+    if (message.active !== "") {
+      writer.uint32(26).string(message.active);
+    }
+    for (const v of message.leaders) {
+      ViewLeaderStatus.encode(v!, writer.uint32(34).fork()).join();
+    }
+    if (message.store !== undefined) {
+      ViewStoreStatus.encode(message.store, writer.uint32(42).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ListLeadersResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseListLeadersResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.role = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.active = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.leaders.push(ViewLeaderStatus.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.store = ViewStoreStatus.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ListLeadersResponse>): ListLeadersResponse {
+    return ListLeadersResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ListLeadersResponse>): ListLeadersResponse {
+    const message = createBaseListLeadersResponse();
+    message.id = object.id ?? "";
+    message.role = object.role ?? "";
+    message.active = object.active ?? "";
+    message.leaders = object.leaders?.map((e) => ViewLeaderStatus.fromPartial(e)) || [];
+    message.store = (object.store !== undefined && object.store !== null)
+      ? ViewStoreStatus.fromPartial(object.store)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseViewLeaderStatus(): ViewLeaderStatus {
+  return { id: "", address: "", role: "", silentMs: 0, sinceMs: 0 };
+}
+
+export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
+  encode(message: ViewLeaderStatus, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.address !== "") {
+      writer.uint32(18).string(message.address);
+    }
+    if (message.role !== "") {
+      writer.uint32(26).string(message.role);
+    }
+    if (message.silentMs !== 0) {
+      writer.uint32(32).uint64(message.silentMs);
+    }
+    if (message.sinceMs !== 0) {
+      writer.uint32(40).uint64(message.sinceMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ViewLeaderStatus {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseViewLeaderStatus();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.address = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.role = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.silentMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.sinceMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ViewLeaderStatus>): ViewLeaderStatus {
+    return ViewLeaderStatus.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ViewLeaderStatus>): ViewLeaderStatus {
+    const message = createBaseViewLeaderStatus();
+    message.id = object.id ?? "";
+    message.address = object.address ?? "";
+    message.role = object.role ?? "";
+    message.silentMs = object.silentMs ?? 0;
+    message.sinceMs = object.sinceMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseViewStoreStatus(): ViewStoreStatus {
+  return { name: "", shared: false, problem: "" };
+}
+
+export const ViewStoreStatus: MessageFns<ViewStoreStatus> = {
+  encode(message: ViewStoreStatus, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.shared !== false) {
+      writer.uint32(16).bool(message.shared);
+    }
+    if (message.problem !== "") {
+      writer.uint32(26).string(message.problem);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ViewStoreStatus {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseViewStoreStatus();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.shared = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.problem = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ViewStoreStatus>): ViewStoreStatus {
+    return ViewStoreStatus.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ViewStoreStatus>): ViewStoreStatus {
+    const message = createBaseViewStoreStatus();
+    message.name = object.name ?? "";
+    message.shared = object.shared ?? false;
+    message.problem = object.problem ?? "";
+    return message;
+  },
+};
+
 function createBaseGetStatusRequest(): GetStatusRequest {
   return {};
 }
@@ -5919,6 +6313,8 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     brake: "",
     warnings: [],
     poolReplicas: [],
+    leaders: [],
+    store: undefined,
   };
 }
 
@@ -5966,6 +6362,12 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    for (const v of message.leaders) {
+      ViewLeaderStatus.encode(v!, writer.uint32(242).fork()).join();
+    }
+    if (message.store !== undefined) {
+      ViewStoreStatus.encode(message.store, writer.uint32(250).fork()).join();
     }
     return writer;
   },
@@ -6097,6 +6499,22 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
 
             break;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.leaders.push(ViewLeaderStatus.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 31: {
+            if (tag !== 250) {
+              break;
+            }
+
+            message.store = ViewStoreStatus.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6129,13 +6547,18 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     message.brake = object.brake ?? "";
     message.warnings = object.warnings?.map((e) => e) || [];
     message.poolReplicas = object.poolReplicas?.map((e) => e) || [];
+    message.leaders = object.leaders?.map((e) => ViewLeaderStatus.fromPartial(e)) || [];
+    message.store = (object.store !== undefined && object.store !== null)
+      ? ViewStoreStatus.fromPartial(object.store)
+      : undefined;
     return message;
   },
 };
 
 /**
  * The view leader. It never sees a key or a value. Servers offer this service too, and hand its unary
- * calls on; all but Register.
+ * calls on; all but Register. A standby refuses every call but ListLeaders with UNAVAILABLE, the
+ * code STANDBY in the metadata `kvs-code`, and the active view leader, if known, in `kvs-leader`.
  */
 export type LeaderServiceService = typeof LeaderServiceService;
 export const LeaderServiceService = {
@@ -6186,6 +6609,16 @@ export const LeaderServiceService = {
     requestDeserialize: (value: Buffer): GetStatusRequest => GetStatusRequest.decode(value),
     responseSerialize: (value: GetStatusResponse): Buffer => Buffer.from(GetStatusResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetStatusResponse => GetStatusResponse.decode(value),
+  },
+  /** The view leaders and their store. Every view leader answers, in any role, from its memory. */
+  listLeaders: {
+    path: "/kvs.v1.LeaderService/ListLeaders" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ListLeadersRequest): Buffer => Buffer.from(ListLeadersRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ListLeadersRequest => ListLeadersRequest.decode(value),
+    responseSerialize: (value: ListLeadersResponse): Buffer => Buffer.from(ListLeadersResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ListLeadersResponse => ListLeadersResponse.decode(value),
   },
   /** Give a server that is down up for good. */
   removeServer: {
@@ -6381,6 +6814,8 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   /** The current view, then every later epoch as a delta. */
   watchView: handleServerStreamingCall<WatchViewRequest, WatchViewResponse>;
   getStatus: handleUnaryCall<GetStatusRequest, GetStatusResponse>;
+  /** The view leaders and their store. Every view leader answers, in any role, from its memory. */
+  listLeaders: handleUnaryCall<ListLeadersRequest, ListLeadersResponse>;
   /** Give a server that is down up for good. */
   removeServer: handleUnaryCall<RemoveServerRequest, RemoveServerResponse>;
   /** These servers hold the data and no others do: one counted view change. Every server offers it. */
@@ -6476,6 +6911,22 @@ export interface LeaderServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetStatusResponse) => void,
+  ): ClientUnaryCall;
+  /** The view leaders and their store. Every view leader answers, in any role, from its memory. */
+  listLeaders(
+    request: ListLeadersRequest,
+    callback: (error: ServiceError | null, response: ListLeadersResponse) => void,
+  ): ClientUnaryCall;
+  listLeaders(
+    request: ListLeadersRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ListLeadersResponse) => void,
+  ): ClientUnaryCall;
+  listLeaders(
+    request: ListLeadersRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ListLeadersResponse) => void,
   ): ClientUnaryCall;
   /** Give a server that is down up for good. */
   removeServer(
