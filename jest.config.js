@@ -3,6 +3,7 @@ export default {
   testEnvironment: '<rootDir>/test/support/environment.js',
   roots: ['<rootDir>/test'],
   testMatch: ['<rootDir>/test/**/*.test.ts'],
+  setupFiles: ['<rootDir>/test/support/property-seed.js'],
   testTimeout: 60_000,
   extensionsToTreatAsEsm: ['.ts'],
   // Sources import each other as `./name.js`, which is what tsc leaves in dist.

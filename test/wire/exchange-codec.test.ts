@@ -22,6 +22,7 @@ import { checkRanges } from '../../src/wire/check.js';
 import { peerMessageFromWire, peerMessageToWire } from '../../src/wire/convert-peer.js';
 import { beginRequest, readRequest, writeOperation } from '../../src/wire/exchange-codec.js';
 import { readResponse, writeResult } from '../../src/wire/result-codec.js';
+import { FIELDS } from '../../src/wire/gen/fields.js';
 import { ExchangeRequest, ExchangeResponse } from '../../src/wire/gen/kvs/v1/kv.js';
 import { SendRequest } from '../../src/wire/gen/kvs/v1/peer.js';
 import { HotWriter } from '../../src/wire/protobuf-writer.js';
@@ -45,55 +46,29 @@ interface Kind {
   readonly generated: Read;
   /** Frames as the generated code writes them. */
   readonly frames: fc.Arbitrary<Buffer>;
-  readonly shape: Shape;
+  readonly message: Message;
 }
+
+type Message = keyof typeof FIELDS;
+
+/** Returns the type of a field as the schema has it, or '' for an unknown field. */
+function typeOf(message: Message, number: number): string {
+  const fields: (readonly [number, string, ...unknown[]])[] = Object.values(FIELDS[message]);
+  return fields.find(([known]) => known === number)?.[1] ?? '';
+}
+
+const isMessage = (type: string): type is Message => Object.hasOwn(FIELDS, type);
 
 /**
- * The messages inside a message, and its numbers of 32 bits. The generated code reads on past the
- * end of a message that is not one, so on frames that are damaged there it says nothing.
+ * True if every nested message is complete, and every number fits its type. The generated code
+ * reads past the end of a damaged message, so it is no reference for other frames.
  */
-interface Shape {
-  readonly inside: Readonly<Record<number, Shape>>;
-  readonly narrow: readonly number[];
-  /** Has messages of other shapes, too. */
-  readonly others?: boolean;
-}
-
-const leaf: Shape = { inside: {}, narrow: [] };
-const seen: Shape = { inside: {}, narrow: [1] };
-const context: Shape = { inside: { 2: seen }, narrow: [] };
-const write: Shape = { inside: {}, narrow: [4] };
-const orderedRange: Shape = { inside: { 1: leaf }, narrow: [3] };
-const orderedRequest: Shape = { inside: { 1: orderedRange, 3: orderedRange }, narrow: [] };
-const operationShape: Shape = {
-  inside: { 8: write, 16: context, 64: orderedRequest },
-  narrow: [2, 5, 9, 10, 12, 13, 15],
-};
-const versions: Shape = { inside: { 1: leaf, 2: leaf, 3: leaf }, narrow: [] };
-const orderedAnswer: Shape = { inside: { 3: versions, 4: versions, 5: leaf }, narrow: [] };
-const resultShape: Shape = {
-  inside: { 11: leaf, 14: context, 15: orderedAnswer },
-  narrow: [2, 8, 9, 13],
-};
-const body: Shape = { inside: { 3: leaf }, narrow: [1, 2] };
-const entry: Shape = { inside: { 11: body }, narrow: [1] };
-const prepare: Shape = { inside: { 7: entry }, narrow: [1] };
-const acknowledgement: Shape = { inside: {}, narrow: [1] };
-const chunk: Shape = { inside: { 6: leaf }, narrow: [1, 4], others: true };
-const peer: Shape = {
-  inside: { 1: prepare, 2: acknowledgement, 8: chunk },
-  narrow: [],
-  others: true,
-};
-
-function isWhole(bytes: Buffer, { inside, narrow, others = false }: Shape): boolean {
-  const fields = fieldsOf(bytes);
+function isWhole(bytes: Buffer, message: Message): boolean {
   return (
-    fields?.every(({ number, wireType, value, content }) => {
-      if (narrow.includes(number) && value >= 2 ** 32) return false;
-      const shape = inside[number];
-      if (wireType !== 2) return true;
-      return shape === undefined ? !others : isWhole(content, shape);
+    fieldsOf(bytes)?.every(({ number, wireType, value, content }) => {
+      const type = typeOf(message, number);
+      if (isMessage(type)) return wireType !== 2 || isWhole(content, type);
+      return value < 2 ** 32 || type === '' || type.endsWith('64');
     }) ?? false
   );
 }
@@ -133,7 +108,7 @@ const request: Kind = {
   frames: fc
     .tuple(some(operation), fc.constantFrom('', CLIENT), fc.maxSafeNat())
     .map((fields) => requestOf(...fields)),
-  shape: { inside: { 3: operationShape }, narrow: [] },
+  message: 'ExchangeRequest',
 };
 
 /** Shows the records of ordered namespaces as the core reads them and as clients do. */
@@ -155,7 +130,7 @@ const response: Kind = {
       return withBothForms([resultFromWire(each), each.id]);
     }),
   frames: some(answer).map(responseOf),
-  shape: { inside: { 1: resultShape }, narrow: [] },
+  message: 'ExchangeResponse',
 };
 
 const anyMessage = fc.oneof(
@@ -185,7 +160,7 @@ const send: Kind = {
   frames: fc
     .tuple(some(anyMessage), fc.option(head, { nil: NO_HEAD }))
     .map((fields) => sendOf(...fields)),
-  shape: { inside: { 4: peer }, narrow: [2, 5] },
+  message: 'SendRequest',
 };
 
 const kinds = { request, response, send };
@@ -224,13 +199,13 @@ const unknown = fc.oneof(
 /** The message with its fields in another order, and with others between them, at each depth. */
 function stirred(
   bytes: Buffer,
-  shape: Shape,
+  message: Message,
   order: () => number,
   others: readonly Buffer[],
 ): Buffer {
   const fields = (fieldsOf(bytes) ?? []).map(({ number, content, raw }) => {
-    const inner = shape.inside[number];
-    return inner === undefined ? raw : fieldOf(number, stirred(content, inner, order, others));
+    const type = typeOf(message, number);
+    return isMessage(type) ? fieldOf(number, stirred(content, type, order, others)) : raw;
   });
   const all = [...fields, ...others].map((raw) => ({ raw, at: order() }));
   return Buffer.concat(all.toSorted((a, b) => a.at - b.at).map(({ raw }) => raw));
@@ -322,7 +297,7 @@ describe('frames by hand are written as the generated code writes them', () => {
 });
 
 describe('frames by hand are read as the generated code reads them', () => {
-  for (const [name, { hot, generated, frames, shape }] of Object.entries(kinds)) {
+  for (const [name, { hot, generated, frames, message }] of Object.entries(kinds)) {
     test(`${name}: what the generated code wrote`, () => {
       fc.assert(
         fc.property(frames, (bytes) => {
@@ -337,7 +312,7 @@ describe('frames by hand are read as the generated code reads them', () => {
       fc.assert(
         fc.property(frames, fc.infiniteStream(fc.nat(1000)), others, (bytes, order, added) => {
           const next = (): number => order.next().value ?? 0;
-          const mixed = stirred(bytes, shape, next, added);
+          const mixed = stirred(bytes, message, next, added);
           // Entries that changed places are refused by both.
           expect(outcome(hot, mixed)).toEqual(generatedOutcome(generated, mixed));
         }),
@@ -355,7 +330,7 @@ describe('frames by hand are read as the generated code reads them', () => {
           );
           for (const [at, byte] of changes) if (hurt.length > 0) hurt[at % hurt.length] = byte;
           const got = outcome(hot, hurt);
-          if (got === null || !isWhole(hurt, shape)) return;
+          if (got === null || !isWhole(hurt, message)) return;
           compared += 1;
           expect(got).toEqual(generatedOutcome(generated, hurt));
         }),
@@ -375,7 +350,7 @@ describe('frames by hand are read as the generated code reads them', () => {
       fc.assert(
         fc.property(fc.oneof(framed, any), (bytes) => {
           const got = outcome(hot, bytes);
-          if (got === null || !isWhole(bytes, shape)) return;
+          if (got === null || !isWhole(bytes, message)) return;
           expect(got).toEqual(generatedOutcome(generated, bytes));
         }),
         { numRuns: 2000 },
