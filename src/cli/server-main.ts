@@ -8,6 +8,7 @@ import { WEIGHTS } from '../core/view-leader/registration.js';
 import type { ServerOptions } from '../server/server-process.js';
 import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
 import { CommandError } from './exit-code.js';
+import { addLocationOptions, locationOptions } from './location.js';
 import { parseDuration, parseSize, setting, wholeNumber } from './options.js';
 
 const MEMORY_BYTES = { least: 64 * 2 ** 20, most: 8 * 2 ** 30 } as const;
@@ -47,12 +48,6 @@ export function main(argv: string[]): Promise<number> {
         '--data-dir <directory>',
         'directory for the data; a new server starts with an empty one',
       ).default('./kvs-server'),
-    )
-    .addOption(
-      setting(
-        '--zone <name>',
-        'zone of this server; the copies of a record are spread over zones',
-      ).default(''),
     )
     .addOption(
       setting('--weight <number>', 'share of the data, relative to other servers')
@@ -107,9 +102,10 @@ export function main(argv: string[]): Promise<number> {
       'after',
       '\nExample:\n  $ kvs-server --leader 127.0.0.1:7400 --data-dir /var/lib/kvs',
     );
+  addLocationOptions(program);
   return runDaemon<Settings>(program, argv, {
     settings: (options) => {
-      const { leader, listen, advertise, http, dataDir, zone, scrubInterval } = options;
+      const { leader, listen, advertise, http, dataDir, scrubInterval } = options;
       const { weight: share, memory: memoryBytes = usualMemoryBytes() } = options;
       if (leader === undefined) {
         throw CommandError.usage('the view leader is not named', 'give --leader HOST[:PORT]');
@@ -119,7 +115,14 @@ export function main(argv: string[]): Promise<number> {
         ...(advertise !== undefined && { advertise }),
       };
       const scrubIntervalMs = scrubInterval;
-      const where = { leader, ...reachable, ...guardOptions(options), http, dataDir, zone };
+      const where = {
+        leader,
+        ...reachable,
+        ...guardOptions(options),
+        http,
+        dataDir,
+        ...locationOptions(options),
+      };
       const { minFree: minFreeBytes } = options;
       const limits = { ...auditOptions(options), ...limitOptions(options) };
       return { ...where, weight: share, scrubIntervalMs, memoryBytes, minFreeBytes, ...limits };

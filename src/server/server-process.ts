@@ -47,6 +47,7 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly http: string;
   readonly dataDir: string;
   readonly zone: string;
+  readonly machine: string;
   readonly weight: number;
   /** Interval between comparisons of replicas, each for one bucket. */
   readonly scrubIntervalMs: number;
@@ -189,6 +190,7 @@ export class ServerProcess {
         id: identity.id,
         address,
         zone: this.options.zone,
+        machine: this.options.machine,
         weight: this.options.weight,
         incarnation: identity.incarnation,
         start: this.startNumber,

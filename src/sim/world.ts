@@ -134,6 +134,7 @@ export class Host {
       id: disk.id,
       address: `host${node}:7000`,
       zone: '',
+      machine: '',
       weight: this.weight,
       incarnation: disk.incarnation,
       start: disk.starts,

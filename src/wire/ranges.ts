@@ -131,6 +131,7 @@ const VIEW = {
     id: TEXT,
     address: TEXT,
     zone: TEXT,
+    machine: NAME,
     // A value outside the range of `RegisterRequest.weight` counts as 1.
     weight: { kind: 'real', least: -Infinity, most: Infinity },
     state: NAMED,
@@ -285,6 +286,7 @@ const LEADER = {
     id: ID,
     address: NAME,
     zone: NAME,
+    machine: NAME,
     weight: { kind: 'real', ...WEIGHTS },
     incarnation: INCARNATION,
     clusterId: ID_OR_NONE,

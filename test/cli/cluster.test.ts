@@ -11,11 +11,13 @@ const member = (ordinal: number, state: MemberState) => ({
   id: `id-${ordinal}`,
   address: `127.0.0.1:${ordinal}`,
   zone: '',
+  machine: '',
   weight: 1,
   state,
   incarnation: 1,
   drained: false,
   shard: 0,
+  pinned: false,
   givenUp: 0,
   certificate: '',
 });
@@ -207,8 +209,8 @@ describe('members', () => {
   test('are a table for people', async () => {
     const { stdout } = await kvsClient(['members'], { status });
     expect(stdout.split('\n').slice(0, 2)).toEqual([
-      'SERVER  ID    ADDRESS      STATE     ZONE  WEIGHT  BUCKETS  PRIMARIES  RECORDS  SIZE',
-      '     1  id-1  127.0.0.1:1  up                   1        2          2     1500  4.0 KiB',
+      'SERVER  ID    ADDRESS      STATE     ZONE  MACHINE  WEIGHT  BUCKETS  PRIMARIES  RECORDS  SIZE',
+      '     1  id-1  127.0.0.1:1  up                            1        2          2     1500  4.0 KiB',
     ]);
   });
 
@@ -229,6 +231,7 @@ describe('members', () => {
         address: '127.0.0.1:1',
         state: 'up',
         zone: '',
+        machine: '',
         weight: 1,
         buckets: 2,
         primaries: 2,

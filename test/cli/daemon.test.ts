@@ -206,6 +206,7 @@ describe('the real daemons check their settings', () => {
       http: '127.0.0.1:0',
       dataDir: './kvs-server',
       zone: 'z',
+      machine: expect.stringMatching(/./),
       weight: 1,
       scrubIntervalMs: 10_000,
       memoryBytes: expect.any(Number),

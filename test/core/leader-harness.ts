@@ -114,6 +114,7 @@ export class LeaderHarness implements LeaderOutbox {
       id: `id ${server}`,
       address: `host:${server}`,
       zone: '',
+      machine: '',
       weight: 1,
       incarnation: 1,
       start: more.incarnation ?? 1,

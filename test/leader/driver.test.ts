@@ -32,7 +32,15 @@ test('a view leader that waits for room on its disk says so, and can be stopped'
     close: async () => undefined,
   };
   const { driver, failures } = driverOn(store);
-  const registrant = { id: 'id', address: 'host:1', zone: '', weight: 1, incarnation: 1, start: 1 };
+  const registrant = {
+    id: 'id',
+    address: 'host:1',
+    zone: '',
+    machine: '',
+    weight: 1,
+    incarnation: 1,
+    start: 1,
+  };
   void driver.register({ ...registrant, clusterId: '', epoch: 0 }, null);
   while (appended.length === 0) await new Promise(setImmediate);
   expect(driver.status().warnings[0]).toMatch(/^the view leader's disk is full/);

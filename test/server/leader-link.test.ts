@@ -71,6 +71,7 @@ function register(port: number, credentials: Credentials): Promise<number> {
         id: 'id',
         address: 'a',
         zone: '',
+        machine: '',
         weight: 1,
         incarnation: 1,
         start: 1,

@@ -41,12 +41,19 @@ const SETTINGS = {
 
 /** Two pools of two buckets on two servers. */
 const MEMBERS = [1, 2].map((ordinal): Member => {
-  const place = { id: `id ${ordinal}`, address: `host:${ordinal}`, zone: 'z', weight: 1.5 };
+  const place = {
+    id: `id ${ordinal}`,
+    address: `host:${ordinal}`,
+    zone: 'z',
+    machine: '',
+    weight: 1.5,
+  };
   const state = {
     state: MemberState.Up,
     incarnation: 3,
     drained: false,
     shard: 0,
+    pinned: false,
     givenUp: 0,
     certificate: '',
   };

@@ -120,12 +120,21 @@ class Held {
       return { log, buckets, epoch: 1, floor: 1, founded: 0, ending: null, ...sets };
     });
     const parameters = { ...view(1).parameters, ...KEY_SPACE };
-    const self = { ordinal: 1, id: '1', address: '', zone: '', weight: 1, state: MemberState.Up };
+    const self = {
+      ordinal: 1,
+      id: '1',
+      address: '',
+      zone: '',
+      machine: '',
+      weight: 1,
+      state: MemberState.Up,
+    };
     const member = {
       ...self,
       incarnation: 1,
       drained: false,
       shard: 0,
+      pinned: false,
       givenUp: 0,
       certificate: '',
     };

@@ -5,7 +5,15 @@ const built = new URL('../../dist/', import.meta.url);
 const { LocalViewStore } = await import(new URL('viewstore/local.js', built));
 const { MemberState, NO_VIEW, tableOf } = await import(new URL('core/view/view.js', built));
 
-const member = { ordinal: 1, id: 'id', address: 'host:1', zone: '', weight: 1, incarnation: 1 };
+const member = {
+  ordinal: 1,
+  id: 'id',
+  address: 'host:1',
+  zone: '',
+  machine: '',
+  weight: 1,
+  incarnation: 1,
+};
 const row = { replicas: [1], target: [1], floor: 1, founded: 0, before: [], ending: null };
 const first = {
   ...NO_VIEW,
@@ -14,7 +22,15 @@ const first = {
   members: new Map([
     [
       1,
-      { ...member, state: MemberState.Up, drained: false, shard: 0, givenUp: 0, certificate: '' },
+      {
+        ...member,
+        state: MemberState.Up,
+        drained: false,
+        shard: 0,
+        pinned: false,
+        givenUp: 0,
+        certificate: '',
+      },
     ],
   ]),
 };

@@ -13,12 +13,19 @@ import { temporaryDirectory } from '../storage/support.js';
 
 const BUCKETS = 4;
 const MEMBERS = [1, 2, 3].map((ordinal) => {
-  const place = { id: `id ${ordinal}`, address: `host:${ordinal}`, zone: '', weight: 1 };
+  const place = {
+    id: `id ${ordinal}`,
+    address: `host:${ordinal}`,
+    zone: '',
+    machine: '',
+    weight: 1,
+  };
   const state = {
     state: MemberState.Up,
     incarnation: 1,
     drained: false,
     shard: 0,
+    pinned: false,
     givenUp: 0,
     certificate: '',
   };

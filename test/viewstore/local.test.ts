@@ -30,9 +30,18 @@ function at(epoch: number): View {
   return { ...viewOf(epoch), members: new Map([1, 2].map(memberAt)), ...tableOf(logs)! };
 
   function memberAt(ordinal: number): [number, Member] {
-    const place = { id: `id ${ordinal}`, address: `host:${epoch}`, zone: 'z', weight: 1.5 };
+    const place = {
+      id: `id ${ordinal}`,
+      address: `host:${epoch}`,
+      zone: 'z',
+      machine: '',
+      weight: 1.5,
+    };
     const state = { state: MemberState.Up, incarnation: epoch, drained: false };
-    return [ordinal, { ordinal, ...place, ...state, shard: 0, givenUp: 0, certificate: '' }];
+    return [
+      ordinal,
+      { ordinal, ...place, ...state, shard: 0, pinned: false, givenUp: 0, certificate: '' },
+    ];
   }
 }
 

@@ -139,11 +139,13 @@ const member = fc.record({
   id: fc.string({ minLength: 1, maxLength: 10 }),
   address: text,
   zone: text,
+  machine: text,
   weight: fc.double({ noNaN: true, min: 0.25, max: 8 }),
   state: fc.constantFrom(...Object.values(MemberState)),
   incarnation: small,
   drained: fc.boolean(),
   shard: share,
+  pinned: fc.boolean(),
   givenUp: epoch,
   certificate: text,
 });

@@ -48,6 +48,7 @@ interface MemberRow {
   readonly address: string;
   readonly state: string;
   readonly zone: string;
+  readonly machine: string;
   readonly weight: number;
   readonly buckets: number;
   readonly primaries: number;
@@ -74,7 +75,9 @@ async function showMembers(session: Session): Promise<void> {
     for (const row of rows) await output.result({ ...row, ...markOf(isLastKnown) }, '');
     return;
   }
-  const head = 'SERVER ID ADDRESS STATE ZONE WEIGHT BUCKETS PRIMARIES RECORDS SIZE'.split(' ');
+  const head = 'SERVER ID ADDRESS STATE ZONE MACHINE WEIGHT BUCKETS PRIMARIES RECORDS SIZE'.split(
+    ' ',
+  );
   const cells = rows.map(({ bytes, ...row }) => [
     ...Object.values(row).map((cell) => (cell === null ? '-' : String(cell))),
     bytes === null ? '-' : size(bytes),
@@ -95,7 +98,7 @@ function markOf(isLastKnown: boolean): { readonly last_known_view?: true } {
 function membersOfStatus(answer: GetStatusResponse): MemberRow[] {
   return answer.members.flatMap(({ member, isUnreachable, isSilent, ...status }) => {
     if (member === undefined) return [];
-    const { ordinal: server, id, address, zone, weight } = member;
+    const { ordinal: server, id, address, zone, machine, weight } = member;
     const { buckets, primaries, records, bytes } = status;
     const present = isSilent ? 'silent' : stateOf(member, buckets);
     const state = isUnreachable ? 'unreachable' : present;
@@ -103,21 +106,21 @@ function membersOfStatus(answer: GetStatusResponse): MemberRow[] {
     const held =
       member.state === MemberState.Up ? { records, bytes } : { records: null, bytes: null };
     const counts = { buckets, primaries, ...held };
-    return [{ server, id, address, state, zone, weight, ...counts }];
+    return [{ server, id, address, state, zone, machine, weight, ...counts }];
   });
 }
 
 /** `silent`: servers that do not answer; null if that is not known. */
 function membersOfView(view: View, silent: ReadonlySet<Ordinal> | null = new Set()): MemberRow[] {
   return Array.from(view.members.values(), (member) => {
-    const { ordinal, id, address, zone, weight } = member;
+    const { ordinal, id, address, zone, machine, weight } = member;
     const held = view.rows.filter(({ replicas }) => replicas.includes(ordinal));
     const primaries = held.filter(({ replicas }) => replicas[0] === ordinal).length;
     const counts = { buckets: held.length, primaries, records: null, bytes: null };
     const inView = stateOf(member, held.length);
     const isUnknown = silent === null && member.state === MemberState.Up;
     const state = isUnknown ? 'unknown' : silent?.has(ordinal) === true ? 'silent' : inView;
-    return { server: ordinal, id, address, state, zone, weight, ...counts };
+    return { server: ordinal, id, address, state, zone, machine, weight, ...counts };
   });
 }
 
@@ -189,7 +192,7 @@ function viewScreen(view: View, rows: readonly MemberRow[]): string {
       ),
     '',
   ];
-  const head = 'SERVER ID ADDRESS STATE ZONE WEIGHT BUCKETS PRIMARIES'.split(' ');
+  const head = 'SERVER ID ADDRESS STATE ZONE MACHINE WEIGHT BUCKETS PRIMARIES'.split(' ');
   const cells = rows.map(({ records: _records, bytes: _bytes, ...row }) =>
     Object.values(row).map(String),
   );

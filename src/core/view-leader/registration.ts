@@ -1,4 +1,5 @@
 import type { Epoch, Ordinal } from '../common/ids.js';
+import { BOOT_PREFIX, type Location } from '../view/failure-domains.js';
 import { LIMITS } from '../common/limits.js';
 import { candidates, type Member, type View } from '../view/view.js';
 
@@ -11,10 +12,9 @@ export function usableWeight(weight: number): number {
 }
 
 /** What a server sends when it registers. */
-export interface Registrant {
+export interface Registrant extends Location {
   readonly id: string;
   readonly address: string;
-  readonly zone: string;
   readonly weight: number;
   readonly incarnation: number;
   /** Random, because two starts may have the same incarnation if the disk is an old copy. */
@@ -105,11 +105,32 @@ function refuse(code: string, message: string): RegisterAnswer {
   return { ok: false, code, message };
 }
 
+/**
+ * Returns the members whose machine has only got a new name, if `known` registers from `machine`:
+ * `known` itself, and after a reboot the other servers of its machine, which have not registered
+ * yet. Renaming them together keeps them in one failure domain, so a reboot moves no data. Returns
+ * none if the server has changed machines. `isPresent`: the process is known to run.
+ */
+export function renamedWith(
+  known: Member,
+  machine: string,
+  members: readonly Member[],
+  isPresent: (server: Ordinal) => boolean,
+): Member[] {
+  if (members.some((member) => member.machine === machine)) return [];
+  const mates = members.filter((member) => member.machine === known.machine);
+  const isBoot = [known.machine, machine].every((name) => name.startsWith(BOOT_PREFIX));
+  const follows = ({ ordinal }: Member): boolean =>
+    ordinal === known.ordinal || (isBoot && !isPresent(ordinal));
+  return mates.every(follows) ? mates : [];
+}
+
 /** True when a server registers as it was before. */
 export function isSame(known: Member, now: Member): boolean {
   return (
     known.address === now.address &&
     known.zone === now.zone &&
+    known.machine === now.machine &&
     known.weight === now.weight &&
     known.state === now.state &&
     known.incarnation === now.incarnation &&

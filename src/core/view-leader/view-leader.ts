@@ -17,7 +17,13 @@ import { OperatorCommands } from './operator-commands.js';
 import type { LeaderOutbox } from './outbox.js';
 import { type PreviewAnswer, previewOf, type Supposition } from './preview.js';
 import { Reachability } from './reachability.js';
-import { isSame, refusalOf, type RegisterAnswer, type Registrant } from './registration.js';
+import {
+  isSame,
+  refusalOf,
+  type RegisterAnswer,
+  type Registrant,
+  renamedWith,
+} from './registration.js';
 import { Planner } from './planner.js';
 import { ShardCommands } from './shard-commands.js';
 import { type LeaderStatus, statusOf } from './status.js';
@@ -162,15 +168,15 @@ export class ViewLeader {
       refusalOf(request, certificate, known, this.draft.view);
     if (refusal !== null) return refusal;
     const ordinal = known?.ordinal ?? this.draft.nextOrdinal();
-    const { id, address, zone, weight, incarnation } = request;
-    const { drained = false, shard = 0, givenUp = 0 } = known ?? {};
+    const { id, address, zone, machine, weight, incarnation } = request;
+    const { drained = false, shard = 0, pinned = false, givenUp = 0 } = known ?? {};
     const isNew = known?.incarnation !== incarnation || known.address !== address;
     this.reachability.registered(ordinal, isNew, now);
     const isLost = known !== undefined && this.reachability.lost.has(ordinal);
     const state = isLost ? known.state : MemberState.Up;
-    const self = { ordinal, id, address, zone, weight, incarnation };
+    const self = { ordinal, id, address, zone, machine, weight, incarnation };
     const bound = certificate ?? known?.certificate ?? '';
-    const member = { ...self, state, drained, shard, givenUp, certificate: bound };
+    const member = { ...self, state, drained, shard, pinned, givenUp, certificate: bound };
     this.leaving.delete(ordinal);
     if (!isLost) this.detector.heard(ordinal, now);
     // Reports from before its restart do not count any more.
@@ -183,10 +189,11 @@ export class ViewLeader {
       this.draft.setMember(member, `server ${ordinal} joined`);
       this.planSoon(now);
     } else if (!isSame(known, member)) {
+      const isMoved = known.machine !== machine && !this.renameMachine(known, machine);
       if (known.state === MemberState.Up)
         this.draft.setMember(member, `server ${ordinal} restarted`);
       else this.welcomeBack({ ...member, state: known.state }, now);
-      if (known.weight !== weight || known.zone !== zone) this.planSoon(now);
+      if (known.weight !== weight || known.zone !== zone || isMoved) this.planSoon(now);
     }
     const { clusterId } = this.draft.view;
     return { ok: true, ordinal, clusterId, view: this.draft.view };
@@ -462,6 +469,14 @@ export class ViewLeader {
       const change = this.shrunk(row, broken.without(row));
       if (change !== null) this.draft.setRow(row, change, 'servers that do not hear each other');
     }
+  }
+
+  /** Returns false if the server is on another machine: see `renamedWith`. */
+  private renameMachine(known: Member, machine: string): boolean {
+    const isPresent = (server: Ordinal): boolean => this.starts.has(server) && this.isLive(server);
+    const renamed = renamedWith(known, machine, this.draft.members(), isPresent);
+    for (const member of renamed) this.draft.setMember({ ...member, machine }, '');
+    return renamed.length > 0;
   }
 
   /** Marks a server as up that was down or replaced. It catches up where it is wanted. */

@@ -1,17 +1,17 @@
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import type { Users } from './access.js';
+import type { Location } from './failure-domains.js';
 import type { Namespace } from './namespace.js';
 
 /** The numbers are those of `MemberState` on the wire. */
 export const MemberState = { Up: 1, Down: 2, Replaced: 3 } as const;
 export type MemberState = (typeof MemberState)[keyof typeof MemberState];
 
-export interface Member {
+export interface Member extends Location {
   readonly ordinal: Ordinal;
   /** The UUID in the server's data directory (V7). */
   readonly id: string;
   readonly address: string;
-  readonly zone: string;
   readonly weight: number;
   readonly state: MemberState;
   readonly incarnation: number;
@@ -19,6 +19,8 @@ export interface Member {
   readonly drained: boolean;
   /** Number of its shard with the policy `shards`, from 1 on; 0: none. */
   readonly shard: number;
+  /** True if an operator chose its shard, so that it is not moved to spread copies. */
+  readonly pinned: boolean;
   /** Epoch at which it was given up for good, with all data that only it has; 0: it was not. */
   readonly givenUp: Epoch;
   /** Name of the certificate with which the server registered; '' if it had none. */

@@ -12,6 +12,7 @@ const NEW_SERVER: Registrant = {
   id: 'new server',
   address: 'new:7000',
   zone: '',
+  machine: '',
   weight: 1,
   incarnation: 1,
   start: 1,

@@ -98,6 +98,8 @@ function readMember(input: ByteReader): Member {
     shard: input.u32(),
     givenUp: input.number(),
     certificate: '',
+    machine: '',
+    pinned: false,
   };
 }
 

@@ -14,6 +14,8 @@ export const FIELDS = {
     shard: [9, 'uint32'],
     givenUp: [10, 'uint64'],
     certificate: [11, 'string'],
+    machine: [12, 'string'],
+    pinned: [13, 'bool'],
   },
   LogRow: {
     log: [1, 'uint32'],
@@ -465,6 +467,7 @@ export const FIELDS = {
     epoch: [7, 'uint64'],
     view: [8, 'View'],
     start: [9, 'uint64'],
+    machine: [10, 'string'],
   },
   RegisterResponse: {
     ordinal: [1, 'uint32'],

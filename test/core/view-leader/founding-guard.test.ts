@@ -28,7 +28,15 @@ describe('a view leader without a view (I1)', () => {
 
   test('admits a new server only after the others have had time to register', () => {
     const leader = new ViewLeader({ ...LEADER_SETTINGS, foundingDelayMs: 300 }, null, 'new', 1000);
-    const server = { id: 'a', address: 'a:1', zone: '', weight: 1, incarnation: 1, start: 1 };
+    const server = {
+      id: 'a',
+      address: 'a:1',
+      zone: '',
+      machine: '',
+      weight: 1,
+      incarnation: 1,
+      start: 1,
+    };
     const request = { ...server, clusterId: '', epoch: 0 };
     expect(leader.register(request, null, 1299)).toMatchObject({ code: 'TOO_EARLY' });
     expect(leader.register(request, null, 1300).ok).toBe(true);

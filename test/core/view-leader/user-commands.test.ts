@@ -173,7 +173,14 @@ test('users survive a restart of the view leader, and the loss of its view', () 
 });
 
 describe('the certificate of a server', () => {
-  const registrant = { address: 'host:1', zone: '', weight: 1, incarnation: 2, start: 2 };
+  const registrant = {
+    address: 'host:1',
+    zone: '',
+    machine: '',
+    weight: 1,
+    incarnation: 2,
+    start: 2,
+  };
   const register = (harness: LeaderHarness, id: string, certificate: string | null) => {
     const request = { ...registrant, id, clusterId: '', epoch: 0 };
     const answer = harness.leader.register(request, certificate, harness.now);

@@ -101,7 +101,14 @@ test('a cluster without servers, with too few, and with one that is refused', as
 
   const client = new LeaderServiceClient(leader.listen, insecure());
   afterTest(() => client.close());
-  const stranger = { id: 'stranger', address: '127.0.0.1:9', zone: '', weight: 1, incarnation: 1 };
+  const stranger = {
+    id: 'stranger',
+    address: '127.0.0.1:9',
+    zone: '',
+    machine: '',
+    weight: 1,
+    incarnation: 1,
+  };
   const request = { ...stranger, clusterId: 'another', epoch: 0, start: 1, view: undefined };
   await new Promise((resolve) => client.register(request, resolve));
   expect(await status(...target)).toMatch(

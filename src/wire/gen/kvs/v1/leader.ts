@@ -47,6 +47,8 @@ export interface RegisterRequest {
    * start with the same incarnation.
    */
   start: number;
+  /** Servers with the same machine fail together. */
+  machine: string;
 }
 
 export interface RegisterResponse {
@@ -625,6 +627,7 @@ function createBaseRegisterRequest(): RegisterRequest {
     epoch: 0,
     view: undefined,
     start: 0,
+    machine: "",
   };
 }
 
@@ -656,6 +659,9 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     }
     if (message.start !== 0) {
       writer.uint32(72).uint64(message.start);
+    }
+    if (message.machine !== "") {
+      writer.uint32(82).string(message.machine);
     }
     return writer;
   },
@@ -745,6 +751,14 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
             message.start = longToNumber(reader.uint64());
             continue;
           }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.machine = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -771,6 +785,7 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     message.epoch = object.epoch ?? 0;
     message.view = (object.view !== undefined && object.view !== null) ? View.fromPartial(object.view) : undefined;
     message.start = object.start ?? 0;
+    message.machine = object.machine ?? "";
     return message;
   },
 };

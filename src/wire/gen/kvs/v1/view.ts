@@ -64,6 +64,10 @@ export interface Member {
   givenUp: number;
   /** Name of the certificate with which it registers; empty: none was seen yet. */
   certificate: string;
+  /** Servers with the same machine fail together. */
+  machine: string;
+  /** An operator chose its shard, so it is not moved to spread copies. */
+  pinned: boolean;
 }
 
 /** A replicated log: the buckets whose writes it orders, and the servers that hold them. */
@@ -275,6 +279,8 @@ function createBaseMember(): Member {
     shard: 0,
     givenUp: 0,
     certificate: "",
+    machine: "",
+    pinned: false,
   };
 }
 
@@ -312,6 +318,12 @@ export const Member: MessageFns<Member> = {
     }
     if (message.certificate !== "") {
       writer.uint32(90).string(message.certificate);
+    }
+    if (message.machine !== "") {
+      writer.uint32(98).string(message.machine);
+    }
+    if (message.pinned !== false) {
+      writer.uint32(104).bool(message.pinned);
     }
     return writer;
   },
@@ -417,6 +429,22 @@ export const Member: MessageFns<Member> = {
             message.certificate = reader.string();
             continue;
           }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.machine = reader.string();
+            continue;
+          }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.pinned = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -445,6 +473,8 @@ export const Member: MessageFns<Member> = {
     message.shard = object.shard ?? 0;
     message.givenUp = object.givenUp ?? 0;
     message.certificate = object.certificate ?? "";
+    message.machine = object.machine ?? "";
+    message.pinned = object.pinned ?? false;
     return message;
   },
 };
