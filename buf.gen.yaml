@@ -7,6 +7,7 @@ plugins:
       - esModuleInterop=true
       - outputServices=grpc-js
       - forceLong=number
+      - useJsTypeOverride=true
       - oneof=unions-value
       - importSuffix=.js
       - unrecognizedEnum=false

@@ -4,8 +4,9 @@ modules:
 lint:
   use:
     - STANDARD
-  # Standard protocols of gRPC, kept as published.
+  # The protocols of gRPC and etcd keep their published names.
   ignore:
+    - proto/etcd
     - proto/grpc
 breaking:
   use:

@@ -24,9 +24,10 @@ function buf(...args) {
   });
 }
 
-/** A google.protobuf.FileDescriptorSet of everything in proto/. */
+/** A google.protobuf.FileDescriptorSet of proto/, without etcd's API, which kvs only calls. */
 function descriptorSet() {
-  return buf('build', '--as-file-descriptor-set', '--exclude-source-info', '-o', '-#format=bin');
+  const parts = ['--exclude-source-info', '--exclude-path', 'proto/etcd'];
+  return buf('build', '--as-file-descriptor-set', ...parts, '-o', '-#format=bin');
 }
 
 /** The source of descriptors.ts. */

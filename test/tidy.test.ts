@@ -15,7 +15,7 @@ const mayImport: Record<string, readonly string[]> = {
   core: [],
   wire: ['core'],
   storage: ['wire', 'core'],
-  viewstore: ['wire', 'core'],
+  viewstore: ['transport', 'wire', 'core'],
   transport: ['wire', 'core'],
   client: ['transport', 'wire', 'core'],
   leader: ['transport', 'viewstore', 'wire', 'core'],
@@ -215,6 +215,7 @@ describe('no decision is made from the text of an error', () => {
     'src/client/causes.ts', // grpc-js
     'src/storage/storage-error.ts', // LevelDB
     'src/transport/kvs-error.ts', // grpc-js
+    'src/viewstore/etcd-member.ts', // etcd
     'src/viewstore/local.ts', // LevelDB
   ];
 

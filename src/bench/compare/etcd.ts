@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { waitFor } from '../../harness/local-cluster.js';
+import { EtcdCluster } from '../../harness/etcd-cluster.js';
 import { figuresOf } from '../lib/report.js';
 import { goLoad, type LoadPoint } from './go-load.js';
 import { unary } from './h2load.js';
@@ -12,21 +12,10 @@ import {
   type RoundOptions,
   WARM_SECONDS,
 } from './sample.js';
-import { freePorts, Spawned } from './spawned.js';
 
-const NODES = ['one', 'two', 'three'];
-const START_MS = 20_000;
 /** Connections of one client process. Neither one nor more were faster. */
 export const CONNECTIONS = 2;
 const CALM_MS = 500;
-
-/** Three running nodes. */
-export interface EtcdCluster {
-  readonly nodes: readonly Spawned[];
-  readonly pids: readonly number[];
-  /** Client address of the leader. */
-  readonly leader: string;
-}
 
 /**
  * Measures three nodes with default settings, where a majority flushes every put before its answer.
@@ -34,8 +23,9 @@ export interface EtcdCluster {
  */
 export async function measureEtcd(options: RoundOptions, withUnary: boolean): Promise<void> {
   const { seconds, emit } = options;
-  const { nodes, pids, leader } = await startEtcd(options.directory);
+  const etcd = await EtcdCluster.start({ directory: options.directory });
   try {
+    const [{ pids }, { address: leader }] = [etcd, await etcd.leader()];
     await goLoad({ work: 'load', endpoints: leader });
     await pause(CALM_MS);
     const point = { endpoints: leader, warm: WARM_SECONDS, seconds, connections: CONNECTIONS };
@@ -70,57 +60,6 @@ export async function measureEtcd(options: RoundOptions, withUnary: boolean): Pr
       emit('etcd', 'unaryWrite', 64, await unary('etcd', 'write', leader, pids, seconds));
     }
   } finally {
-    await Promise.all(nodes.map((node) => node.stop()));
-  }
-}
-
-/** Starts three nodes with default settings. Resolves when they have a leader. */
-export async function startEtcd(directory: string): Promise<EtcdCluster> {
-  const ports = await freePorts(NODES.length * 2);
-  const clients = NODES.map((_, index) => `127.0.0.1:${ports[index]}`);
-  const peers = NODES.map((_, index) => `http://127.0.0.1:${ports[NODES.length + index]}`);
-  const initial = NODES.map((name, index) => `${name}=${peers[index]}`).join(',');
-  const nodes = NODES.map((name, index) => {
-    const [client, peer] = [`http://${clients[index]}`, peers[index]!];
-    return new Spawned('etcd', [
-      `--name=${name}`,
-      `--data-dir=${directory}/${name}`,
-      `--listen-client-urls=${client}`,
-      `--advertise-client-urls=${client}`,
-      `--listen-peer-urls=${peer}`,
-      `--initial-advertise-peer-urls=${peer}`,
-      `--initial-cluster=${initial}`,
-      '--initial-cluster-state=new',
-      '--log-level=error',
-    ]);
-  });
-  let leader = '';
-  try {
-    await waitFor('etcd to have a leader', START_MS, async () => {
-      const found = await Promise.all(clients.map(leads));
-      leader = clients[found.indexOf(true)] ?? '';
-      return leader !== '';
-    });
-  } catch (error) {
-    await Promise.all(nodes.map((node) => node.stop()));
-    throw error;
-  }
-  return { nodes, pids: nodes.map(({ pid }) => pid), leader };
-}
-
-/** Queries etcd's JSON gateway whether a node is the leader. */
-async function leads(client: string): Promise<boolean> {
-  try {
-    const answer = await fetch(`http://${client}/v3/maintenance/status`, {
-      method: 'POST',
-      body: '{}',
-    });
-    const { leader, header } = (await answer.json()) as {
-      leader?: string;
-      header?: { member_id?: string };
-    };
-    return leader !== undefined && leader !== '0' && leader === header?.member_id;
-  } catch {
-    return false;
+    await etcd.stop();
   }
 }

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 
 import type { Report } from '../lib/report.js';
 import { RECORDS, VALUE_BYTES } from './sample.js';
-import { output, programPath } from './spawned.js';
+import { output, programPath } from '../../harness/spawned.js';
 
 const ROOT = new URL('../../../', import.meta.url);
 const SOURCE = fileURLToPath(new URL('src/bench/compare/load/main.go', ROOT));

@@ -10,7 +10,7 @@ import { GetRequest, SetRequest } from '../../wire/gen/kvs/v1/kv.js';
 import { cpuMs } from '../lib/cpu.js';
 import { type Figures, figuresOf } from '../lib/report.js';
 import { VALUE_BYTES } from './sample.js';
-import { output } from './spawned.js';
+import { output } from '../../harness/spawned.js';
 
 export const UNARY_KEY = 'key0000000000042';
 const CONNECTIONS = 4;

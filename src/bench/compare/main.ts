@@ -22,7 +22,7 @@ import { pageOf } from './page.js';
 import { measureRedis } from './redis.js';
 import type { Results } from './results.js';
 import type { RoundOptions, Sample } from './sample.js';
-import { programPath } from './spawned.js';
+import { programPath } from '../../harness/spawned.js';
 
 interface Options {
   readonly rounds: number;

@@ -6,7 +6,7 @@ import { waitFor } from '../../harness/local-cluster.js';
 import { figuresOf } from '../lib/report.js';
 import { goLoad } from './go-load.js';
 import { type RoundOptions, WARM_SECONDS } from './sample.js';
-import { freePorts, Spawned } from './spawned.js';
+import { freePorts, Spawned } from '../../harness/spawned.js';
 
 const START_MS = 20_000;
 const REPLICAS = 2;

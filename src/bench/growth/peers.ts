@@ -2,9 +2,10 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { count } from '../../cli/output.js';
-import { CONNECTIONS, type EtcdCluster, startEtcd } from '../compare/etcd.js';
+import { EtcdCluster } from '../../harness/etcd-cluster.js';
+import { programPath } from '../../harness/spawned.js';
+import { CONNECTIONS } from '../compare/etcd.js';
 import { buildLoad, goLoad, missingForLoad } from '../compare/go-load.js';
-import { programPath } from '../compare/spawned.js';
 import { type Figures, figuresOf } from '../lib/report.js';
 import { ClusterSide, type Point, type Side } from './sides.js';
 import { type Part, rateRow } from './table.js';
@@ -27,7 +28,7 @@ class EtcdSide implements Side {
   async measure({ work, inFlight }: Point, seconds: number): Promise<Figures> {
     const report = await goLoad({
       work: work === 'reads' ? 'get' : 'put',
-      endpoints: this.cluster.leader,
+      endpoints: (await this.cluster.leader()).address,
       keys: RECORDS,
       concurrency: inFlight,
       connections: CONNECTIONS,
@@ -44,9 +45,9 @@ export const measurePeers: Part = async ({ create, directory, seconds, add }) =>
   const missing = [...(programPath('etcd') === null ? ['etcd-server'] : []), ...missingForLoad()];
   if (missing.length > 0) throw new Error(`needs these Debian packages: ${missing.join(' ')}`);
   await buildLoad();
-  const etcd = await startEtcd(join(directory, 'etcd'));
+  const etcd = await EtcdCluster.start({ directory: join(directory, 'etcd') });
   try {
-    await goLoad({ work: 'load', endpoints: etcd.leader, keys: RECORDS });
+    await goLoad({ work: 'load', endpoints: (await etcd.leader()).address, keys: RECORDS });
     const cluster = create();
     await cluster.start(SERVERS);
     await cluster.settled(SERVERS);
@@ -59,6 +60,6 @@ export const measurePeers: Part = async ({ create, directory, seconds, add }) =>
     }
     await side.stop();
   } finally {
-    await Promise.all(etcd.nodes.map((node) => node.stop()));
+    await etcd.stop();
   }
 };

@@ -1,10 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { accessSync, constants } from 'node:fs';
-import { delimiter, join } from 'node:path';
+import { accessSync, closeSync, constants, openSync } from 'node:fs';
+import { delimiter, resolve } from 'node:path';
 import process from 'node:process';
 
-import { freePort } from '../../harness/free-port.js';
+import { freePort } from './free-port.js';
 
 const STOP_MS = 5000;
 const running = new Set<ChildProcess>();
@@ -16,7 +16,7 @@ process.once('exit', () => {
 /** Returns the path of a program; null if it is not installed. */
 export function programPath(name: string): string | null {
   for (const folder of (process.env['PATH'] ?? '').split(delimiter)) {
-    const path = join(folder, name);
+    const path = resolve(folder, name);
     try {
       accessSync(path, constants.X_OK);
       return path;
@@ -42,13 +42,33 @@ export class Spawned {
     child.once('error', () => running.delete(child));
   }
 
-  async stop(): Promise<void> {
-    if (!running.has(this.child)) return;
+  get isRunning(): boolean {
+    return running.has(this.child);
+  }
+
+  signal(signal: NodeJS.Signals): void {
+    this.child.kill(signal);
+  }
+
+  /** Resolves when the process has exited. It is killed if it ignores `signal` for 5 s. */
+  async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
+    if (!this.isRunning) return;
     const gone = once(this.child, 'exit');
-    this.child.kill('SIGTERM');
+    this.child.kill(signal);
     const force = setTimeout(() => this.child.kill('SIGKILL'), STOP_MS);
     await gone;
     clearTimeout(force);
+  }
+}
+
+/** Starts a command whose output is appended to `logFile`. Throws if it is not installed. */
+export function spawnLogged([program = '', ...args]: readonly string[], logFile: string): Spawned {
+  if (programPath(program) === null) throw new Error(`there is no ${program} on PATH`);
+  const log = openSync(logFile, 'a');
+  try {
+    return new Spawned(program, args, spawn(program, args, { stdio: ['ignore', log, log] }));
+  } finally {
+    closeSync(log);
   }
 }
 

@@ -1,0 +1,39 @@
+import process from 'node:process';
+
+import { Code } from '../core/common/codes.js';
+import { parseAddresses } from '../transport/address.js';
+import { KvsError } from '../transport/kvs-error.js';
+import type { EtcdOptions } from './etcd.js';
+import type { ViewStore } from './port.js';
+
+const ETCD_PORT = 2379;
+const ETCD_URL = /^etcd:\/\/([\w.,:[\]-]+)\/([\w.-]+)$/;
+
+export interface ViewStoreOptions {
+  readonly etcd?: EtcdOptions;
+  /** Source of `ETCDCTL_…`, `KUBECONFIG` and the like. Default: that of this process. */
+  readonly env?: NodeJS.ProcessEnv;
+}
+
+/**
+ * Opens a shared store, and loads only its code. Rejects if the URL or the credentials cannot be
+ * read. It does not wait for the store, so a view leader can start while the store is away.
+ */
+export async function openViewStore(
+  url: string,
+  options: ViewStoreOptions = {},
+): Promise<ViewStore> {
+  const { env = process.env } = options;
+  const etcd = ETCD_URL.exec(url);
+  if (etcd !== null) {
+    const place = { addresses: parseAddresses(etcd[1]!, ETCD_PORT), name: etcd[2]! };
+    const { EtcdViewStore } = await import('./etcd.js');
+    return EtcdViewStore.open(url, place, options.etcd ?? {}, env);
+  }
+  // The message omits the URL, which may contain a password.
+  throw KvsError.ofCode(
+    Code.Invalid,
+    'the URL of the view store is malformed',
+    'write etcd://HOST[:PORT],…/NAME or kubernetes://NAMESPACE/NAME, without credentials',
+  );
+}

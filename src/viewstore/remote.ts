@@ -1,0 +1,138 @@
+// What the stores on other machines have in common: errors, files, and the choice of a route.
+import { readFile } from 'node:fs/promises';
+
+import { KvsError } from '../transport/kvs-error.js';
+
+/** A read that has no answer after this time is also sent on the next route. */
+const HEDGE_MS = 100;
+/** A read that another route has answered gets this much more time before it counts as lost. */
+const OVERTAKEN_MS = 2000;
+
+export type Problem =
+  | 'UNAVAILABLE'
+  | 'SETTINGS'
+  | 'CERTIFICATE'
+  | 'LOGIN'
+  | 'DENIED'
+  | 'FULL'
+  | 'TOO_LARGE'
+  | 'FOREIGN';
+
+/** Only `VIEW_STORE_UNAVAILABLE` is retryable: the other problems need an operator. */
+export function storeError(store: string, problem: Problem, what: string, hint: string): KvsError {
+  const message = `view store ${store}: ${what}`;
+  const isRetryable = problem === 'UNAVAILABLE';
+  return new KvsError(`VIEW_STORE_${problem}`, message, hint, 1, isRetryable, 'unknown');
+}
+
+export function unavailable(store: string, what: string): KvsError {
+  const hint = 'check that the store runs, has a quorum, and can be reached from this machine';
+  return storeError(store, 'UNAVAILABLE', what, hint);
+}
+
+/** Codes of Node.js and OpenSSL for a handshake that one side has refused. */
+const TLS_CODE = /^ERR_(?:TLS|SSL|OSSL)_|CERT|^UNABLE_TO_|^INVALID_(?:CA|PURPOSE)$/;
+
+/** Translates the error of a connection to `address`. `tlsHint` names the settings for TLS. */
+export function connectionError(
+  store: string,
+  address: string,
+  error: unknown,
+  tlsHint: string,
+): KvsError {
+  if (error instanceof KvsError) return error;
+  const { code = '', message, reason } = error as NodeJS.ErrnoException & { reason?: string };
+  if (!TLS_CODE.test(code)) return unavailable(store, `${address}: ${message || code}`);
+  const what = `TLS with ${address} failed: ${reason ?? message}`;
+  return storeError(store, 'CERTIFICATE', what, tlsHint);
+}
+
+/** Reads a file with settings or credentials. */
+export async function readSetting(store: string, path: string): Promise<string> {
+  try {
+    return await readFile(path, 'utf8');
+  } catch (error) {
+    const what = `cannot read ${path}: ${(error as NodeJS.ErrnoException).code}`;
+    throw storeError(store, 'SETTINGS', what, 'name a file that this user may read');
+  }
+}
+
+/**
+ * Several ways to one store, of which the last that answered is tried first. A store sends each
+ * write on the route that has just answered a read. So a write is not lost on a route that was
+ * already broken, and it is sent only once.
+ */
+export class Routes<Route> {
+  private best = 0;
+
+  constructor(
+    private readonly store: string,
+    readonly all: readonly Route[],
+  ) {}
+
+  /**
+   * Resolves to the first answer to a call that may be repeated. The next route is tried when one
+   * has failed or has been silent for 100 ms. While one is silent, those that have failed are tried
+   * again, because they may only have waited for an election. Rejects if all have failed, or if
+   * `signal` aborts.
+   */
+  first<T>(
+    signal: AbortSignal,
+    call: (route: Route, signal: AbortSignal) => Promise<T>,
+  ): Promise<[T, Route]> {
+    const { all, best } = this;
+    const waiting = [...all.slice(best), ...all.slice(0, best)];
+    const errors = new Map<Route, KvsError>();
+    const attempts = new AbortController();
+    let [open, isOver] = [0, false];
+    return new Promise((resolve, reject) => {
+      const end = (): void => {
+        isOver = true;
+        clearInterval(hedge);
+        signal.removeEventListener('abort', giveUp);
+      };
+      const fail = (otherwise: KvsError): void => {
+        end();
+        reject([...errors.values()].find(({ retryable }) => !retryable) ?? otherwise);
+      };
+      const giveUp = (): void => {
+        if (open > 0) this.avoid(all[best]!);
+        fail(unavailable(this.store, 'no answer in time'));
+        attempts.abort();
+      };
+      const onAnswer = (route: Route, answer: T): void => {
+        if (isOver) return;
+        end();
+        this.best = all.indexOf(route);
+        if (open > 1) setTimeout(() => attempts.abort(), OVERTAKEN_MS).unref();
+        resolve([answer, route]);
+      };
+      const onError = (route: Route, error: KvsError): void => {
+        if (isOver) return;
+        open -= 1;
+        errors.set(route, error);
+        if (error.retryable) waiting.push(route);
+        if (errors.size + open < all.length) tryNext();
+        else if (open === 0) fail(error);
+      };
+      const tryNext = (): void => {
+        const route = waiting.shift();
+        if (route === undefined) return;
+        open += 1;
+        call(route, attempts.signal).then(
+          (answer) => onAnswer(route, answer),
+          (error: KvsError) => onError(route, error),
+        );
+      };
+      const hedge = setInterval(tryNext, HEDGE_MS);
+      signal.addEventListener('abort', giveUp);
+      if (signal.aborted) giveUp();
+      else tryNext();
+    });
+  }
+
+  /** Makes the next call begin on another route. */
+  avoid(route: Route): void {
+    if (this.all[this.best] === route) this.best = (this.best + 1) % this.all.length;
+  }
+}
