@@ -87,7 +87,7 @@ export function leaderService(
     listLeaders: (call, done) => {
       const { id, address } = call.request;
       if (id !== '' && senderOf(call).role !== Role.User) roles.onProbe(id, address);
-      done(null, roles.list());
+      done(null, { ...roles.list(), relayed: false });
     },
     register: (call, done) =>
       standsBy(done) ? undefined : register(gate, call, heartbeatIntervalMs, done),

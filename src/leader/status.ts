@@ -1,8 +1,9 @@
 import type { LeaderStatus } from '../core/view-leader/view-leader.js';
 import { memberToWire } from '../wire/convert-view.js';
-import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
+import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
+import type { LeaderList } from './roles.js';
 
-export function statusToWire(status: LeaderStatus, roles: ListLeadersResponse): GetStatusResponse {
+export function statusToWire(status: LeaderStatus, roles: LeaderList): GetStatusResponse {
   return {
     ...status,
     members: status.members.map((row) => ({ ...row, member: memberToWire(row.member) })),

@@ -764,6 +764,8 @@ export const FIELDS = {
     active: [3, 'string'],
     leaders: [4, 'ViewLeaderStatus', 'repeated'],
     store: [5, 'ViewStoreStatus'],
+    takeovers: [6, 'uint64'],
+    relayed: [7, 'bool'],
   },
   ViewLeaderStatus: {
     id: [1, 'string'],

@@ -513,7 +513,16 @@ export interface ListLeadersResponse {
   active: string;
   /** All known view leaders, including the one that answers. */
   leaders: ViewLeaderStatus[];
-  store: ViewStoreStatus | undefined;
+  store:
+    | ViewStoreStatus
+    | undefined;
+  /**
+   * Grows with every takeover. Of two view leaders that answer as active, the one with the higher
+   * number has replaced the other.
+   */
+  takeovers: number;
+  /** A server has forwarded the call. */
+  relayed: boolean;
 }
 
 export interface ViewLeaderStatus {
@@ -5517,7 +5526,7 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
 };
 
 function createBaseListLeadersResponse(): ListLeadersResponse {
-  return { id: "", role: "", active: "", leaders: [], store: undefined };
+  return { id: "", role: "", active: "", leaders: [], store: undefined, takeovers: 0, relayed: false };
 }
 
 export const ListLeadersResponse: MessageFns<ListLeadersResponse> = {
@@ -5536,6 +5545,12 @@ export const ListLeadersResponse: MessageFns<ListLeadersResponse> = {
     }
     if (message.store !== undefined) {
       ViewStoreStatus.encode(message.store, writer.uint32(42).fork()).join();
+    }
+    if (message.takeovers !== 0) {
+      writer.uint32(48).uint64(message.takeovers);
+    }
+    if (message.relayed !== false) {
+      writer.uint32(56).bool(message.relayed);
     }
     return writer;
   },
@@ -5593,6 +5608,22 @@ export const ListLeadersResponse: MessageFns<ListLeadersResponse> = {
             message.store = ViewStoreStatus.decode(reader, reader.uint32());
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.takeovers = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.relayed = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5617,6 +5648,8 @@ export const ListLeadersResponse: MessageFns<ListLeadersResponse> = {
     message.store = (object.store !== undefined && object.store !== null)
       ? ViewStoreStatus.fromPartial(object.store)
       : undefined;
+    message.takeovers = object.takeovers ?? 0;
+    message.relayed = object.relayed ?? false;
     return message;
   },
 };
