@@ -3,7 +3,7 @@
 SHELL := /bin/bash
 BIN := node_modules/.bin
 INSTALLED := node_modules/.install-stamp
-LONG_TESTS := test/e2e/(faults/|view-changes/|combinations/|backup|deploy|documents|namespaces|package)
+LONG_TESTS := test/e2e/(faults/|view-changes/|combinations/|backup|deploy|documents|namespaces|package|view-stores)
 SIM_FLAGS = $(strip $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED_FROM),--seed-from $(SEED_FROM)) \
   $(if $(SEED),--seed $(SEED)) $(if $(CAUSAL),--causal $(CAUSAL)) \
   $(if $(ORDERED),--ordered $(ORDERED)) $(if $(WATCHERS),--watchers $(WATCHERS)) \

@@ -13,7 +13,7 @@ import {
 } from '../wire/gen/etcd/rpc.js';
 import { EtcdMember, type Method, Refusal } from './etcd-member.js';
 import type { StoredValue, ViewStore } from './port.js';
-import { readSetting, Routes, storeError, unavailable } from './remote.js';
+import { readSetting, Routes, storeError } from './remote.js';
 
 const LOGIN_MS = 5000;
 /** Statuses of a token that has expired, is older than a change of users, or is missing. */
@@ -40,6 +40,9 @@ export class EtcdViewStore implements ViewStore {
   private readonly members: Routes<EtcdMember>;
   /** Shared by all calls, because a login costs etcd a password hash and a write. */
   private token: Promise<string> | null = null;
+  private clusterId: string | null = null;
+  /** The cluster id in the last answer of each member. */
+  private readonly reported = new Map<EtcdMember, string>();
 
   private constructor(
     readonly name: string,
@@ -89,17 +92,10 @@ export class EtcdViewStore implements ViewStore {
       ],
       success: [{ request: { $case: 'requestPut', value: { key, value: Buffer.from(bytes) } } }],
     };
-    try {
-      const { succeeded, header } = await until(
-        signal,
-        this.call(member, KVService.txn, request, signal),
-        this.name,
-      );
-      return succeeded ? String(header?.revision) : null;
-    } catch (error) {
-      this.members.avoid(member);
-      throw error;
-    }
+    const { succeeded, header } = await this.members.once(member, signal, () =>
+      this.call(member, KVService.txn, request, signal),
+    );
+    return succeeded ? String(header?.revision) : null;
   }
 
   async close(): Promise<void> {
@@ -108,9 +104,24 @@ export class EtcdViewStore implements ViewStore {
 
   private range(keysOnly: boolean, signal: AbortSignal): Promise<[RangeResponse, EtcdMember]> {
     for (const member of this.members.all) member.warm();
-    return this.members.first(signal, (member, attempt) =>
-      this.call(member, KVService.range, { key: this.key, keysOnly }, attempt),
-    );
+    return this.members.first(signal, async (member, attempt) => {
+      const answer = await this.call(member, KVService.range, { key: this.key, keysOnly }, attempt);
+      this.checkCluster(member, answer.header?.clusterId ?? '');
+      return answer;
+    });
+  }
+
+  /**
+   * Throws if a failover would lead to another etcd cluster, which holds another value. A new
+   * cluster is accepted once all members report it, as after a restore.
+   */
+  private checkCluster(member: EtcdMember, clusterId: string): void {
+    this.reported.set(member, clusterId);
+    const isCommon = this.members.all.every((other) => this.reported.get(other) === clusterId);
+    if (this.clusterId === null || isCommon) this.clusterId = clusterId;
+    if (clusterId === this.clusterId) return;
+    const what = `${member.address} belongs to another etcd cluster than the one in use`;
+    throw storeError(this.name, 'FOREIGN', what, 'list only members of one cluster');
   }
 
   /** Repeats the call once if etcd refuses the token, which proves that it had no effect. */
@@ -149,14 +160,6 @@ export class EtcdViewStore implements ViewStore {
     );
     return token;
   }
-}
-
-function until<T>(signal: AbortSignal, work: Promise<T>, store: string): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const giveUp = (): void => reject(unavailable(store, 'no answer in time'));
-    signal.addEventListener('abort', giveUp);
-    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', giveUp));
-  });
 }
 
 function credentialsOf(store: string, options: EtcdOptions, env: NodeJS.ProcessEnv): Credentials {

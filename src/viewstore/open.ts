@@ -4,13 +4,16 @@ import { Code } from '../core/common/codes.js';
 import { parseAddresses } from '../transport/address.js';
 import { KvsError } from '../transport/kvs-error.js';
 import type { EtcdOptions } from './etcd.js';
+import type { KubernetesOptions } from './kubernetes-access.js';
 import type { ViewStore } from './port.js';
 
 const ETCD_PORT = 2379;
 const ETCD_URL = /^etcd:\/\/([\w.,:[\]-]+)\/([\w.-]+)$/;
+const KUBERNETES_URL = /^kubernetes:\/\/([a-z\d-]*)\/([a-z\d][a-z\d.-]*)$/;
 
 export interface ViewStoreOptions {
   readonly etcd?: EtcdOptions;
+  readonly kubernetes?: KubernetesOptions;
   /** Source of `ETCDCTL_…`, `KUBECONFIG` and the like. Default: that of this process. */
   readonly env?: NodeJS.ProcessEnv;
 }
@@ -29,6 +32,12 @@ export async function openViewStore(
     const place = { addresses: parseAddresses(etcd[1]!, ETCD_PORT), name: etcd[2]! };
     const { EtcdViewStore } = await import('./etcd.js');
     return EtcdViewStore.open(url, place, options.etcd ?? {}, env);
+  }
+  const kubernetes = KUBERNETES_URL.exec(url);
+  if (kubernetes !== null) {
+    const place = { namespace: kubernetes[1]!, name: kubernetes[2]! };
+    const { KubernetesViewStore } = await import('./kubernetes.js');
+    return KubernetesViewStore.open(url, place, options.kubernetes ?? {}, env);
   }
   // The message omits the URL, which may contain a password.
   throw KvsError.ofCode(

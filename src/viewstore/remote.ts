@@ -131,8 +131,22 @@ export class Routes<Route> {
     });
   }
 
-  /** Makes the next call begin on another route. */
-  avoid(route: Route): void {
+  /** Makes a call that must not be repeated. If it fails, the next one begins on another route. */
+  once<T>(route: Route, signal: AbortSignal, call: () => Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const fail = (error: KvsError): void => {
+        this.avoid(route);
+        reject(error);
+      };
+      const giveUp = (): void => fail(unavailable(this.store, 'no answer in time'));
+      signal.addEventListener('abort', giveUp);
+      call()
+        .finally(() => signal.removeEventListener('abort', giveUp))
+        .then(resolve, fail);
+    });
+  }
+
+  private avoid(route: Route): void {
     if (this.all[this.best] === route) this.best = (this.best + 1) % this.all.length;
   }
 }

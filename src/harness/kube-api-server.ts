@@ -1,0 +1,155 @@
+import { generateKeyPairSync, randomUUID } from 'node:crypto';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { get } from 'node:https';
+import { join } from 'node:path';
+
+import { makeCertificates } from './certificates.js';
+import type { EtcdCluster } from './etcd-cluster.js';
+import { freePort } from './free-port.js';
+import { waitFor } from './local-cluster.js';
+import { output, type Spawned, spawnLogged } from './spawned.js';
+
+const START_MS = 180_000;
+const ASK_MS = 5000;
+
+export interface KubeOptions {
+  /** Receives the credentials and the log. */
+  readonly directory: string;
+  /** Must not use TLS. Several API servers may share it. */
+  readonly etcd: EtcdCluster;
+  /** Default: 127.0.0.1. */
+  readonly host?: string;
+  /** Words before the command, such as `ip netns exec NAME`. */
+  readonly prefix?: readonly string[];
+  /** Directory from `makeCertificates` for the host. Default: a new one. */
+  readonly certsDir?: string;
+}
+
+/**
+ * A process of the `kube-apiserver` on PATH, with RBAC, service accounts and client certificates,
+ * and without nodes. A start costs about 10 s of CPU time.
+ */
+export class KubeApiServer {
+  /** File with the credentials of an administrator, for `KUBECONFIG`. */
+  readonly kubeconfig: string;
+  private readonly token = randomUUID();
+  private process: Spawned | null = null;
+
+  private constructor(
+    private readonly options: KubeOptions,
+    readonly host: string,
+    readonly port: number,
+    readonly certsDir: string,
+  ) {
+    this.kubeconfig = this.file('kubeconfig');
+    const cluster = { server: this.server, 'certificate-authority': join(certsDir, 'ca.crt') };
+    writeFileSync(this.kubeconfig, kubeconfigOf(cluster, { token: this.token }));
+    writeFileSync(this.file('tokens.csv'), `${this.token},admin,admin,system:masters\n`);
+    const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
+    writeFileSync(this.file('accounts.key'), privateKey.export({ type: 'sec1', format: 'pem' }));
+  }
+
+  /** Resolves when the API server is ready and has the namespace `default`. */
+  static async start(options: KubeOptions): Promise<KubeApiServer> {
+    const { directory, host = '127.0.0.1' } = options;
+    mkdirSync(directory, { recursive: true });
+    const certsDir = options.certsDir ?? makeCertificates(join(directory, 'certs'), [host]);
+    const server = new KubeApiServer(options, host, await freePort(), certsDir);
+    await server.restart();
+    return server;
+  }
+
+  get server(): string {
+    return `https://${this.host}:${this.port}`;
+  }
+
+  /** Returns the value of `--view-store`. */
+  url(name = 'kvs-view'): string {
+    return `kubernetes://default/${name}`;
+  }
+
+  /** Kills the process if it runs, and starts it on the same port. */
+  async restart(): Promise<void> {
+    await this.kill();
+    const logFile = this.file('kube-apiserver.log');
+    const started = spawnLogged(this.command(), logFile);
+    this.process = started;
+    try {
+      await waitFor('kube-apiserver to be ready', START_MS, async () => {
+        if (started.isRunning)
+          return (await this.has('/readyz')) && this.has('/api/v1/namespaces/default');
+        throw new Error(`kube-apiserver has exited: ${readFileSync(logFile, 'utf8').slice(-2000)}`);
+      });
+    } catch (error) {
+      await this.kill();
+      throw error;
+    }
+  }
+
+  signal(signal: NodeJS.Signals): void {
+    this.process?.signal(signal);
+  }
+
+  async kill(): Promise<void> {
+    await this.process?.stop('SIGKILL');
+  }
+
+  /** Runs `kubectl` as the administrator. Returns its output. */
+  control(...args: string[]): Promise<string> {
+    const env = { KUBECONFIG: this.kubeconfig, KUBECACHEDIR: this.file('cache') };
+    return output('kubectl', args, { ...env, NO_PROXY: this.host });
+  }
+
+  private file(name: string): string {
+    return join(this.options.directory, name);
+  }
+
+  private command(): string[] {
+    const { host, certsDir, options } = this;
+    return [
+      ...(options.prefix ?? []),
+      'kube-apiserver',
+      `--etcd-servers=${options.etcd.members.map(({ address }) => `http://${address}`).join(',')}`,
+      `--bind-address=${host}`,
+      `--advertise-address=${host}`,
+      `--secure-port=${this.port}`,
+      `--tls-cert-file=${join(certsDir, 'node.crt')}`,
+      `--tls-private-key-file=${join(certsDir, 'node.key')}`,
+      `--client-ca-file=${join(certsDir, 'ca.crt')}`,
+      `--token-auth-file=${this.file('tokens.csv')}`,
+      '--authorization-mode=RBAC',
+      '--service-account-issuer=https://kubernetes.default.svc',
+      `--service-account-key-file=${this.file('accounts.key')}`,
+      `--service-account-signing-key-file=${this.file('accounts.key')}`,
+      '--service-cluster-ip-range=10.0.0.0/24',
+      // The reconciler refuses a loopback address.
+      '--endpoint-reconciler-type=none',
+    ];
+  }
+
+  private has(path: string): Promise<boolean> {
+    const options = {
+      agent: false,
+      ca: readFileSync(join(this.certsDir, 'ca.crt')),
+      headers: { authorization: `Bearer ${this.token}` },
+      signal: AbortSignal.timeout(ASK_MS),
+    };
+    return new Promise((resolve) => {
+      get(this.server + path, options)
+        .on('response', (response) => resolve(response.resume().statusCode === 200))
+        .on('error', () => resolve(false));
+    });
+  }
+}
+
+/** Returns the text of a kubeconfig with one context. */
+export function kubeconfigOf(cluster: object, user: object): string {
+  return JSON.stringify({
+    apiVersion: 'v1',
+    kind: 'Config',
+    'current-context': 'test',
+    clusters: [{ name: 'test', cluster }],
+    users: [{ name: 'test', user }],
+    contexts: [{ name: 'test', context: { cluster: 'test', user: 'test' } }],
+  });
+}
