@@ -49,7 +49,7 @@ chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=
 	set -e; for name in $(or $(CHAOS),pause stall kill disk gone deaf peers setr move watch lock cut fuzz); do node dist/chaos/main.js $$name; done
 
 .PHONY: bench
-bench: build ## Measurements of real clusters (BENCH=commits, failover, growth, leaderless, modes, load, caches, memory, ordered, rest, restart, scale, placement or profile; ARGS: its options)
+bench: build ## Measurements of real clusters (BENCH=commits, failover, growth, leaderless, modes, load, caches, memory, ordered, rest, restart, scale, placement, profile or weather; ARGS: its options)
 	set -e; for name in $(or $(BENCH),failover leaderless); do node dist/bench/main.js $$name $(ARGS); done
 
 .PHONY: bench-peers

@@ -25,7 +25,7 @@ const mayImport: Record<string, readonly string[]> = {
   demo: ['harness', 'cli', 'client', 'transport', 'wire', 'core'],
   checkers: ['core'],
   sim: ['checkers', 'wire', 'core'],
-  bench: ['harness', 'cli', 'client', 'transport', 'wire', 'storage', 'core'],
+  bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'storage', 'core'],
   chaos: ['checkers', 'harness', 'client', 'transport', 'wire', 'core'],
 };
 

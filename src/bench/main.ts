@@ -1,3 +1,4 @@
+import { availableParallelism } from 'node:os';
 import process from 'node:process';
 import { fileURLToPath } from 'node:url';
 
@@ -5,7 +6,7 @@ import { Command } from 'commander';
 
 import { MemoryCell } from '../harness/memory-cell.js';
 import type { LocalCluster, LocalClusterOptions, Place } from '../harness/local-cluster.js';
-import { parseSize } from '../cli/options.js';
+import { parseSize, wholeNumber } from '../cli/options.js';
 import { connect, type KvsClient } from '../client/index.js';
 import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
 import { DOCS } from './lib/docs.js';
@@ -26,6 +27,9 @@ import { tellPlacement } from './scenarios/placement.js';
 import { type Build, writeProfile } from './profile/profile.js';
 import { measureRestart } from './scenarios/restart.js';
 import { measureScale } from './scenarios/scale.js';
+import { measureWeather, rowsOf } from './scenarios/weather.js';
+import { ROW_NAMES } from './weather/goals.js';
+import type { WeatherOptions } from './weather/trial.js';
 import { measureInTurns, type Turns } from './turns.js';
 
 function say(line: string): void {
@@ -201,5 +205,20 @@ program
     const builds = buildsWith(before);
     if (tls) builds.push({ ...builds.at(-1)!, name: 'tls', hasTls: true });
     return measureInTurns(builds, { ...asked, work: reads ? 'read' : 'write' }, say);
+  });
+program
+  .command('weather')
+  .description('a steady load while one machine is slow or gone, beside etcd; writes a table')
+  .option('--only <rows>', 'separated by commas', rowsOf, ROW_NAMES)
+  .option('--seconds <n>', 'for each condition; the store is away twice as long', Number, 30)
+  .option('--rounds <n>', 'of each condition; the table shows medians', wholeNumber(1, 100), 1)
+  .option('--kills <n>', 'machines that are killed or cut off', wholeNumber(1, 1000), 20)
+  .option('--minutes <n>', 'of full load beside busy processes', Number, 10)
+  .option('--busy <n>', 'busy processes', wholeNumber(0, 10_000), 4 * availableParallelism())
+  .option('--keep', 'keep the logs and the data of all processes', false)
+  .option('--untimed', 'run only kvs, require only that nothing fails, write no table', false)
+  .option('--docs <directory>', 'where benchmarks.md and benchmarks/ are written', DOCS)
+  .action(async (options: WeatherOptions) => {
+    if (!(await measureWeather(options, say))) process.exitCode = 1;
   });
 await program.parseAsync();

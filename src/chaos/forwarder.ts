@@ -10,6 +10,8 @@ const HOST = '127.0.0.1';
  * closed, it refuses connections, but those that the server has opened itself continue.
  */
 export class Forwarder {
+  /** Delay of the bytes that go to the server, and of those that come from it. Never lower it. */
+  readonly delayMs = { there: 0, back: 0 };
   private readonly sockets = new Set<Socket>();
   private listener: Server | null = null;
 
@@ -26,7 +28,12 @@ export class Forwarder {
 
   /** Options for the `kvs-server` behind the forwarder. */
   get options(): readonly string[] {
-    return ['--listen', `${HOST}:${this.target}`, '--advertise', this.address];
+    return ['--listen', this.behind, '--advertise', this.address];
+  }
+
+  /** Address on which the server must listen. */
+  get behind(): string {
+    return `${HOST}:${this.target}`;
   }
 
   get address(): string {
@@ -48,18 +55,21 @@ export class Forwarder {
 
   private forward(socket: Socket): void {
     const onward = connect(this.target, HOST);
-    for (const [one, other] of [
-      [socket, onward],
-      [onward, socket],
+    for (const [one, other, way] of [
+      [socket, onward, 'there'],
+      [onward, socket, 'back'],
     ] as const) {
       this.sockets.add(one);
       one.on('error', () => other.destroy());
       one.on('close', () => {
         this.sockets.delete(one);
-        other.destroy();
+        setTimeout(() => other.destroySoon(), this.delayMs[way]);
       });
       one.setNoDelay(true);
-      one.pipe(other);
+      one.on('data', (bytes) => {
+        if (this.delayMs[way] === 0) other.write(bytes);
+        else setTimeout(() => other.write(bytes), this.delayMs[way]);
+      });
     }
   }
 }

@@ -1,11 +1,21 @@
 import { spawnSync } from 'node:child_process';
+import { randomInt } from 'node:crypto';
+import { networkInterfaces } from 'node:os';
 import process from 'node:process';
 
-const NET = '10.213.77';
 /** Last part of the address of the process that created the islands. */
 const HERE = 254;
 /** No machine has this address, so packets to it are lost. */
 const NOWHERE = '02:00:00:00:00:01';
+
+/** Returns the first three parts of addresses that other islands on this machine do not use. */
+function freeNet(): string {
+  const used = Object.values(networkInterfaces()).flatMap((some = []) => some);
+  for (;;) {
+    const net = `10.213.${randomInt(256)}`;
+    if (!used.some(({ address }) => address.startsWith(`${net}.`))) return net;
+  }
+}
 
 function ip(...args: readonly string[]): void {
   const { status, stderr, error } = spawnSync('ip', args, { encoding: 'utf8' });
@@ -18,7 +28,8 @@ function ip(...args: readonly string[]): void {
  * outside of this test, and `remove` deletes everything.
  */
 export class Islands {
-  private readonly tag = `kvs${process.pid % 100_000}`;
+  private readonly net = freeNet();
+  private readonly tag = `kvs${process.pid % 100_000}-${this.net.split('.')[2]}`;
   private readonly made: string[] = [];
 
   /** Returns null if islands can be created here, otherwise the reason why not. */
@@ -36,7 +47,6 @@ export class Islands {
   /** Creates `count` islands, numbered from 1 on. */
   constructor(count: number) {
     const { tag } = this;
-    // Islands that stay would take the traffic of the next ones, which have the same addresses.
     process.once('exit', this.remove);
     this.add(this.hub);
     ip('-n', this.hub, 'link', 'add', 'bridge', 'type', 'bridge');
@@ -79,7 +89,12 @@ export class Islands {
   }
 
   address(island: number): string {
-    return `${NET}.${island}`;
+    return `${this.net}.${island}`;
+  }
+
+  /** Address at which the islands reach the process that created them. */
+  get here(): string {
+    return this.address(HERE);
   }
 
   /** Returns the command that runs another command on an island. */

@@ -21,6 +21,8 @@ export interface EtcdOptions {
   readonly prefix?: (index: number) => readonly string[];
   /** Directory from `makeCertificates`. Clients then need TLS and a certificate. */
   readonly certsDir?: string;
+  /** The other members reach the last one at `address`, which forwards to `behind`. */
+  readonly forwarder?: { readonly address: string; readonly behind: string } | undefined;
   /** Further flags of every member. */
   readonly flags?: readonly string[];
 }
@@ -98,13 +100,15 @@ export class EtcdCluster {
 
   /** Resolves when every member has a leader. */
   static async start(options: EtcdOptions): Promise<EtcdCluster> {
-    const { directory, hosts, certsDir } = options;
+    const { directory, hosts, certsDir, forwarder } = options;
     const count = options.members ?? hosts?.length ?? 3;
     mkdirSync(directory, { recursive: true });
     const addresses = (await freePorts(2 * count)).map(
       (port, index) => `${hosts?.[index % count] ?? '127.0.0.1'}:${port}`,
     );
     const peers = addresses.slice(count).map((address) => `http://${address}`);
+    const listens = forwarder ? peers.with(count - 1, `http://${forwarder.behind}`) : peers;
+    if (forwarder) peers[count - 1] = `http://${forwarder.address}`;
     const members = peers.map((peer, index) => {
       const [name, address] = [`etcd-${index}`, addresses[index]!];
       const client = `${certsDir === undefined ? 'http' : 'https'}://${address}`;
@@ -115,7 +119,7 @@ export class EtcdCluster {
         `--data-dir=${join(directory, name)}`,
         `--listen-client-urls=${client}`,
         `--advertise-client-urls=${client}`,
-        `--listen-peer-urls=${peer}`,
+        `--listen-peer-urls=${listens[index]}`,
         `--initial-advertise-peer-urls=${peer}`,
         `--initial-cluster=${peers.map((url, other) => `etcd-${other}=${url}`).join(',')}`,
         '--logger=zap',

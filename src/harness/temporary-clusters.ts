@@ -47,11 +47,13 @@ export function removeAtExit(directory: string): void {
  * process has ended, and only then removes the directory, because a running server creates files.
  * Also cleans up if this process exits early.
  *
- * With `onKept`, the directory stays unless `work` succeeds, and `onKept` receives its path.
+ * With `onKept`, the directory stays unless `work` succeeds, and `onKept` receives its path. With
+ * `alwaysKeeps` it also stays after a success.
  */
 export async function withClusters<T>(
   work: (create: NewCluster, directory: string) => Promise<T>,
   onKept?: (directory: string) => void,
+  alwaysKeeps = false,
 ): Promise<T> {
   const directory = mkdtempSync(join(tmpdir(), 'kvs-clusters-'));
   const clusters: LocalCluster[] = [];
@@ -67,15 +69,15 @@ export async function withClusters<T>(
     else onKept(directory);
   };
   process.once('exit', atExit);
-  let hasSucceeded = false;
+  let isKept = true;
   try {
     const result = await work(create, directory);
-    hasSucceeded = true;
+    isKept = alwaysKeeps;
     return result;
   } finally {
     await Promise.all(clusters.map((cluster) => cluster.killAll()));
     process.off('exit', atExit);
-    if (hasSucceeded || onKept === undefined) rmSync(directory, { recursive: true, force: true });
+    if (!isKept || onKept === undefined) rmSync(directory, { recursive: true, force: true });
     else onKept(directory);
   }
 }

@@ -18,6 +18,7 @@ import { measureKvs, measureSingle } from './kvs.js';
 import { commandLine, commitHere, machineHere, versionOf } from './machine.js';
 import { keptRows } from '../growth/kept-rows.js';
 import { DOCS } from '../lib/docs.js';
+import { withWeather } from '../weather/page.js';
 import { pageOf } from './page.js';
 import { measureRedis } from './redis.js';
 import type { Results } from './results.js';
@@ -166,7 +167,8 @@ function write(results: Results, docs: string): void {
   );
   for (const [name, chart] of charts) writeFileSync(join(folder, `${name}.svg`), svgOf(chart));
   const names = charts.map(([name]) => name);
-  writeFileSync(join(docs, 'benchmarks.md'), pageOf(results, names, keptRows(docs)));
+  const page = pageOf(results, names, keptRows(docs));
+  writeFileSync(join(docs, 'benchmarks.md'), withWeather(page, docs));
   for (const { goal, value, met } of verdictsOf(results)) {
     if (value === null) continue;
     say(
