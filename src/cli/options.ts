@@ -3,6 +3,8 @@ import { readFile } from 'node:fs/promises';
 
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 
+import { MOST_SLOW_AFTER_MS } from '../core/view/slow-members.js';
+
 import { CommandError, type Failure } from './exit-code.js';
 
 const MILLISECONDS = new Map([
@@ -27,6 +29,13 @@ export function parseDuration(text: string): number {
   const ms = Math.round(Number(match?.[1]) * (MILLISECONDS.get(match?.[2] ?? '') ?? Number.NaN));
   if (Number.isSafeInteger(ms) && ms > 0) return ms;
   throw new InvalidArgumentError('Write a duration as 250ms, 5s or 1h.');
+}
+
+/** Parses a duration of at most an hour, or `off` as 0. */
+export function parseSlowAfter(text: string): number {
+  const ms = text === 'off' ? 0 : parseDuration(text);
+  if (ms <= MOST_SLOW_AFTER_MS) return ms;
+  throw new InvalidArgumentError('Write a duration of at most 1h, or off.');
 }
 
 /** Parses `512`, `64KiB`, `16MiB` as bytes; 0 is allowed. */

@@ -7,7 +7,7 @@ import type { ViewLeaderOptions } from '../leader/leader-process.js';
 import { FOUNDING_FLAGS } from '../leader/founding.js';
 import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
 import { CommandError } from './exit-code.js';
-import { parseDuration, parseSize, setting, wholeNumber } from './options.js';
+import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from './options.js';
 
 type Settings = Omit<ViewLeaderOptions, 'log'>;
 
@@ -70,6 +70,15 @@ export function main(argv: string[]): Promise<number> {
     .addOption(duration('--heartbeat-interval', 'time between two heartbeats of a server', '250ms'))
     .addOption(
       duration('--down-after', 'time without heartbeats after which a server counts as down', '1s'),
+    )
+    .addOption(
+      setting(
+        '--slow-after <duration>',
+        'wait for a replica, far beyond that for the others, after which it leaves the write ' +
+          'path; or off',
+      )
+        .argParser(parseSlowAfter)
+        .default(100, '100ms'),
     )
     .addOption(
       duration(
@@ -165,6 +174,7 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
     heartbeatIntervalMs: heartbeatInterval,
     downAfterMs: downAfter,
     replaceAfterMs: replaceAfter,
+    slowAfterMs: options['slowAfter'],
     leaseMs: options['lease'],
     maxDriftPercent: options['maxDrift'],
     rebalanceRateBytes: options['rebalanceRate'],

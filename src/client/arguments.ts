@@ -258,6 +258,7 @@ export const SETTINGS = fields<SettingsChange>({
   replicas: optional(REPLICAS),
   minInSync: optional(REPLICAS),
   rebalanceRateBytes: COUNT,
+  slowAfterMs: COUNT,
 });
 export const STEERING = fields<RebalanceSteering>({
   paused: IS_SET,

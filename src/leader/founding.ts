@@ -1,3 +1,4 @@
+import { slowAfterText } from '../core/view-leader/cluster-settings.js';
 import type { ViewParameters } from '../core/view/view.js';
 
 /** Options of the view leader that become settings of the cluster when it is founded. */
@@ -14,6 +15,8 @@ export interface FoundingOptions {
   /** Most that a monotonic clock may run faster than another. */
   readonly maxDriftPercent: number;
   readonly rebalanceRateBytes: number;
+  /** 0: slow servers stay in the write path. */
+  readonly slowAfterMs: number;
 }
 
 /** Returns the settings of a new cluster. */
@@ -29,6 +32,7 @@ export function parametersOf(options: FoundingOptions): ViewParameters {
     graceMs: Math.ceil(options.leaseMs * (1 + options.maxDriftPercent / 100)),
     rebalanceRateBytes: options.rebalanceRateBytes,
     rebalancePaused: false,
+    slowAfterMs: options.slowAfterMs,
   };
 }
 
@@ -50,6 +54,7 @@ const DECISIONS: Readonly<Record<string, Decision>> = {
   'min-in-sync': { of: (settings) => settings.minInSync, command: 'settings set min-in-sync=' },
   lease: { of: (settings) => `${settings.leaseMs}ms`, command: FIXED },
   'max-drift': { of: driftOf, command: FIXED },
+  'slow-after': { of: slowAfterText, command: 'settings set slow-after=' },
   'rebalance-rate': {
     of: (settings) => settings.rebalanceRateBytes,
     command: 'settings set rebalance-rate=',

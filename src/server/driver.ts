@@ -444,6 +444,7 @@ export class Driver implements Outbox {
       this.machine.readWall(Date.now(), now);
       this.load.tick(now);
       this.machine.isBusy = this.load.isBusy;
+      this.machine.isWorking = this.load.isWorking;
       this.machine.tick(now, this);
     });
     const everyMs = this.storage.isShort ? CHECKPOINT_WHEN_SHORT_MS : CHECKPOINT_EVERY_MS;

@@ -142,6 +142,7 @@ function drawAll(random: Prng, early: boolean): Settings {
       graceMs: leaseMs * GRACE,
       rebalanceRateBytes: random.pick([0, 0, 2_000, 50_000]),
       rebalancePaused: false,
+      slowAfterMs: 0,
     },
     server: {
       heartbeatIntervalMs: random.pick([20, 50, 100]),

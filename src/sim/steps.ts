@@ -42,6 +42,7 @@ function settingsOf(scene: string): Settings {
       graceMs: 200,
       rebalanceRateBytes: 0,
       rebalancePaused: false,
+      slowAfterMs: 0,
     },
     server: {
       ...DEFAULT_SERVER_SETTINGS,

@@ -57,6 +57,7 @@ export function formerView(stored: ReadonlyMap<string, Buffer>): View | null {
       graceMs,
       rebalanceRateBytes,
       rebalancePaused,
+      slowAfterMs: 0,
     },
     members: new Map(members.map((member) => [member.ordinal, member])),
     ...tableOfFormer(rows, { bucketCount, logSharing }),

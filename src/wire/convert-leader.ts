@@ -1,8 +1,9 @@
-import { Heartbeat, type LeaderMessage, Reconfigure } from '../core/protocol/messages.js';
+import { Heartbeat, type LeaderMessage, PaceReport, Reconfigure } from '../core/protocol/messages.js';
 import { required } from './binary.js';
 import type { HeartbeatRequest } from './gen/kvs/v1/leader.js';
 
 export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
+  if (message.type === 'paceReport') return { message: { $case: 'paceReport', value: message } };
   if (message.type === 'reconfigure') {
     const { log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict } = message;
     const value = { log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict };
@@ -40,6 +41,10 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
 
 export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage {
   const { $case, value } = required(request.message, 'message');
+  if ($case === 'paceReport') {
+    const { server, epoch, lagMs, othersMs, isLasting, keptUpMs } = value;
+    return new PaceReport(server, epoch, lagMs, othersMs, isLasting, keptUpMs);
+  }
   if ($case === 'reconfigure') {
     const { log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict } = value;
     return new Reconfigure(log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict);

@@ -11,6 +11,8 @@ import {
   Prepare,
   PrepareAck,
   PrepareRefused,
+  Pulse,
+  PulseAnswer,
   type RefusedBecause,
   SnapshotAck,
   SnapshotChunk,
@@ -60,6 +62,10 @@ function toWire(message: PeerMessage): Wire {
       return { $case: 'beacon', value: message };
     case 'beaconAnswer':
       return { $case: 'beaconAnswer', value: { ...message, full: message.isFull } };
+    case 'pulse':
+      return { $case: 'pulse', value: message };
+    case 'pulseAnswer':
+      return { $case: 'pulseAnswer', value: message };
     case 'learnProbe':
       return { $case: 'learnProbe', value: message };
     case 'learnState':
@@ -136,6 +142,10 @@ function fromWire({ $case, value }: Wire): PeerMessage {
       return new Beacon(value.epoch, value.sentMs);
     case 'beaconAnswer':
       return new BeaconAnswer(value.epoch, value.sentMs, value.full);
+    case 'pulse':
+      return new Pulse(value.sentMs);
+    case 'pulseAnswer':
+      return new PulseAnswer(value.sentMs, value.isWorking);
     case 'learnProbe':
       return new LearnProbe(value.log, value.ballot);
     case 'learnState': {

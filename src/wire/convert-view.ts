@@ -14,7 +14,8 @@ export function memberToWire(member: Member): wire.Member {
 export function memberFromWire(member: wire.Member): Member {
   const state = Object.values(MemberState).find((known) => known === (member.state as number));
   if (state === undefined) throw new WireError(`a member has the unknown state ${member.state}`);
-  return { ...member, weight: usableWeight(member.weight), state };
+  const { slowness, ...more } = member;
+  return { ...more, weight: usableWeight(member.weight), state, ...(slowness && { slowness }) };
 }
 
 function rowToWire(row: LogRow): wire.LogRow {

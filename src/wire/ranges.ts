@@ -6,6 +6,7 @@ import { MOST_NAMESPACES } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { MOST_USAGES } from '../core/common/shares.js';
 import { WEIGHTS } from '../core/view-leader/registration.js';
+import { MOST_SLOW_AFTER_MS, MOST_STRIKES } from '../core/view/slow-members.js';
 import type { ENUMS, FIELDS, REQUESTS } from './gen/fields.js';
 import {
   type Choice,
@@ -140,6 +141,14 @@ const VIEW = {
     givenUp: EPOCH,
     certificate: NAME,
   },
+  Slowness: {
+    epoch: EPOCH,
+    reporter: SERVER,
+    lagMs: NUMBER,
+    othersMs: NUMBER,
+    strikes: whole(0, MOST_STRIKES),
+    endedAtMs: NUMBER,
+  },
   LogRow: {
     log: LOG,
     buckets: many(MOST_BUCKETS, BUCKET),
@@ -174,6 +183,7 @@ const VIEW = {
     policy: NAME,
     leaseMs: SMALL,
     graceMs: SMALL,
+    slowAfterMs: SMALL,
     rebalanceRateBytes: NUMBER,
     shardCount: whole(0, LIMITS.servers),
     shardSpread: NAME,
@@ -323,6 +333,7 @@ const LEADER = {
     bytesSent: SUM,
     bytesPlanned: SUM,
   },
+  PaceReport: { server: SERVER, epoch: EPOCH, lagMs: NUMBER, othersMs: NUMBER, keptUpMs: NUMBER },
   Reconfigure: {
     log: LOG,
     bucketEpoch: EPOCH,
@@ -336,6 +347,7 @@ const LEADER = {
     replicas: COUNT_OF_REPLICAS,
     minInSync: COUNT_OF_REPLICAS,
     rebalanceRateBytes: NUMBER,
+    slowAfterMs: whole(0, MOST_SLOW_AFTER_MS),
   },
   GetViewRequest: {},
   WatchViewRequest: {},
@@ -428,6 +440,8 @@ const PEERS = {
   },
   Beacon: { epoch: EPOCH, sentMs: TIME },
   BeaconAnswer: { epoch: EPOCH, sentMs: TIME },
+  Pulse: { sentMs: TIME },
+  PulseAnswer: { sentMs: TIME },
   LearnProbe: ROLE,
   LearnState: {
     ...ROLE,

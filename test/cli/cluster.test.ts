@@ -37,6 +37,7 @@ const view: View = {
     graceMs: 800,
     rebalanceRateBytes: 0,
     rebalancePaused: false,
+    slowAfterMs: 0,
   },
   members: new Map([
     [1, member(1, MemberState.Up)],

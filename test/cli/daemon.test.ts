@@ -198,6 +198,7 @@ describe('the real daemons check their settings', () => {
       leaseMs: 700,
       maxDriftPercent: 15,
       rebalanceRateBytes: 1_048_576,
+      slowAfterMs: 100,
     });
     const other = await finished(server, '--leader', 'a,b', '--zone', 'z', '--check-config');
     expect(JSON.parse(other.stdout)).toEqual({

@@ -32,6 +32,7 @@ export const LEADER_SETTINGS: LeaderSettings = {
     graceMs: 800,
     rebalanceRateBytes: 0,
     rebalancePaused: false,
+    slowAfterMs: 0,
   },
   downAfterMs: 1000,
   replaceAfterMs: 30_000,

@@ -19,6 +19,7 @@ const PARAMETERS = {
   graceMs: 800,
   rebalanceRateBytes: 0,
   rebalancePaused: false,
+  slowAfterMs: 0,
 };
 
 /** A view with one log, or several. */

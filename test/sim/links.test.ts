@@ -32,6 +32,7 @@ const SETTINGS: Settings = {
     graceMs: 805,
     rebalanceRateBytes: 0,
     rebalancePaused: false,
+    slowAfterMs: 0,
   },
   server: DEFAULT_SERVER_SETTINGS,
   leader: {

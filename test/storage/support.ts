@@ -90,6 +90,7 @@ export function view(epoch: number): View {
       graceMs: 2,
       rebalanceRateBytes: 0,
       rebalancePaused: false,
+      slowAfterMs: 0,
     },
     members: new Map(),
     rows: [],

@@ -56,6 +56,7 @@ const HEAD = {
     rebalanceRateBytes: 0,
     gathersPrimaries: true,
     rebalancePaused: false,
+    slowAfterMs: 0,
     logSharing: 0,
     dividedIn: 0,
   },

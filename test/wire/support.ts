@@ -121,6 +121,7 @@ const parameters = fc.record({
   leaseMs: small,
   graceMs: small,
   rebalanceRateBytes: whole,
+  slowAfterMs: small,
   rebalancePaused: fc.boolean(),
 });
 const row = fc.record({
@@ -329,6 +330,10 @@ export const messages: Record<Made['type'], fc.Arbitrary<Made>> = {
   beaconAnswer: fc
     .tuple(epoch, fc.double({ noNaN: true, min: 0, max: 1e12 }), fc.boolean())
     .map((fields) => new message.BeaconAnswer(...fields)),
+  pulse: fc.double({ noNaN: true, min: 0, max: 1e12 }).map((ms) => new message.Pulse(ms)),
+  pulseAnswer: fc
+    .tuple(fc.double({ noNaN: true, min: 0, max: 1e12 }), fc.boolean())
+    .map((fields) => new message.PulseAnswer(...fields)),
   learnProbe: fc.tuple(small, whole).map((fields) => new message.LearnProbe(...fields)),
   learnState: fc
     .tuple(small, whole, whole, whole, whole, whole, whole)

@@ -49,6 +49,7 @@ const PARAMETERS: ViewParameters = {
   graceMs: 805,
   rebalanceRateBytes: 0,
   rebalancePaused: false,
+  slowAfterMs: 0,
 };
 /** See `RegisterRequest`. */
 const START = 1;

@@ -126,9 +126,11 @@ function membersOfView(view: View, silent: ReadonlySet<Ordinal> | null = new Set
 
 /** Returns `stateName`, or that the server is drained or draining. */
 function stateOf(
-  { state, drained }: { readonly state: number; readonly drained: boolean },
+  member: { readonly state: number } & Pick<Member, 'drained' | 'slowness'>,
   buckets: number,
 ): string {
+  const { state, drained, slowness } = member;
+  if (!drained && state === MemberState.Up && slowness?.endedAtMs === 0) return 'slow';
   if (!drained || state !== MemberState.Up) return stateName(state);
   return buckets > 0 ? 'draining' : 'drained';
 }

@@ -1,11 +1,11 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 
-import type { SettingsChange } from '../../core/view-leader/cluster-settings.js';
+import { type SettingsChange, slowAfterText } from '../../core/view-leader/cluster-settings.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { ViewParameters } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError } from '../exit-code.js';
-import { parseSize, wholeNumber } from '../options.js';
+import { parseSize, parseSlowAfter, wholeNumber } from '../options.js';
 import { size } from '../output.js';
 import type { Session } from '../command-context.js';
 
@@ -16,6 +16,7 @@ const SETTINGS: Readonly<Record<string, (value: string) => SettingsChange>> = {
   replicas: (value) => ({ replicas: parseReplicas(value) }),
   'min-in-sync': (value) => ({ minInSync: parseReplicas(value) }),
   'rebalance-rate': (value) => ({ rebalanceRateBytes: parseSize(value) }),
+  'slow-after': (value) => ({ slowAfterMs: parseSlowAfter(value) }),
 };
 
 /** Adds `settings`, which shows and changes the settings of the cluster. */
@@ -92,6 +93,7 @@ function described(parameters: ViewParameters): {
       replicas: replicaCount,
       min_in_sync: minInSync,
       rebalance_rate: rebalanceRateBytes,
+      slow_after_ms: parameters.slowAfterMs,
       buckets: bucketCount,
       policy,
       shards: shardCount,
@@ -102,6 +104,7 @@ function described(parameters: ViewParameters): {
       ['replicas', String(replicaCount)],
       ['min-in-sync', String(minInSync)],
       ['rebalance-rate', rate],
+      ['slow-after', slowAfterText(parameters)],
       ...shards,
       ['buckets', `${bucketCount} (fixed)`],
       ['policy', `${policy} (fixed)`],

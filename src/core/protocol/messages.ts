@@ -123,6 +123,25 @@ export class BeaconAnswer {
   ) {}
 }
 
+/** Measures how long a commit waits for the receiver; see `replication/pace-monitor.ts`. */
+export class Pulse {
+  readonly type = 'pulse';
+  constructor(
+    /** Sender's monotonic clock, ms. */
+    readonly sentMs: number,
+  ) {}
+}
+
+/** Sent when all that the sender had logged before the pulse is durable. */
+export class PulseAnswer {
+  readonly type = 'pulseAnswer';
+  constructor(
+    readonly sentMs: number,
+    /** The sender uses much CPU time. */
+    readonly isWorking: boolean,
+  ) {}
+}
+
 /** Primary to learner: requests a `LearnState`. */
 export class LearnProbe {
   readonly type = 'learnProbe';
@@ -346,6 +365,8 @@ export type PeerMessage =
   | Tail
   | Beacon
   | BeaconAnswer
+  | Pulse
+  | PulseAnswer
   | LearnProbe
   | LearnState
   | SnapshotChunk
@@ -462,4 +483,21 @@ export class Reconfigure {
   ) {}
 }
 
-export type LeaderMessage = Heartbeat | Reconfigure;
+/** Server to view leader: `server` lags behind the other replicas, or keeps up on probation. */
+export class PaceReport {
+  readonly type = 'paceReport';
+  constructor(
+    readonly server: Ordinal,
+    /** Epoch of the sender's view. */
+    readonly epoch: Epoch,
+    /** Time that the sender waited for the server, and for the others; 0: it keeps up. */
+    readonly lagMs: number,
+    readonly othersMs: number,
+    /** The times are medians of a second or more, not those of one wait. */
+    readonly isLasting: boolean,
+    /** Time since the server last lagged. */
+    readonly keptUpMs: number,
+  ) {}
+}
+
+export type LeaderMessage = Heartbeat | Reconfigure | PaceReport;

@@ -15,6 +15,7 @@ import { pieceBytes, piecesOf } from '../protocol/meta-pieces.js';
 import { sizeOf, type StoredRecord } from '../common/operation.js';
 import type { LogOperations } from './log-operations.js';
 import { rowOf } from '../view/log-layout.js';
+import { isHeldBack } from '../view/slow-members.js';
 import { ChangePhase, isUp, onlyMoves } from '../view/view.js';
 
 /** A learner this close to the end of the log begins to count for commits. */
@@ -187,7 +188,7 @@ export class CatchUpSender {
       // Only one that is up in this view: a restarted primary finds the view and counts it again.
       if (!isUp(host.view, follower.ordinal)) continue;
       if (!follower.counted) {
-        if (this.wouldEndWrites(follower)) continue;
+        if (this.wouldEndWrites(follower) || this.isOnProbation(follower)) continue;
         // A learner with a long round trip is never near a busy log, but it has no backlog either.
         const hasBacklog = follower.match < follower.liveFrom;
         if (hasBacklog && state.last - follower.match > NEAR_ENTRIES) continue;
@@ -244,6 +245,13 @@ export class CatchUpSender {
     if (!room.isFull(ordinal)) return false;
     const row = rowOf(view, this.primary.state.id);
     return row !== undefined && row.replicas.length >= view.parameters.minInSync;
+  }
+
+  /** True when the learner is slow, and the log does not need it (H2). */
+  private isOnProbation({ ordinal }: FollowerProgress): boolean {
+    const { view } = this.host;
+    const row = rowOf(view, this.primary.state.id);
+    return row !== undefined && isHeldBack(view, row, ordinal);
   }
 
   /** True when the learner has no room for the snapshot that it needs. */

@@ -239,6 +239,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     for (const follower of this.followers.values()) {
       if (follower.mode === 'replicate') this.sendPrepared(follower);
     }
+    if (this.fresh.length > 0) this.host.pace.onSent();
     this.fresh = [];
     this.confirmDurable();
     this.beginWhenReady();

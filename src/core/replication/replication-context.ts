@@ -32,6 +32,8 @@ export interface ReplicationContext extends ServerContext {
   onDigestEntry(state: ReplicaState, entry: Entry): void;
   /** Calls `flush` of the role at the end of this batch of inputs. */
   markDirty(role: Flushed): void;
+  /** See `PaceMonitor`. */
+  readonly pace: { onSent(): void };
   readonly throttle: TransferThrottle;
   readonly history: HistorySearch;
 }

@@ -12,6 +12,7 @@ import type { Place, ServerSettings } from '../protocol/server-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
 import type { HashKey } from '../common/keyed-hash.js';
 import { Lease, UNNOTICED } from '../replication/lease.js';
+import { PaceMonitor } from '../replication/pace-monitor.js';
 import type { CatchUpReceiver } from '../replication/catch-up-receiver.js';
 import {
   type ReplicaMeta,
@@ -83,6 +84,8 @@ export class StorageServer implements ReplicationContext {
   readonly room = new DiskRoom();
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
+  /** Set it to true while this process uses so much CPU time that its answers are late. */
+  isWorking = false;
   /** Set it to true while too much waits to be written to the state store. */
   isDiskBehind = false;
   /** Set it to report shares of resources outside of this machine, such as those of ports. */
@@ -111,6 +114,7 @@ export class StorageServer implements ReplicationContext {
   private readonly early = new EarlyMessages(this);
   private readonly sleeps = new SleepDetector();
   readonly throttle: TransferThrottle;
+  readonly pace: PaceMonitor;
   private readonly beacons = new BeaconSender(this);
   /** Time when commit points were last sent. */
   private toldMs = -Infinity;
@@ -146,6 +150,7 @@ export class StorageServer implements ReplicationContext {
       ...this.open.nearlyFull(),
       ...this.outerUsages(),
     ]);
+    this.pace = new PaceMonitor(this, () => this.replicas.primaries);
     this.multiReads = new SnapshotReads(this);
     this.causal = new CausalServer(this, recovered.causal, identity.secret);
     this.history = new ChangeHistory(this, (log) => this.replicas.get(log)?.state);
@@ -280,6 +285,7 @@ export class StorageServer implements ReplicationContext {
   flush(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     this.replicas.flush();
+    this.pace.flush();
     this.guarded(() => this.causal.flush());
     if (this.slices.resume()) outbox.flushIn(0);
     this.leave();
@@ -432,8 +438,11 @@ export class StorageServer implements ReplicationContext {
     // Nearly all messages are of these two kinds.
     if (message instanceof PrepareAck || message instanceof Prepare) {
       if (this.early.keep(from, message)) return;
-      if (message instanceof Prepare) this.replicas.onPrepare(from, message);
-      else this.primaryOf(message.log)?.onAck(from, message);
+      if (message instanceof PrepareAck) this.primaryOf(message.log)?.onAck(from, message);
+      else {
+        if (message.run !== null) this.pace.onReceived();
+        this.replicas.onPrepare(from, message);
+      }
       return;
     }
     if (isCausal(message)) {
@@ -461,6 +470,12 @@ export class StorageServer implements ReplicationContext {
         this.lease.answer(from, message.epoch, message.sentMs, this.view.epoch);
         this.room.note(from, message.isFull);
         this.views.onEpoch(from, message.epoch);
+        break;
+      case 'pulse':
+        this.pace.onPulse(from, message);
+        break;
+      case 'pulseAnswer':
+        this.pace.onAnswer(from, message);
         break;
       case 'learnProbe':
         this.learnerFor(from, message)?.onProbe(from, message, this.transferNumber(), this);
@@ -557,6 +572,7 @@ export class StorageServer implements ReplicationContext {
     this.beacons.send(this.replicas.primaries);
     this.replicas.adopt(before);
     this.causal.adopt(before);
+    this.pace.adopt();
     this.beacons.send(this.replicas.primaries);
     // The view leader waits for what this server has to send.
     if (view.change.phase === ChangePhase.Prime) this.reporter.hurry();

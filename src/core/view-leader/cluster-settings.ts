@@ -9,6 +9,8 @@ export interface SettingsChange {
   readonly minInSync?: number | undefined;
   /** Bytes per second that one server may send to learners; 0: as fast as clients allow. */
   readonly rebalanceRateBytes?: number | undefined;
+  /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
+  readonly slowAfterMs?: number | undefined;
 }
 
 /** Effects of the change, one sentence each. */
@@ -51,8 +53,13 @@ export class ClusterSettings {
 
 export function withSettings(before: ViewParameters, wanted: SettingsChange): ViewParameters {
   const { replicas = before.replicaCount, minInSync = before.minInSync } = wanted;
-  const { rebalanceRateBytes = before.rebalanceRateBytes } = wanted;
-  return { ...before, replicaCount: replicas, minInSync, rebalanceRateBytes };
+  const { rebalanceRateBytes = before.rebalanceRateBytes, slowAfterMs = before.slowAfterMs } = wanted;
+  return { ...before, replicaCount: replicas, minInSync, rebalanceRateBytes, slowAfterMs };
+}
+
+/** Returns the setting `slow-after` as the command line takes it. */
+export function slowAfterText({ slowAfterMs }: ViewParameters): string {
+  return slowAfterMs === 0 ? 'off' : `${slowAfterMs}ms`;
 }
 
 function floorOf(row: View['rows'][number], minInSync: number): number {
@@ -86,6 +93,7 @@ function namesOf(parameters: ViewParameters): Record<string, string | number> {
     replicas: parameters.replicaCount,
     'min-in-sync': parameters.minInSync,
     'rebalance-rate': parameters.rebalanceRateBytes,
+    'slow-after': slowAfterText(parameters),
   };
 }
 
@@ -114,6 +122,13 @@ function effectsOf(changed: ViewParameters, { parameters: before, rows }: View):
         ? 'as fast as clients allow'
         : `at ${rebalanceRateBytes} bytes a second`;
     effects.push(`a server sends others what is to be moved ${limit}`);
+  }
+  if (changed.slowAfterMs !== before.slowAfterMs) {
+    effects.push(
+      changed.slowAfterMs === 0
+        ? 'writes wait for a slow replica until it is down'
+        : `a replica that is ${changed.slowAfterMs} ms late leaves the write path`,
+    );
   }
   return effects;
 }

@@ -17,6 +17,7 @@ import {
   type ViewParameters,
 } from '../view/view.js';
 import type { RowChange } from '../view/replica-set-changes.js';
+import type { Membership } from '../view/slow-members.js';
 
 /** A log that is to be made. */
 export type NewLog = Omit<LogRow, 'log' | 'epoch' | 'ending'>;
@@ -58,6 +59,8 @@ export class NextView {
   /** Servers by whether they have no processor time left. */
   private readonly busy = new Map<Ordinal, boolean>();
 
+  private readonly lookup = { get: (ordinal: Ordinal) => this.member(ordinal) };
+
   constructor(private base: View) {
     this.firstEpoch = base.epoch;
     this.logs = new Map(base.logs);
@@ -71,6 +74,10 @@ export class NextView {
 
   get parameters(): ViewParameters {
     return this.newParameters ?? this.base.parameters;
+  }
+
+  get membership(): Membership {
+    return { parameters: this.parameters, members: this.lookup };
   }
 
   get change(): ViewChange {

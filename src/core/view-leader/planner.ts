@@ -8,6 +8,7 @@ import type { Heartbeat } from '../protocol/messages.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import { Regrouping } from './regrouping.js';
 import type { ShardCommands } from './shard-commands.js';
+import { slownessOf } from '../view/slow-members.js';
 import { MemberState, targetsIn } from '../view/view.js';
 
 /** In a large cluster, loads change often, and each look at them takes time. */
@@ -90,6 +91,8 @@ export class Planner {
   private shareLoad(now: number): void {
     const { draft } = this;
     if (!draft.isFounded || this.change.runs || this.isWaiting || now < this.shareDueMs) return;
+    // A slow server would have to copy the new logs.
+    if (draft.members().some((member) => slownessOf(member) !== undefined)) return;
     this.loadsChanged = false;
     this.shareDueMs = now + SHARE_EVERY_MS;
     if (draft.candidates().length === 0 || this.lacks !== '') return;

@@ -1,6 +1,7 @@
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Heartbeat, Reconfigure, TransferCount } from '../protocol/messages.js';
+import { awaitedLearners } from '../view/slow-members.js';
 import { ChangePhase, learnersOf, NO_CHANGE, onlyMoves, type ViewChange } from '../view/view.js';
 
 /** Records that one server has sent and received, since this process counts. */
@@ -138,7 +139,7 @@ export class RebalanceProgress {
   /** Number of replicas that are wanted and not there. */
   missing(): number {
     return this.draft.rows().reduce((sum, row) => {
-      return sum + learnersOf(row).length * row.buckets.length;
+      return sum + awaitedLearners(this.draft.membership, row).length * row.buckets.length;
     }, 0);
   }
 

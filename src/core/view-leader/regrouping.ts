@@ -2,6 +2,7 @@ import type { NewLog, NextView } from './next-view.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { PlacementTable } from '../placement/placement.js';
 import type { Heartbeat } from '../protocol/messages.js';
+import { isHeldBack } from '../view/slow-members.js';
 import { learnersOf, type LogRow, onlyMoves } from '../view/view.js';
 import { withTarget } from '../view/replica-set-changes.js';
 
@@ -100,6 +101,8 @@ export class Regrouping {
     if (onlyMoves(row)) return false;
     const isDamaged = row.buckets.some((bucket) => this.damaged.has(bucket));
     return learnersOf(row).some((learner) => {
+      // A probation may last for ever, and a move may be meant to relieve the slow server.
+      if (row.replicas.length > 1 && isHeldBack(this.draft.membership, row, learner)) return false;
       const copies = this.reports.get(learner)?.copies ?? [];
       return this.draft.isUp(learner) && (!isDamaged || copies.some(({ log }) => log === row.log));
     });

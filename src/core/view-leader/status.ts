@@ -6,6 +6,14 @@ import { poolsOf, replicasWanted } from '../view/key-location.js';
 import { logOf, rowOf } from '../view/log-layout.js';
 import { tidied } from '../view/replica-set-changes.js';
 import {
+  awaitedLearners,
+  describeSlow,
+  isHeldBack,
+  isSlow,
+  probationMs,
+  slownessOf,
+} from '../view/slow-members.js';
+import {
   candidates,
   ChangePhase,
   isGivenUp,
@@ -138,6 +146,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     silentServers(view, inputs),
     short.length > 0 ? tooFewServers(short.length, view) : '',
     ...inputs.unreachable,
+    ...slowServers(view),
     ...fullDisks(view, inputs),
     ...fullShares(view, inputs),
     ...storageWarnings(view, inputs),
@@ -211,6 +220,21 @@ function silentServers(view: View, { isLive, isUnreachable, silentMs }: StatusIn
   const more = silent.length > NAMED ? ` and ${silent.length - NAMED} more` : '';
   const ordinals = new Set(silent.map(({ ordinal }) => ordinal));
   return `no heartbeat from ${named.join(', ')}${more}: ${startOrRemove(ordinals, view)}`;
+}
+
+/** Names slow servers, the evidence, and the effect (H2). */
+function slowServers({ members, rows }: View): string[] {
+  return Array.from(members.values()).flatMap((member) => {
+    const slowness = slownessOf(member);
+    if (slowness === undefined) return [];
+    const needed = rows.filter(({ replicas }) => replicas.includes(member.ordinal)).length;
+    const effect =
+      needed === 0
+        ? 'writes do not wait for it'
+        : `writes to ${needed} buckets wait for it, because they have too few other replicas`;
+    const end = `it counts as healthy when it has kept up for ${probationMs(slowness) / 1000} s`;
+    return [`${describeSlow(member, slowness)}; ${effect}; ${end}; check its disk, CPU and network`];
+  });
 }
 
 /** Warns of fewer servers than wanted replicas, because waiting does not help. */
@@ -339,7 +363,8 @@ function recordsLedBy(server: Ordinal, { rows }: View, { census }: StatusInputs)
 function isDropping(view: View, inputs: StatusInputs): boolean {
   const { copiesChangedAt, defersDrops, reports, isLive } = inputs;
   if (defersDrops) return true;
-  if (Array.from(view.logs.values()).some((row) => tidied(row, isLive) !== null)) return true;
+  const isFit = (server: Ordinal): boolean => isLive(server) && !isSlow(view, server);
+  if (Array.from(view.logs.values()).some((row) => tidied(row, isFit) !== null)) return true;
   return Array.from(copiesChangedAt).some(([server, epoch]) => {
     return isLive(server) && (reports.get(server)?.epoch ?? 0) < epoch;
   });
@@ -379,7 +404,7 @@ function work(
 
 /** Reason why nothing moves; '' when there is none. */
 function obstacle(view: View, { brake, waiting, change, reports }: StatusInputs): string {
-  const learning = view.rows.filter((row) => learnersOf(row).length > 0);
+  const learning = view.rows.filter((row) => awaitedLearners(view, row).length > 0);
   if (brake !== '') return brake;
   if (learning.length === 0) return waiting ? 'joins are gathered' : '';
   const moves = learning.filter(onlyMoves);
@@ -394,6 +419,8 @@ function obstacle(view: View, { brake, waiting, change, reports }: StatusInputs)
   const isDown = (server: Ordinal): boolean => view.members.get(server)?.state !== MemberState.Up;
   const down = new Set(learning.flatMap((row) => learnersOf(row).filter(isDown)));
   if (down.size > 0) return `servers are down: ${Array.from(down).join(', ')}`;
+  const slow = learning.flatMap((row) => learnersOf(row).filter((one) => isHeldBack(view, row, one)));
+  if (slow.length > 0) return `servers are slow: ${Array.from(new Set(slow)).join(', ')}`;
   const isFull = (server: Ordinal): boolean => reports.get(server)?.isFull === true;
   const full = new Set(learning.flatMap((row) => learnersOf(row).filter(isFull)));
   if (full.size > 0) return `disks of servers are nearly full: ${Array.from(full).join(', ')}`;
@@ -403,7 +430,7 @@ function obstacle(view: View, { brake, waiting, change, reports }: StatusInputs)
 function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
   const { reports, waiting, wallMs } = inputs;
   const { change, parameters } = view;
-  const missing = view.rows.some((row) => learnersOf(row).length > 0);
+  const missing = view.rows.some((row) => awaitedLearners(view, row).length > 0);
   const vectors = Array.from(inputs.change.vectors(reports).values()).flat();
   const sum = (of: (count: TransferCount) => number): number =>
     missing ? vectors.reduce((all, count) => all + of(count), 0) : 0;

@@ -26,6 +26,7 @@ import {
 } from './registration.js';
 import { Planner } from './planner.js';
 import { ShardCommands } from './shard-commands.js';
+import { afterRestart, SlowServers } from './slow-servers.js';
 import { type LeaderStatus, statusOf } from './status.js';
 import {
   type LogRow,
@@ -96,6 +97,7 @@ export class ViewLeader {
   private settledAt = -1;
   private readonly reachability: Reachability;
   private readonly floors: WriteFloors;
+  private readonly slow: SlowServers;
   private brake = '';
   readonly founding: FoundingGuard;
   readonly operator: OperatorCommands;
@@ -119,6 +121,10 @@ export class ViewLeader {
     this.change = new RebalanceProgress(this.draft);
     this.reachability = new Reachability(this.draft, settings);
     this.floors = new WriteFloors(this.draft, this.reachability, settings.replaceAfterMs);
+    this.slow = new SlowServers(this.draft, {
+      isLive: this.isLive,
+      shrunk: (row, change) => this.shrunk(row, change),
+    });
     const delayMs = this.draft.isFounded ? 0 : (settings.foundingDelayMs ?? 0);
     this.founding = new FoundingGuard(view.clusterId, now + delayMs);
     const planner = new Planner(
@@ -201,7 +207,8 @@ export class ViewLeader {
 
   step(from: Ordinal, message: LeaderMessage, now: number, outbox: LeaderOutbox): void {
     if (message.type === 'heartbeat') this.onHeartbeat(from, message, now, outbox);
-    else this.onReconfigure(from, message, now);
+    else if (message.type === 'reconfigure') this.onReconfigure(from, message, now);
+    else this.slow.onReport(from, message, now, now + this.wallOffsetMs);
   }
 
   /** An attempt to connect to a server ended: see `Reachability.tried`. */
@@ -235,6 +242,7 @@ export class ViewLeader {
   tick(now: number, wallMs: number): void {
     this.reachability.stoodStill(this.detector.readWall(now, wallMs), now);
     this.detect(now);
+    this.slow.tick(wallMs);
     const isDue = this.planner.isDue(now) && this.brake === '';
     if (isDue && !this.reachability.isUndecided(now)) this.planner.act(now);
     this.settle();
@@ -357,17 +365,21 @@ export class ViewLeader {
       (admit !== NOBODY && !(learns(row, admit) && isHere(admit)));
     // The view that made it stale is on its way to the sender.
     if (stale) return;
-    const dueMs = now + this.settings.handoverWindowMs;
+    // Writes wait for this admission while the set is too small, or has a slow replica.
+    const isUrgent = row.replicas.filter(this.slow.isFit).length < row.floor;
+    const dueMs = isUrgent ? now : now + this.settings.handoverWindowMs;
     if (request.evict !== NOBODY) {
       this.evict(row, request);
       return;
     }
     const isVoid = admit === NOBODY;
     const { minInSync } = parameters;
-    const change = isVoid ? { ...row, sets: true } : withAdmitted(row, admit, minInSync, isUp);
+    const { isFit } = this.slow;
+    const change = isVoid ? { ...row, sets: true } : withAdmitted(row, admit, minInSync, isFit);
     const reason = isVoid ? 'proposals voided' : `moved buckets to server ${admit}`;
     this.draft.setRow(row, change, reason, dueMs);
     if (!isVoid) this.change.moved(from, request, row.buckets.length, dueMs);
+    if (!change.replicas.every(isFit)) this.slow.settleRows();
   }
 
   private evict(row: LogRow, { evict, admit }: Reconfigure): void {
@@ -516,7 +528,7 @@ export class ViewLeader {
     let [swaps, waits] = [0, false];
     for (const row of this.draft.rows()) {
       if (swaps >= SWAPS) return false;
-      const change = tidied(row, this.draft.isUp);
+      const change = tidied(row, this.slow.isFit);
       if (change === null) continue;
       if (row.ending !== null || this.shrunk(row, change) !== change) waits = true;
       else {

@@ -25,6 +25,22 @@ export interface Member extends Location {
   readonly givenUp: Epoch;
   /** Name of the certificate with which the server registered; '' if it had none. */
   readonly certificate: string;
+  /** Absent if the server was never found slow. */
+  readonly slowness?: Slowness | undefined;
+}
+
+/** The last time that a server was found slow (H2): see `view/slow-members.ts`. */
+export interface Slowness {
+  readonly epoch: Epoch;
+  /** The server that measured it. */
+  readonly reporter: Ordinal;
+  /** Time that the reporter waited for the slow server, and for the other replicas. */
+  readonly lagMs: number;
+  readonly othersMs: number;
+  /** Number of recent findings, this one included. The probation doubles with each. */
+  readonly strikes: number;
+  /** End of the probation by the wall clock of the view leader; 0 while it lasts. */
+  readonly endedAtMs: number;
 }
 
 /**
@@ -125,6 +141,8 @@ export interface ViewParameters {
   readonly rebalanceRateBytes: number;
   /** Buckets are not moved between servers; lost replicas are still rebuilt. */
   readonly rebalancePaused: boolean;
+  /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
+  readonly slowAfterMs: number;
 }
 
 /** Everything that the processes must agree on, at one epoch. Immutable. */
@@ -162,6 +180,7 @@ export const NO_VIEW: View = {
     graceMs: 0,
     rebalanceRateBytes: 0,
     rebalancePaused: false,
+    slowAfterMs: 0,
   },
   members: new Map(),
   rows: [],

@@ -58,6 +58,7 @@ function readParameters(input: ByteReader): ViewParameters & Pick<FormerSharing,
     leaseMs: input.number(),
     graceMs: input.number(),
     rebalanceRateBytes: input.number(),
+    slowAfterMs: 0,
   };
   input.u8();
   const flags = input.u8();

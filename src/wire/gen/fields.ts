@@ -14,8 +14,17 @@ export const FIELDS = {
     shard: [9, 'uint32'],
     givenUp: [10, 'uint64'],
     certificate: [11, 'string'],
+    slowness: [20, 'Slowness'],
     machine: [12, 'string'],
     pinned: [13, 'bool'],
+  },
+  Slowness: {
+    epoch: [1, 'uint64'],
+    reporter: [2, 'uint32'],
+    lagMs: [3, 'uint64'],
+    othersMs: [4, 'uint64'],
+    strikes: [5, 'uint32'],
+    endedAtMs: [6, 'uint64'],
   },
   LogRow: {
     log: [1, 'uint32'],
@@ -60,6 +69,7 @@ export const FIELDS = {
     rebalancePaused: [9, 'bool'],
     shardCount: [10, 'uint32'],
     shardSpread: [11, 'string'],
+    slowAfterMs: [14, 'uint32'],
   },
   HistoryLimits: {
     ms: [1, 'uint64'],
@@ -541,6 +551,7 @@ export const FIELDS = {
     replicas: [1, 'uint32'],
     minInSync: [2, 'uint32'],
     rebalanceRateBytes: [3, 'uint64'],
+    slowAfterMs: [6, 'uint32'],
     dryRun: [5, 'bool'],
   },
   ChangeSettingsResponse: {
@@ -671,6 +682,7 @@ export const FIELDS = {
   HeartbeatRequest: {
     heartbeat: [1, 'Heartbeat'],
     reconfigure: [2, 'Reconfigure'],
+    paceReport: [3, 'PaceReport'],
   },
   Heartbeat: {
     ordinal: [1, 'uint32'],
@@ -722,6 +734,14 @@ export const FIELDS = {
     recordsSent: [3, 'uint64'],
     bytesSent: [4, 'uint64'],
     bytesPlanned: [5, 'uint64'],
+  },
+  PaceReport: {
+    server: [1, 'uint32'],
+    epoch: [2, 'uint64'],
+    lagMs: [3, 'uint64'],
+    othersMs: [4, 'uint64'],
+    isLasting: [5, 'bool'],
+    keptUpMs: [6, 'uint64'],
   },
   Reconfigure: {
     log: [1, 'uint32'],
@@ -873,6 +893,8 @@ export const FIELDS = {
     causalRecords: [24, 'CausalRecords'],
     tailRequest: [30, 'TailRequest'],
     tail: [31, 'Tail'],
+    pulse: [32, 'Pulse'],
+    pulseAnswer: [33, 'PulseAnswer'],
   },
   Entry: {
     kind: [1, 'EntryKind'],
@@ -949,6 +971,13 @@ export const FIELDS = {
     epoch: [1, 'uint64'],
     sentMs: [2, 'double'],
     full: [3, 'bool'],
+  },
+  Pulse: {
+    sentMs: [1, 'double'],
+  },
+  PulseAnswer: {
+    sentMs: [1, 'double'],
+    isWorking: [2, 'bool'],
   },
   LearnProbe: {
     log: [1, 'uint32'],

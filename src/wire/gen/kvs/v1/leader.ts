@@ -171,6 +171,10 @@ export interface ChangeSettingsRequest {
   rebalanceRateBytes?:
     | number
     | undefined;
+  /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
+  slowAfterMs?:
+    | number
+    | undefined;
   /** Only say what the change would do. */
   dryRun: boolean;
 }
@@ -356,7 +360,10 @@ export interface PreviewLoad {
 }
 
 export interface HeartbeatRequest {
-  message: { $case: "heartbeat"; value: Heartbeat } | { $case: "reconfigure"; value: Reconfigure } | undefined;
+  message: { $case: "heartbeat"; value: Heartbeat } | { $case: "reconfigure"; value: Reconfigure } | {
+    $case: "paceReport";
+    value: PaceReport;
+  } | undefined;
 }
 
 export interface Heartbeat {
@@ -448,6 +455,20 @@ export interface TransferCount {
   recordsSent: number;
   bytesSent: number;
   bytesPlanned: number;
+}
+
+/** Reports that a server lags behind the other replicas, or that one on probation keeps up. */
+export interface PaceReport {
+  server: number;
+  /** Epoch of the sender's view. */
+  epoch: number;
+  /** Time that the sender waited for the server, and for the others; 0: it keeps up. */
+  lagMs: number;
+  othersMs: number;
+  /** The times are medians of a second or more, not those of one wait. */
+  isLasting: boolean;
+  /** Time since the server last lagged. */
+  keptUpMs: number;
 }
 
 /** Compare-and-set on one log: a caught-up learner becomes a replica. */
@@ -1890,7 +1911,13 @@ export const SteerRebalanceResponse: MessageFns<SteerRebalanceResponse> = {
 };
 
 function createBaseChangeSettingsRequest(): ChangeSettingsRequest {
-  return { replicas: undefined, minInSync: undefined, rebalanceRateBytes: undefined, dryRun: false };
+  return {
+    replicas: undefined,
+    minInSync: undefined,
+    rebalanceRateBytes: undefined,
+    slowAfterMs: undefined,
+    dryRun: false,
+  };
 }
 
 export const ChangeSettingsRequest: MessageFns<ChangeSettingsRequest> = {
@@ -1903,6 +1930,9 @@ export const ChangeSettingsRequest: MessageFns<ChangeSettingsRequest> = {
     }
     if (message.rebalanceRateBytes !== undefined) {
       writer.uint32(24).uint64(message.rebalanceRateBytes);
+    }
+    if (message.slowAfterMs !== undefined) {
+      writer.uint32(48).uint32(message.slowAfterMs);
     }
     if (message.dryRun !== false) {
       writer.uint32(40).bool(message.dryRun);
@@ -1947,6 +1977,14 @@ export const ChangeSettingsRequest: MessageFns<ChangeSettingsRequest> = {
             message.rebalanceRateBytes = longToNumber(reader.uint64());
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.slowAfterMs = reader.uint32();
+            continue;
+          }
           case 5: {
             if (tag !== 40) {
               break;
@@ -1975,6 +2013,7 @@ export const ChangeSettingsRequest: MessageFns<ChangeSettingsRequest> = {
     message.replicas = object.replicas ?? undefined;
     message.minInSync = object.minInSync ?? undefined;
     message.rebalanceRateBytes = object.rebalanceRateBytes ?? undefined;
+    message.slowAfterMs = object.slowAfterMs ?? undefined;
     message.dryRun = object.dryRun ?? false;
     return message;
   },
@@ -4029,6 +4068,9 @@ export const HeartbeatRequest: MessageFns<HeartbeatRequest> = {
       case "reconfigure":
         Reconfigure.encode(message.message.value, writer.uint32(18).fork()).join();
         break;
+      case "paceReport":
+        PaceReport.encode(message.message.value, writer.uint32(26).fork()).join();
+        break;
     }
     return writer;
   },
@@ -4062,6 +4104,14 @@ export const HeartbeatRequest: MessageFns<HeartbeatRequest> = {
             message.message = { $case: "reconfigure", value: Reconfigure.decode(reader, reader.uint32()) };
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.message = { $case: "paceReport", value: PaceReport.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4089,6 +4139,12 @@ export const HeartbeatRequest: MessageFns<HeartbeatRequest> = {
       case "reconfigure": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
           message.message = { $case: "reconfigure", value: Reconfigure.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "paceReport": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "paceReport", value: PaceReport.fromPartial(object.message.value) };
         }
         break;
       }
@@ -4909,6 +4965,121 @@ export const TransferCount: MessageFns<TransferCount> = {
     message.recordsSent = object.recordsSent ?? 0;
     message.bytesSent = object.bytesSent ?? 0;
     message.bytesPlanned = object.bytesPlanned ?? 0;
+    return message;
+  },
+};
+
+function createBasePaceReport(): PaceReport {
+  return { server: 0, epoch: 0, lagMs: 0, othersMs: 0, isLasting: false, keptUpMs: 0 };
+}
+
+export const PaceReport: MessageFns<PaceReport> = {
+  encode(message: PaceReport, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.server !== 0) {
+      writer.uint32(8).uint32(message.server);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(16).uint64(message.epoch);
+    }
+    if (message.lagMs !== 0) {
+      writer.uint32(24).uint64(message.lagMs);
+    }
+    if (message.othersMs !== 0) {
+      writer.uint32(32).uint64(message.othersMs);
+    }
+    if (message.isLasting !== false) {
+      writer.uint32(40).bool(message.isLasting);
+    }
+    if (message.keptUpMs !== 0) {
+      writer.uint32(48).uint64(message.keptUpMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PaceReport {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePaceReport();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.server = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.lagMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.othersMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isLasting = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.keptUpMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<PaceReport>): PaceReport {
+    return PaceReport.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PaceReport>): PaceReport {
+    const message = createBasePaceReport();
+    message.server = object.server ?? 0;
+    message.epoch = object.epoch ?? 0;
+    message.lagMs = object.lagMs ?? 0;
+    message.othersMs = object.othersMs ?? 0;
+    message.isLasting = object.isLasting ?? false;
+    message.keptUpMs = object.keptUpMs ?? 0;
     return message;
   },
 };

@@ -103,6 +103,8 @@ export interface PeerMessage {
     | { $case: "causalRecords"; value: CausalRecords }
     | { $case: "tailRequest"; value: TailRequest }
     | { $case: "tail"; value: Tail }
+    | { $case: "pulse"; value: Pulse }
+    | { $case: "pulseAnswer"; value: PulseAnswer }
     | undefined;
 }
 
@@ -216,6 +218,19 @@ export interface BeaconAnswer {
   sentMs: number;
   /** The sender's disk has no room for more data. */
   full: boolean;
+}
+
+/** Measures how long a commit waits for the receiver. */
+export interface Pulse {
+  /** Sender's monotonic clock, returned as it is. */
+  sentMs: number;
+}
+
+/** Sent when all that the sender had logged before the pulse is durable. */
+export interface PulseAnswer {
+  sentMs: number;
+  /** The sender uses much CPU time. */
+  isWorking: boolean;
 }
 
 export interface LearnProbe {
@@ -867,6 +882,12 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "tail":
         Tail.encode(message.message.value, writer.uint32(250).fork()).join();
         break;
+      case "pulse":
+        Pulse.encode(message.message.value, writer.uint32(258).fork()).join();
+        break;
+      case "pulseAnswer":
+        PulseAnswer.encode(message.message.value, writer.uint32(266).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1092,6 +1113,22 @@ export const PeerMessage: MessageFns<PeerMessage> = {
             message.message = { $case: "tail", value: Tail.decode(reader, reader.uint32()) };
             continue;
           }
+          case 32: {
+            if (tag !== 258) {
+              break;
+            }
+
+            message.message = { $case: "pulse", value: Pulse.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 33: {
+            if (tag !== 266) {
+              break;
+            }
+
+            message.message = { $case: "pulseAnswer", value: PulseAnswer.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1263,6 +1300,18 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "tail": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
           message.message = { $case: "tail", value: Tail.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "pulse": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "pulse", value: Pulse.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "pulseAnswer": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "pulseAnswer", value: PulseAnswer.fromPartial(object.message.value) };
         }
         break;
       }
@@ -2399,6 +2448,128 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
     message.full = object.full ?? false;
+    return message;
+  },
+};
+
+function createBasePulse(): Pulse {
+  return { sentMs: 0 };
+}
+
+export const Pulse: MessageFns<Pulse> = {
+  encode(message: Pulse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.sentMs !== 0) {
+      writer.uint32(9).double(message.sentMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Pulse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePulse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 9) {
+              break;
+            }
+
+            message.sentMs = reader.double();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Pulse>): Pulse {
+    return Pulse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Pulse>): Pulse {
+    const message = createBasePulse();
+    message.sentMs = object.sentMs ?? 0;
+    return message;
+  },
+};
+
+function createBasePulseAnswer(): PulseAnswer {
+  return { sentMs: 0, isWorking: false };
+}
+
+export const PulseAnswer: MessageFns<PulseAnswer> = {
+  encode(message: PulseAnswer, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.sentMs !== 0) {
+      writer.uint32(9).double(message.sentMs);
+    }
+    if (message.isWorking !== false) {
+      writer.uint32(16).bool(message.isWorking);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PulseAnswer {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePulseAnswer();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 9) {
+              break;
+            }
+
+            message.sentMs = reader.double();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isWorking = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<PulseAnswer>): PulseAnswer {
+    return PulseAnswer.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<PulseAnswer>): PulseAnswer {
+    const message = createBasePulseAnswer();
+    message.sentMs = object.sentMs ?? 0;
+    message.isWorking = object.isWorking ?? false;
     return message;
   },
 };

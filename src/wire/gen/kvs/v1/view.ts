@@ -64,10 +64,28 @@ export interface Member {
   givenUp: number;
   /** Name of the certificate with which it registers; empty: none was seen yet. */
   certificate: string;
+  /** Absent if the server was never found slow. */
+  slowness:
+    | Slowness
+    | undefined;
   /** Servers with the same machine fail together. */
   machine: string;
   /** An operator chose its shard, so it is not moved to spread copies. */
   pinned: boolean;
+}
+
+/** The last time that a server was found slow. */
+export interface Slowness {
+  epoch: number;
+  /** The server that measured it. */
+  reporter: number;
+  /** Time that the reporter waited for the slow server, and for the other replicas. */
+  lagMs: number;
+  othersMs: number;
+  /** Number of recent findings, this one included. The probation doubles with each. */
+  strikes: number;
+  /** End of the probation by the wall clock of the view leader; 0 while it lasts. */
+  endedAtMs: number;
 }
 
 /** A replicated log: the buckets whose writes it orders, and the servers that hold them. */
@@ -151,6 +169,8 @@ export interface ViewParameters {
   shardCount: number;
   /** How servers are spread over shards: "even" or "seeded". */
   shardSpread: string;
+  /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
+  slowAfterMs: number;
 }
 
 /**
@@ -279,6 +299,7 @@ function createBaseMember(): Member {
     shard: 0,
     givenUp: 0,
     certificate: "",
+    slowness: undefined,
     machine: "",
     pinned: false,
   };
@@ -318,6 +339,9 @@ export const Member: MessageFns<Member> = {
     }
     if (message.certificate !== "") {
       writer.uint32(90).string(message.certificate);
+    }
+    if (message.slowness !== undefined) {
+      Slowness.encode(message.slowness, writer.uint32(162).fork()).join();
     }
     if (message.machine !== "") {
       writer.uint32(98).string(message.machine);
@@ -429,6 +453,14 @@ export const Member: MessageFns<Member> = {
             message.certificate = reader.string();
             continue;
           }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.slowness = Slowness.decode(reader, reader.uint32());
+            continue;
+          }
           case 12: {
             if (tag !== 98) {
               break;
@@ -473,8 +505,126 @@ export const Member: MessageFns<Member> = {
     message.shard = object.shard ?? 0;
     message.givenUp = object.givenUp ?? 0;
     message.certificate = object.certificate ?? "";
+    message.slowness = (object.slowness !== undefined && object.slowness !== null)
+      ? Slowness.fromPartial(object.slowness)
+      : undefined;
     message.machine = object.machine ?? "";
     message.pinned = object.pinned ?? false;
+    return message;
+  },
+};
+
+function createBaseSlowness(): Slowness {
+  return { epoch: 0, reporter: 0, lagMs: 0, othersMs: 0, strikes: 0, endedAtMs: 0 };
+}
+
+export const Slowness: MessageFns<Slowness> = {
+  encode(message: Slowness, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).uint64(message.epoch);
+    }
+    if (message.reporter !== 0) {
+      writer.uint32(16).uint32(message.reporter);
+    }
+    if (message.lagMs !== 0) {
+      writer.uint32(24).uint64(message.lagMs);
+    }
+    if (message.othersMs !== 0) {
+      writer.uint32(32).uint64(message.othersMs);
+    }
+    if (message.strikes !== 0) {
+      writer.uint32(40).uint32(message.strikes);
+    }
+    if (message.endedAtMs !== 0) {
+      writer.uint32(48).uint64(message.endedAtMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Slowness {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSlowness();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.reporter = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.lagMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.othersMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.strikes = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.endedAtMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Slowness>): Slowness {
+    return Slowness.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Slowness>): Slowness {
+    const message = createBaseSlowness();
+    message.epoch = object.epoch ?? 0;
+    message.reporter = object.reporter ?? 0;
+    message.lagMs = object.lagMs ?? 0;
+    message.othersMs = object.othersMs ?? 0;
+    message.strikes = object.strikes ?? 0;
+    message.endedAtMs = object.endedAtMs ?? 0;
     return message;
   },
 };
@@ -1031,6 +1181,7 @@ function createBaseViewParameters(): ViewParameters {
     rebalancePaused: false,
     shardCount: 0,
     shardSpread: "",
+    slowAfterMs: 0,
   };
 }
 
@@ -1065,6 +1216,9 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     }
     if (message.shardSpread !== "") {
       writer.uint32(90).string(message.shardSpread);
+    }
+    if (message.slowAfterMs !== 0) {
+      writer.uint32(112).uint32(message.slowAfterMs);
     }
     return writer;
   },
@@ -1162,6 +1316,14 @@ export const ViewParameters: MessageFns<ViewParameters> = {
             message.shardSpread = reader.string();
             continue;
           }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.slowAfterMs = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1189,6 +1351,7 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     message.rebalancePaused = object.rebalancePaused ?? false;
     message.shardCount = object.shardCount ?? 0;
     message.shardSpread = object.shardSpread ?? "";
+    message.slowAfterMs = object.slowAfterMs ?? 0;
     return message;
   },
 };

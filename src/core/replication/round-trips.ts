@@ -1,0 +1,85 @@
+/** Most pulses that are remembered until their answer, and most round trips of one window. */
+const MOST_KEPT = 64;
+/** Number of windows from which the tail is taken. */
+const TAIL_WINDOWS = 8;
+
+/** The times in which one server answers pulses: see `PaceMonitor`. All in monotonic ms. */
+export class RoundTrips {
+  /** Median of the last window; 0 if it had no answer. */
+  medianMs = 0;
+  /** Median of the longest round trips of the last windows. One outlier does not raise it. */
+  tailMs = 0;
+  /** True if the server reported a high CPU load in the last window. */
+  wasWorking = false;
+  /** False until the first answer, which may wait for a connection. */
+  hasAnswered = false;
+  /** Unanswered pulses, oldest first, with the time that the sender had been awake by then. */
+  private readonly open: { readonly sentMs: number; readonly awakeMs: number }[] = [];
+  private window: number[] = [];
+  private longestMs = 0;
+  private isWorking = false;
+  private readonly longest: number[] = [];
+  private lastMs = 0;
+  private peakMs = 0;
+  private peakAtMs = 0;
+
+  sent(sentMs: number, awakeMs: number): void {
+    // The oldest pulse stays, because the wait counts from it.
+    if (this.open.length === MOST_KEPT) this.open.splice(1, 1);
+    this.open.push({ sentMs, awakeMs });
+  }
+
+  /** Records an answer. Links keep the order, so earlier pulses are answered or lost. */
+  answered(sentMs: number, isWorking: boolean, now: number): void {
+    const { open } = this;
+    if (sentMs > now || sentMs < (open[0]?.sentMs ?? Infinity)) return;
+    while (open.length > 0 && open[0]!.sentMs <= sentMs) open.shift();
+    this.hasAnswered = true;
+    this.isWorking ||= isWorking;
+    this.lastMs = now - sentMs;
+    if (this.window.length < MOST_KEPT) this.window.push(this.lastMs);
+    this.delayed(this.lastMs, now);
+  }
+
+  /** Records a delay for the tail. */
+  delayed(delayMs: number, now: number): void {
+    this.longestMs = Math.max(this.longestMs, delayMs);
+    if (delayMs < this.fadedPeakMs(now)) return;
+    this.peakMs = delayMs;
+    this.peakAtMs = now;
+  }
+
+  get isWaiting(): boolean {
+    return this.open.length > 0;
+  }
+
+  /** Age of the oldest unanswered pulse, without the time in which the sender stood still. */
+  waitedMs(awakeMs: number): number {
+    return awakeMs - (this.open[0]?.awakeMs ?? awakeMs);
+  }
+
+  /** The present delay. A long one fades, because servers recover from a common stall in turns. */
+  recentMs(now: number): number {
+    return Math.max(now - (this.open[0]?.sentMs ?? now), this.lastMs, this.fadedPeakMs(now));
+  }
+
+  /** Ends a window, and computes its median and the tail. */
+  endWindow(): void {
+    this.medianMs = medianOf(this.window);
+    this.wasWorking = this.isWorking;
+    if (this.longest.push(this.longestMs) > TAIL_WINDOWS) this.longest.shift();
+    this.tailMs = medianOf(this.longest);
+    this.window = [];
+    this.longestMs = 0;
+    this.isWorking = false;
+  }
+
+  private fadedPeakMs(now: number): number {
+    return this.peakMs - (now - this.peakAtMs) / 2;
+  }
+}
+
+/** Returns the lower median; 0 for no values. */
+export function medianOf(values: readonly number[]): number {
+  return values.toSorted((left, right) => left - right)[(values.length - 1) >> 1] ?? 0;
+}

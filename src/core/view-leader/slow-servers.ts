@@ -1,0 +1,162 @@
+import type { NextView } from './next-view.js';
+import type { Ordinal } from '../common/ids.js';
+import type { PaceReport } from '../protocol/messages.js';
+import { groupOf } from '../view/log-layout.js';
+import type { RowChange } from '../view/replica-set-changes.js';
+import {
+  describeSlow,
+  isSlow,
+  MOST_STRIKES,
+  probationMs,
+  slownessOf,
+  slowRank,
+  withoutSlow,
+} from '../view/slow-members.js';
+import { learnersOf, type LogRow, type Member, type Slowness } from '../view/view.js';
+
+/** One strike is forgotten in each such time after the end of a probation. */
+const FORGET_STRIKE_MS = 120_000;
+
+export interface SlowServersCallbacks {
+  isLive(server: Ordinal): boolean;
+  /** Returns the change itself if the replicas that it leaves can be trusted alone. */
+  shrunk(row: LogRow, change: RowChange): RowChange | null;
+}
+
+/**
+ * Marks servers as slow when their peers report it, takes them out of the replica sets that can
+ * spare them, and ends their probation (H2). The mark is part of the view, so all primaries agree
+ * on it, and it outlives this process.
+ */
+export class SlowServers {
+  /** Last time when a server on probation was reported to lag, monotonic ms. */
+  private readonly laggedMs = new Map<Ordinal, number>();
+
+  constructor(
+    private readonly draft: NextView,
+    private readonly leader: SlowServersCallbacks,
+  ) {}
+
+  /** True when the server is up and not slow. */
+  readonly isFit = (server: Ordinal): boolean =>
+    this.draft.isUp(server) && !isSlow(this.draft.membership, server);
+
+  onReport(from: Ordinal, report: PaceReport, now: number, wallMs: number): void {
+    const { draft } = this;
+    const member = draft.member(report.server);
+    if (member === undefined || !draft.isUp(member.ordinal) || !draft.isUp(from)) return;
+    if (draft.parameters.slowAfterMs === 0) return;
+    const slowness = slownessOf(member);
+    if (report.lagMs === 0) {
+      if (slowness === undefined || report.epoch < slowness.epoch) return;
+      const quietMs = now - (this.laggedMs.get(member.ordinal) ?? -Infinity);
+      if (Math.min(report.keptUpMs, quietMs) >= probationMs(slowness)) this.release(member, wallMs);
+      return;
+    }
+    // To a slow server, healthy ones may look slow.
+    if (from !== member.ordinal && this.isWorse(from, member.ordinal)) return;
+    this.laggedMs.set(member.ordinal, now);
+    // A report from an older view may have waited for long. Its sender repeats it if it still holds.
+    if (report.epoch !== draft.view.epoch || !this.isWorthMarking(member, report)) return;
+    const { lagMs, othersMs } = report;
+    const strikes = Math.min(MOST_STRIKES, this.strikesAround(member.ordinal, wallMs) + 1);
+    const mark = { epoch: draft.nextEpoch, reporter: from, lagMs, othersMs, strikes, endedAtMs: 0 };
+    draft.setMember({ ...member, slowness: mark }, describeSlow(member, mark));
+    this.settleRows();
+    // Commits wait for a learner that is about to be admitted, until its log has a new epoch.
+    draft.voidProposals((learner) => learner === member.ordinal);
+  }
+
+  /** Call at each tick. Ends probations that no peer can end, and brings the rows in line. */
+  tick(wallMs: number): void {
+    const { draft } = this;
+    const slow = draft.members().filter((member) => slownessOf(member) !== undefined);
+    if (slow.length === 0) return;
+    for (const member of slow) {
+      const isWatched = draft.parameters.slowAfterMs > 0 && this.mates(member.ordinal).size > 1;
+      if (!isWatched) this.release(member, wallMs);
+    }
+    this.settleRows();
+  }
+
+  /** Takes slow servers out of the replica sets that can spare them. */
+  settleRows(): void {
+    const { draft } = this;
+    for (const { log } of draft.rows()) {
+      // A change of one row also changes those that begin together with it.
+      const row = draft.row(log)!;
+      if (!row.replicas.some((server) => isSlow(draft.membership, server))) continue;
+      const change = withoutSlow(draft.membership, row, this.leastOf(row), this.leader.isLive);
+      if (change !== null && this.leader.shrunk(row, change) === change) {
+        draft.setRow(row, change, '');
+      }
+    }
+  }
+
+  /** Number of live replicas that must remain, so that the log takes writes (D2). */
+  private leastOf(row: LogRow): number {
+    const floors = groupOf(row, this.draft.rows()).map(({ floor }) => floor);
+    return Math.max(this.draft.parameters.minInSync, row.floor, ...floors);
+  }
+
+  private isWorse(server: Ordinal, other: Ordinal): boolean {
+    return slowRank(this.draft.membership, server) > slowRank(this.draft.membership, other);
+  }
+
+  /**
+   * False if the server is known to be slow, and no learner is a better choice. If it could only
+   * change places with a learner on probation, a single wait must be twice as long with each strike
+   * of that learner, or the two would take turns on an overloaded machine.
+   */
+  private isWorthMarking(member: Member, { lagMs, isLasting }: PaceReport): boolean {
+    const { draft } = this;
+    const { ordinal } = member;
+    if (member.slowness?.epoch === draft.nextEpoch) return false;
+    const isNew = slownessOf(member) === undefined;
+    const rows = draft.rows().filter(({ replicas }) => replicas.includes(ordinal));
+    if (isNew && rows.some((row) => row.replicas.length > this.leastOf(row))) return true;
+    const rivals = rows
+      .flatMap(learnersOf)
+      .filter((learner) => this.isWorse(learner, ordinal))
+      .map((learner) => draft.member(learner)?.slowness?.strikes ?? 0);
+    if (rivals.length === 0) return isNew;
+    return isLasting || lagMs >= draft.parameters.slowAfterMs * 2 ** (Math.min(...rivals) - 1);
+  }
+
+  /**
+   * Returns the most recent strikes of the server, or of one that shares a log with it. Servers
+   * that are slow in turns thus get longer probations, too, which bounds the rate of epochs.
+   */
+  private strikesAround(server: Ordinal, wallMs: number): number {
+    const all = [server, ...this.mates(server)].map((mate) => this.draft.member(mate)?.slowness);
+    return Math.max(...all.map((slowness) => strikesLeft(slowness, wallMs)));
+  }
+
+  /** Servers of all logs that the server holds or should hold, including itself. */
+  private mates(server: Ordinal): Set<Ordinal> {
+    const sets = this.draft.rows().map(({ replicas, target }) => [...replicas, ...target]);
+    return new Set(sets.filter((set) => set.includes(server)).flat());
+  }
+
+  private release(member: Member, wallMs: number): void {
+    const slowness = ended(member.slowness!, wallMs);
+    this.laggedMs.delete(member.ordinal);
+    this.draft.setMember({ ...member, slowness }, `server ${member.ordinal} is no longer slow`);
+  }
+}
+
+/** Ends the probation of a server that starts again, without a strike: it was dead, not slow. */
+export function afterRestart(slowness: Slowness, wallMs: number): Slowness {
+  if (slowness.endedAtMs > 0) return slowness;
+  return { ...ended(slowness, wallMs), strikes: Math.max(0, slowness.strikes - 1) };
+}
+
+function ended(slowness: Slowness, wallMs: number): Slowness {
+  return { ...slowness, endedAtMs: Math.max(1, Math.round(wallMs)) };
+}
+
+function strikesLeft(slowness: Slowness | undefined, wallMs: number): number {
+  if (slowness === undefined) return 0;
+  const healthyMs = slowness.endedAtMs === 0 ? 0 : Math.max(0, wallMs - slowness.endedAtMs);
+  return Math.max(0, slowness.strikes - Math.floor(healthyMs / FORGET_STRIKE_MS));
+}
