@@ -115,7 +115,10 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     };
     const watches = new Shares(VIEW_WATCHES);
     const hasRoom = (): boolean => room !== 'none';
-    const onEpoch = ({ epoch, reason }: View): void => log.info({ epoch }, reason);
+    const onEpoch = ({ epoch, reason, members }: View): void => {
+      const isAlarming = Array.from(members.values()).some((one) => one.slowness?.epoch === epoch);
+      log[isAlarming ? 'warn' : 'info']({ epoch }, reason);
+    };
     const begin = (view: View | null): LeaderDriver => {
       const ignored = view === null ? [] : ignoredOptions(options.given, options, view.parameters);
       for (const what of ignored) log.warn(what);

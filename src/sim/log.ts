@@ -37,6 +37,8 @@ interface Indexed {
 export class SimulatedLog {
   /** Position of `records[0]`; positions count records. */
   private start = 0;
+  /** For faults: added to each flush, ms. */
+  extraMs = 0;
   private records: LogRecord[] = [];
   private durableEnd = 0;
   private waiters: Waiter[] = [];
@@ -162,6 +164,7 @@ export class SimulatedLog {
     const end = this.end;
     let delayMs = this.durableEnd === end ? 0 : random.between(minFlushMs, maxFlushMs);
     if (random.chance(stall)) delayMs *= 100;
+    if (this.durableEnd < end) delayMs += this.extraMs;
     this.clock.after(delayMs, () => {
       if (this.crashes !== crashes) return;
       this.flushing = false;

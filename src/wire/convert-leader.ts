@@ -1,4 +1,9 @@
-import { Heartbeat, type LeaderMessage, PaceReport, Reconfigure } from '../core/protocol/messages.js';
+import {
+  Heartbeat,
+  type LeaderMessage,
+  PaceReport,
+  Reconfigure,
+} from '../core/protocol/messages.js';
 import { required } from './binary.js';
 import type { HeartbeatRequest } from './gen/kvs/v1/leader.js';
 
@@ -42,8 +47,8 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
 export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage {
   const { $case, value } = required(request.message, 'message');
   if ($case === 'paceReport') {
-    const { server, epoch, lagMs, othersMs, isLasting, keptUpMs } = value;
-    return new PaceReport(server, epoch, lagMs, othersMs, isLasting, keptUpMs);
+    const { server, epoch, lagMs, othersMs, windows, keptUpMs } = value;
+    return new PaceReport(server, epoch, lagMs, othersMs, windows, keptUpMs);
   }
   if ($case === 'reconfigure') {
     const { log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict } = value;

@@ -333,7 +333,14 @@ const LEADER = {
     bytesSent: SUM,
     bytesPlanned: SUM,
   },
-  PaceReport: { server: SERVER, epoch: EPOCH, lagMs: NUMBER, othersMs: NUMBER, keptUpMs: NUMBER },
+  PaceReport: {
+    server: SERVER,
+    epoch: EPOCH,
+    lagMs: NUMBER,
+    othersMs: NUMBER,
+    windows: NUMBER,
+    keptUpMs: NUMBER,
+  },
   Reconfigure: {
     log: LOG,
     bucketEpoch: EPOCH,

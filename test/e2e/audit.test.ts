@@ -7,7 +7,7 @@ import { expect, test } from '@jest/globals';
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { connect } from '../../src/client/index.js';
 import { LocalCluster } from '../../src/harness/local-cluster.js';
-import { afterTest, temporaryDirectory } from './support.js';
+import { afterTest, PATIENT, temporaryDirectory } from './support.js';
 
 type Line = Readonly<Record<string, unknown>>;
 
@@ -23,7 +23,7 @@ test('changes and refusals are recorded once, without reads and values', async (
   const cluster = new LocalCluster({
     directory,
     certsDir,
-    leaderOptions: leaderOptions!,
+    leaderOptions: [...PATIENT, ...leaderOptions!],
     clientEnvironment,
   });
   afterTest(() => cluster.killAll());

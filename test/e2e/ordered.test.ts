@@ -20,7 +20,7 @@ import {
   type OrderedNamespace,
 } from '../../src/client/index.js';
 import { type Daemon, LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
-import { afterTest, clientOf, startCluster, temporaryDirectory } from './support.js';
+import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from './support.js';
 
 jest.setTimeout(180_000);
 
@@ -443,7 +443,11 @@ test('a reader may read and watch its keys, and a writer may write them', async 
   await createCa(certsDir);
   await createNode(['127.0.0.1'], certsDir);
   for (const user of ['root', 'reader', 'writer']) await createClient(user, certsDir);
-  const cluster = new LocalCluster({ directory: temporaryDirectory(), certsDir });
+  const cluster = new LocalCluster({
+    directory: temporaryDirectory(),
+    certsDir,
+    leaderOptions: PATIENT,
+  });
   afterTest(() => cluster.killAll());
   await cluster.start(3);
   const as = async (user: string): Promise<KvsClient> => {

@@ -16,7 +16,7 @@ import { channelOptions } from '../../src/transport/channel.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { KeyValueServiceClient } from '../../src/wire/gen/kvs/v1/kv.js';
 import { LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
-import { afterTest, temporaryDirectory } from './support.js';
+import { afterTest, PATIENT, temporaryDirectory } from './support.js';
 
 jest.setTimeout(180_000);
 
@@ -31,7 +31,7 @@ async function start(servers: number, ...users: string[]): Promise<LocalCluster>
   const cluster = new LocalCluster({
     directory: temporaryDirectory(),
     certsDir,
-    leaderOptions: ['--log-level', 'debug'],
+    leaderOptions: [...PATIENT, '--log-level', 'debug'],
     serverOptions: ['--log-level', 'debug'],
     clientEnvironment: { KVS_USER: 'root' },
   });

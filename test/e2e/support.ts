@@ -7,6 +7,9 @@ import { afterEach, expect } from '@jest/globals';
 import { type Daemon, LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
 import { connect, type KvsClient } from '../../src/client/index.js';
 
+/** Options of the view leader with which a stall of the test machine changes no replica set. */
+export const PATIENT = ['--slow-after', 'off'];
+
 const undo: (() => void | Promise<void>)[] = [];
 
 afterEach(async () => {
@@ -42,7 +45,7 @@ export function newCluster(
 ): LocalCluster {
   const cluster = new LocalCluster({
     directory,
-    leaderOptions,
+    leaderOptions: [...PATIENT, ...leaderOptions],
     serverOptions,
     clientEnvironment: { KVS_TIMEOUT: '20s' },
   });

@@ -493,8 +493,8 @@ export class PaceReport {
     /** Time that the sender waited for the server, and for the others; 0: it keeps up. */
     readonly lagMs: number,
     readonly othersMs: number,
-    /** The times are medians of a second or more, not those of one wait. */
-    readonly isLasting: boolean,
+    /** Number of consecutive windows, of a second or more, in which it was far behind. */
+    readonly windows: number,
     /** Time since the server last lagged. */
     readonly keptUpMs: number,
   ) {}

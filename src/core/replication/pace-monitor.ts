@@ -63,6 +63,8 @@ export class PaceMonitor {
   /** A clock that leaves out the time in which this process stood still, and its last reading. */
   private awakeMs = 0;
   private readMs: number;
+  /** Sum of the periods that ended with a late timer. This process stood still in a part of each. */
+  private stalledMs = 0;
   /** Time for which a batch was requested; Infinity if none was. */
   private timerMs = Infinity;
   private windowMs: number;
@@ -113,9 +115,10 @@ export class PaceMonitor {
     this.host.outbox.sendAfter(from, new PulseAnswer(sentMs, this.host.isWorking));
   }
 
-  onAnswer(from: Ordinal, { sentMs, isWorking }: PulseAnswer): void {
-    const mate = from === this.host.self ? this.own : this.mates.get(from);
-    mate?.trips.answered(sentMs, isWorking, this.host.now);
+  onAnswer(from: Ordinal, answer: PulseAnswer): void {
+    const { now, self } = this.host;
+    if (from === self) this.own.trips.answered(answer, now, 0);
+    else this.mates.get(from)?.trips.answered(answer, now, this.stalledUntil(now));
   }
 
   /** Call at the end of a batch, so that answers which have arrived are counted. */
@@ -162,7 +165,12 @@ export class PaceMonitor {
     const untilMs = this.timerMs === Infinity ? this.readMs + PULSE_MS : this.timerMs + LATE_MS;
     this.awakeMs += Math.max(0, Math.min(now, untilMs) - this.readMs);
     if (now > this.timerMs) this.own.trips.delayed(now - this.timerMs, now);
+    this.stalledMs = this.stalledUntil(now);
     this.readMs = now;
+  }
+
+  private stalledUntil(now: number): number {
+    return this.stalledMs + (now > this.timerMs + LATE_MS ? now - this.readMs : 0);
   }
 
   private pulse(): void {
@@ -173,10 +181,10 @@ export class PaceMonitor {
     this.windowPulses += 1;
     const pulse = new Pulse(now);
     for (const { ordinal, trips } of this.mates.values()) {
-      trips.sent(now, this.awakeMs);
+      trips.sent(now, this.awakeMs, this.stalledMs);
       outbox.send(ordinal, pulse);
     }
-    this.own.trips.sent(now, this.awakeMs);
+    this.own.trips.sent(now, this.awakeMs, 0);
     this.onPulse(self, pulse);
   }
 
@@ -201,12 +209,12 @@ export class PaceMonitor {
     if ((!trips.isWaiting && mate.windowsBehind === 0) || !this.isJudged(mate)) return false;
     const waitedMs = trips.waitedMs(this.awakeMs);
     const patience = this.patienceWith(mate);
-    if (mate.windowsBehind >= patience) this.report(mate, trips.medianMs, mate.othersMs, true);
+    if (mate.windowsBehind >= patience) this.report(mate, trips.medianMs ?? 0, mate.othersMs);
     else if (waitedMs >= patience * view.parameters.slowAfterMs) {
       const othersMs = this.ofOthers(mate, (other) => other.recentMs(now));
       const tailMs = this.ofOthers(mate, (other) => other.tailMs);
       const isFar = waitedMs >= FAR * othersMs && waitedMs >= patience * BEYOND_TAIL * tailMs;
-      if (isFar) this.report(mate, waitedMs, othersMs, false);
+      if (isFar) this.report(mate, waitedMs, othersMs);
     }
     // The answer to a later pulse makes up for one that was lost.
     if (waitedMs >= PULSE_MS && mate.slowEpoch === 0) this.owed ||= 1;
@@ -259,9 +267,11 @@ export class PaceMonitor {
     for (const mate of all) {
       mate.windowsBehind = this.isBehind(mate) ? mate.windowsBehind + 1 : 0;
       if (mate.slowEpoch === 0 || mate === this.own || mate.windowsBehind > 0) continue;
-      if (mate.trips.medianMs === 0 && mate.trips.isWaiting) mate.laggedMs = now;
+      const { medianMs } = mate.trips;
+      if (medianMs === null && mate.trips.recentMs(now) >= view.parameters.slowAfterMs)
+        mate.laggedMs = now;
       const keptUpMs = Math.round(now - mate.laggedMs);
-      outbox.toLeader(new PaceReport(mate.ordinal, view.epoch, 0, 0, false, keptUpMs));
+      outbox.toLeader(new PaceReport(mate.ordinal, view.epoch, 0, 0, 0, keptUpMs));
     }
   }
 
@@ -270,22 +280,22 @@ export class PaceMonitor {
     const { now, view } = this.host;
     const { medianMs, wasWorking } = mate.trips;
     // A primary that is busy with clients answers late, and so would its successor.
-    if (wasWorking && mate.leads) return false;
+    if (medianMs === null || (wasWorking && mate.leads)) return false;
     const patience = Math.min(1, this.patienceWith(mate));
-    mate.othersMs = this.ofOthers(mate, (other) => other.medianMs || other.recentMs(now));
+    mate.othersMs = this.ofOthers(mate, (other) => other.medianMs ?? other.recentMs(now));
     const leastMs = FAR * mate.othersMs + patience * LASTING_SHARE * view.parameters.slowAfterMs;
     const tailMs = this.ofOthers(mate, (other) => other.tailMs);
     return medianMs > leastMs && medianMs > (this.patienceWith(mate) * tailMs) / 2;
   }
 
   /** Sends a report, and repeats it in each epoch and after each `slowAfterMs`. */
-  private report(mate: Mate, lagMs: number, othersMs: number, isLasting: boolean): void {
+  private report(mate: Mate, lagMs: number, othersMs: number): void {
     const { now, view, outbox } = this.host;
     const isRecent = now - mate.laggedMs < view.parameters.slowAfterMs;
     if (isRecent && mate.reportedIn === view.epoch) return;
     mate.laggedMs = now;
     mate.reportedIn = view.epoch;
     const [lag, others] = [Math.max(1, Math.round(lagMs)), Math.round(othersMs)];
-    outbox.toLeader(new PaceReport(mate.ordinal, view.epoch, lag, others, isLasting, 0));
+    outbox.toLeader(new PaceReport(mate.ordinal, view.epoch, lag, others, mate.windowsBehind, 0));
   }
 }

@@ -53,7 +53,8 @@ export class ClusterSettings {
 
 export function withSettings(before: ViewParameters, wanted: SettingsChange): ViewParameters {
   const { replicas = before.replicaCount, minInSync = before.minInSync } = wanted;
-  const { rebalanceRateBytes = before.rebalanceRateBytes, slowAfterMs = before.slowAfterMs } = wanted;
+  const { rebalanceRateBytes = before.rebalanceRateBytes, slowAfterMs = before.slowAfterMs } =
+    wanted;
   return { ...before, replicaCount: replicas, minInSync, rebalanceRateBytes, slowAfterMs };
 }
 

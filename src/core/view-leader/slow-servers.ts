@@ -105,10 +105,10 @@ export class SlowServers {
 
   /**
    * False if the server is known to be slow, and no learner is a better choice. If it could only
-   * change places with a learner on probation, a single wait must be twice as long with each strike
-   * of that learner, or the two would take turns on an overloaded machine.
+   * change places with a learner on probation, the evidence must grow with each strike of that
+   * learner, or the two would take turns on an overloaded machine.
    */
-  private isWorthMarking(member: Member, { lagMs, isLasting }: PaceReport): boolean {
+  private isWorthMarking(member: Member, { lagMs, windows }: PaceReport): boolean {
     const { draft } = this;
     const { ordinal } = member;
     if (member.slowness?.epoch === draft.nextEpoch) return false;
@@ -120,7 +120,8 @@ export class SlowServers {
       .filter((learner) => this.isWorse(learner, ordinal))
       .map((learner) => draft.member(learner)?.slowness?.strikes ?? 0);
     if (rivals.length === 0) return isNew;
-    return isLasting || lagMs >= draft.parameters.slowAfterMs * 2 ** (Math.min(...rivals) - 1);
+    const strikes = Math.min(...rivals);
+    return windows > 2 * strikes || lagMs >= draft.parameters.slowAfterMs * 2 ** (strikes + 1);
   }
 
   /**

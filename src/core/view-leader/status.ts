@@ -233,7 +233,9 @@ function slowServers({ members, rows }: View): string[] {
         ? 'writes do not wait for it'
         : `writes to ${needed} buckets wait for it, because they have too few other replicas`;
     const end = `it counts as healthy when it has kept up for ${probationMs(slowness) / 1000} s`;
-    return [`${describeSlow(member, slowness)}; ${effect}; ${end}; check its disk, CPU and network`];
+    return [
+      `${describeSlow(member, slowness)}; ${effect}; ${end}; check its disk, CPU and network`,
+    ];
   });
 }
 
@@ -419,7 +421,9 @@ function obstacle(view: View, { brake, waiting, change, reports }: StatusInputs)
   const isDown = (server: Ordinal): boolean => view.members.get(server)?.state !== MemberState.Up;
   const down = new Set(learning.flatMap((row) => learnersOf(row).filter(isDown)));
   if (down.size > 0) return `servers are down: ${Array.from(down).join(', ')}`;
-  const slow = learning.flatMap((row) => learnersOf(row).filter((one) => isHeldBack(view, row, one)));
+  const slow = learning.flatMap((row) =>
+    learnersOf(row).filter((one) => isHeldBack(view, row, one)),
+  );
   if (slow.length > 0) return `servers are slow: ${Array.from(new Set(slow)).join(', ')}`;
   const isFull = (server: Ordinal): boolean => reports.get(server)?.isFull === true;
   const full = new Set(learning.flatMap((row) => learnersOf(row).filter(isFull)));

@@ -182,7 +182,10 @@ export class ViewLeader {
     const state = isLost ? known.state : MemberState.Up;
     const self = { ordinal, id, address, zone, machine, weight, incarnation };
     const bound = certificate ?? known?.certificate ?? '';
-    const member = { ...self, state, drained, shard, pinned, givenUp, certificate: bound };
+    let slowness = known?.slowness;
+    if (slowness && isNew) slowness = afterRestart(slowness, now + this.wallOffsetMs);
+    const kept = { drained, shard, pinned, givenUp, ...(slowness && { slowness }) };
+    const member = { ...self, ...kept, state, certificate: bound };
     this.leaving.delete(ordinal);
     if (!isLost) this.detector.heard(ordinal, now);
     // Reports from before its restart do not count any more.
@@ -208,7 +211,12 @@ export class ViewLeader {
   step(from: Ordinal, message: LeaderMessage, now: number, outbox: LeaderOutbox): void {
     if (message.type === 'heartbeat') this.onHeartbeat(from, message, now, outbox);
     else if (message.type === 'reconfigure') this.onReconfigure(from, message, now);
-    else this.slow.onReport(from, message, now, now + this.wallOffsetMs);
+    else {
+      const { revision } = this.draft;
+      this.slow.onReport(from, message, now, now + this.wallOffsetMs);
+      // The effects on the view change share the epoch.
+      if (this.draft.revision !== revision) this.settle();
+    }
   }
 
   /** An attempt to connect to a server ended: see `Reachability.tried`. */
@@ -379,7 +387,9 @@ export class ViewLeader {
     const reason = isVoid ? 'proposals voided' : `moved buckets to server ${admit}`;
     this.draft.setRow(row, change, reason, dueMs);
     if (!isVoid) this.change.moved(from, request, row.buckets.length, dueMs);
-    if (!change.replicas.every(isFit)) this.slow.settleRows();
+    if (change.replicas.every(isFit)) return;
+    this.slow.settleRows();
+    this.change.finish();
   }
 
   private evict(row: LogRow, { evict, admit }: Reconfigure): void {

@@ -740,7 +740,7 @@ export const FIELDS = {
     epoch: [2, 'uint64'],
     lagMs: [3, 'uint64'],
     othersMs: [4, 'uint64'],
-    isLasting: [5, 'bool'],
+    windows: [5, 'uint64'],
     keptUpMs: [6, 'uint64'],
   },
   Reconfigure: {

@@ -3,7 +3,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
 import { connect, type KvsClient, Mode } from '../../../src/client/index.js';
-import { afterTest, clientOf, startCluster, temporaryDirectory } from '../support.js';
+import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -26,7 +26,11 @@ async function readAfterSleep(
   options: { confirm?: boolean },
 ): Promise<string | null> {
   const directory = temporaryDirectory();
-  const cluster = new LocalCluster({ directory, serverNodeOptions: ['--import', preload] });
+  const cluster = new LocalCluster({
+    directory,
+    leaderOptions: PATIENT,
+    serverNodeOptions: ['--import', preload],
+  });
   afterTest(() => cluster.killAll());
   await cluster.start(3);
   await cluster.settled(3);

@@ -465,8 +465,8 @@ export interface PaceReport {
   /** Time that the sender waited for the server, and for the others; 0: it keeps up. */
   lagMs: number;
   othersMs: number;
-  /** The times are medians of a second or more, not those of one wait. */
-  isLasting: boolean;
+  /** Number of consecutive windows, of a second or more, in which it was far behind. */
+  windows: number;
   /** Time since the server last lagged. */
   keptUpMs: number;
 }
@@ -4970,7 +4970,7 @@ export const TransferCount: MessageFns<TransferCount> = {
 };
 
 function createBasePaceReport(): PaceReport {
-  return { server: 0, epoch: 0, lagMs: 0, othersMs: 0, isLasting: false, keptUpMs: 0 };
+  return { server: 0, epoch: 0, lagMs: 0, othersMs: 0, windows: 0, keptUpMs: 0 };
 }
 
 export const PaceReport: MessageFns<PaceReport> = {
@@ -4987,8 +4987,8 @@ export const PaceReport: MessageFns<PaceReport> = {
     if (message.othersMs !== 0) {
       writer.uint32(32).uint64(message.othersMs);
     }
-    if (message.isLasting !== false) {
-      writer.uint32(40).bool(message.isLasting);
+    if (message.windows !== 0) {
+      writer.uint32(40).uint64(message.windows);
     }
     if (message.keptUpMs !== 0) {
       writer.uint32(48).uint64(message.keptUpMs);
@@ -5046,7 +5046,7 @@ export const PaceReport: MessageFns<PaceReport> = {
               break;
             }
 
-            message.isLasting = reader.bool();
+            message.windows = longToNumber(reader.uint64());
             continue;
           }
           case 6: {
@@ -5078,7 +5078,7 @@ export const PaceReport: MessageFns<PaceReport> = {
     message.epoch = object.epoch ?? 0;
     message.lagMs = object.lagMs ?? 0;
     message.othersMs = object.othersMs ?? 0;
-    message.isLasting = object.isLasting ?? false;
+    message.windows = object.windows ?? 0;
     message.keptUpMs = object.keptUpMs ?? 0;
     return message;
   },

@@ -65,7 +65,7 @@ export interface Member {
   /** Name of the certificate with which it registers; empty: none was seen yet. */
   certificate: string;
   /** Absent if the server was never found slow. */
-  slowness:
+  slowness?:
     | Slowness
     | undefined;
   /** Servers with the same machine fail together. */
