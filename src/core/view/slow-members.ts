@@ -16,8 +16,8 @@ export const MOST_STRIKES = 7;
 
 /** Returns the evidence against a server that is up and on probation, else undefined. */
 export function slownessOf(member: Member | undefined): Slowness | undefined {
-  const isSlow = member?.state === MemberState.Up && member.slowness?.endedAtMs === 0;
-  return isSlow ? member.slowness : undefined;
+  const isOnProbation = member?.state === MemberState.Up && member.slowness?.endedAtMs === 0;
+  return isOnProbation ? member.slowness : undefined;
 }
 
 export function isSlow({ members }: Membership, server: Ordinal): boolean {
