@@ -157,24 +157,29 @@ export class Router implements CallKeeper {
   }
 
   /**
-   * Call with each new view. Repeats the watches that wait at a server which is not the primary any
-   * more, because a server that lost its power would leave them unanswered for their whole wait.
-   * Ends the watches of deleted namespaces.
+   * Call with each new view. Operations whose bucket has another primary go there at once, because
+   * a server that is frozen or has lost its power leaves them unanswered. Ends the watches of
+   * deleted namespaces.
    */
   onView(view: View): void {
     const now = performance.now();
     for (const [, call] of this.calls.entries()) {
-      if (call.open === 0 || call.patienceMs === ATTEMPT_MS) continue;
       const space = view.namespaces.get(namespaceOf(call.operation.key));
-      if (space?.deleted === true) {
+      if (space?.deleted === true && call.open > 0 && call.patienceMs > ATTEMPT_MS) {
         this.finish(call, refused(Code.WrongNamespace, `namespace ${space.name} was deleted`));
       }
-      if (call.finished || this.gateways.length > 0) continue;
-      if (call.address === this.addressFor(this.bucketOf(call.operation, view), view, 0, ''))
-        continue;
-      call.retryMs = now;
-      this.wakeAt(now, now);
+      if (call.finished || call.refusal !== null || !this.isMisdirected(call, view)) continue;
+      this.attempt(call, now, true);
+      this.wakeAt(dueOf(call), now);
     }
+  }
+
+  /** True if the last attempt went to a server that does not serve the key in this view. */
+  private isMisdirected({ operation, address, bucketEpoch }: Call, view: View): boolean {
+    const row = view.rows[this.bucketOf(operation, view)];
+    if (this.gateways.length > 0 || row === undefined || row.epoch <= bucketEpoch) return false;
+    const serving = isCausal(operation, view) ? row.replicas : row.replicas.slice(0, 1);
+    return serving.every((server) => view.members.get(server)?.address !== address);
   }
 
   close(): void {
@@ -187,10 +192,11 @@ export class Router implements CallKeeper {
     this.links.close();
   }
 
-  private attempt(call: Call, now: number): void {
+  /** `isDirect`: to the primary, although it is the turn of another server. */
+  private attempt(call: Call, now: number, isDirect = false): void {
     const { view } = this.views;
     const bucket = this.bucketOf(call.operation, view);
-    const address = this.addressOf(call, bucket, view);
+    const address = this.addressOf(call, bucket, view, isDirect);
     if (address === null) {
       call.attemptMs = now;
       call.retryMs = now + BACKOFF_MS.most;
@@ -275,7 +281,8 @@ export class Router implements CallKeeper {
 
   /** Continues after a failed attempt: waits for the others, gives up, or tries again. */
   private goOn(call: Call): void {
-    if (call.open > 0) return;
+    // Other attempts matter only to a write, which one of them may have carried out.
+    if (call.open > 0 && (call.refusal === null || isWrite(call.operation))) return;
     // A write that may have taken effect keeps its clock.
     if (call.refusal?.code === Code.StaleClock && !call.uncertain) {
       this.takeLaterClock(call);
@@ -366,10 +373,15 @@ export class Router implements CallKeeper {
    * Any replica serves a causal key. The same one is preferred, because it has what this client has
    * seen. Servers outside the in-sync set are used if no replica can be reached.
    */
-  private addressOf(call: Call, bucket: BucketId, view: View | null): string | null {
+  private addressOf(
+    call: Call,
+    bucket: BucketId,
+    view: View | null,
+    isDirect: boolean,
+  ): string | null {
     const { operation, open, address, attempts } = call;
     if (this.gateways.length > 0 || view === null || !isCausal(operation, view)) {
-      return this.addressFor(bucket, view, attempts, open > 0 ? address : '');
+      return this.addressFor(bucket, view, isDirect ? 0 : attempts, open > 0 ? address : '');
     }
     const row = view.rows[bucket];
     if (row === undefined) return null;

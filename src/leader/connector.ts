@@ -3,6 +3,7 @@ import { Buffer } from 'node:buffer';
 import { status } from '@grpc/grpc-js';
 
 import type { Ordinal } from '../core/common/ids.js';
+import type { ConnectFailure } from '../core/view-leader/outbox.js';
 import { DirectCall } from '../transport/grpc/client-call.js';
 import type { Ended } from '../transport/grpc/method.js';
 import { reasonOf } from '../transport/kvs-error.js';
@@ -12,12 +13,14 @@ import type { Credentials } from '../transport/security/credentials.js';
 import { SendRequest } from '../wire/gen/kvs/v1/peer.js';
 
 /** Limit for one attempt, ms. The host name may have to be resolved first. */
-const ATTEMPT_MS = 1000;
+const ATTEMPT_MS = 4000;
+/** A machine accepts a connection at once, but a busy process needs time for the handshake. */
+const PATIENCE = { ...PEER_PATIENCE, handshakeMs: 3000, answerMs: 3000 } as const;
 /** Most attempts at once. Further servers are tried later. */
 const MOST_ATTEMPTS = 32;
 
 /** Receives the result of an attempt: `why` it failed, or ''. */
-type OnResult = (server: Ordinal, address: string, why: string, hasBadCertificate: boolean) => void;
+type OnResult = (server: Ordinal, address: string, why: string, failure: ConnectFailure) => void;
 
 /**
  * Connects to servers as their peers do, to check if they are reachable. Opens a stream and ends it
@@ -37,14 +40,14 @@ export class Connector {
   connect(server: Ordinal, address: string, clusterId: string): void {
     const { calls } = this;
     if (calls.has(server) || calls.size >= MOST_ATTEMPTS) return;
-    const call = new DirectCall(address, SEND.path, PEER_PATIENCE, this.credentials);
+    const call = new DirectCall(address, SEND.path, PATIENCE, this.credentials);
     calls.set(server, call);
     const end = (why: string | null): void => {
       clearTimeout(timer);
       if (calls.get(server) !== call) return;
       calls.delete(server);
       call.cancel();
-      if (why !== null) this.onResult(server, address, why, call.hasBadCertificate);
+      if (why !== null) this.onResult(server, address, why, failureOf(call));
     };
     const timer = setTimeout(() => end(`no answer within ${ATTEMPT_MS} ms`), ATTEMPT_MS);
     call.once('open', () => {
@@ -67,4 +70,9 @@ export class Connector {
     for (const call of this.calls.values()) call.cancel();
     this.calls.clear();
   }
+}
+
+function failureOf({ isRefused, hasBadCertificate }: DirectCall): ConnectFailure {
+  if (isRefused) return 'refused';
+  return hasBadCertificate ? 'certificate' : 'other';
 }

@@ -8,6 +8,7 @@ import {
   ViewLeader,
 } from '../core/view-leader/view-leader.js';
 import type { SettingsAnswer, SettingsChange } from '../core/view-leader/cluster-settings.js';
+import { TOGETHER_MS } from '../core/view-leader/deaths.js';
 import type { Ordinal } from '../core/common/ids.js';
 import type { Usage } from '../core/common/shares.js';
 import { type LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
@@ -72,8 +73,12 @@ export class LeaderDriver implements LeaderOutbox {
     private readonly hasRoom: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
   ) {
-    this.connector = new Connector(guard.credentials, (server, address, why, isBad) => {
-      this.machine.onTriedToConnect(server, address, why, performance.now(), isBad);
+    this.connector = new Connector(guard.credentials, (server, address, why, failure) => {
+      this.machine.onTriedToConnect(server, address, why, performance.now(), failure);
+      if (failure !== 'refused') return;
+      void this.flushSoon();
+      // A timer may fire a moment early.
+      setTimeout(() => this.tick(), TOGETHER_MS + 2).unref();
     });
     this.machine = new ViewLeader(settings, recovered, clusterId, performance.now());
     this.durable = this.machine.view;
@@ -126,6 +131,11 @@ export class LeaderDriver implements LeaderOutbox {
   /** True when the server is up and sends heartbeats. */
   isLive(server: Ordinal): boolean {
     return this.machine.isLive(server);
+  }
+
+  /** Time since the last heartbeat of the server with this id, ms. */
+  silentMs(id: string): number {
+    return this.machine.silentMs(id, performance.now());
   }
 
   async remove(id: string, acceptLoss: boolean, dryRun: boolean): Promise<Removal> {
@@ -191,7 +201,11 @@ export class LeaderDriver implements LeaderOutbox {
   }
 
   disconnect(reply: (reply: LeaderReply) => void): void {
+    const server = this.streams.get(reply);
+    if (server === undefined) return;
     this.streams.delete(reply);
+    this.machine.onStreamEnded(server, performance.now());
+    void this.flushSoon();
   }
 
   /** Handles a message of a server. Answers go to `reply`. */

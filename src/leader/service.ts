@@ -55,6 +55,7 @@ import type {
 import type { LeaderDriver } from './driver.js';
 import type { RecoveryGate } from './recovery-gate.js';
 import { ALONE, type Roles } from './roles.js';
+import { removeWhenKnown } from './removal.js';
 import { previewToWire, shardService } from './shard-service.js';
 import { statusToWire } from './status.js';
 import { userService } from './user-service.js';
@@ -124,7 +125,7 @@ export function leaderService(
     },
     removeServer: (call, done) => {
       const driver = ready(done);
-      return driver === null ? undefined : remove(driver, call.request, done);
+      return driver === null ? undefined : remove(driver, call, done);
     },
     changeSettings: (call, done) => {
       const driver = ready(done);
@@ -168,10 +169,11 @@ export function leaderService(
 
 async function remove(
   driver: LeaderDriver,
-  { id, acceptDataLoss, dryRun }: RemoveServerRequest,
+  call: ServerUnaryCall<RemoveServerRequest, RemoveServerResponse>,
   done: sendUnaryData<RemoveServerResponse>,
 ): Promise<void> {
-  const removal = await driver.remove(id, acceptDataLoss, dryRun);
+  const { id, dryRun } = call.request;
+  const removal = await removeWhenKnown(driver, call);
   if (!removal.ok) {
     done(preconditionError(removal.code, removal.message));
     return;

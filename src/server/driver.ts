@@ -39,7 +39,7 @@ const FEW_MESSAGES = 2;
 /** A forwarded operation whose link broke is routed again after this time. */
 const FORWARD_AGAIN_MS = 50;
 /**
- * With more unwritten engine rows than this, the server accepts only a reserve of operations (U3).
+ * With more unwritten engine rows than this, the server accepts only a reserve of writes (U3).
  * Up to twice as much may be in memory while they are written.
  */
 const OVERLAY_BYTES = 64 * 1024 * 1024;

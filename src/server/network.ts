@@ -1,7 +1,7 @@
 import type { Ordinal } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../core/protocol/messages.js';
 import type { Operation, Result } from '../core/common/operation.js';
-import type { View } from '../core/view/view.js';
+import { isUp, type View } from '../core/view/view.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
@@ -23,6 +23,7 @@ export class PeerNetwork implements Network {
   private readonly links = new Map<Ordinal, PeerLink>();
   /** By user, because operations that fill a stream delay all others on it (promise R2). */
   private readonly forwarders = new Map<string, Map<Ordinal, Forwarder>>();
+  private epoch = 0;
   private readonly sweeper = setInterval(() => this.closeUnused(), UNUSED_MS).unref();
 
   constructor(
@@ -46,6 +47,20 @@ export class PeerNetwork implements Network {
 
   flush(): void {
     for (const link of this.links.values()) link.flush();
+    const view = this.view();
+    if (view.epoch !== this.epoch) this.onView(view);
+  }
+
+  /** Gives up operations that wait at a server that is down, so that they are routed again. */
+  private onView(view: View): void {
+    this.epoch = view.epoch;
+    for (const own of this.forwarders.values()) {
+      for (const [to, { frames }] of own) {
+        if (isUp(view, to)) continue;
+        own.delete(to);
+        frames.close();
+      }
+    }
   }
 
   /** Called when the server has just connected to this one. */

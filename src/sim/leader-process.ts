@@ -218,6 +218,13 @@ export class LeaderProcess implements LeaderOutbox {
     });
   }
 
+  onStreamEnded(server: Ordinal): void {
+    this.input((now) => {
+      this.machine.onStreamEnded(server, now);
+      this.machine.flush(now, this.processClock.wallMs(), this);
+    });
+  }
+
   // LeaderOutbox
 
   publish(delta: ViewDelta, view: View): void {
@@ -246,7 +253,8 @@ export class LeaderProcess implements LeaderOutbox {
     const canConnect = network.canConnect(LEADER_NODE, host.node);
     clock.after(canConnect ? CONNECT_MS.answered : CONNECT_MS.silent, () => {
       const why = canConnect && host.up ? '' : 'no answer';
-      this.input((now) => this.machine.onTriedToConnect(to, address, why, now));
+      const failure = canConnect && host.refuses ? 'refused' : 'other';
+      this.input((now) => this.machine.onTriedToConnect(to, address, why, now, failure));
     });
   }
 

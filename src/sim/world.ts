@@ -23,6 +23,8 @@ import { Trace } from './trace.js';
 const REGISTER_AGAIN_MS = 150;
 const GIVE_UP_AGAIN_MS = 200;
 const LOOK_MS = 5;
+/** Time until the view leader notices that a connection was closed. */
+const CLOSE_MS = 0.5;
 /** Wall-clock time at which a run begins. */
 const START_MS = 1_700_000_000_000;
 /** Error of wall clocks without a fault. */
@@ -40,6 +42,7 @@ export class Host {
   wasAhead = false;
   /** Number of starts and crashes, so that a pending start can be cancelled. */
   private life = 0;
+  private killedLife = -1;
   private registeredWith: LeaderProcess | null = null;
 
   constructor(
@@ -70,6 +73,22 @@ export class Host {
     if (this.process !== null) this.process.crash(lost);
     else this.disk.crash(lost);
     this.process = null;
+  }
+
+  /** Ends the process only. Unlike after `crash`, the machine closes and refuses connections. */
+  kill(): void {
+    if (!this.up) return;
+    this.crash();
+    this.killedLife = this.life;
+    const { world, disk, node } = this;
+    const { leader } = world;
+    if (this.registeredWith !== leader || !world.network.canConnect(node, LEADER_NODE)) return;
+    world.clock.after(CLOSE_MS, () => leader.onStreamEnded(disk.ordinal));
+  }
+
+  /** True while the machine runs without a server process. */
+  get refuses(): boolean {
+    return this.killedLife === this.life;
   }
 
   /** True if every log was compared with other replicas since the start. */

@@ -39,6 +39,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         full: message.isFull,
         busy: message.isBusy,
         usages: message.usages.map((one) => ({ ...one })),
+        lateMs: message.lateMs,
       },
     },
   };
@@ -74,5 +75,6 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     value.full,
     value.busy,
     value.usages,
+    value.lateMs,
   );
 }

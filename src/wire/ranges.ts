@@ -321,6 +321,7 @@ const LEADER = {
     copies: EACH_BUCKET,
     heard: SERVERS,
     usages: many(MOST_USAGES),
+    lateMs: whole(0, 2 ** 32 - 1),
   },
   Usage: { resource: size(0, 255), user: size(0, 255), percent: whole(0, 100) },
   HeldCopy: { log: LOG, ballot: NUMBER, last: NUMBER, commitPoint: NUMBER, records: SUM },

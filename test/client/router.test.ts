@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from '@jest/globals';
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Numbering } from '../../src/client/numbering.js';
 import { OperationFactory } from '../../src/client/operation-factory.js';
@@ -16,7 +16,7 @@ import { Code } from '../../src/core/common/codes.js';
 import type { View } from '../../src/core/view/view.js';
 import { Listener } from '../../src/transport/listener.js';
 import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
-import { ExchangeServer } from '../../src/transport/streams/exchange.js';
+import { ExchangeServer, FrameClient } from '../../src/transport/streams/exchange.js';
 import { type FrameCall } from '../../src/transport/streams/frame-call.js';
 import { rowOf, viewOf } from '../core/views.js';
 import { until } from '../transport/support.js';
@@ -335,4 +335,24 @@ test('a cluster that counted as replaced is checked again when one of its server
   Object.assign(views, { replaced: 'another cluster answers', doubt });
   await ask(router, write);
   expect(views.replaced).toBeUndefined();
+});
+
+test('an operation that waits at a frozen primary goes to the next one with the view', async () => {
+  const seen: number[] = [];
+  const frozen = await serverOf(() => seen.push(1));
+  const next = await serverOf(({ bucketEpoch }, answer) => {
+    // Attempts under the former view come only if this process was stalled.
+    if (bucketEpoch === 2) answer(resultOf(Code.Ok, 2));
+  });
+  const { router, views } = routerOf(frozen, next);
+  const result = new Promise<Result>((done) => router.submit(write, { done }));
+  await until(() => seen.length > 0);
+  const { rows, logs } = viewOf(2, rowOf(2, [2]), [2]);
+  const view = { ...views.view!, epoch: 2, rows, logs };
+  Object.assign(views, { view });
+  const submit = jest.spyOn(FrameClient.prototype, 'submit');
+  undo.push(() => submit.mockRestore());
+  router.onView(view);
+  expect(submit).toHaveBeenCalledTimes(1);
+  expect((await result).code).toBe(Code.Ok);
 });

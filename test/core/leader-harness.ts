@@ -52,6 +52,10 @@ export class LeaderHarness implements LeaderOutbox {
   readonly unheard = new Map<number, number[]>();
   /** Servers that the view leader cannot connect to. */
   readonly refusing = new Set<number>();
+  /** Servers that accept connections, and answer nothing. */
+  readonly frozen = new Set<number>();
+  /** Delay that each server reports in its heartbeats, ms. */
+  readonly lateMs = new Map<number, number>();
   /** Logs that each server has not compared with others since it started. */
   readonly unverified = new Map<number, number[]>();
   /** What each server says that it has to send. */
@@ -91,8 +95,9 @@ export class LeaderHarness implements LeaderOutbox {
   }
 
   tryConnect(to: number, address: string): void {
-    const why = this.refusing.has(to) ? 'connection refused' : '';
-    this.leader.onTriedToConnect(to, address, why, this.now);
+    const isRefused = this.refusing.has(to);
+    const why = isRefused ? 'connection refused' : this.frozen.has(to) ? 'no answer' : '';
+    this.leader.onTriedToConnect(to, address, why, this.now, isRefused ? 'refused' : 'other');
   }
 
   get operator(): OperatorCommands {
@@ -151,8 +156,20 @@ export class LeaderHarness implements LeaderOutbox {
       this.heard.get(server) ?? [],
       this.full.has(server),
       this.busy.has(server),
+      [],
+      this.lateMs.get(server) ?? 0,
     );
     this.leader.step(server, beat, this.now, this);
+    this.leader.flush(this.now, this.now, this);
+  }
+
+  /** Ends a process on a machine that continues to run. */
+  kill(server: number): void {
+    // Later than the last heartbeats.
+    this.now += 1;
+    this.alive.delete(server);
+    this.refusing.add(server);
+    this.leader.onStreamEnded(server, this.now);
     this.leader.flush(this.now, this.now, this);
   }
 

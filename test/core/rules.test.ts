@@ -151,7 +151,7 @@ describe('the lease', () => {
 
 describe('the failure detector', () => {
   const settings = { downAfterMs: 1000, replaceAfterMs: 30_000, startupGraceMs: 10_000 };
-  const none = { lost: new Set<number>(), leaving: new Set<number>() };
+  const none = { dead: new Set<number>(), lost: new Set<number>(), leaving: new Set<number>() };
 
   test('silence makes a server down, then replaced; a word makes it neither', () => {
     const detector = new FailureDetector(settings);

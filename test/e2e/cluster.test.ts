@@ -66,7 +66,9 @@ describe('kill -9', () => {
     await load.fill();
     load.start(HANDS);
     await cluster.servers[1]?.kill();
-    await cluster.waitForStatus('the new epoch', 20_000, ({ reason }) => /is down/.test(reason));
+    await cluster.waitForStatus('the new epoch', 20_000, ({ members }) => {
+      return members.some(({ member }) => member?.state === MemberState.Down);
+    });
     // Written after the kill, on every bucket: everything answers again.
     const before = load.samples.length;
     await waitFor('writes to go on', 30_000, () => (load?.samples.length ?? 0) > before + RECORDS);
@@ -242,8 +244,15 @@ describe('server remove', () => {
     expect(early.code).toBe(1);
     expect(early.stderr).toMatch(/SERVER_IS_UP.*stop it first/);
     await cluster.servers[0]?.kill();
-    await cluster.waitForStatus('the new epoch', 20_000, ({ reason }) => /is down/.test(reason));
-    const removed = await cluster.client(['server', 'remove', id, '-o', 'json']);
+    const removed = await cluster.client([
+      '--timeout',
+      '15s',
+      'server',
+      'remove',
+      id,
+      '-o',
+      'json',
+    ]);
     expect(removed.stderr).toBe('');
     expect(JSON.parse(removed.stdout.toString())).toMatchObject({ id, buckets_lost: 0 });
     await cluster.settled(3);
@@ -258,8 +267,7 @@ describe('server remove', () => {
     const [first] = cluster.servers;
     const id = first?.ports?.id ?? '';
     await first?.kill();
-    await cluster.waitForStatus('the new epoch', 20_000, ({ reason }) => /is down/.test(reason));
-    const refused = await cluster.client(['server', 'remove', id]);
+    const refused = await cluster.client(['--timeout', '15s', 'server', 'remove', id]);
     expect(refused.code).toBe(1);
     expect(refused.stderr).toMatch(/DATA_LOSS.*only in-sync copy of 2\d buckets of 64.*--accept/);
     const accepted = await cluster.client(['server', 'remove', id, '--accept-data-loss']);

@@ -29,6 +29,8 @@ interface ServedLog {
   };
   /** Parks the operation while the primary has no lease. */
   unleased(request: number, operation: Operation): boolean;
+  /** True if the primary holds the lease, or was confirmed after the request arrived. */
+  mayAnswer(request: number): boolean;
 }
 
 /**
@@ -118,10 +120,10 @@ export class LogFeed {
 
   /** Reports progress to requests that have waited long enough. */
   tick(): void {
-    const { host, primary, watchers } = this;
+    const { host, watchers } = this;
     for (const { request, operation, after } of watchers.takeDue(host.now)) {
       // Without the lease, another primary may have gone on.
-      if (primary.holdsLease) this.answer(request, after, []);
+      if (this.serving.mayAnswer(request)) this.answer(request, after, []);
       else host.route(request, operation);
     }
     if (!watchers.any && host.now - this.askedMs > KEPT_MS) this.end();

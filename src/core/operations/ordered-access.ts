@@ -21,6 +21,8 @@ interface ServedLog {
   readonly participant: { readonly locks: Pick<KeyLocks, 'holder'> };
   admitWrite(request: number, operation: Operation): boolean;
   unleased(request: number, operation: Operation): boolean;
+  /** True if the primary holds the lease, or was confirmed after the request arrived. */
+  mayAnswer(request: number): boolean;
   log(
     kind: EntryKind,
     version: Version,
@@ -68,7 +70,15 @@ export class OrderedAccess implements OrderedLog {
   }
 
   get mayAct(): boolean {
-    return this.primary.holdsLease && this.primary.writable;
+    return this.primary.ready && this.primary.writable;
+  }
+
+  get servedMs(): number {
+    return this.primary.holdsLease ? this.host.now : this.primary.confirmedMs;
+  }
+
+  mayAnswer(request: number): boolean {
+    return this.serving.mayAnswer(request);
   }
 
   get spaces(): readonly KeptSpace[] {

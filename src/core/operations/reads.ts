@@ -17,8 +17,10 @@ interface ServedReads {
   readonly deletes: number;
   /** Parks the operation if a transaction locks the key. Returns true if so. */
   blocked(request: number, operation: Operation, key?: Key): boolean;
-  /** Parks the operation while the primary has no lease. Returns true if so. */
+  /** Parks the operation if the primary may not answer it yet. Returns true if so. */
   unleased(request: number, operation: Operation): boolean;
+  /** Parks the operation until the other replicas have answered a beacon. */
+  awaitConfirmation(request: number, operation: Operation): void;
   /** Parks the operation until the end of expired records is committed. Returns true if so. */
   awaitsEnd(
     request: number,
@@ -30,27 +32,11 @@ interface ServedReads {
 
 /** Reads of keys at the primary: from committed state, under the lease. */
 export class Reads {
-  /** Confirmed reads that wait, with the time of their arrival. */
-  private readonly confirming = new Map<number, number>();
-
   constructor(
     private readonly primary: Primary,
     private readonly serving: ServedReads,
     private readonly host: ReplicationContext,
   ) {}
-
-  /** True while a read waits to be confirmed by the other replicas. */
-  get areWaiting(): boolean {
-    return this.confirming.size > 0;
-  }
-
-  /** Forgets reads that were given up by their clients. */
-  tick(): void {
-    for (const [request, sinceMs] of this.confirming) {
-      if (this.host.now - sinceMs < LIMITS.timeoutMs) break;
-      this.confirming.delete(request);
-    }
-  }
 
   get(request: number, operation: Operation, bucket: BucketId): void {
     if (this.serving.blocked(request, operation) || this.serving.unleased(request, operation))
@@ -103,16 +89,8 @@ export class Reads {
 
   /** Serves a get once the other replicas have confirmed this primary after the get arrived. */
   confirmedGet(request: number, operation: Operation, bucket: BucketId): void {
-    const { host, primary } = this;
-    const sinceMs = this.confirming.get(request) ?? host.now;
-    if (primary.confirmedSince(sinceMs)) {
-      this.confirming.delete(request);
+    if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) {
       this.get(request, operation, bucket);
-      return;
-    }
-    if (!this.confirming.has(request)) host.hastenBeacons();
-    this.confirming.set(request, sinceMs);
-    const why = 'a replica does not confirm that this server is still the primary';
-    host.parking.add(request, operation, primary.state.id, Code.Unavailable, why);
+    } else this.serving.awaitConfirmation(request, operation);
   }
 }

@@ -39,6 +39,8 @@ interface ServedBuckets {
   readonly participant: Participant;
   /** Parks the operation while the primary has no lease. */
   unleased(request: number, operation: Operation): boolean;
+  /** True if the primary holds the lease, or was confirmed after the request arrived. */
+  mayAnswer(request: number): boolean;
   /** Parks the operation until the end of expired records is committed. */
   awaitsEnd(
     request: number,
@@ -127,7 +129,7 @@ export class Scans {
     };
     walk(this.host, bucket, operation.key, page, (whole) => {
       if (!whole) this.host.onDamaged(request, operation, this.primary.state.id);
-      else if (!this.primary.holdsLease) this.host.route(request, operation);
+      else if (!this.serving.mayAnswer(request)) this.host.route(request, operation);
       else this.host.answer(request, resultFrom(this.host, bucket, Code.Ok, true, null, records));
     });
   }
@@ -145,7 +147,7 @@ export class Scans {
       else if (completion.type === 'released') {
         host.answer(request, resultFrom(host, bucket, Code.Ok, false, null, 0));
       } else if (completion.type !== 'scanned') return;
-      else if (primary.holdsLease || snapshot > 0)
+      else if (this.serving.mayAnswer(request) || snapshot > 0)
         this.answer(request, operation, step, completion);
       else host.route(request, operation);
     };

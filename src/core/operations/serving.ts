@@ -37,14 +37,16 @@ import { ReplacedValues } from './replaced-values.js';
 import { Scans } from './scans.js';
 
 const EMPTY = new Uint8Array(0);
+const UNCONFIRMED = 'a secondary does not answer the beacons of the primary';
 
 /** A primary with the operations on its log. */
 export type ServedPrimary = Primary<Serving>;
 
 /**
  * The client operations on one log, at its primary. Reads are answered from committed state under
- * the lease. Conditions of writes are checked against the prepared state, as the log order
- * requires. If the result rests on an uncommitted entry, it is sent when that entry commits.
+ * the lease, or else after a round of beacons. Conditions of writes are checked against the
+ * prepared state, as the log order requires. If the result rests on an uncommitted entry, it is
+ * sent when that entry commits.
  */
 export class Serving {
   readonly participant: Participant;
@@ -68,6 +70,8 @@ export class Serving {
   deletes: number;
   /** Logged requests that are not committed. Retries wait for the same entry (D4). */
   private readonly pending = new UncommittedRequests();
+  /** True while a read waits for answers to beacons. */
+  private isConfirming = false;
   private readonly bucketOf = (key: Key): BucketId => this.primary.state.bucketOf(key);
 
   constructor(
@@ -162,7 +166,7 @@ export class Serving {
       else if (result === 'again') this.host.slices.route(request, operation);
       // The entry that the condition was checked against is committed, but may not be the newest
       // one. Without the lease another primary may have continued from here (D1).
-      else if (this.primary.holdsLease) this.host.answer(request, result);
+      else if (this.mayAnswer(request)) this.host.answer(request, result);
       else this.host.route(request, operation);
     }
     this.ordered.forget(entry);
@@ -188,15 +192,14 @@ export class Serving {
 
   /** True when ticks would have no effect. */
   get quiet(): boolean {
-    const { feed, holds, reads, scans } = this;
-    if (reads.areWaiting || holds.any || feed.isWatched || scans.pages.isUsed) return false;
+    const { feed, holds, scans } = this;
+    if (this.isConfirming || holds.any || feed.isWatched || scans.pages.isUsed) return false;
     return this.participant.quiet && this.coordinator.quiet && this.ordered.quiet;
   }
 
   tick(): void {
     // Before leases end: a renewal that waits here came in time.
-    if (this.primary.holdsLease) this.host.parking.retry(this.primary.state.id);
-    this.reads.tick();
+    this.retryWaiting();
     this.holds.sweep(this.host.now);
     this.scans.tick();
     this.participant.tick();
@@ -493,12 +496,37 @@ export class Serving {
     return true;
   }
 
-  /** Parks a read until the lease is back. */
+  /**
+   * True if the committed state has every write that was acknowledged before the request arrived
+   * (D1): the primary holds the lease, or the other replicas have confirmed it since.
+   */
+  mayAnswer(request: number): boolean {
+    const { primary } = this;
+    return primary.holdsLease || primary.confirmedMs > this.host.parking.sinceMs(request);
+  }
+
+  /** Parks a read unless `mayAnswer`. Returns true if it waits. */
   unleased(request: number, operation: Operation): boolean {
-    if (this.primary.holdsLease) return false;
-    const why = 'the primary has no lease: a secondary does not answer its beacons';
-    this.park(request, operation, why);
+    if (this.mayAnswer(request)) return false;
+    this.awaitConfirmation(request, operation);
     return true;
+  }
+
+  /** Parks a read for one round of beacons, which all reads of a tick share. */
+  awaitConfirmation(request: number, operation: Operation): void {
+    this.isConfirming = true;
+    this.host.hastenBeacons();
+    this.park(request, operation, UNCONFIRMED);
+  }
+
+  /** Call after each answer to a beacon. */
+  onBeaconAnswer(): void {
+    if (this.isConfirming && this.primary.ready) this.retryWaiting();
+  }
+
+  private retryWaiting(): void {
+    this.isConfirming = false;
+    this.host.parking.retry(this.primary.state.id);
   }
 
   /** Keeps an operation until it can be served, which may be soon. */

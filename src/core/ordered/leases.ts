@@ -291,7 +291,7 @@ export class Leases {
         host.onDamaged(request, operation, log.id);
         return;
       }
-      if (!log.holdsLease) {
+      if (!log.mayAnswer(request)) {
         host.route(request, operation);
         return;
       }
@@ -428,7 +428,7 @@ export class Leases {
   private endSmall(space: Space, { timers }: Table): void {
     const { reservations, rows } = this.spaces;
     for (let ended = 0; ended < ENDED_AT_ONCE; ended += 1) {
-      const lease = this.log.mayAct ? timers.due(this.host.now) : null;
+      const lease = this.log.mayAct ? timers.due(this.log.servedMs) : null;
       if (lease === null || !reservations.isFreeFor(space, 0)) return;
       const keys = keysShownBy(rows.leaseOf(space, lease) ?? ENDED_LEASE);
       if (keys === null) return;
@@ -442,7 +442,7 @@ export class Leases {
     const { reservations, rows } = this.spaces;
     if (table.ending === null) {
       this.endSmall(space, table);
-      if (table.timers.due(this.host.now) === null) return;
+      if (table.timers.due(this.log.servedMs) === null) return;
       this.lastHolder -= 1;
       table.ending = { holder: this.lastHolder, isReading: false };
     }
@@ -457,7 +457,7 @@ export class Leases {
   /** Ends up to `most` leases that are due. */
   private endDue(space: Space, table: Table, holder: number, most: number): void {
     const { rows } = this.spaces;
-    const lease = most > 0 && this.log.mayAct ? table.timers.due(this.host.now) : null;
+    const lease = most > 0 && this.log.mayAct ? table.timers.due(this.log.servedMs) : null;
     if (lease === null) {
       table.ending = null;
       this.spaces.release(space, holder);
@@ -471,7 +471,7 @@ export class Leases {
       // After a long time other writes go on, and may have given the lease more keys.
       const isOurs = this.spaces.reservations.isFreeFor(space, holder);
       const isCertain = isOurs && keys !== null && rows.stateOf(space, false).revision === revision;
-      const isDue = (table.timers.get(lease)?.endMs ?? Infinity) <= this.host.now;
+      const isDue = (table.timers.get(lease)?.endMs ?? Infinity) <= this.log.servedMs;
       if (isCertain && isDue && this.log.mayAct) this.finish(space, table.timers, lease, keys);
       table.ending = { holder, isReading: true };
       this.endDue(space, table, holder, isCertain ? most - 1 : 0);

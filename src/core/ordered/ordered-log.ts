@@ -22,6 +22,8 @@ export interface OrderedLog {
   readonly holdsLease: boolean;
   /** True while entries may be logged that no client asked for. */
   readonly mayAct: boolean;
+  /** Renewals that arrived before this time wait for no beacon any more, monotonic ms. */
+  readonly servedMs: number;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
   keepTime(): void;
   /** True while a distributed commit may change the namespace. */
@@ -30,6 +32,8 @@ export interface OrderedLog {
   admitWrite(request: number, operation: Operation): boolean;
   /** Parks a read that cannot be answered now. Returns true if it waits. */
   unleased(request: number, operation: Operation): boolean;
+  /** True if the primary holds the lease, or was confirmed after the request arrived. */
+  mayAnswer(request: number): boolean;
   /**
    * Logs stored rows in one step. Without rows, the entry only records the request. `operation`:
    * null if no client asked for it. `revision`: number of the transaction, with which a retry finds

@@ -95,7 +95,7 @@ export class RangeReads {
       }
       const { compacted } = this.spaces.rows.stateOf(space, true);
       // Versions may have been removed while they were read.
-      if (compacted > revision || !this.log.holdsLease) this.host.route(request, operation);
+      if (compacted > revision || !this.log.mayAnswer(request)) this.host.route(request, operation);
       else {
         const answer = answerAt(revision, { results: [page.result] });
         this.spaces.answer(request, space, answer, page.hasMore);

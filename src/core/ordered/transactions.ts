@@ -109,7 +109,7 @@ export class Transactions {
         return;
       }
       // A former primary may have dropped its records while they were read.
-      if (!this.log.holdsLease) {
+      if (!this.log.mayAnswer(request)) {
         this.host.route(request, operation);
         return;
       }

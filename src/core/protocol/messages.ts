@@ -456,6 +456,8 @@ export class Heartbeat {
     readonly isBusy = false,
     /** Shares of its resources that users have nearly used up. */
     readonly usages: readonly Usage[] = [],
+    /** Time by which its own CPU or disk delayed this heartbeat, ms. */
+    readonly lateMs = 0,
   ) {}
 
   /**

@@ -54,6 +54,8 @@ export type Place = LogId | BucketId;
 
 /** Operations that cannot be served yet. */
 export interface WaitingOperations {
+  /** Returns when the request first waited on this server; the present time if it has not. */
+  sinceMs(request: number): number;
   /**
    * Keeps an operation until `retry`, or refuses it with `code` when its time is over. `key`: the
    * key that it waits for, if any.

@@ -1,7 +1,10 @@
 import type { Epoch, Ordinal } from '../common/ids.js';
 
-/** Number of sent beacons that are remembered. Answers to older ones do not count. */
-const BEACONS = 256;
+/**
+ * Number of sent beacons that are remembered. Answers to older ones do not count. Waiting reads
+ * cause at most one beacon per tick, so these cover 20 s or more.
+ */
+const BEACONS = 1024;
 /**
  * A sleep of the machine that is shorter than this share of a lease may go unnoticed
  * (`SleepDetector`). A primary therefore relies on a lease for a time shorter by this share.
@@ -27,6 +30,7 @@ export class Lease {
   private readonly answered = new Map<Ordinal, number>();
   private readonly ahead = new Map<Ordinal, { epoch: Epoch; sentMs: number }>();
   private readonly received = new Map<Ordinal, number>();
+  private readonly contacts = new Map<Ordinal, number>();
   private readonly shown = new Map<Ordinal, Epoch>();
 
   constructor(
@@ -79,17 +83,20 @@ export class Lease {
     this.ahead.clear();
   }
 
-  /** True if each of `others` answered a beacon that was sent after `sinceMs`. */
-  confirmedSince(others: Iterable<Ordinal>, sinceMs: number): boolean {
-    for (const other of others) {
-      if ((this.answered.get(other) ?? -Infinity) <= sinceMs) return false;
-    }
-    return true;
+  /** Time when the last beacon that `other` answered was sent; -Infinity if there is none. */
+  answeredMs(other: Ordinal): number {
+    return this.answered.get(other) ?? -Infinity;
+  }
+
+  /** Records that a beacon or an answer of `from` arrived, however late. */
+  heard(from: Ordinal, now: number): void {
+    this.contacts.set(from, now);
   }
 
   /** Records a beacon of `from`, whose view has `epoch`. The caller answers it. */
   beacon(from: Ordinal, epoch: Epoch, now: number): void {
     this.received.set(from, now);
+    this.heard(from, now);
     if (epoch > (this.shown.get(from) ?? 0)) this.shown.set(from, epoch);
   }
 
@@ -112,19 +119,14 @@ export class Lease {
     return this.shown.get(other) ?? 0;
   }
 
-  /**
-   * Time of the last contact with `other`: when its last beacon was received, or when the last
-   * beacon that it answered was sent. -Infinity if there was none.
-   */
+  /** Time when the last beacon or answer of `other` arrived; -Infinity if there was none. */
   heardMs(other: Ordinal): number {
-    const received = this.received.get(other) ?? -Infinity;
-    return Math.max(received, this.answered.get(other) ?? -Infinity);
+    return this.contacts.get(other) ?? -Infinity;
   }
 
   /** Servers with a contact after `sinceMs`. */
   heardSince(sinceMs: number): Ordinal[] {
-    const known = new Set([...this.received.keys(), ...this.answered.keys()]);
-    return Array.from(known).filter((other) => this.heardMs(other) > sinceMs);
+    return Array.from(this.contacts.keys()).filter((other) => this.heardMs(other) > sinceMs);
   }
 
   private extend(from: Ordinal, sentMs: number): void {

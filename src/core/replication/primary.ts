@@ -107,14 +107,16 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   }
 
   /**
-   * True when every counted replica answered a beacon that was sent after `sinceMs`, in a view no
-   * newer than ours. So no other primary had begun then.
+   * Every counted replica has answered a beacon that was sent at this time or later, in a view no
+   * newer than ours. So no other primary had begun then. -Infinity if there is no such time.
    */
-  confirmedSince(sinceMs: number): boolean {
-    if (!this.begun) return false;
-    const counted = Array.from(this.followers.values()).filter((follower) => follower.counted);
-    const others = counted.map(({ ordinal }) => ordinal);
-    return this.host.lease.confirmedSince(others, sinceMs);
+  get confirmedMs(): number {
+    if (!this.begun) return -Infinity;
+    let oldest = Infinity;
+    for (const { counted, ordinal } of this.followers.values()) {
+      if (counted) oldest = Math.min(oldest, this.host.lease.answeredMs(ordinal));
+    }
+    return oldest;
   }
 
   /** True when there are enough in-sync replicas for a write (D2). */

@@ -12,6 +12,7 @@ import type { Scrub } from './scrub.js';
 
 /** Changed bucket sizes are reported in the next heartbeat, all sizes at this interval. */
 const CENSUS_MS = 5000;
+const MOST_LATE_MS = 3_600_000;
 const NOTHING = { records: 0, bytes: 0 };
 
 /** A peer is reported as unheard after this many leases without a beacon or an answer from it. */
@@ -23,6 +24,8 @@ const UNHEARD_LEASES = 2;
  */
 export class HeartbeatSender {
   private beatMs = -Infinity;
+  /** When the next heartbeat should leave, monotonic ms. */
+  private dueMs = Infinity;
   private censusMs = -Infinity;
   /** Size of each bucket as last reported to the view leader. */
   private readonly told = new Map<BucketId, BucketCount>();
@@ -110,8 +113,10 @@ export class HeartbeatSender {
         host.room.isFull(self),
         host.isBusy,
         this.nearlyFull(primaries),
+        Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))),
       ),
     );
+    this.dueMs = host.now + host.settings.heartbeatIntervalMs;
   }
 
   /** Returns the fullest shares of this server and its logs (R2). */

@@ -1,5 +1,5 @@
 import { LIMITS } from '../common/limits.js';
-import { type Operation, sizeOf } from '../common/operation.js';
+import { isWrite, type Operation, sizeOf } from '../common/operation.js';
 import { type KeyRange, type OrderedRequest, type Step, versionsOf } from '../common/ordered.js';
 import { type Bounds, Shares, type Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
@@ -23,7 +23,7 @@ export class OpenOperations {
   private readonly operations: Shares;
   /** Watches wait for long, so they must not take the room of other operations. */
   private readonly watches: Shares;
-  /** Operations since the disk fell behind. The busiest user is refused first. */
+  /** Writes since the disk fell behind. The busiest user is refused first. */
   private readonly reserve: Shares;
   private wasDiskBehind = false;
   private lastRequest = 0;
@@ -42,10 +42,11 @@ export class OpenOperations {
     const { identity } = operation;
     if (!shares.hasRoom(identity)) return shares.refusal(identity);
     const bytes = memoryOf(operation);
-    if (isDiskBehind) {
+    // Reads add nothing to what waits for the disk.
+    if (isDiskBehind && isWrite(operation)) {
       if (!this.reserve.hasRoom(identity)) return this.reserve.refusal(identity);
       this.reserve.add(identity, bytes);
-    } else if (this.wasDiskBehind) this.reserve.clear();
+    } else if (this.wasDiskBehind && !isDiskBehind) this.reserve.clear();
     this.wasDiskBehind = isDiskBehind;
     shares.add(identity, bytes);
     (shares === this.watches ? this.watching : this.open).set(request, operation);

@@ -58,7 +58,7 @@ import { ViewExchange } from './view-exchange.js';
 import { logFor, logOf, type LogTable, NO_LOG, rowOf } from '../view/log-layout.js';
 import { SleepDetector } from '../common/sleep-detector.js';
 import { TransferThrottle } from '../replication/transfer-throttle.js';
-import { type LogRow, ChangePhase, isAwaited, NO_VIEW, type View } from '../view/view.js';
+import { type LogRow, ChangePhase, isAwaited, isUp, NO_VIEW, type View } from '../view/view.js';
 
 /** Commit points wait up to this time for entries to travel with. Then all are sent together. */
 const TELL_COMMIT_MS = 200;
@@ -468,6 +468,8 @@ export class StorageServer implements ReplicationContext {
         break;
       case 'beaconAnswer':
         this.lease.answer(from, message.epoch, message.sentMs, this.view.epoch);
+        this.lease.heard(from, this.now);
+        for (const { serving } of this.replicas.primaries) serving.onBeaconAnswer();
         this.room.note(from, message.isFull);
         this.views.onEpoch(from, message.epoch);
         break;
@@ -562,6 +564,13 @@ export class StorageServer implements ReplicationContext {
     return this.causal.isReady(bucket, learner);
   }
 
+  /** True if a replica set of this server still has a server that is down. */
+  private awaitsReport(view: View): boolean {
+    return Array.from(view.logs.values()).some(({ replicas }) => {
+      return replicas.includes(this.self) && !replicas.every((server) => isUp(view, server));
+    });
+  }
+
   private adopt(view: View): void {
     if (view.epoch <= this.view.epoch) return;
     const before = this.view;
@@ -576,6 +585,11 @@ export class StorageServer implements ReplicationContext {
     this.beacons.send(this.replicas.primaries);
     // The view leader waits for what this server has to send.
     if (view.change.phase === ChangePhase.Prime) this.reporter.hurry();
+    // It leaves a replica set to one server only after that server has reported this view.
+    if (this.awaitsReport(view)) {
+      this.reporter.hurry();
+      this.reporter.tick();
+    }
     this.parking.retryAll();
     for (const { from, message } of this.early.takeAll()) this.dispatch(from, message);
   }

@@ -27,8 +27,8 @@ type Groups = Map<string, Parked[]>;
 export class ParkedOperations {
   /** Place → key, or undefined if they wait for no key → groups by reason. */
   private readonly byPlace = new Map<Place, Map<Key | undefined, Groups>>();
-  /** Deadlines by request. They stay when an operation is submitted again. */
-  private readonly deadlines = new Map<number, number>();
+  /** Time when each request first waited. It stays when an operation is submitted again. */
+  private readonly since = new Map<number, number>();
 
   constructor(private readonly host: ServerContext) {}
 
@@ -37,12 +37,18 @@ export class ParkedOperations {
    * waits for a key.
    */
   add(request: number, operation: Operation, at: Place, code: Code, why: string, key?: Key): void {
-    const deadlineMs = this.deadlines.get(request) ?? this.host.now + operation.timeoutMs;
-    this.deadlines.set(request, deadlineMs);
+    const sinceMs = this.sinceMs(request);
+    this.since.set(request, sinceMs);
+    const deadlineMs = sinceMs + operation.timeoutMs;
     const byKey = entryOf(this.byPlace, at, () => new Map<Key | undefined, Groups>());
     const groups = entryOf(byKey, key, () => new Map());
     const parked = { request, operation, at, deadlineMs, code, why };
     entryOf(groups, `${code} ${why}`, () => []).push(parked);
+  }
+
+  /** Returns when the request first waited on this server; the present time if it has not. */
+  sinceMs(request: number): number {
+    return this.since.get(request) ?? this.host.now;
   }
 
   /**
@@ -113,7 +119,7 @@ export class ParkedOperations {
 
   /** Call when the request was answered or forwarded. */
   forget(request: number): void {
-    if (this.deadlines.size > 0) this.deadlines.delete(request);
+    if (this.since.size > 0) this.since.delete(request);
   }
 }
 

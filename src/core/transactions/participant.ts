@@ -62,6 +62,8 @@ export class Participant {
   /** Bytes of the intents. They have a bound, because a snapshot carries all in one message. */
   private readonly prepared: Shares;
   private readonly waiting: WaitingVotes;
+  /** Refusals that wait for a round of beacons, because the lease is missing, and since when. */
+  private readonly confirming = new Map<string, number>();
 
   constructor(
     private readonly primary: Primary,
@@ -237,6 +239,9 @@ export class Participant {
     for (const [key, held] of this.held) {
       if (now - held.askedMs >= settings.intentAgeMs) this.hasten(key);
     }
+    for (const key of this.confirming.keys()) {
+      if (!this.waiting.has(key)) this.confirming.delete(key);
+    }
     this.judgeAgain();
   }
 
@@ -286,10 +291,10 @@ export class Participant {
     // The abort is logged, so the client must retry with a new request, as after a conflict.
     if (unmet?.code === Code.Unavailable) return { code: Code.Conflict, detail: unmet.detail };
     for (const write of message.writes) {
-      const objection = this.objectionTo(write);
+      const objection = this.objectionTo(write, transaction);
       if (objection !== null) return objection;
     }
-    return unmet === null ? null : this.whenCertain(unmet);
+    return unmet === null ? null : this.whenCertain(unmet, transaction);
   }
 
   /** Returns the refusal if the client's user has used up a share of this log, or ''. */
@@ -299,18 +304,31 @@ export class Participant {
     return this.serving.newClients.objection(client, this.host.now);
   }
 
-  private objectionTo(write: ConditionalWrite): { code: Code; detail: string } | null | 'wait' {
+  private objectionTo(
+    write: ConditionalWrite,
+    transaction: string,
+  ): { code: Code; detail: string } | null | 'wait' {
     const current = this.serving.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
     const detail = unmetVersion(current, write.ifVersion);
-    return this.whenCertain({ code: Code.ConditionNotMet, detail, sequence: current.sequence });
+    return this.whenCertain(
+      { code: Code.ConditionNotMet, detail, sequence: current.sequence },
+      transaction,
+    );
   }
 
-  private whenCertain({ code, detail, sequence }: Unmet): { code: Code; detail: string } | 'wait' {
+  private whenCertain(
+    { code, detail, sequence }: Unmet,
+    transaction: string,
+  ): { code: Code; detail: string } | 'wait' {
     if (sequence > 0) {
       return { code: Code.Conflict, detail: 'a write to one of the keys is under way' };
     }
-    return this.primary.holdsLease ? { code, detail } : 'wait';
+    const sinceMs = this.confirming.get(transaction) ?? this.host.now;
+    if (this.primary.holdsLease || this.primary.confirmedMs > sinceMs) return { code, detail };
+    this.confirming.set(transaction, sinceMs);
+    this.host.hastenBeacons();
+    return 'wait';
   }
 
   private mayWaitFor(holder: string, transaction: string): boolean {

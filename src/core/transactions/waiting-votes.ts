@@ -25,6 +25,10 @@ export class WaitingVotes {
     return this.requests.size;
   }
 
+  has(transaction: string): boolean {
+    return this.requests.has(transaction);
+  }
+
   /** Drops the request if its user has no room. Call `delete` before. */
   add(transaction: string, request: VoteRequest): void {
     const owner = ownerOf(request.client);

@@ -1,8 +1,9 @@
 import type { Ordinal } from '../common/ids.js';
 import { SleepDetector } from '../common/sleep-detector.js';
+import { Strain } from './strain.js';
 
 export interface DetectorSettings {
-  /** Silence after which a server is down, ms. */
+  /** Silence after which a server is down, ms. `Strain` adds to it under overload. */
   readonly downAfterMs: number;
   /** Time down after which its replicas are rebuilt elsewhere, ms (V5). */
   readonly replaceAfterMs: number;
@@ -18,8 +19,10 @@ export interface Evidence {
   isMissed(server: Ordinal): boolean;
 }
 
-/** Servers that are about to be down although they send heartbeats. */
+/** Servers that are about to be down although they have not been silent for long. */
 export interface Away {
+  /** Their processes have ended: see `Deaths`. They are treated like silent ones. */
+  readonly dead: ReadonlySet<Ordinal>;
   /** Other servers cannot reach them. They are treated like silent ones. */
   readonly lost: ReadonlySet<Ordinal>;
   /** They said that they stop. */
@@ -59,7 +62,11 @@ export class FailureDetector {
   /** Servers that were silent at the last look, whatever their state in the view. */
   private silent: ReadonlySet<Ordinal> = new Set();
 
-  constructor(private readonly settings: DetectorSettings) {}
+  readonly strain: Strain;
+
+  constructor(private readonly settings: DetectorSettings) {
+    this.strain = new Strain(settings.downAfterMs);
+  }
 
   /** Gives a server that was known before this process started time to come back. */
   expect(server: Ordinal, down: boolean, now: number): void {
@@ -121,6 +128,11 @@ export class FailureDetector {
     return Math.max(0, now - (this.heardMs.get(server) ?? now));
   }
 
+  /** The silence that counts for a verdict, ms. */
+  private countedMs(server: Ordinal, now: number): number {
+    return this.silentMs(server, now) - this.strain.extraMs(server, now);
+  }
+
   /** True when the server was silent at the last look, although the view may have it as up. */
   isSilent(server: Ordinal): boolean {
     return this.silent.has(server);
@@ -130,25 +142,29 @@ export class FailureDetector {
    * True when more servers are about to be down. Servers that lose power together are taken out
    * together, so that all stay in their replica sets, and the first one back compares its log.
    */
-  private awaitsOthers(up: readonly Ordinal[], now: number): boolean {
+  private awaitsOthers(up: readonly Ordinal[], dead: ReadonlySet<Ordinal>, now: number): boolean {
     const { downAfterMs } = this.settings;
-    const silences = up.map((server) => this.silentMs(server, now));
-    const isNext = silences.some((ms) => ms >= downAfterMs / 2 && ms < downAfterMs);
-    return isNext && silences.every((ms) => ms < downAfterMs * 1.5);
+    const isNext = (server: Ordinal): boolean =>
+      !dead.has(server) &&
+      this.silentMs(server, now) >= downAfterMs / 2 &&
+      this.countedMs(server, now) < downAfterMs;
+    return up.some(isNext) && up.every((server) => this.countedMs(server, now) < downAfterMs * 1.5);
   }
 
   /** `up` and `down`: servers in these states. */
   look(
     up: readonly Ordinal[],
     down: readonly Ordinal[],
-    { lost, leaving }: Away,
+    { dead, lost, leaving }: Away,
     now: number,
     { holders, isMissed } = NO_EVIDENCE,
   ): Findings {
     const { downAfterMs, replaceAfterMs } = this.settings;
-    const isDue = (server: Ordinal): boolean => this.silentMs(server, now) >= downAfterMs;
+    this.strain.tick(up, now);
+    const isDue = (server: Ordinal): boolean =>
+      dead.has(server) || this.countedMs(server, now) >= downAfterMs;
     this.silent = new Set(up.filter(isDue));
-    const waits = this.awaitsOthers(up, now);
+    const waits = this.awaitsOthers(up, dead, now);
     const isGone = (server: Ordinal): boolean =>
       !leaving.has(server) && ((!waits && this.silent.has(server)) || lost.has(server));
     const gone = up.filter(isGone);

@@ -17,6 +17,9 @@ export interface LeaderNotice {
 /** What the view leader sends to a server. */
 export type LeaderReply = ViewUpdate | LeaderRefusal | LeaderNotice;
 
+/** Why a connection failed. `refused`: by the port; `certificate`: by the view leader. */
+export type ConnectFailure = 'refused' | 'certificate' | 'other';
+
 /** Effects of the view leader's machine. */
 export interface LeaderOutbox {
   /** Makes the view durable, and sends it to all servers only after that (V1). */

@@ -1,6 +1,7 @@
 import { BrokenLinks } from './broken-links.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
+import type { Strain } from './strain.js';
 import { bucketsIn, type Member, MemberState } from '../view/view.js';
 
 /** Least pause between two attempts to connect to a server, ms. */
@@ -59,6 +60,7 @@ export class Reachability {
   constructor(
     private readonly draft: NextView,
     private readonly settings: ReachabilitySettings,
+    private readonly strain: Pick<Strain, 'extraMs'>,
   ) {
     this.believedMs = settings.downAfterMs / 2;
   }
@@ -174,8 +176,10 @@ export class Reachability {
     for (const [server, others] of this.unheard) {
       for (const [other, sinceMs] of others) {
         const ends = [server, other].map((end) => this.contactOf(end, now));
+        const extraMs = Math.max(...[server, other].map((end) => this.strain.extraMs(end, now)));
         const isProven = ends.every(
-          ({ heardMs, endedMs }) => heardMs - sinceMs >= this.believedMs && endedMs >= sinceMs,
+          ({ heardMs, endedMs }) =>
+            heardMs - sinceMs >= this.believedMs + extraMs && endedMs >= sinceMs,
         );
         if (isProven) links.add(server, other);
       }
@@ -261,9 +265,10 @@ export class Reachability {
   }
 
   /** True when attempts to connect have failed for `believedMs`, but heartbeats arrive. */
-  private isFailing(server: Ordinal, now: number): boolean {
+  isFailing(server: Ordinal, now: number): boolean {
     const { failingMs = Infinity } = this.contacts.get(server) ?? {};
-    return now - failingMs >= this.believedMs && this.isAlive(server, now);
+    const believedMs = this.believedMs + this.strain.extraMs(server, now);
+    return now - failingMs >= believedMs && this.isAlive(server, now);
   }
 
   /** True when the view leader reaches no other server either, which says nothing of `server`. */

@@ -3,6 +3,7 @@ import type { Usage } from '../common/shares.js';
 import { RebalanceProgress } from './rebalance-progress.js';
 import { NextView } from './next-view.js';
 import { type BucketId, type Epoch, NOBODY, type Ordinal } from '../common/ids.js';
+import { Deaths } from './deaths.js';
 import { type DetectorSettings, FailureDetector } from './failure-detector.js';
 import { FoundingGuard } from './founding-guard.js';
 import {
@@ -14,7 +15,7 @@ import {
 } from '../protocol/messages.js';
 import { NamespaceCommands } from './namespace-commands.js';
 import { OperatorCommands } from './operator-commands.js';
-import type { LeaderOutbox } from './outbox.js';
+import type { ConnectFailure, LeaderOutbox } from './outbox.js';
 import { type PreviewAnswer, previewOf, type Supposition } from './preview.js';
 import { Reachability } from './reachability.js';
 import {
@@ -81,6 +82,7 @@ export class ViewLeader {
   outerUsages: () => readonly Usage[] = () => [];
   private readonly draft: NextView;
   private readonly detector: FailureDetector;
+  private readonly deaths: Deaths;
   private readonly reports = new Map<Ordinal, Heartbeat>();
   private readonly starts = new Map<Ordinal, number>();
   /** Size of each bucket, as its primary reported it last. */
@@ -119,7 +121,8 @@ export class ViewLeader {
     const view = recovered ?? created;
     this.draft = new NextView(view);
     this.change = new RebalanceProgress(this.draft);
-    this.reachability = new Reachability(this.draft, settings);
+    this.reachability = new Reachability(this.draft, settings, this.detector.strain);
+    this.deaths = new Deaths(this.draft, this.reports);
     this.floors = new WriteFloors(this.draft, this.reachability, settings.replaceAfterMs);
     this.slow = new SlowServers(this.draft, {
       isLive: this.isLive,
@@ -152,6 +155,7 @@ export class ViewLeader {
     });
     for (const { ordinal, state } of view.members.values()) {
       this.detector.expect(ordinal, state === MemberState.Down, now);
+      this.deaths.suspect(ordinal, false);
     }
     if (recovered === null) return;
     // Resumes a plan that was due when the former process ended, but not one that was taken back.
@@ -187,6 +191,7 @@ export class ViewLeader {
     const kept = { drained, shard, pinned, givenUp, ...(slowness && { slowness }) };
     const member = { ...self, ...kept, state, certificate: bound };
     this.leaving.delete(ordinal);
+    this.deaths.heard(ordinal, now);
     if (!isLost) this.detector.heard(ordinal, now);
     // Reports from before its restart do not count any more.
     if (known?.incarnation !== incarnation || this.starts.get(ordinal) !== request.start) {
@@ -219,10 +224,31 @@ export class ViewLeader {
     }
   }
 
-  /** An attempt to connect to a server ended: see `Reachability.tried`. */
-  onTriedToConnect(to: Ordinal, address: string, why: string, now: number, isBad = false): void {
+  /** A heartbeat stream of the server ended. Call `flush` soon, which checks its port. */
+  onStreamEnded(server: Ordinal, now: number): void {
+    // A port that refused connections while heartbeats arrived proves nothing.
+    if (!this.reachability.isFailing(server, now)) this.deaths.suspect(server, true);
+  }
+
+  /**
+   * An attempt to connect to a server ended; `why` it failed, or ''. After `refused`, call `flush`
+   * soon, and `tick` when `TOGETHER_MS` have passed.
+   */
+  onTriedToConnect(
+    to: Ordinal,
+    address: string,
+    why: string,
+    now: number,
+    failure: ConnectFailure = 'other',
+  ): void {
     if (this.draft.member(to)?.address !== address) return;
-    this.reachability.tried(to, why, now, isBad);
+    if (this.deaths.tried(to, why === '' ? null : failure, now)) return;
+    this.reachability.tried(to, why, now, failure === 'certificate');
+  }
+
+  /** Time since the last heartbeat of the server with this id, ms. */
+  silentMs(id: string, now: number): number {
+    return this.reachability.silentMs(this.draft.memberById(id)?.ordinal ?? NOBODY, now);
   }
 
   /** Previews what a hypothetical membership would move. */
@@ -278,7 +304,7 @@ export class ViewLeader {
   /** Ends a batch: what changed becomes one new epoch, when it is due. */
   flush(now: number, wallMs: number, outbox: LeaderOutbox): void {
     this.wallOffsetMs = wallMs - now;
-    for (const { ordinal, address } of this.reachability.due(now)) {
+    for (const { ordinal, address } of [...this.deaths.due(now), ...this.reachability.due(now)]) {
       outbox.tryConnect(ordinal, address);
     }
     const delta = this.draft.publish(now, wallMs);
@@ -333,6 +359,8 @@ export class ViewLeader {
     }
     const before = this.reports.get(from);
     this.reports.set(from, beat);
+    this.deaths.heard(from, now);
+    this.detector.strain.note(from, beat.lateMs, now);
     for (const count of beat.census) this.census.set(count.bucket, count);
     this.reachability.heard(from, beat.unheard, now);
     this.takeDamaged(from, beat);
@@ -427,7 +455,7 @@ export class ViewLeader {
     const { down, replaced, brake } = this.detector.look(
       inState(MemberState.Up),
       inState(MemberState.Down),
-      { lost: reachability.lost, leaving: this.leaving },
+      { dead: this.deaths.dead(now), lost: reachability.lost, leaving: this.leaving },
       now,
       {
         holders: () => this.draft.holders(),

@@ -61,7 +61,7 @@ const restoreCopy: Injector = (world, random) => {
   world.clock.after(laterMs, () => {
     if (host.disk !== disk) return;
     whenOthersHoldAll(world, host, () => {
-      host.crash();
+      host.kill();
       // No server starts without its engine if the log is incomplete.
       if (losesEngine && disk.log.isWhole) disk.loseEngine();
       else disk.restore(copy);
@@ -69,7 +69,7 @@ const restoreCopy: Injector = (world, random) => {
       if (!all) return;
       for (const other of world.hosts) {
         if (other === host || !other.up) continue;
-        other.crash();
+        other.kill();
         world.clock.after(random.between(0, backMs), () => other.start());
       }
     });

@@ -29,9 +29,12 @@ const MISSED_MS = 5_000;
 export const crashOne: Injector = (world, random) => {
   const host = random.pick(world.hosts);
   const backMs = random.pick([1, 50, 400, 3_000]) * random.between(0.5, 1.5);
-  host.crash();
+  const isSilent = random.fork('power').chance(0.5);
+  if (isSilent) host.crash();
+  else host.kill();
   world.clock.after(backMs, () => host.start());
-  return `kill -9 server on host ${host.node}, back in ${backMs.toFixed(0)} ms`;
+  const what = isSilent ? 'cut the power of' : 'kill -9';
+  return `${what} server on host ${host.node}, back in ${backMs.toFixed(0)} ms`;
 };
 
 export const crashSeveral: Injector = (world, random) => {
@@ -39,7 +42,7 @@ export const crashSeveral: Injector = (world, random) => {
   const victims = world.hosts.filter((host) => host.up && (all || random.chance(0.6)));
   const mostMs = random.pick([5, 100, 1_500]);
   for (const host of victims) {
-    host.crash();
+    host.kill();
     world.clock.after(random.between(0, mostMs), () => host.start());
   }
   const names = victims.map(({ node }) => node).join(', ');
@@ -84,7 +87,7 @@ const crashAtRecord: Injector = (world, random) => {
     process.onPersist = null;
     world.clock.after(random.between(0, 4), () => {
       if (host.process !== process) return;
-      host.crash();
+      host.kill();
       world.clock.after(random.pick([1, 300]), () => host.start());
     });
   };

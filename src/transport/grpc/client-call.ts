@@ -25,6 +25,8 @@ const LINGER_MS = 5000;
 /** When to ping a server that is silent after a write, and how long to wait for it. */
 export interface Patience {
   readonly connectMs: number;
+  /** Replaces `connectMs` once the machine has accepted the connection. */
+  readonly handshakeMs?: number;
   readonly pingMs: number;
   readonly answerMs: number;
 }
@@ -51,6 +53,13 @@ export class DirectCall extends EventEmitter {
   private readonly connection: ClientConnection;
   private readonly stream: Stream;
   private readonly reader: MessageReader;
+  /** True if no process listens at the address, or a firewall rejects connections. */
+  isRefused = false;
+  /** True if the call ended because the server did not answer in time. */
+  hasTimedOut = false;
+  /** Time that the connection took to open, ms. A slow link or server gets more for pings. */
+  private openingMs = 0;
+  private readonly beganMs = performance.now();
   private isOver = false;
   private wroteMs = 0;
   private pingedMs = 0;
@@ -68,6 +77,9 @@ export class DirectCall extends EventEmitter {
     super();
     const target = targetOf(address);
     this.socket = credentials.connect(target.host, target.port);
+    this.socket.once('error', (error) => {
+      this.isRefused = isRefusal(error);
+    });
     this.connection = new ClientConnection(this.socket, {
       onBegun: () => this.onBegun(),
       onFields: (fields, last) => this.onFields(fields, last),
@@ -99,10 +111,12 @@ export class DirectCall extends EventEmitter {
     this.stream = this.connection.begin(encodeFields(fields));
     // Set after the name is resolved, because that may take longer than an answer may take.
     const wait = (): void => {
-      this.socket.setTimeout(patience.connectMs, () =>
-        this.close(status.UNAVAILABLE, 'no answer in time'),
-      );
+      this.socket.setTimeout(patience.connectMs);
     };
+    this.socket.once('connect', () => {
+      this.socket.setTimeout(patience.handshakeMs ?? patience.connectMs);
+    });
+    this.socket.on('timeout', () => this.onTimeout());
     if (isIP(target.host) === 0) this.socket.once('lookup', wait);
     else wait();
   }
@@ -164,7 +178,23 @@ export class DirectCall extends EventEmitter {
     this.emit('closed', { code, details } satisfies Ended);
   }
 
+  /** The answer may have arrived already if only the event loop is late. */
+  private onTimeout(): void {
+    const { socket } = this;
+    const { connecting, bytesRead } = socket;
+    setImmediate(() => {
+      const isAsBefore = socket.connecting === connecting && socket.bytesRead === bytesRead;
+      if (isAsBefore) this.timeOut('no answer in time');
+    });
+  }
+
+  private timeOut(details: string): void {
+    this.hasTimedOut = true;
+    this.close(status.UNAVAILABLE, details);
+  }
+
   private onBegun(): void {
+    this.openingMs = performance.now() - this.beganMs;
     this.socket.setTimeout(0);
     this.socket.once('close', () => this.stopPinger());
     this.emit('open');
@@ -192,14 +222,20 @@ export class DirectCall extends EventEmitter {
       if (now - heardMs < pingMs) return;
       this.pingedMs = now;
       this.connection.ping();
-    } else if (now - this.pingedMs >= answerMs) {
+    } else if (now - this.pingedMs >= answerMs + 2 * this.openingMs) {
       // The answer may have arrived already if only the event loop is late.
       setImmediate(() => {
         if (this.connection.heardMs >= this.pingedMs) return;
-        this.close(status.UNAVAILABLE, 'no answer to a ping');
+        this.timeOut('no answer to a ping');
       });
     }
   }
+}
+
+/** A name with several addresses fails with the errors of all. */
+function isRefusal(error: NodeJS.ErrnoException): boolean {
+  if (error instanceof AggregateError) return error.errors.every(isRefusal);
+  return error.code === 'ECONNREFUSED';
 }
 
 function ignore(): void {}

@@ -9,7 +9,7 @@ import { WireError } from '../../wire/binary.js';
 import { SendRequest, type SendResponse } from '../../wire/gen/kvs/v1/peer.js';
 import { HotWriter } from '../../wire/protobuf-writer.js';
 import { readPeerRequest, type RequestHead, writePeerMessage } from '../../wire/peer-codec.js';
-import { DirectCall } from '../grpc/client-call.js';
+import { DirectCall, type Patience } from '../grpc/client-call.js';
 import { PEER_PATIENCE, STREAM_LIMITS } from '../limits.js';
 import { SEND } from '../methods.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
@@ -18,6 +18,7 @@ import { Outflow } from './outflow.js';
 import type { FrameCall } from './frame-call.js';
 
 const RECONNECT_MS = { least: 50, most: 500 } as const;
+const PATIENT = { ...PEER_PATIENCE, connectMs: 8000 } as const;
 /** Messages wait this time for a connection, then they are dropped; the protocol resends them. */
 const PATIENCE_MS = 250;
 
@@ -35,6 +36,8 @@ export interface Sender {
 export class PeerLink {
   /** The stream, or the attempt to open one. */
   private stream: DirectCall | null = null;
+  /** A second attempt that waits longer, because the link or the peer may be slow. */
+  private patient: DirectCall | null = null;
   /** Null while there is no connection. */
   private outflow: Outflow | null = null;
   private readonly out = new HotWriter();
@@ -65,6 +68,7 @@ export class PeerLink {
     this.flush();
     this.closed = true;
     this.gathered = [];
+    this.patient?.cancel();
     this.stream?.end();
   }
 
@@ -117,9 +121,15 @@ export class PeerLink {
   }
 
   private open(): void {
-    const stream = new DirectCall(this.address, SEND.path, PEER_PATIENCE, this.credentials);
-    this.stream = stream;
+    this.stream = this.attempt(PEER_PATIENCE);
+  }
+
+  private attempt(patience: Patience): DirectCall {
+    const stream = new DirectCall(this.address, SEND.path, patience, this.credentials);
     stream.once('open', () => {
+      for (const other of [this.stream, this.patient]) if (other !== stream) other?.cancel();
+      this.stream = stream;
+      this.patient = null;
       const head = { ...this.sender, to: this.to, messages: [] };
       this.outflow = new Outflow(stream, () => {
         if (this.stream === stream) this.flush();
@@ -129,7 +139,9 @@ export class PeerLink {
       this.flush();
     });
     stream.once('closed', () => {
+      if (this.patient === stream) this.patient = null;
       if (this.stream !== stream) return;
+      if (stream.hasTimedOut && !this.closed) this.patient ??= this.attempt(PATIENT);
       const now = performance.now();
       if (this.outflow !== null) this.aloneMs = now;
       this.stream = null;
@@ -139,6 +151,7 @@ export class PeerLink {
       const pause = Math.min(most, least * 2 ** Math.min(this.failures - 1, 8));
       this.retryMs = now + pause * (0.5 + Math.random() / 2);
     });
+    return stream;
   }
 }
 

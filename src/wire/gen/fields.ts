@@ -703,6 +703,7 @@ export const FIELDS = {
     copies: [20, 'HeldCopy', 'repeated'],
     heard: [21, 'uint32', 'repeated'],
     busy: [22, 'bool'],
+    lateMs: [29, 'uint32'],
     usages: [30, 'Usage', 'repeated'],
   },
   Usage: {

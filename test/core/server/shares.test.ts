@@ -133,10 +133,12 @@ const FILLS: Record<ResourceName, () => void> = {
     const cluster = clusterWith({ reserve: MIB });
     const { machine } = cluster.node(1);
     machine.isDiskBehind = true;
-    expect(fill(cluster, () => cluster.get('k'))).toMatchObject(refusalFor('reserve', MIB / 2));
+    const refusal = fill(cluster, () => cluster.set('k', 'x'));
+    expect(refusal).toMatchObject(refusalFor('reserve', MIB / 2));
+    expect(cluster.run(1, as('eve', cluster.get('k')))).toMatchObject(OK);
     expect(cluster.run(1, as('ann', cluster.set('a', 'x')))).toMatchObject(OK);
     machine.isDiskBehind = false;
-    expect(cluster.run(1, as('eve', cluster.get('k')))).toMatchObject(OK);
+    expect(cluster.run(1, as('eve', cluster.set('k', 'y')))).toMatchObject(OK);
   },
 
   causalWrites() {

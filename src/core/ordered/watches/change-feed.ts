@@ -57,7 +57,7 @@ export class ChangeFeed {
     this.watchers.onCommitted(prefix, change, (watcher, own) => {
       const { request, space, operation } = watcher;
       // Another primary may have continued from here.
-      if (!this.log.holdsLease) {
+      if (!this.log.mayAnswer(request)) {
         this.host.route(request, operation);
         return;
       }
@@ -76,7 +76,7 @@ export class ChangeFeed {
     const { now } = this.host;
     for (const watcher of [...this.watchers.takeDue(now), ...this.lagging.takeDue(now)]) {
       const { request, operation, space, after } = watcher;
-      if (!this.log.holdsLease) this.host.route(request, operation);
+      if (!this.log.mayAnswer(request)) this.host.route(request, operation);
       else this.spaces.answer(request, space, answerAt(after));
     }
   }

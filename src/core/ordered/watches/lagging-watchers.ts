@@ -100,7 +100,7 @@ export class LaggingWatchers {
     const { first, cohort } = read;
     let isWhole = rows !== null;
     try {
-      if (rows !== null && this.isReadable(first.space, cohort.upTo)) {
+      if (rows !== null && this.isReadable(first, cohort.upTo)) {
         const before = cohort.upTo;
         this.passOn(read, rows);
         // If the next transaction is missing, searching again would not find it.
@@ -142,7 +142,7 @@ export class LaggingWatchers {
     for (const [watcher, changes] of cohort.served()) {
       if (!waiting.delete(watcher)) continue;
       try {
-        if (this.isReadable(watcher.space, watcher.after)) {
+        if (this.isReadable(watcher, watcher.after)) {
           this.onFound(watcher, changes, cohort.upTo);
         } else host.route(watcher.request, watcher.operation);
       } catch (error) {
@@ -159,8 +159,8 @@ export class LaggingWatchers {
   }
 
   /** False if the transactions after a revision were removed, or another primary may have more. */
-  private isReadable(space: Space, after: Revision): boolean {
-    return this.log.holdsLease && this.spaces.rows.stateOf(space, true).compacted <= after;
+  private isReadable({ request, space }: Watcher, after: Revision): boolean {
+    return this.log.mayAnswer(request) && this.spaces.rows.stateOf(space, true).compacted <= after;
   }
 }
 

@@ -403,6 +403,8 @@ export interface Heartbeat {
   heard: number[];
   /** The server has no processor time left, so others should lead a part of its buckets. */
   busy: boolean;
+  /** Time by which the server's own CPU or disk delayed this heartbeat, in milliseconds. */
+  lateMs: number;
   /** Shares of the server's resources that users have nearly used up. */
   usages: Usage[];
 }
@@ -4173,6 +4175,7 @@ function createBaseHeartbeat(): Heartbeat {
     copies: [],
     heard: [],
     busy: false,
+    lateMs: 0,
     usages: [],
   };
 }
@@ -4252,6 +4255,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.busy !== false) {
       writer.uint32(176).bool(message.busy);
+    }
+    if (message.lateMs !== 0) {
+      writer.uint32(232).uint32(message.lateMs);
     }
     for (const v of message.usages) {
       Usage.encode(v!, writer.uint32(242).fork()).join();
@@ -4466,6 +4472,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.busy = reader.bool();
             continue;
           }
+          case 29: {
+            if (tag !== 232) {
+              break;
+            }
+
+            message.lateMs = reader.uint32();
+            continue;
+          }
           case 30: {
             if (tag !== 242) {
               break;
@@ -4509,6 +4523,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.copies = object.copies?.map((e) => HeldCopy.fromPartial(e)) || [];
     message.heard = object.heard?.map((e) => e) || [];
     message.busy = object.busy ?? false;
+    message.lateMs = object.lateMs ?? 0;
     message.usages = object.usages?.map((e) => Usage.fromPartial(e)) || [];
     return message;
   },

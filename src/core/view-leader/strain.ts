@@ -1,0 +1,44 @@
+import type { Ordinal } from '../common/ids.js';
+
+/** A heartbeat that is late by no more than this is on time, because it waits for a tick, ms. */
+const USUAL_MS = 100;
+const HALF_LIFE_MS = 30_000;
+/** Most time that a server gets in addition, as a multiple of `downAfterMs`. */
+const MOST = 4;
+
+/**
+ * Gives servers more time while they are short of CPU time or their disks are slow, as Lifeguard
+ * does (Dadgar, Phillips and Currey, 2018). Each server reports how late its heartbeats leave, so
+ * the gap of a cut network does not count, and the next cut is found as fast as the first.
+ */
+export class Strain {
+  /** Sum of the delays of each server, which decays, as of its last heartbeat. */
+  private readonly sums = new Map<Ordinal, { readonly ms: number; readonly atMs: number }>();
+  /** The lower median of the sums: the part that is not the trouble of one server. */
+  private commonMs = 0;
+
+  constructor(private readonly downAfterMs: number) {}
+
+  /** Takes the delay of a heartbeat. One long pause counts no more than `downAfterMs`. */
+  note(server: Ordinal, lateMs: number, now: number): void {
+    const addedMs = Math.min(this.downAfterMs, Math.max(0, lateMs - USUAL_MS));
+    const ms = Math.min(2 * MOST * this.downAfterMs, this.sumOf(server, now) + addedMs);
+    this.sums.set(server, { ms, atMs: now });
+  }
+
+  /** Call at each tick, with the servers that are up. */
+  tick(up: readonly Ordinal[], now: number): void {
+    const sums = up.map((server) => this.sumOf(server, now)).toSorted((a, b) => a - b);
+    this.commonMs = sums[Math.floor((sums.length - 1) / 2)] ?? 0;
+  }
+
+  /** Time that the server gets in addition before any verdict, ms. */
+  extraMs(server: Ordinal, now: number): number {
+    return Math.min(MOST * this.downAfterMs, (this.sumOf(server, now) + this.commonMs) / 2);
+  }
+
+  private sumOf(server: Ordinal, now: number): number {
+    const sum = this.sums.get(server);
+    return sum === undefined ? 0 : sum.ms / 2 ** ((now - sum.atMs) / HALF_LIFE_MS);
+  }
+}
