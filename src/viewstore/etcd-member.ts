@@ -1,10 +1,12 @@
 import { Buffer } from 'node:buffer';
 import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from 'node:http2';
+import { connect as connectPlain, isIP, type Socket } from 'node:net';
 import { unescape } from 'node:querystring';
-import type { SecureContextOptions } from 'node:tls';
+import { connect as connectSecure, type SecureContextOptions } from 'node:tls';
 
 import { status } from '@grpc/grpc-js';
 
+import { parseAddress } from '../transport/address.js';
 import type { KvsError } from '../transport/kvs-error.js';
 import { connectionError, type Problem, storeError, unavailable } from './remote.js';
 
@@ -12,6 +14,8 @@ const CONNECT_MS = 3000;
 /** Least time between two attempts to open a connection that no call needs yet. */
 const WARM_AGAIN_MS = 1000;
 const KEEPALIVE_MS = 10_000;
+/** Time for the calls that are still open on a connection on which another call has failed. */
+const RETIRED_MS = 10_000;
 const MOST_ANSWER_BYTES = 64 * 2 ** 20;
 /** A gRPC message begins with a flag for compression and its length. */
 const PREFIX_BYTES = 5;
@@ -46,8 +50,8 @@ export class Refusal {
  */
 export class EtcdMember {
   private session: Promise<ClientHttp2Session> | null = null;
-  /** Includes those that take no new calls. */
-  private readonly open = new Set<ClientHttp2Session>();
+  /** Includes those that take no new calls. Only its socket ends a session with a silent peer. */
+  private readonly sockets = new Map<ClientHttp2Session, Socket>();
   private connectedAtMs = -Infinity;
   private isClosed = false;
 
@@ -90,7 +94,7 @@ export class EtcdMember {
 
   close(): void {
     this.isClosed = true;
-    for (const session of this.open) session.destroy();
+    for (const socket of this.sockets.values()) socket.destroy();
   }
 
   private refusal(code: status, details: string): Refusal {
@@ -102,7 +106,7 @@ export class EtcdMember {
 
   private retire(session: ClientHttp2Session): void {
     session.close();
-    setTimeout(() => session.destroy(), KEEPALIVE_MS).unref();
+    setTimeout(() => this.sockets.get(session)?.destroy(), RETIRED_MS).unref();
   }
 
   private connected(): Promise<ClientHttp2Session> {
@@ -121,21 +125,30 @@ export class EtcdMember {
   private async connect(onEnd: () => void): Promise<ClientHttp2Session> {
     const tls = await this.tls();
     if (this.isClosed) throw new Error('the store is closed');
-    const session = connect(`${tls === null ? 'http' : 'https'}://${this.address}`, { ...tls });
-    this.open.add(session);
-    const late = setTimeout(() => session.destroy(new Error('no connection in time')), CONNECT_MS);
+    const [host, port] = parseAddress(this.address, null);
+    const named = isIP(host) === 0 && { servername: host };
+    const socket: Socket =
+      tls === null
+        ? connectPlain({ host, port })
+        : connectSecure({ host, port, ALPNProtocols: ['h2'], ...named, ...tls });
+    socket.setKeepAlive(true, KEEPALIVE_MS);
+    const origin = `${tls === null ? 'http' : 'https'}://${this.address}`;
+    const session = connect(origin, { createConnection: () => socket });
+    this.sockets.set(session, socket);
+    const late = setTimeout(() => socket.destroy(new Error('no connection in time')), CONNECT_MS);
     return new Promise((resolve, reject) => {
-      session.on('error', reject).on('goaway', onEnd);
-      session.once('connect', (_, socket) => socket.setKeepAlive(true, KEEPALIVE_MS));
+      const end = (error: Error): void => {
+        clearTimeout(late);
+        this.sockets.delete(session);
+        socket.destroy();
+        onEnd();
+        reject(error);
+      };
+      socket.on('error', end).on('close', () => end(new Error('the connection was closed')));
+      session.on('error', end).on('goaway', onEnd);
       session.once('remoteSettings', () => {
         clearTimeout(late);
         resolve(session);
-      });
-      session.once('close', () => {
-        clearTimeout(late);
-        this.open.delete(session);
-        onEnd();
-        reject(new Error('the connection was closed'));
       });
     });
   }

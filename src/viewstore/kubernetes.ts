@@ -14,6 +14,7 @@ const TYPE = 'kvs/view';
 const REPLACES = 'kvs/replaces';
 /** One address often stands for three API servers, and each new connection may reach another. */
 const ROUTES = 3;
+const MOST_SECRET_BYTES = 2 ** 20;
 const MOST_ANSWER_BYTES = 8 * 2 ** 20;
 const TLS_HINT = 'check the certificates and tls-server-name in the kubeconfig';
 
@@ -24,7 +25,7 @@ interface Body {
   readonly metadata?: { readonly resourceVersion?: string; readonly annotations?: object };
   readonly data?: { readonly view?: string };
   readonly message?: string;
-  readonly details?: { readonly kind?: string; readonly causes?: { readonly reason?: string }[] };
+  readonly details?: { readonly kind?: string };
 }
 
 interface Answer {
@@ -82,6 +83,10 @@ export class KubernetesViewStore implements ViewStore {
     bytes: Uint8Array,
     signal: AbortSignal,
   ): Promise<string | null> {
+    if (bytes.length > MOST_SECRET_BYTES) {
+      const what = `the view has ${bytes.length} bytes, and a Secret holds at most 1 MiB`;
+      throw storeError(this.name, 'TOO_LARGE', what, 'keep this view in etcd or in a directory');
+    }
     const [secret, agent] = await this.get(signal);
     if (versionOf(secret) !== expected) return null;
     // The metadata carries the `resourceVersion`, which makes the update conditional.
@@ -134,9 +139,6 @@ export class KubernetesViewStore implements ViewStore {
       storeError(this.name, problem, what, hint);
     if (status === 401) return error('LOGIN', 'renew the token or the client certificate');
     if (status === 403) return error('DENIED', 'apply deploy/kubernetes/view-store.yaml');
-    if (status === 413 || body.details?.causes?.[0]?.reason === 'FieldValueTooLong') {
-      return error('TOO_LARGE', 'a Secret holds 1 MiB: keep this view in etcd or a directory');
-    }
     if (status === 408 || status === 429 || status >= 500) return unavailable(this.name, what);
     return error('SETTINGS', 'check the address of the API server, the namespace and the name');
   }

@@ -7,6 +7,7 @@ import { KvsError } from '../transport/kvs-error.js';
 const HEDGE_MS = 100;
 /** A read that another route has answered gets this much more time before it counts as lost. */
 const OVERTAKEN_MS = 2000;
+const REACH_HINT = 'check that the store runs, has a quorum, and can be reached from this machine';
 
 export type Problem =
   | 'UNAVAILABLE'
@@ -26,8 +27,7 @@ export function storeError(store: string, problem: Problem, what: string, hint: 
 }
 
 export function unavailable(store: string, what: string): KvsError {
-  const hint = 'check that the store runs, has a quorum, and can be reached from this machine';
-  return storeError(store, 'UNAVAILABLE', what, hint);
+  return storeError(store, 'UNAVAILABLE', what, REACH_HINT);
 }
 
 /** Codes of Node.js and OpenSSL for a handshake that one side has refused. */
@@ -42,7 +42,11 @@ export function connectionError(
 ): KvsError {
   if (error instanceof KvsError) return error;
   const { code = '', message, reason } = error as NodeJS.ErrnoException & { reason?: string };
-  if (!TLS_CODE.test(code)) return unavailable(store, `${address}: ${message || code}`);
+  if (!TLS_CODE.test(code)) {
+    // A refused handshake can also arrive as a reset, before its alert.
+    const hint = `${REACH_HINT}; if so, ${tlsHint}`;
+    return storeError(store, 'UNAVAILABLE', `${address}: ${message || code}`, hint);
+  }
   const what = `TLS with ${address} failed: ${reason ?? message}`;
   return storeError(store, 'CERTIFICATE', what, tlsHint);
 }

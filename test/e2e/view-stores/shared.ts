@@ -1,0 +1,128 @@
+// The part of the contract that concerns only stores behind a network.
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import process from 'node:process';
+
+import { describe, expect, test } from '@jest/globals';
+
+import { waitFor } from '../../../src/harness/local-cluster.js';
+import { programPath } from '../../../src/harness/spawned.js';
+import { openViewStore, type ViewStoreOptions } from '../../../src/viewstore/open.js';
+import type { ViewStore } from '../../../src/viewstore/port.js';
+import { bytesOf, inTime, shown } from '../../viewstore/contract.js';
+import { afterTest } from '../support.js';
+
+/** More than a handshake and a read, and less than a window of HTTP/2. */
+const LARGE_BYTES = 20_000;
+
+/** Skips tests whose programs are missing, except in CI, where they then fail. */
+export function describeWith(...programs: string[]): typeof describe.skip {
+  const isPossible = programs.every((name) => programPath(name) !== null);
+  return isPossible || process.env['CI'] ? describe : describe.skip;
+}
+
+/** Opens a store without the variables of this process, and closes it after the test. */
+export async function open(url: string, options: ViewStoreOptions = {}): Promise<ViewStore> {
+  const store = await openViewStore(url, { env: {}, ...options });
+  afterTest(() => store.close());
+  return store;
+}
+
+export async function expectProblem(call: Promise<unknown>, problem: string): Promise<void> {
+  await expect(call).rejects.toMatchObject({ code: `VIEW_STORE_${problem}` });
+}
+
+/** Forwards TCP connections until the test ends. */
+export class Relay {
+  address = '';
+  /** If true, a connection forwards no more answers once it has carried a large request. */
+  losesAnswers = false;
+  private readonly sockets = new Set<Socket>();
+  private readonly silent = new Set<Socket>();
+
+  static async to(target: string): Promise<Relay> {
+    const relay = new Relay();
+    const [host, port] = target.split(':');
+    const server = createServer((near) => relay.join(near, connect(Number(port), host)));
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    relay.address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+    afterTest(() => {
+      server.close();
+      relay.reset();
+    });
+    return relay;
+  }
+
+  /** Number of sockets that drop all bytes and are still open. */
+  get silentCount(): number {
+    return [...this.silent].filter(({ destroyed }) => !destroyed).length;
+  }
+
+  /** Drops all further bytes of the present connections. */
+  silence(): void {
+    for (const socket of this.sockets) this.silent.add(socket);
+  }
+
+  reset(): void {
+    for (const socket of this.sockets) socket.destroy();
+  }
+
+  private join(near: Socket, far: Socket): void {
+    for (const [from, to] of [
+      [near, far],
+      [far, near],
+    ] as const) {
+      this.sockets.add(from.setNoDelay());
+      from.on('error', () => undefined).on('close', () => to.destroy());
+      from.on('data', (bytes) => {
+        const isLost = this.losesAnswers && from === far && near.bytesRead > LARGE_BYTES;
+        if (!isLost && !this.silent.has(from)) to.write(bytes);
+      });
+    }
+  }
+}
+
+export interface Relayed {
+  readonly relay: Relay;
+  /** Two handles of one new store. */
+  readonly direct: ViewStore;
+  readonly relayed: ViewStore;
+}
+
+export function testNetwork(create: () => Promise<Relayed>): void {
+  test.each(['reset', 'abort'])(
+    'a write that loses its answer rejects at the %s, and a read shows its effect',
+    async (end) => {
+      const { relay, direct, relayed } = await create();
+      const first = await direct.write(null, bytesOf('first'), inTime());
+      const [text, abort] = ['x'.repeat(LARGE_BYTES), new AbortController()];
+      relay.losesAnswers = true;
+      const outcome = relayed.write(first, bytesOf(text), abort.signal).catch((error) => error);
+      await waitFor('the write to take effect', 30_000, async () => {
+        return (await direct.read(inTime()))?.version !== first;
+      });
+      if (end === 'reset') relay.reset();
+      else abort.abort();
+      expect(await outcome).toMatchObject({ code: 'VIEW_STORE_UNAVAILABLE', outcome: 'unknown' });
+      expect(shown(await relayed.read(inTime()))?.[1]).toBe(text);
+    },
+  );
+
+  test('a connection that went silent is closed, and later calls use another', async () => {
+    const { relay, relayed } = await create();
+    const version = await relayed.write(null, bytesOf('a'), inTime());
+    relay.silence();
+    // This read fails, unless it is hedged in time.
+    await relayed.read(AbortSignal.timeout(50)).catch(() => null);
+    expect(await relayed.write(version, bytesOf('b'), inTime())).not.toBeNull();
+    await waitFor('the silent connection to close', 30_000, () => relay.silentCount === 0);
+  });
+
+  test.each([1.7, 4])('a value of %d MiB is refused, and the former one stays', async (size) => {
+    const { direct } = await create();
+    const version = await direct.write(null, bytesOf('a'), inTime());
+    const bytes = new Uint8Array(Math.round(size * 2 ** 20));
+    await expectProblem(direct.write(version, bytes, inTime()), 'TOO_LARGE');
+    expect(shown(await direct.read(inTime()))).toEqual([version, 'a']);
+  });
+}
