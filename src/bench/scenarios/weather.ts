@@ -71,9 +71,9 @@ async function measureRow(
 ): Promise<Measured & { extent: string }> {
   switch (name) {
     case 'machines':
-      return { kvs: await run('kvs', loseMachines), extent: `${kills} times` };
     case 'kubernetes': {
-      const kvs = await run('kvs', (trial) => loseMachines(trial, undefined));
+      const store = name === 'machines' ? 'etcd' : name;
+      const kvs = await run('kvs', (trial) => loseMachines(trial, store));
       return { kvs, extent: `${kills} times` };
     }
     case 'away': {

@@ -95,9 +95,9 @@ export async function besideBusy(trial: Trial): Promise<Figures> {
   const operations = await load.saturate(BUSY_CALLERS, minutes * 60_000);
   await Promise.all(loops.map((one) => one.stop('SIGKILL')));
   const epochs = (await cluster.status()).epoch - before.epoch;
-  const { longest = 0, failed = 0 } = await finish(trial, load);
+  const { failed = 0 } = await finish(trial, load);
   const failedReads = load.samples.filter((one) => one.hasFailed && !one.isWrite).length;
-  return { longest, failed, failedReads, epochs, perSecond: operations / (minutes * 60) };
+  return { failed, failedReads, epochs, perSecond: operations / (minutes * 60) };
 }
 
 /** Stops and continues a process in turns until the end of the trial. */

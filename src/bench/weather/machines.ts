@@ -8,6 +8,7 @@ import { Islands } from '../../chaos/islands.js';
 import { connect } from '../../client/index.js';
 import type { View } from '../../core/view/view.js';
 import { EtcdCluster, type EtcdMember } from '../../harness/etcd-cluster.js';
+import { KubeApiServer } from '../../harness/kube-api-server.js';
 import { Daemon, waitFor } from '../../harness/local-cluster.js';
 import { insecure, leaderChannelOptions } from '../../transport/channel.js';
 import { viewFromWire } from '../../wire/convert-view.js';
@@ -42,8 +43,16 @@ export interface Roles {
   readonly etcd: Machine | undefined;
 }
 
-/** Starts a store that the machines reach at `host`. Returns the options of a view leader. */
-export type OuterStore = (trial: Trial, host: string) => Promise<readonly string[]>;
+/** `etcd`: a member on each machine. `kubernetes`: one API server outside of them. */
+export type StoreKind = 'etcd' | 'kubernetes';
+
+interface Store {
+  readonly url: string;
+  /** Variables for a view leader, as `NAME=VALUE`. */
+  readonly variables: readonly string[];
+  /** Null if the store runs outside of the machines. */
+  readonly etcd: EtcdCluster | null;
+}
 
 /** Three machines, each with a server, a view leader and perhaps a member of the view's etcd. */
 export class Machines {
@@ -55,17 +64,15 @@ export class Machines {
   private constructor(
     private readonly trial: Trial,
     readonly islands: Islands,
-    /** Null if the store runs outside of the machines. */
-    readonly etcd: EtcdCluster | null,
-    store: readonly string[],
+    readonly store: Store,
   ) {
     this.leaderList = NUMBERS.map((number) => `${islands.address(number)}:${PORT.leader}`).join();
     this.all = NUMBERS.map((number, index) => {
       const host = islands.address(number);
-      const options = ['--listen', `${host}:${PORT.leader}`, ...store];
+      const options = ['--listen', `${host}:${PORT.leader}`, '--view-store', store.url];
       const leader = this.daemon(`leader-${number}`, 'kvs-viewleader', number, options);
       const server = this.server(`server-${number}`, number, PORT.server);
-      return { number, host, leader, server, etcd: etcd?.members[index] };
+      return { number, host, leader, server, etcd: store.etcd?.members[index] };
     });
     // First, because the removal of the directory is an exit listener, too.
     process.prependOnceListener('exit', this.killAll);
@@ -76,20 +83,13 @@ export class Machines {
   }
 
   /** Returns a whole cluster and its load, which is not started yet. */
-  static async start(trial: Trial, outer?: OuterStore): Promise<[Machines, SteadyLoad]> {
-    need('ip', 'etcd');
+  static async start(trial: Trial, kind: StoreKind): Promise<[Machines, SteadyLoad]> {
+    need('ip', 'etcd', ...(kind === 'kubernetes' ? ['kube-apiserver'] : []));
     const obstacle = Islands.obstacle();
     if (obstacle !== null) throw new Error(obstacle);
     const islands = new Islands(3);
     trial.defer(islands.remove);
-    const hosts = NUMBERS.map((number) => islands.address(number));
-    const prefix = (index: number): readonly string[] => islands.prefix(index + 1);
-    const etcd = outer
-      ? null
-      : await EtcdCluster.start({ directory: trial.directory, hosts, prefix });
-    trial.defer(() => etcd?.stop());
-    const store = (await outer?.(trial, islands.here)) ?? ['--view-store', etcd!.url()];
-    const machines = new Machines(trial, islands, etcd, store);
+    const machines = new Machines(trial, islands, await startStore(trial, islands, kind));
     const booted = machines.all.map((machine) => machines.boot(machine));
     noteEpochs(trial, machines.leaders);
     await Promise.all(booted);
@@ -141,9 +141,9 @@ export class Machines {
   /** Waits until every process takes part again. */
   async whole(servers = 3): Promise<Roles> {
     await waitFor('all members of etcd', WHOLE_MS, async () => {
-      return !(await Promise.all(this.etcd?.members.map(hasCaughtUp) ?? [])).includes(false);
+      return !(await Promise.all(this.store.etcd?.members.map(hasCaughtUp) ?? [])).includes(false);
     });
-    const etcd = await this.etcd?.leader();
+    const etcd = await this.store.etcd?.leader();
     const { active, view } = await this.active('a whole cluster', this.all, (one) => {
       return isWhole(one, servers);
     });
@@ -173,11 +173,24 @@ export class Machines {
   ): Daemon {
     const directory = join(this.trial.directory, name);
     const all = [...options, '--insecure', '--machine', `machine-${machine}`];
-    const prefix = this.islands.prefix(machine);
+    const prefix = [...this.islands.prefix(machine), 'env', ...this.store.variables];
     const daemon = new Daemon(name, program, directory, all, false, [], prefix);
     this.daemons.push(daemon);
     return daemon;
   }
+}
+
+async function startStore(trial: Trial, islands: Islands, kind: StoreKind): Promise<Store> {
+  const { directory, defer } = trial;
+  const hosts = NUMBERS.map((number) => islands.address(number));
+  const prefix = (index: number): readonly string[] => islands.prefix(index + 1);
+  const where = kind === 'etcd' ? { hosts, prefix } : { members: 1 };
+  const etcd = await EtcdCluster.start({ directory, ...where });
+  defer(() => etcd.stop());
+  if (kind === 'etcd') return { url: etcd.url(), variables: [], etcd };
+  const api = await KubeApiServer.start({ directory, etcd, host: islands.here });
+  defer(() => api.kill());
+  return { url: api.url(), variables: [`KUBECONFIG=${api.kubeconfig}`], etcd: null };
 }
 
 /** True if a member of etcd answers a linearizable read. */

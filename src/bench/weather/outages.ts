@@ -4,7 +4,7 @@ import type { View } from '../../core/view/view.js';
 import { waitFor } from '../../harness/local-cluster.js';
 import type { SteadyLoad } from '../lib/steady-load.js';
 import { moveLeader } from './etcd-client.js';
-import { type Machine, Machines, type OuterStore, type Roles, viewAt } from './machines.js';
+import { type Machine, Machines, type Roles, type StoreKind, viewAt } from './machines.js';
 import { clock, type Figures, finish, loggedEpochs, longestOf, type Trial } from './trial.js';
 import { START_MS } from './trios.js';
 
@@ -29,9 +29,9 @@ const FOURTH_PORT = 7411;
 const SAMPLE_MS = 500;
 
 /** Kills and cuts off one of three machines in turns, under the steady load. */
-export async function loseMachines(trial: Trial, outer?: OuterStore): Promise<Figures> {
-  const [machines, load] = await Machines.start(trial, outer);
-  const combinations = COMBINATIONS.filter((some) => outer === undefined || !some.includes('etcd'));
+export async function loseMachines(trial: Trial, kind: StoreKind): Promise<Figures> {
+  const [machines, load] = await Machines.start(trial, kind);
+  const combinations = COMBINATIONS.filter((some) => kind === 'etcd' || !some.includes('etcd'));
   const longest: Record<string, number> = {};
   load.start();
   for (let fault = 0; fault < trial.options.kills; fault += 1) {
@@ -57,7 +57,7 @@ export async function loseMachines(trial: Trial, outer?: OuterStore): Promise<Fi
         `${ms.toFixed(0)} ms, ${load.failures.length - failedBefore} failed`,
     );
   }
-  return { ...(await finish(trial, load)), ...(outer === undefined && longest) };
+  return { ...(await finish(trial, load)), ...(kind === 'etcd' && longest) };
 }
 
 /** Moves roles until one machine has exactly the wanted ones. Returns that machine. */
@@ -72,7 +72,8 @@ async function arrange(machines: Machines, wanted: readonly Role[]): Promise<Mac
     return roles[role] === victim ? secondaries.find((one) => one !== victim)! : roles[role]!;
   };
   await machines.activate(placeOf('active'), active);
-  if (machines.etcd !== null) await moveLeader(machines.etcd, placeOf('etcd').etcd!);
+  const { etcd } = machines.store;
+  if (etcd !== null) await moveLeader(etcd, placeOf('etcd').etcd!);
   return victim;
 }
 
@@ -96,7 +97,7 @@ async function progress({ samples }: SteadyLoad): Promise<void> {
 
 /** Pauses the view's etcd for `seconds` under the steady load, while a server asks to join. */
 export async function loseStore(trial: Trial, seconds: number): Promise<Figures> {
-  const [machines, load] = await Machines.start(trial);
+  const [machines, load] = await Machines.start(trial, 'etcd');
   const seen: View[] = [];
   const look = async (): Promise<void> => {
     const views = await Promise.all(machines.all.map(({ server }) => viewAt(server, 'server')));

@@ -61,9 +61,9 @@ export async function warmLoad(trial: Trial, client: LoadClient): Promise<Steady
 export async function finish({ note }: Trial, load: SteadyLoad): Promise<Figures> {
   await load.stop();
   const { samples, failures, stale } = load;
-  note(`slowest: ${slowestOf(samples).join(', ')}`);
+  await load.verify().catch((error: unknown) => failures.push(`reading back: ${String(error)}`));
+  if (samples.length > 0) note(`slowest: ${slowestOf(samples).join(', ')}`);
   for (const failure of Array.from(new Set(failures)).slice(0, SHOWN.operations)) note(failure);
-  await load.verify();
   if (stale.length > 0) throw new Error(`${stale.length} lost or stale values: ${stale[0]}`);
   const of = (writes: boolean, share: number): number => {
     const times = samples.filter(({ isWrite }) => isWrite === writes).map(({ ms }) => ms);
@@ -110,7 +110,7 @@ export interface LoggedEpoch {
 export function loggedEpochs(leaders: readonly Daemon[]): LoggedEpoch[] {
   const epochs = leaders.flatMap(({ name, directory }) => {
     const log = readFileSync(join(directory, 'log'), 'utf8');
-    const lines = log.matchAll(/^\S+T(\S+)Z info \S+ (.*) epoch=(\d+)$/gm);
+    const lines = log.matchAll(/^\S+T(\S+)Z \w+ \S+ (.*) epoch=(\d+)$/gm);
     return Array.from(lines, ([, time = '', reason = '', epoch]) => {
       return { epoch: Number(epoch), time, leader: name, reason };
     });
