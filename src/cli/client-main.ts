@@ -12,6 +12,7 @@ import { addCallCommand } from './commands/call.js';
 import { addCertCommands } from './commands/cert.js';
 import { addClusterCommands } from './commands/cluster.js';
 import { addKeyCommands } from './commands/keys.js';
+import { addLeaderCommands } from './commands/leader.js';
 import { addOrderedCommands } from './commands/ordered.js';
 import { addTransactionCommand } from './commands/txn.js';
 import { addWatchCommand } from './commands/watch.js';
@@ -116,6 +117,7 @@ export function addCommands(program: Command, surroundings: Surroundings): Sessi
   addOrderedCommands(program, session);
   addBackupCommands(program, session);
   addClusterCommands(program, session);
+  addLeaderCommands(program, session);
   addServerCommands(program, session);
   addSettingsCommands(program, session);
   addRebalanceCommands(program, session);
@@ -139,7 +141,7 @@ function makeClientProgram(surroundings: Surroundings): Command {
     .addOption(
       setting(
         '--leader <host[:port],…>',
-        'addresses of the view leader or of servers; default 127.0.0.1:7400',
+        'addresses of view leaders or servers, or one name for all; default 127.0.0.1:7400',
       ),
     )
     .addOption(
@@ -236,6 +238,7 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
     interrupted,
     connect: async (options) => (await import('../client/index.js')).connect(options),
     status: (options) => withViews(options, (source) => source.status()),
+    leaders: (options) => withViews(options, (source) => source.listLeaders()),
     answering: (options, addresses) =>
       withViews(options, async (source) => {
         const answers = await Promise.all(addresses.map((address) => source.answers(address)));

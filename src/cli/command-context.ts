@@ -6,7 +6,7 @@ import type { Command } from 'commander';
 import type { Bytes, ClientOptions, KvsClient, OrderedNamespace } from '../client/index.js';
 import type { Trial } from '../client/trial.js';
 import { LIMITS } from '../core/common/limits.js';
-import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
+import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit } from './exit-code.js';
 import { type Keys, keysIn } from './ordered-keys.js';
 import { Output, printable, type Terminal } from './output.js';
@@ -24,6 +24,8 @@ export interface Surroundings {
   connect(options: ClientOptions): Promise<KvsClient>;
   /** Queries the view leader. Works before the cluster has any server. */
   status(options: ClientOptions): Promise<GetStatusResponse>;
+  /** Queries the active view leader, or else a standby. */
+  leaders(options: ClientOptions): Promise<ListLeadersResponse>;
   /** Reads and writes as a client does, without changing anything. */
   tryBuckets(options: ClientOptions): Promise<Trial>;
   /** Returns those of the addresses at which a server answers. */

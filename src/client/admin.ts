@@ -12,7 +12,6 @@ import type {
   DrainServerResponse,
   GrantAccessRequest,
   GrantAccessResponse,
-  LeaderServiceClient,
   ListShardsResponse,
   ListUsersResponse,
   PreviewPlacementResponse,
@@ -45,7 +44,7 @@ import {
   STEERING,
   TOKEN_OPTIONS,
 } from './arguments.js';
-import type { Deliver, ViewSource } from './views.js';
+import type { Start, ViewSource } from './views.js';
 
 const SERVERS = '`kvs-client members` lists the servers';
 const NAMESPACES = '`kvs-client namespace list` shows the namespaces and their settings';
@@ -294,11 +293,7 @@ export class Admin {
     return users;
   }
 
-  private ask<R>(
-    start: (leader: LeaderServiceClient, deliver: Deliver<R>) => unknown,
-    hint = SERVERS,
-    isRead = false,
-  ): Promise<R> {
+  private ask<R>(start: Start<R>, hint = SERVERS, isRead = false): Promise<R> {
     return this.views.askLeader(start, hint, isRead);
   }
 }

@@ -22,6 +22,15 @@ export function unfounded(servers: number): Cause {
   };
 }
 
+/** Describes a standby while no view leader is active. `storeProblem`: '' if it has none. */
+export function standingBy(storeProblem: string): Cause {
+  const why = storeProblem === '' ? ' yet' : `, because the view store fails: ${storeProblem}`;
+  return {
+    what: `no standby has taken over${why}`,
+    hint: '`kvs-client leader list` shows the view leaders and their store',
+  };
+}
+
 /** Causes by the text of the system, gRPC or the peer. The first matching row counts. */
 const ROWS: readonly Row[] = [
   [

@@ -109,6 +109,8 @@ export interface Views {
   newer(epoch: Epoch, address: string): void;
   /** Called when a server of the view is unreachable, because it may have a new address. */
   doubt(): void;
+  /** Called when an attempt has had no answer for a second. */
+  late?(): void;
   /** Called when the process at `address` belongs to another cluster. */
   suspect(address: string): void;
 }
@@ -325,7 +327,9 @@ export class Router implements CallKeeper {
         this.giveUp(call);
         continue;
       }
-      const isDue = now >= call.retryMs || now - call.attemptMs >= call.patienceMs;
+      const isLate = now - call.attemptMs >= call.patienceMs;
+      if (isLate) this.views.late?.();
+      const isDue = isLate || now >= call.retryMs;
       if (isDue && call.refusal === null) this.attempt(call, now);
       nextMs = Math.min(nextMs, dueOf(call));
     }

@@ -1,4 +1,11 @@
-import { type CallOptions, type Metadata, type ServiceError, status } from '@grpc/grpc-js';
+import {
+  type CallOptions,
+  type ChannelInterface as Channel,
+  type ClientUnaryCall,
+  type Metadata,
+  type ServiceError,
+  status,
+} from '@grpc/grpc-js';
 
 import type { Epoch } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
@@ -7,15 +14,21 @@ import { applyDelta, type View } from '../core/view/view.js';
 import { parseAddresses } from '../transport/address.js';
 import { viewChannelOptions } from '../transport/channel.js';
 import { metadataFor } from '../transport/cluster-id.js';
+import { LeaderFinder, type Monitor, type Wanted } from '../transport/discovery/leader-finder.js';
+import type { Resolve } from '../transport/discovery/candidates.js';
 import { Delivery } from '../transport/grpc/delivery.js';
-import { codeOf, denialIn, KvsError, reasonOf } from '../transport/kvs-error.js';
+import { codeOf, denialIn, hasCode, KvsError, reasonOf, STANDBY } from '../transport/kvs-error.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import { WireError } from '../wire/binary.js';
 import { viewFromWire, viewUpdateFromWire } from '../wire/convert-view.js';
 import { KeyValueServiceService } from '../wire/gen/kvs/v1/kv.js';
-import { type GetStatusResponse, LeaderServiceClient } from '../wire/gen/kvs/v1/leader.js';
+import type {
+  GetStatusResponse,
+  LeaderServiceClient,
+  ListLeadersResponse,
+} from '../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
-import { type Cause, causeOf, unfounded } from './causes.js';
+import { type Cause, causeOf, standingBy, unfounded } from './causes.js';
 
 const LEADER_PORT = 7400;
 const RETRY_MS = 100;
@@ -24,8 +37,17 @@ const DOUBT_MS = 1000;
 /** Interval at which a client that knows only servers requests a new view, ms. */
 const POLL_MS = 5000;
 const CALL_MS = 1000;
+/** Interval at which a view leader with standbys is checked while no operation is late, ms. */
+const CHECK_MS = 3000;
+/** With standbys, time after the first view in which other addresses may name another cluster. */
+const OTHERS_MS = 50;
+/** Pause before a command is sent again while a standby may take over. */
+const TAKEOVER_RETRY_MS = 50;
 /** Time to wait for a namespace that is not in the view yet. */
 const NAMESPACE_MS = 500;
+
+const NO_LEADER = 'the view leader does not answer';
+const STATUS = 'see the log of the view leader';
 
 interface ViewAnswer {
   readonly view?: WireView | undefined;
@@ -36,6 +58,9 @@ interface Deadline {
 }
 
 type Done<T> = (error: ServiceError | null, response: T) => void;
+
+/** Begins a call to the view leader. */
+export type Start<R> = (leader: LeaderServiceClient, deliver: Deliver<R>) => ClientUnaryCall;
 
 /** The arguments of a unary call after its request. */
 export type Deliver<R> = [
@@ -60,9 +85,8 @@ export class ViewSource {
   /** View leaders, or servers, which have a view even while the view leader is down. */
   private readonly leaders: readonly string[];
   private readonly listeners = new Set<(view: View) => void>();
-  private readonly clients = new Map<string, LeaderServiceClient>();
-  /** `Credentials.version` of these clients. */
-  private version = 0;
+  private readonly finder: LeaderFinder;
+  private monitor: Monitor | null = null;
   /** The refusal of an unknown client, which waiting does not change. */
   private denial: KvsError | null = null;
   private closed = false;
@@ -83,13 +107,23 @@ export class ViewSource {
     leader: string,
     server: string,
     private readonly timeoutMs: number,
-    private readonly credentials: Credentials = PLAIN,
+    credentials: Credentials = PLAIN,
+    resolve?: Resolve,
   ) {
     this.leaders = leader === '' ? [] : parseAddresses(leader, LEADER_PORT);
     this.gateways = server === '' ? [] : parseAddresses(server, null);
     if (this.leaders.length + this.gateways.length === 0) {
       throw KvsError.ofCode(Code.Invalid, 'neither a view leader nor a server is named');
     }
+    this.finder = new LeaderFinder({
+      addresses: [...this.leaders, ...this.gateways],
+      credentials,
+      channel: viewChannelOptions(),
+      clusterId: () => this.clusterId,
+      followsHints: this.leaders.length > 0,
+      checkMs: CHECK_MS,
+      ...(resolve !== undefined && { resolve }),
+    });
   }
 
   /** Waits at most `mostMs` for a newer view. */
@@ -155,7 +189,7 @@ export class ViewSource {
       await pause(RETRY_MS);
       this.assertOpen();
     }
-    this.follow();
+    if (!this.following && this.leaders.length > 0) void this.follow();
     return this.view;
   }
 
@@ -175,7 +209,13 @@ export class ViewSource {
     this.doubtedMs = now;
     this.doubts += 1;
     void this.fetch(this.doubts);
+    this.monitor?.hurry();
     if (this.replaced !== undefined) void this.verify(this.replaced);
+  }
+
+  /** Called when an operation is late. Its server may have died together with the view leader. */
+  late(): void {
+    if (this.finder.isShared) this.doubt();
   }
 
   /**
@@ -203,17 +243,23 @@ export class ViewSource {
   async status(): Promise<GetStatusResponse> {
     this.assertOpen();
     if (this.view === null && this.relays.length > 1) await this.fetchFirst();
-    for (const address of this.relays) {
-      this.assertOpen();
-      const answer = await this.call<GetStatusResponse>(
-        address,
-        (done, metadata, options) => this.clientOf(address).getStatus({}, metadata, options, done),
-        this.timeoutMs,
-      );
-      if (answer !== null) return answer;
-      if (this.denial !== null) throw this.denial;
-    }
-    throw this.unreachable('the view leader does not answer');
+    return this.askLeader((leader, deliver) => leader.getStatus({}, ...deliver), STATUS, true);
+  }
+
+  /** Returns the view leaders as the active one knows them, or else as a standby does. */
+  listLeaders(): Promise<ListLeadersResponse> {
+    const start: Start<ListLeadersResponse> = (leader, deliver) =>
+      leader.listLeaders({ id: '', address: '' }, ...deliver);
+    return this.askLeader(start, STATUS, true, 'any');
+  }
+
+  /** Returns the connection to the active view leader; null if there are no standbys. */
+  async activeLeader(): Promise<{ address: string; channel: Channel } | null> {
+    const { finder } = this;
+    await this.listLeaders();
+    const address = finder.isShared ? await finder.find('active', this.timeoutMs) : null;
+    if (address === null) return null;
+    return { address: finder.nameOf(address), channel: finder.clientOf(address).getChannel() };
   }
 
   /** Returns true if a server at this address answers. */
@@ -227,23 +273,26 @@ export class ViewSource {
   }
 
   /**
-   * Sends a command to the view leader through the first address that answers. `hint`: what to do
-   * next if it is refused. `isRead`: the command changes nothing, so it may be sent again.
+   * Sends a command to the active view leader, and waits for one during a takeover. `hint`: what to
+   * do next if it is refused. `isRead`: the command changes nothing, so it may be sent again.
    */
   async askLeader<R>(
-    start: (leader: LeaderServiceClient, deliver: Deliver<R>) => unknown,
+    start: Start<R>,
     hint: string,
     isRead = false,
+    wanted: Wanted = 'relayed',
   ): Promise<R> {
-    for (const address of this.relays) {
+    const { finder } = this;
+    const deadline = Date.now() + this.timeoutMs;
+    for (;;) {
       this.assertOpen();
-      const delivery = new Delivery(Date.now() + this.timeoutMs);
-      const answer = await new Promise<{ response: R } | ServiceError>((resolve) => {
-        const done = (error: ServiceError | null, response: R): void =>
-          resolve(error ?? { response });
-        start(this.clientOf(address), [metadataFor(this.clusterId), delivery.options, done]);
-      });
+      const address = await finder.find(wanted, deadline - Date.now());
+      this.assertOpen();
+      if (address === null) throw this.notFound();
+      const delivery = new Delivery(deadline);
+      const answer = await this.send(address, start, delivery);
       if (!(answer instanceof Error)) return answer.response;
+      finder.onFailure(address, answer);
       const denial = denialIn(answer) ?? this.foreignIn(answer, address);
       if (denial !== null) throw denial;
       if (answer.code === status.FAILED_PRECONDITION) {
@@ -252,17 +301,68 @@ export class ViewSource {
       if (answer.code === status.INVALID_ARGUMENT) {
         throw KvsError.ofCode(Code.Invalid, reasonOf(answer));
       }
-      const cause = causeOf(reasonOf(answer), address);
-      this.problems.set(address, cause);
+      const cause = this.note(address, reasonOf(answer));
       if (!isRead && delivery.mayHaveEffect(answer)) throw unanswered(cause);
+      const isRefused = answer.code === status.RESOURCE_EXHAUSTED;
+      // A command that is sent just before the deadline would end with an unknown outcome.
+      if (!finder.isShared || isRefused || Date.now() + 2 * RETRY_MS >= deadline) {
+        throw this.unreachable(NO_LEADER, [address]);
+      }
+      await pause(TAKEOVER_RETRY_MS);
     }
-    throw this.unreachable('the view leader does not answer');
   }
 
   close(): void {
     this.closed = true;
     this.stopFollowing();
-    for (const client of this.clients.values()) client.close();
+    this.finder.close();
+  }
+
+  /** Makes one call, and ends it when another view leader has replaced the one that it waits for. */
+  private send<R>(
+    address: string,
+    start: Start<R>,
+    { options }: Delivery,
+  ): Promise<{ response: R } | ServiceError> {
+    return new Promise((resolve) => {
+      const { finder } = this;
+      let monitor: Monitor | undefined;
+      let isReplaced = false;
+      const look = setInterval(() => {
+        if (this.closed) return;
+        monitor ??= finder.monitor(address, () => {
+          isReplaced = true;
+          call.cancel();
+        });
+        if (finder.isShared) monitor.hurry();
+      }, CALL_MS / 2);
+      const done = (error: ServiceError | null, response: R): void => {
+        clearInterval(look);
+        monitor?.stop();
+        if (error !== null && isReplaced) error.details = 'another view leader has taken over';
+        resolve(error ?? { response });
+      };
+      const call = start(finder.clientOf(address), [metadataFor(this.clusterId), options, done]);
+    });
+  }
+
+  /** Returns the error if no candidate leads to an active view leader. */
+  private notFound(): KvsError {
+    for (const { address, answer, failure } of this.finder.peers) {
+      const foreign = failure === null ? null : this.foreignIn(failure, address);
+      if (foreign !== null) this.problems.set(address, foreign);
+      else if (failure !== null) this.note(address, reasonOf(failure));
+      else if (answer === null || answer.role === 'active') this.note(address, 'no answer');
+      else this.problems.set(address, standingBy(answer.store?.problem ?? ''));
+    }
+    return this.unreachable(NO_LEADER);
+  }
+
+  /** Records why a call to the address failed. */
+  private note(address: string, details: string): Cause {
+    const cause = causeOf(details, this.finder.nameOf(address));
+    this.problems.set(address, cause);
+    return cause;
   }
 
   private assertOpen(): void {
@@ -296,7 +396,17 @@ export class ViewSource {
 
   /** Requests the view from all addresses. Throws `WRONG_CLUSTER` if they lead to two clusters. */
   private async fetchFirst(): Promise<void> {
-    await Promise.all(this.relays.map((address) => this.from(address)));
+    const { finder } = this;
+    const given = this.relays.map((address) => this.from(address));
+    const all = Promise.all(given);
+    const active = this.fromActive(all);
+    // Waiting for a dead machine must not delay the start of a client (H1).
+    if (await anyOf([...given, active])) {
+      let isLate = await isLaterThan(all, OTHERS_MS);
+      while (isLate && this.relays.length > 1 && !finder.isShared && !this.closed) {
+        isLate = await isLaterThan(all, OTHERS_MS);
+      }
+    }
     if (new Set(this.clusters.values()).size < 2) return;
     const found = Array.from(this.clusters, ([address, id]) => `${address} is of ${id}`);
     throw KvsError.ofCode(
@@ -306,11 +416,33 @@ export class ViewSource {
     );
   }
 
-  /** Resolves to true if the view leader or server at the address has a view of the cluster. */
-  private from(address: string): Promise<boolean> {
-    if (!this.leaders.includes(address)) return this.fromServer(address);
+  /**
+   * Requests the view from the active view leader, which may be at none of the given addresses.
+   * `given`: the calls to these. They suffice for a single view leader that answers in time.
+   */
+  private async fromActive(given: Promise<unknown>): Promise<boolean> {
+    const { finder } = this;
+    const isOfGateways = this.leaders.length === 0;
+    if (this.relays.length === 1) {
+      if (isOfGateways) return false;
+      const isLate = await isLaterThan(given, RETRY_MS * 3);
+      if (this.view !== null || (!isLate && !finder.isShared)) return false;
+    }
+    const address = await finder.find('active', Math.min(CALL_MS, this.timeoutMs));
+    if (address === null || isOfGateways || this.view !== null) return false;
+    return this.fromLeader(address);
+  }
+
+  /** Resolves to true if a view leader or server at the address has a view of the cluster. */
+  private async from(given: string): Promise<boolean> {
+    const records = await this.finder.recordsOf(given);
+    const isServer = !this.leaders.includes(this.finder.nameOf(given));
     // The address may be a server. A view leader reports that it has no such method.
-    return anyOf([this.fromLeader(address), this.fromServer(address, true)]);
+    const ask = (address: string): Promise<boolean>[] =>
+      isServer
+        ? [this.fromServer(address)]
+        : [this.fromLeader(address), this.fromServer(address, true)];
+    return anyOf(records.flatMap(ask));
   }
 
   /** Requests the view from one address of each list, in turn. Resolves with the first answer. */
@@ -324,7 +456,7 @@ export class ViewSource {
   /** Resolves to true if the view leader has a view. */
   private async fromLeader(address: string): Promise<boolean> {
     const answer = await this.call<ViewAnswer>(address, (done, metadata, options) =>
-      this.clientOf(address).getView({}, metadata, options, done),
+      this.finder.clientOf(address).getView({}, metadata, options, done),
     );
     return this.offer(answer, address);
   }
@@ -332,16 +464,18 @@ export class ViewSource {
   private async fromServer(address: string, isGuess = false): Promise<boolean> {
     const { path, requestSerialize, responseDeserialize } = KeyValueServiceService.getServerView;
     const start = (done: Done<ViewAnswer>, metadata: Metadata, options: Deadline): unknown =>
-      this.clientOf(address).makeUnaryRequest(
-        path,
-        requestSerialize,
-        responseDeserialize,
-        {},
-        metadata,
-        options,
-        (error, response = { view: undefined }) => done(error, response),
-      );
-    return this.offer(await this.call(address, start, undefined, isGuess), address);
+      this.finder
+        .clientOf(address)
+        .makeUnaryRequest(
+          path,
+          requestSerialize,
+          responseDeserialize,
+          {},
+          metadata,
+          options,
+          (error, response = { view: undefined }) => done(error, response),
+        );
+    return this.offer(await this.call(address, start, isGuess), address);
   }
 
   private offer(answer: ViewAnswer | null, address: string): boolean {
@@ -379,13 +513,25 @@ export class ViewSource {
     for (const listener of this.listeners) listener(view);
   }
 
-  /** Subscribes to the first view leader that answers, and again when the stream ends. */
-  private follow(turn = 0): void {
-    const address = this.leaders[turn % Math.max(1, this.leaders.length)];
-    if (this.closed || address === undefined || (this.following && turn === 0)) return;
+  /** Subscribes to the active view leader, and again when the stream ends, until `close`. */
+  private async follow(): Promise<void> {
     this.following = true;
-    const stream = this.clientOf(address).watchView({}, metadataFor(this.clusterId));
-    let pauseMs = RETRY_MS * 5;
+    for (let turn = 0; !this.closed; turn += 1) {
+      const address = await this.finder.find('active', POLL_MS);
+      if (this.closed) return;
+      let pauseMs = this.finder.isShared ? 0 : POLL_MS / this.leaders.length;
+      if (address === null) void this.fetch(turn);
+      else pauseMs = await this.watchAt(address);
+      await new Promise((resolve) => setTimeout(resolve, pauseMs).unref());
+    }
+  }
+
+  /** Takes views from one stream. Resolves to the pause before the next one when it has ended. */
+  private watchAt(address: string): Promise<number> {
+    const { finder } = this;
+    const stream = finder.clientOf(address).watchView({}, metadataFor(this.clusterId));
+    const monitor = finder.monitor(address, () => stream.cancel());
+    this.monitor = monitor;
     this.stopFollowing = () => stream.cancel();
     stream.on('data', (response) => {
       const { update: sent } = response;
@@ -396,18 +542,23 @@ export class ViewSource {
       if (next !== null) this.take(next);
       if (this.replaced !== undefined) void this.verify(this.replaced);
     });
-    // After an error or an end, this or another view leader is tried.
+    let pauseMs = RETRY_MS * 5;
     stream.on('error', (error: ServiceError) => {
-      if (this.closed || error.code !== status.FAILED_PRECONDITION) return;
+      if (this.closed) return;
+      finder.onFailure(address, error);
+      const isGone = hasCode(error) ? codeOf(error) === STANDBY : denialIn(error) === null;
+      if (finder.isShared && isGone) pauseMs = TAKEOVER_RETRY_MS;
+      if (error.code !== status.FAILED_PRECONDITION) return;
       if (this.foreignIn(error, address) !== null) return;
       // The address is a server, which has a view but sends no updates.
       void this.fromServer(address);
       pauseMs = POLL_MS / this.leaders.length;
     });
-    stream.on('close', () => {
-      if (this.closed) return;
-      const again = setTimeout(() => this.follow(turn + 1), pauseMs);
-      again.unref();
+    return new Promise((resolve) => {
+      stream.on('close', () => {
+        monitor.stop();
+        resolve(pauseMs);
+      });
     });
   }
 
@@ -415,17 +566,19 @@ export class ViewSource {
   private call<T>(
     address: string,
     start: (done: Done<T>, metadata: Metadata, options: Deadline) => unknown,
-    timeoutMs = Math.min(CALL_MS, this.timeoutMs),
     isGuess = false,
   ): Promise<T | null> {
+    if (this.closed) return Promise.resolve(null);
     return new Promise((resolve) => {
-      const deadline = Date.now() + timeoutMs;
+      const deadline = Date.now() + Math.min(CALL_MS, this.timeoutMs);
       start(
         (error, response) => {
           this.denial = error === null ? null : (denialIn(error) ?? this.denial);
           const foreign = error === null ? null : this.foreignIn(error, address);
           if (error !== null && !isGuess) {
-            this.problems.set(address, foreign ?? causeOf(reasonOf(error), address));
+            if (foreign === null) this.note(address, reasonOf(error));
+            else this.problems.set(address, foreign);
+            if (codeOf(error) === STANDBY) this.finder.onFailure(address, error);
           }
           resolve(error === null ? response : null);
         },
@@ -435,30 +588,14 @@ export class ViewSource {
     });
   }
 
-  /** Returns a client of the view leader's service for any process at the address. */
-  private clientOf(address: string): LeaderServiceClient {
-    const { clients, credentials } = this;
-    if (this.version !== credentials.version) {
-      ({ version: this.version } = credentials);
-      for (const client of clients.values()) client.close();
-      clients.clear();
-    }
-    const known = clients.get(address);
-    if (known !== undefined) return known;
-    const client = new LeaderServiceClient(
-      address,
-      credentials.channel(address),
-      viewChannelOptions(),
-    );
-    clients.set(address, client);
-    return client;
-  }
-
-  /** Returns the error if no given address can be used: all reasons, and a hint for the first. */
-  private unreachable(effect: string): KvsError {
+  /** Returns the error if no address can be used: all reasons, and a hint for the first. */
+  private unreachable(
+    effect: string,
+    addresses = this.finder.peers.map(({ address }) => address),
+  ): KvsError {
     const causes: Cause[] = [];
-    for (const address of this.relays) {
-      const problem = this.problems.get(address) ?? causeOf('no answer', address);
+    for (const address of addresses.length > 0 ? addresses : this.relays) {
+      const problem = this.problems.get(address) ?? this.note(address, 'no answer');
       if (problem instanceof KvsError) return problem;
       causes.push(problem);
     }
@@ -492,4 +629,16 @@ function anyOf(answers: readonly Promise<boolean>[]): Promise<boolean> {
 
 function pause(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
+/** Resolves to true if `work` has not ended after `ms`, and to false when it ends earlier. */
+function isLaterThan(work: Promise<unknown>, ms: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(() => resolve(true), ms);
+    const end = (): void => {
+      clearTimeout(timer);
+      resolve(false);
+    };
+    work.then(end, end);
+  });
 }

@@ -1,9 +1,4 @@
-import {
-  type ClientDuplexStream,
-  connectivityState,
-  type ServiceError,
-  status,
-} from '@grpc/grpc-js';
+import { type ClientDuplexStream, type ServiceError, status } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
 import type { ViewUpdate } from '../core/protocol/messages.js';
@@ -13,7 +8,8 @@ import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/regis
 import type { View } from '../core/view/view.js';
 import { leaderChannelOptions } from '../transport/channel.js';
 import { metadataFor } from '../transport/cluster-id.js';
-import { reasonOf } from '../transport/kvs-error.js';
+import { LeaderFinder, type Monitor } from '../transport/discovery/leader-finder.js';
+import { reasonOf, STANDBY, unavailableError } from '../transport/kvs-error.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
 import { required, WireError } from '../wire/binary.js';
@@ -21,20 +17,27 @@ import { viewFromWire, viewUpdateFromWire } from '../wire/convert-view.js';
 import {
   type HeartbeatRequest,
   type HeartbeatResponse,
-  LeaderServiceClient,
+  type LeaderServiceClient,
   type RegisterRequest,
   type RegisterResponse,
 } from '../wire/gen/kvs/v1/leader.js';
+import { notLeader } from './leader-relay.js';
 
 /** Timeout of a call to the view leader: the first one, and the longest, ms. */
 const CALL_MS = { least: 300, most: 2000 } as const;
 const RETRY_MS = 200;
+/** Pause before the next attempt while a standby may take over. */
+const TAKEOVER_RETRY_MS = 25;
+/** Interval at which a view leader with standbys is checked. Twice this silence starts a search. */
+const CHECK_MS = 250;
 const RETRY_CAP_MS = 2000;
 /**
  * Longest pause of a member, and its share for each server of a large cluster, ms. A view leader
  * that lost its view must receive a registration of some member soon: see `FoundingGuard`.
  */
 const MEMBER_RETRY_MS = { least: 250, perServer: 30 } as const;
+/** Code of a failure that has none. */
+const UNNAMED = 'REFUSED';
 /** Log interval of a server that waits for its view leader. */
 const SAY_EVERY_MS = 5000;
 
@@ -59,13 +62,16 @@ export class RegistrationRefused extends Error {
 
 /**
  * The server's connection to the view leader: a registration, then one heartbeat stream, repeated
- * as long as the process lives. Losing the view leader is not an error (V3).
+ * as long as the process lives. Losing the view leader is not an error (V3). The server moves to a
+ * standby as soon as that has taken over (H1).
  */
 export class LeaderLink {
-  private readonly clients: LeaderServiceClient[];
-  /** The version of the certificates that each client has. */
-  private readonly versions: number[];
-  private turn = 0;
+  private readonly finder: LeaderFinder;
+  /** The view leader that was found last; '' before the first. */
+  private address = '';
+  private monitor: Monitor | null = null;
+  /** The cluster of the heartbeat stream. Without one any view leader is tried: see `--recover`. */
+  private clusterId = '';
   private stream: ClientDuplexStream<HeartbeatRequest, HeartbeatResponse> | null = null;
   private closed = false;
   /** True if this process has been a member. */
@@ -74,8 +80,6 @@ export class LeaderLink {
   /** Number of the current attempt to register, and its start. */
   private attempt = 0;
   private attemptMs = -Infinity;
-  /** Places in the list of addresses that turned out to be those of servers. */
-  private readonly servers = new Set<number>();
   /** The last logged reason why the view leader refused this server. */
   private refusal = '';
   /** Number of servers in the view of this server; 0 if it is new. */
@@ -85,7 +89,7 @@ export class LeaderLink {
 
   constructor(
     private readonly addresses: readonly string[],
-    private readonly credentials: Credentials,
+    credentials: Credentials,
     /** Returns the registration request, called for each attempt. */
     private readonly describe: () => RegisterRequest,
     private readonly log: Logger,
@@ -93,13 +97,24 @@ export class LeaderLink {
     private readonly onUpdate: (update: ViewUpdate) => void,
     private readonly onRefused: (refusal: RegistrationRefused) => void,
   ) {
-    this.versions = addresses.map(() => credentials.version);
-    this.clients = addresses.map((address) => this.clientTo(address));
+    this.finder = new LeaderFinder({
+      addresses,
+      credentials,
+      channel: leaderChannelOptions(),
+      clusterId: () => this.clusterId,
+      followsHints: true,
+      checkMs: CHECK_MS,
+    });
   }
 
-  /** The view leader that answered last, or is tried next. */
-  get leader(): LeaderServiceClient | null {
-    return this.clients[this.turn % this.clients.length] ?? null;
+  /** The view leader to forward calls to; otherwise the refusal of such a call. */
+  get leader(): LeaderServiceClient | Partial<ServiceError> {
+    const { finder, address, stream, monitor } = this;
+    if (finder.isShared && (stream === null || monitor?.isSilent === true)) {
+      return unavailableError(STANDBY, 'this server waits for a standby view leader to take over');
+    }
+    if (address !== '' && !this.closed) return finder.clientOf(address);
+    return unavailableError('UNAVAILABLE', `view leader: ${this.problem}`);
   }
 
   /** Starts registering, until `close`. */
@@ -113,6 +128,7 @@ export class LeaderLink {
   retry(): void {
     const now = performance.now();
     if (this.closed || this.stream !== null || now - this.attemptMs < RETRY_MS) return;
+    this.finder.reconnect();
     this.connect(0, now);
   }
 
@@ -125,65 +141,65 @@ export class LeaderLink {
     this.closed = true;
     if (this.waiting !== null) clearTimeout(this.waiting);
     this.stream?.cancel();
-    for (const client of this.clients) client.close();
+    this.finder.close();
   }
 
   private connect(failures: number, saidMs: number): void {
-    if (this.closed || this.clients.length === 0) return;
-    const client = this.freshClient();
+    if (this.closed) return;
     if (this.waiting !== null) clearTimeout(this.waiting);
     this.waiting = null;
     this.attempt += 1;
     this.attemptMs = performance.now();
-    const { attempt } = this;
-    const callMs = Math.min(CALL_MS.most, CALL_MS.least * 2 ** Math.min(failures, 8));
-    const options = { deadline: Date.now() + callMs };
+    void this.register(this.attempt, failures, saidMs);
+  }
+
+  private async register(attempt: number, failures: number, saidMs: number): Promise<void> {
+    const { finder } = this;
+    const address = await finder.find('active', CALL_MS.most);
+    if (this.closed || attempt !== this.attempt) return;
     const request = this.describe();
     this.members = request.view?.members.length ?? 0;
-    client.register(request, options as never, (error, response) => {
+    if (address === null) {
+      this.onFailure(this.whyNotFound(), failures, saidMs);
+      return;
+    }
+    this.address = address;
+    const client = finder.clientOf(address);
+    const callMs = Math.min(CALL_MS.most, CALL_MS.least * 2 ** Math.min(failures, 8));
+    client.register(request, { deadline: Date.now() + callMs } as never, (error, response) => {
       if (this.closed || attempt !== this.attempt) return;
-      if (error !== null) this.onFailure(error, failures, saidMs);
-      else this.onResponse(client, response, failures, saidMs);
+      if (error === null) {
+        this.onResponse(client, response, failures, saidMs);
+        return;
+      }
+      finder.onFailure(address, error);
+      this.onFailure(error, failures, saidMs);
     });
   }
 
-  /**
-   * Replaces a client that is disconnected, because it may still wait for the answer to a lost
-   * packet. Also replaces one with former certificates, because the view leader may refuse them.
-   */
-  private freshClient(): LeaderServiceClient {
-    const at = this.turn % this.clients.length;
-    const known = this.clients[at]!;
-    const { READY, IDLE } = connectivityState;
-    const state = known.getChannel().getConnectivityState(false);
-    const { version } = this.credentials;
-    if (version === this.versions[at] && (state === READY || state === IDLE)) return known;
-    known.close();
-    this.versions[at] = version;
-    const client = this.clientTo(this.addresses[at]!);
-    this.clients[at] = client;
-    return client;
-  }
-
-  private clientTo(address: string): LeaderServiceClient {
-    return new LeaderServiceClient(
-      address,
-      this.credentials.channel(address),
-      leaderChannelOptions(),
-    );
+  private whyNotFound(): Failure {
+    const { peers, isShared } = this.finder;
+    // The list of addresses may name servers, too, as that of clients does, but not only servers.
+    if (peers.length > 0 && peers.every(({ answer }) => answer?.relayed === true)) {
+      return notLeader() as Failure;
+    }
+    const reasons = peers.map(({ answer, failure }) => {
+      if (failure !== null) return reasonOf(failure);
+      if (answer === null || answer.role === 'active') return 'no answer in time';
+      const problem = answer.store?.problem ?? '';
+      return problem === '' ? 'no standby has taken over yet' : `no standby takes over: ${problem}`;
+    });
+    const details = [...new Set(reasons)].join('; ') || 'its name was not resolved in time';
+    return isShared ? (unavailableError(STANDBY, details) as Failure) : { details };
   }
 
   private onFailure(error: Failure, failures: number, saidMs: number): void {
-    const code = String(error.metadata?.get('kvs-code')[0] ?? 'REFUSED');
+    const code = String(error.metadata?.get('kvs-code')[0] ?? UNNAMED);
     const isFinal =
       error.code === status.FAILED_PRECONDITION || error.code === status.INVALID_ARGUMENT;
-    // The list of addresses may name servers, too, as that of clients does, but not only servers.
-    if (code === NOT_LEADER) this.servers.add(this.turn % this.addresses.length);
-    if (isFinal && (code !== NOT_LEADER || this.servers.size === this.addresses.length)) {
-      if (!this.registered || code === GIVEN_UP) {
-        this.onRefused(new RegistrationRefused(code, error.details));
-        return;
-      }
+    if (isFinal && (!this.registered || code === GIVEN_UP)) {
+      this.onRefused(new RegistrationRefused(code, error.details));
+      return;
     }
     // Another view leader answers at the address. The server continues with its last view (V3).
     const isOther = code === VIEW_LOST ? this.members > 0 : isFinal && code !== NOT_LEADER;
@@ -205,12 +221,13 @@ export class LeaderLink {
       this.log.warn(`waiting for the view leader at ${leaders}: ${this.problem}`);
       said = now;
     }
-    this.turn += 1;
+    const isGone = error.code === status.UNAVAILABLE || error.code === status.DEADLINE_EXCEEDED;
+    const isTakeover = this.finder.isShared && isGone && (code === STANDBY || code === UNNAMED);
     const pause = Math.min(
       code === TOO_EARLY ? RETRY_MS : mostPauseMs(this.members),
       RETRY_MS * 2 ** Math.min(failures, 8),
     );
-    const jittered = pause * (0.5 + Math.random() / 2);
+    const jittered = (isTakeover ? TAKEOVER_RETRY_MS : pause) * (0.5 + Math.random() / 2);
     this.waiting = setTimeout(() => this.connect(failures + 1, said), jittered);
   }
 
@@ -228,6 +245,9 @@ export class LeaderLink {
       this.onFailure({ details: invalid(error) }, failures, saidMs);
       return;
     }
+    if (this.registered && this.finder.isShared) {
+      this.log.info(`registered with the view leader at ${this.address}`);
+    }
     this.registered = true;
     this.problem = '';
     this.refusal = '';
@@ -243,11 +263,18 @@ export class LeaderLink {
       if (ended || this.closed) return;
       ended = true;
       this.stream = null;
+      this.clusterId = '';
+      this.monitor?.stop();
       this.problem = why;
       this.log.warn(`the heartbeat stream ended: ${why}; registering again`);
       stream.cancel();
-      this.waiting = setTimeout(() => this.connect(0, performance.now()), RETRY_MS);
+      const pauseMs = this.finder.isShared ? TAKEOVER_RETRY_MS : RETRY_MS;
+      this.waiting = setTimeout(() => this.connect(0, performance.now()), pauseMs);
     };
+    this.clusterId = clusterId;
+    this.monitor = this.finder.monitor(this.address, () => {
+      again('another view leader has taken over');
+    });
     stream.on('data', (response: HeartbeatResponse) => {
       const { message } = response;
       if (message?.$case === 'notice') this.log.warn(message.value.message);

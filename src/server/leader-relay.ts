@@ -38,10 +38,11 @@ const ANSWER_MS = 100;
 /**
  * The view leader's service as offered by every server, which forwards the call and returns the
  * answer. A client that reaches any server can therefore change the view or read its status. The
- * view leader learns for which user and which cluster the call is.
+ * view leader learns for which user and which cluster the call is. `leader` returns a refusal while
+ * there is no view leader to call.
  */
 export function leaderRelay(
-  leader: () => LeaderServiceClient | null,
+  leader: () => LeaderServiceClient | Partial<ServiceError> | null,
   clusterId: () => string,
 ): UntypedServiceImplementation {
   const relay: UntypedServiceImplementation = {};
@@ -56,6 +57,7 @@ export function leaderRelay(
       const owner = ownerOf(senderOf(call));
       if (DIRECT.has(name)) done(notLeader());
       else if (client === null) done(unavailableError('UNAVAILABLE', 'this server just starts'));
+      else if (!('makeUnaryRequest' in client)) done(client);
       else if (!open.hasRoom(owner)) done(serviceError(Code.Overloaded, open.refusal(owner)));
       else {
         const { role, name: user, address, tokenHash } = senderOf(call);
@@ -75,8 +77,8 @@ export function leaderRelay(
           delivery.options,
           (error: ServiceError | null, response?: unknown) => {
             open.add(owner, -1);
-            if (error === null) done(null, response);
-            else done(relayed(error, delivery));
+            if (error !== null) done(relayed(error, delivery));
+            else done(null, name === 'listLeaders' ? { ...response!, relayed: true } : response);
           },
         );
         open.add(owner, 1);
@@ -86,7 +88,8 @@ export function leaderRelay(
   return relay;
 }
 
-function notLeader(): Partial<ServiceError> {
+/** Returns a server's refusal of a call that only a view leader serves. */
+export function notLeader(): Partial<ServiceError> {
   return preconditionError(NOT_LEADER, 'this is a server; name its view leader');
 }
 

@@ -6,7 +6,7 @@ import type { Surroundings } from '../../src/cli/command-context.js';
 import type { ClientOptions, KvsClient } from '../../src/client/index.js';
 import type { Trial } from '../../src/client/trial.js';
 import { NO_VIEW } from '../../src/core/view/view.js';
-import type { GetStatusResponse } from '../../src/wire/gen/kvs/v1/leader.js';
+import type { GetStatusResponse, ListLeadersResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 
 export interface Fakes {
   readonly client?: Partial<KvsClient>;
@@ -14,6 +14,7 @@ export interface Fakes {
   readonly status?: GetStatusResponse | Error | (() => GetStatusResponse);
   /** Addresses of the servers that answer; default: all. */
   readonly answering?: string[];
+  readonly leaders?: ListLeadersResponse;
   readonly trial?: Partial<Trial>;
   readonly stdin?: string | Buffer;
   readonly terminal?: boolean;
@@ -56,6 +57,7 @@ export async function kvsClient(argv: string[], fakes: Fakes = {}): Promise<Told
       if (typeof fakes.status === 'function') return Promise.resolve(fakes.status());
       return Promise.resolve(fakes.status as GetStatusResponse);
     },
+    leaders: () => Promise.resolve(fakes.leaders as ListLeadersResponse),
     tryBuckets: () =>
       Promise.resolve({
         view: NO_VIEW,

@@ -26,6 +26,8 @@ async function leader(objection = () => ''): Promise<number> {
   const refuseAll = Object.fromEntries(methods.map((name) => [name, () => undefined]));
   listener.addService(LeaderServiceService, {
     ...refuseAll,
+    listLeaders: (_: unknown, done: (error: null, response: unknown) => void) =>
+      done(null, { id: '', role: 'active', active: '', leaders: [], takeovers: 0, relayed: false }),
     register: (_: unknown, done: (error: unknown, response?: unknown) => void) => {
       const details = objection();
       if (details !== '') {
@@ -98,7 +100,10 @@ test('an attempt to register whose packets were lost is begun anew, on another c
 
 test('new certificates are used for the next attempt, although the connection is open', async () => {
   const certificates = { version: 1 };
+  /** The number of connections at each attempt. */
+  const opened: number[] = [];
   const port = await leader(() => {
+    opened.push(sockets.length);
     certificates.version += 1;
     return certificates.version === 2 ? 'the certificate is not accepted any more' : '';
   });
@@ -111,5 +116,5 @@ test('new certificates are used for the next attempt, although the connection is
     },
   };
   expect(await register((server.address() as AddressInfo).port, credentials)).toBe(1);
-  expect(sockets).toHaveLength(2);
+  expect(opened[1]).toBeGreaterThan(opened[0]!);
 });

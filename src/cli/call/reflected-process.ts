@@ -7,7 +7,7 @@ import {
   toBinary,
 } from '@bufbuild/protobuf';
 import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt';
-import { Metadata, type ServiceError } from '@grpc/grpc-js';
+import { type ChannelInterface, Metadata, type ServiceError } from '@grpc/grpc-js';
 
 import { leaderChannelOptions } from '../../transport/channel.js';
 import { Delivery } from '../../transport/grpc/delivery.js';
@@ -30,9 +30,14 @@ export class ReflectedProcess {
     readonly address: string,
     credentials: Credentials,
     private readonly timeoutMs: number,
+    /** An open connection to use, because a new one may lead to another process. */
+    channelOverride?: ChannelInterface,
   ) {
     const channel = credentials.channel(address);
-    this.client = new ServerReflectionClient(address, channel, leaderChannelOptions());
+    this.client = new ServerReflectionClient(address, channel, {
+      ...leaderChannelOptions(),
+      ...(channelOverride !== undefined && { channelOverride }),
+    });
   }
 
   /** Returns the full names of the services. */

@@ -1,13 +1,23 @@
 import { createInterface } from 'node:readline';
 
 import type { DescMessage, DescMethod, DescService, Message } from '@bufbuild/protobuf';
+import type { ChannelInterface } from '@grpc/grpc-js';
 import { type Command, Option } from 'commander';
 
 import type { ReflectedProcess } from '../call/reflected-process.js';
 import { MemberState } from '../../core/view/view.js';
+import type { Credentials } from '../../transport/security/credentials.js';
 import type { Session } from '../command-context.js';
 import { CommandError } from '../exit-code.js';
 import { table } from '../output.js';
+
+/** Longest search for the active view leader. */
+const FIND_MS = 3000;
+
+interface Place {
+  readonly address: string;
+  readonly channel?: ChannelInterface;
+}
 
 const HELP = `
 The request is JSON as protobuf maps it: bytes are base64 text, 64-bit numbers are text. Without
@@ -71,9 +81,9 @@ async function call(
   }
 }
 
-/** The processes that the global options name, then the servers of the view. */
+/** The active view leader, the processes that the global options name, then the servers of the view. */
 class Processes {
-  private readonly opened: ReflectedProcess[] = [];
+  private readonly opened: { close(): void }[] = [];
 
   constructor(private readonly session: Session) {}
 
@@ -121,8 +131,8 @@ class Processes {
     const credentials = credentialsOf(target);
     let failure: unknown = null;
     let answers = 0;
-    for await (const address of this.addresses()) {
-      const process = new Reflected(address, credentials, target.timeoutMs ?? 0);
+    for await (const { address, channel } of this.addresses(credentials)) {
+      const process = new Reflected(address, credentials, target.timeoutMs ?? 0, channel);
       this.opened.push(process);
       try {
         const names = await process.serviceNames();
@@ -135,20 +145,25 @@ class Processes {
     if (answers === 0) throw failure;
   }
 
-  private async *addresses(): AsyncGenerator<string> {
+  private async *addresses(credentials: Credentials): AsyncGenerator<Place> {
     const { parseAddresses } = await import('../../transport/address.js');
     const { surroundings, target } = this.session;
-    const { server, leader = '' } = target;
+    const { server, leader = '', timeoutMs = 0 } = target;
     if (server !== undefined) {
-      yield* parseAddresses(server, null);
+      yield* parseAddresses(server, null).map((address) => ({ address }));
       return;
     }
     const named = parseAddresses(leader, 7400);
-    yield* named;
+    const { ViewSource } = await import('../../client/views.js');
+    const views = new ViewSource(leader, '', Math.min(FIND_MS, timeoutMs), credentials);
+    this.opened.push(views);
+    // The calls to the named addresses report why none answers.
+    const active = await views.activeLeader().catch(() => null);
+    yield* active === null ? named.map((address) => ({ address })) : [active];
     const { members } = await surroundings.status(target);
     for (const { member } of members) {
-      if (member?.state !== MemberState.Up || named.includes(member.address)) continue;
-      yield member.address;
+      if (member?.state !== MemberState.Up) continue;
+      if (active !== null || !named.includes(member.address)) yield { address: member.address };
     }
   }
 }

@@ -7,6 +7,7 @@ import { Exit, failureOf } from '../exit-code.js';
 import { count, type Output, plural } from '../output.js';
 import type { Session } from '../command-context.js';
 import { changeFields, changeLine } from '../view-change.js';
+import { leaderFields, storeFields, storeLine } from './leader.js';
 
 /** The view leader's report, and the result of a client's reads and writes. */
 interface Findings {
@@ -49,6 +50,8 @@ export async function showStatus(session: Session): Promise<void> {
       readable: trial?.readable ?? 0,
       writable: trial?.writable ?? 0,
       view_change: change === undefined ? null : changeFields(change),
+      leaders: answer.leaders.map(leaderFields),
+      store: storeFields(answer.store),
       brake: answer.brake,
       warnings,
     },
@@ -209,6 +212,7 @@ function screen(output: Output, findings: Findings, warnings: readonly string[])
     ['health', health(output, findings)],
     ['epoch', `${answer.epoch} (${answer.reason})${isLastKnown ? ', the last known view' : ''}`],
     ['servers', isHearsay ? `not known; ${up + down} in the view` : `${up} up, ${down} down`],
+    ...leaderLines(answer),
     ['buckets', `${count(bucketCount)}, ${plural(replicaCount, 'replica')} each`],
     ...poolReplicas.map((replicas) => [
       '',
@@ -221,6 +225,16 @@ function screen(output: Output, findings: Findings, warnings: readonly string[])
     ...warnings.map((warning) => ['warning', warning]),
   ];
   return lines.map(([name = '', text = '']) => `${name.padEnd(12)} ${text}`).join('\n');
+}
+
+/** A single view leader with its directory needs no lines. */
+function leaderLines({ leaders, store }: GetStatusResponse): string[][] {
+  if (store?.shared !== true) return [];
+  const lines = leaders.map((leader, at) => {
+    const silent = leaderFields(leader).state === 'up' ? '' : ', silent';
+    return [at === 0 ? 'view leaders' : '', `${leader.address} ${leader.role}${silent}`];
+  });
+  return [...lines, ['view store', storeLine(store)]];
 }
 
 function triedLine({ tried, readable, writable, isDenied }: Trial, buckets: number): string {

@@ -1,0 +1,65 @@
+import type { Command } from 'commander';
+
+import { isLive } from '../../transport/discovery/liveness.js';
+import type { ViewLeaderStatus, ViewStoreStatus } from '../../wire/gen/kvs/v1/leader.js';
+import type { Session } from '../command-context.js';
+import { Exit } from '../exit-code.js';
+import { table } from '../output.js';
+
+/** Adds `leader`, which shows the view leaders. */
+export function addLeaderCommands(program: Command, session: Session): void {
+  program
+    .command('leader')
+    .description('show the view leaders')
+    .command('list')
+    .description('list the view leaders, which one is active, and their store')
+    .addHelpText('after', '\nExample:\n  $ kvs-client --leader a,b,c leader list')
+    .action(() => listLeaders(session));
+}
+
+async function listLeaders(session: Session): Promise<void> {
+  const { output, surroundings, target } = session;
+  const { role, leaders, store } = await surroundings.leaders(target);
+  if (role !== 'active') {
+    output.note('no active view leader answers; this is what a standby knows');
+    session.exitCode = Exit.Unavailable;
+  }
+  if (output.json) {
+    for (const one of leaders) {
+      await output.result({ ...leaderFields(one), store: storeFields(store) }, '');
+    }
+    return;
+  }
+  const cells = leaders.map((one) => {
+    const { address, state, since, id } = leaderFields(one);
+    return [address, one.role, state, `${(one.silentMs / 1000).toFixed(1)} s`, since ?? '-', id];
+  });
+  const head = ['ADDRESS', 'ROLE', 'STATE', 'SILENT', 'SINCE', 'ID'];
+  await output.result({}, `${table(head, cells)}\n\nstore  ${storeLine(store)}`);
+}
+
+interface LeaderFields {
+  readonly id: string;
+  readonly address: string;
+  readonly active: boolean;
+  readonly since: string | null;
+  readonly state: 'up' | 'silent';
+  readonly silent_ms: number;
+}
+
+export function leaderFields(leader: ViewLeaderStatus): LeaderFields {
+  const { id, address, role, sinceMs, silentMs } = leader;
+  const since = sinceMs === 0 ? null : new Date(sinceMs).toISOString();
+  const state = isLive(leader) ? 'up' : 'silent';
+  return { id, address, active: role === 'active', since, state, silent_ms: silentMs };
+}
+
+export function storeFields(store: ViewStoreStatus | undefined): object | null {
+  if (store === undefined) return null;
+  return { name: store.name, shared: store.shared, problem: store.problem };
+}
+
+export function storeLine(store: ViewStoreStatus | undefined): string {
+  if (store === undefined) return 'not known';
+  return store.problem === '' ? store.name : `${store.name} (fails: ${store.problem})`;
+}

@@ -1,0 +1,115 @@
+import { lookup } from 'node:dns/promises';
+import { isIP } from 'node:net';
+
+import { formatAddress, parseAddress } from '../address.js';
+
+/** Most addresses that are kept from one name, and from the answers of view leaders. */
+const MOST_ADDRESSES = 32;
+
+/** Returns the IP addresses of a host. */
+export type Resolve = (host: string) => Promise<readonly string[]>;
+
+async function resolveBySystem(host: string): Promise<string[]> {
+  return (await lookup(host, { all: true })).map(({ address }) => address);
+}
+
+/** An address that the user gave. */
+interface Given {
+  readonly isName: boolean;
+  /** One address for each DNS record; the name itself if it has none. Empty before the lookup. */
+  records: readonly string[];
+  lookup: Promise<void> | null;
+  lookedUpMs: number;
+}
+
+/**
+ * The addresses at which the active view leader may be: the given ones, each DNS record of a given
+ * name, and those that view leaders have reported.
+ */
+export class Candidates {
+  private readonly given = new Map<string, Given>();
+  private learned: readonly string[] = [];
+
+  constructor(
+    addresses: readonly string[],
+    /** Called when a lookup has ended, or addresses were learned. */
+    private readonly onChange: () => void,
+    private readonly resolve: Resolve = resolveBySystem,
+  ) {
+    for (const address of addresses) {
+      const [host] = parseAddress(address, null);
+      // Both records of localhost lead to one process.
+      const isName = isIP(host) === 0 && host !== 'localhost';
+      const records = isName ? [] : [address];
+      this.given.set(address, { isName, records, lookup: null, lookedUpMs: -Infinity });
+    }
+  }
+
+  get all(): string[] {
+    const records = Array.from(this.given.values(), (given) => given.records);
+    return [...new Set([...records.flat(), ...this.learned])];
+  }
+
+  /** The only candidate; null if there may be several. */
+  get only(): string | null {
+    const { all } = this;
+    return this.given.size === 1 && all.length === 1 ? all[0]! : null;
+  }
+
+  get isLookingUp(): boolean {
+    return Array.from(this.given.values()).some((given) => given.lookup !== null);
+  }
+
+  /** Returns the given address of which `address` is a record, otherwise `address`. */
+  nameOf(address: string): string {
+    if (this.given.has(address)) return address;
+    for (const [name, { records }] of this.given) if (records.includes(address)) return name;
+    return address;
+  }
+
+  /** Returns the records of a given address. Waits only for its first lookup. */
+  async recordsOf(address: string): Promise<readonly string[]> {
+    const given = this.given.get(address);
+    if (given === undefined) return [address];
+    if (given.records.length === 0) await (given.lookup ??= this.lookUp(address, given));
+    return given.records;
+  }
+
+  /** Looks the names up again whose records are older than `ageMs`. */
+  refresh(ageMs: number): void {
+    for (const [address, given] of this.given) {
+      if (!given.isName || performance.now() - given.lookedUpMs < ageMs) continue;
+      given.lookup ??= this.lookUp(address, given);
+    }
+  }
+
+  /** Adds reported addresses. `isComplete`: those that were reported earlier are dropped. */
+  learn(reported: readonly string[], isComplete: boolean): void {
+    const before = this.learned;
+    const all = new Set([...reported.filter(isAddress), ...(isComplete ? [] : before)]);
+    this.learned = [...all].slice(0, MOST_ADDRESSES);
+    const isSame = all.size === before.length && before.every((address) => all.has(address));
+    if (!isSame) this.onChange();
+  }
+
+  private async lookUp(address: string, given: Given): Promise<void> {
+    const [host, port] = parseAddress(address, null);
+    // The former records stay, because the DNS server may have been on the machine that is gone.
+    const hosts = await this.resolve(host).catch(() => []);
+    const records = hosts.slice(0, MOST_ADDRESSES).map((one) => formatAddress(one, port));
+    if (records.length > 0) given.records = records;
+    else if (given.records.length === 0) given.records = [address];
+    given.lookup = null;
+    given.lookedUpMs = performance.now();
+    this.onChange();
+  }
+}
+
+function isAddress(text: string): boolean {
+  try {
+    parseAddress(text, null);
+    return true;
+  } catch {
+    return false;
+  }
+}

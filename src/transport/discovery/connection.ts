@@ -1,0 +1,90 @@
+import { isIP } from 'node:net';
+
+import { type ChannelOptions, connectivityState, experimental } from '@grpc/grpc-js';
+
+import { LeaderServiceClient } from '../../wire/gen/kvs/v1/leader.js';
+import { parseAddress } from '../address.js';
+import type { Credentials } from '../security/credentials.js';
+
+const SCHEME = 'kvs-ip';
+const SIGNAL_OPTION = 'kvs.signal';
+
+/**
+ * Resolves an IP address to itself and an abort signal, which the gRPC library passes on to
+ * `net.connect`. Without it, a socket to a machine that drops packets outlives its channel, and
+ * keeps the process from exiting for two minutes.
+ */
+class AbortableAddress implements experimental.Resolver {
+  private isResolved = false;
+
+  constructor(
+    private readonly target: experimental.GrpcUri,
+    private readonly listener: experimental.ResolverListener,
+    private readonly options: ChannelOptions,
+  ) {}
+
+  static getDefaultAuthority({ path }: experimental.GrpcUri): string {
+    return path;
+  }
+
+  updateResolution(): void {
+    if (this.isResolved) return;
+    this.isResolved = true;
+    const [host, port] = parseAddress(this.target.path, null);
+    const address = { host, port, signal: this.options[SIGNAL_OPTION] as AbortSignal };
+    const endpoints = experimental.statusOrFromValue([{ addresses: [address] }]);
+    process.nextTick(() => this.listener(endpoints, {}, null, ''));
+  }
+
+  destroy(): void {
+    this.isResolved = false;
+  }
+}
+
+experimental.registerResolver(SCHEME, AbortableAddress);
+
+/** One gRPC channel to a view leader or a server. */
+export class Connection {
+  readonly client: LeaderServiceClient;
+  /** `Credentials.version` of the channel. */
+  readonly version: number;
+  private readonly aborter = new AbortController();
+  private wasReady = false;
+
+  /** `name`: the address whose host the certificate must have. */
+  constructor(address: string, name: string, credentials: Credentials, options: ChannelOptions) {
+    this.version = credentials.version;
+    const target = isIP(parseAddress(address, null)[0]) === 0 ? address : `${SCHEME}:${address}`;
+    const all = { ...options, [SIGNAL_OPTION]: this.aborter.signal };
+    this.client = new LeaderServiceClient(target, credentials.channel(name), all);
+  }
+
+  get state(): connectivityState {
+    return this.client.getChannel().getConnectivityState(false);
+  }
+
+  /** Connects. Calls `done` when that has succeeded or failed, but not after `mostMs`. */
+  open(mostMs: number, done: () => void): void {
+    const channel = this.client.getChannel();
+    const state = channel.getConnectivityState(this.state !== connectivityState.SHUTDOWN);
+    if (state !== connectivityState.IDLE && state !== connectivityState.CONNECTING) done();
+    else {
+      channel.watchConnectivityState(state, Date.now() + mostMs, (error) => {
+        if (error === undefined) this.open(mostMs, done);
+      });
+    }
+  }
+
+  /** Takes no more calls. Calls that were sent continue. */
+  drain(): void {
+    if (this.state === connectivityState.SHUTDOWN) return;
+    this.wasReady = this.state === connectivityState.READY;
+    this.client.close();
+  }
+
+  /** Like `drain`, and also ends an attempt to connect. */
+  close(): void {
+    this.drain();
+    if (!this.wasReady) this.aborter.abort();
+  }
+}

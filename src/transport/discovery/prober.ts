@@ -1,0 +1,191 @@
+import {
+  type ChannelOptions,
+  type ClientUnaryCall,
+  connectivityState,
+  type ServiceError,
+} from '@grpc/grpc-js';
+
+import type { ListLeadersResponse } from '../../wire/gen/kvs/v1/leader.js';
+import { metadataFor } from '../cluster-id.js';
+import { activeIn, codeOf, STANDBY } from '../kvs-error.js';
+import type { Credentials } from '../security/credentials.js';
+import { Candidates, type Resolve } from './candidates.js';
+import { Connection } from './connection.js';
+
+/** Timeout of a probe. It is long, because a slow answer is still of use. */
+const PROBE_MS = 5000;
+/**
+ * After this time without an answer, a second probe is sent on a new connection, because packets
+ * may be lost, or a load balancer may have chosen a dead machine. It doubles with each open probe.
+ */
+export const PATIENCE_MS = 300;
+
+export interface ProberOptions {
+  /** `HOST:PORT` of view leaders or servers. A name may have several records. */
+  readonly addresses: readonly string[];
+  readonly credentials: Credentials;
+  readonly channel: ChannelOptions;
+  /** Returns the cluster that probes name (I1); '': any. */
+  readonly clusterId: () => string;
+  /** False if only the given addresses may be called. */
+  readonly followsHints: boolean;
+  readonly resolve?: Resolve;
+}
+
+/** What is known of the process at one address. */
+export class Peer {
+  connection: Connection | null = null;
+  /** The outcome of the last probe; null before the first. */
+  outcome: ListLeadersResponse | ServiceError | null = null;
+  readonly probes = new Set<ClientUnaryCall>();
+  probedMs = -Infinity;
+  isCandidate = false;
+
+  constructor(
+    readonly address: string,
+    /** The given address of which this is a DNS record, otherwise `address`. */
+    public name: string,
+  ) {}
+
+  get answer(): ListLeadersResponse | null {
+    return this.outcome instanceof Error ? null : this.outcome;
+  }
+
+  get failure(): ServiceError | null {
+    return this.outcome instanceof Error ? this.outcome : null;
+  }
+}
+
+/** Keeps the connections to candidates, and asks them for their roles with `ListLeaders`. */
+export class Prober {
+  readonly candidates: Candidates;
+  /** True if the view leaders share a store, so that another one may take over. */
+  isShared = false;
+  isClosed = false;
+  /** Receive each peer whose probe has ended; null if the candidates changed, and at `close`. */
+  readonly listeners = new Set<(peer: Peer | null) => void>();
+  private readonly peers = new Map<string, Peer>();
+  private readonly connections = new Set<Connection>();
+
+  constructor(private readonly options: ProberOptions) {
+    this.candidates = new Candidates(options.addresses, () => this.onChange(), options.resolve);
+  }
+
+  get all(): Peer[] {
+    return this.candidates.all.map((address) => {
+      const peer = this.peerAt(address);
+      peer.isCandidate = true;
+      return peer;
+    });
+  }
+
+  /** The address need not be a candidate. */
+  peerAt(address: string): Peer {
+    const peer = this.peers.get(address) ?? new Peer(address, this.candidates.nameOf(address));
+    this.peers.set(address, peer);
+    return peer;
+  }
+
+  /** Replaces a connection with former certificates, because the peer may refuse them. */
+  connectionTo(peer: Peer): Connection {
+    const { credentials, channel } = this.options;
+    if (peer.connection?.version === credentials.version) return peer.connection;
+    this.disconnect(peer);
+    peer.connection = new Connection(peer.address, peer.name, credentials, channel);
+    this.connections.add(peer.connection);
+    return peer.connection;
+  }
+
+  /** `isEager`: a load balancer that has chosen a standby gets another chance. */
+  probe(peer: Peer, isEager: boolean): void {
+    if (this.isClosed) return;
+    const now = performance.now();
+    const { probes } = peer;
+    if (probes.size > 0) {
+      if (now - peer.probedMs < PATIENCE_MS * 2 ** (probes.size - 1)) return;
+      this.disconnect(peer);
+    } else if (isEager && mayBeBalanced(peer)) this.disconnect(peer);
+    peer.probedMs = now;
+    const connection = this.connectionTo(peer);
+    const call = connection.client.listLeaders(
+      { id: '', address: '' },
+      metadataFor(this.options.clusterId()),
+      { deadline: Date.now() + PROBE_MS },
+      (error, answer) => {
+        if (!probes.delete(call) || this.isClosed) return;
+        // The connection of an earlier probe may be the one that lost its packets.
+        if (error === null) cancelProbes(peer);
+        peer.outcome = error ?? answer;
+        if (error === null) this.learnFrom(answer);
+        else if (peer.connection === connection) this.onFailure(peer, error);
+        for (const listener of this.listeners) listener(peer);
+      },
+    );
+    probes.add(call);
+  }
+
+  /** Call when any call to the peer has failed. */
+  onFailure(peer: Peer, error: ServiceError): void {
+    const isStandby = codeOf(error) === STANDBY;
+    if (isStandby || peer.connection?.state !== connectivityState.READY) this.disconnect(peer);
+    if (!isStandby) return;
+    this.isShared = true;
+    if (this.options.followsHints) this.candidates.learn([activeIn(error)], false);
+  }
+
+  /** The next call opens a new connection. Calls on the former one continue. */
+  disconnect(peer: Peer): void {
+    const { connection } = peer;
+    if (connection === null) return;
+    peer.connection = null;
+    if (connection.state !== connectivityState.CONNECTING) connection.drain();
+    setTimeout(() => {
+      connection.close();
+      this.connections.delete(connection);
+    }, PROBE_MS).unref();
+  }
+
+  close(): void {
+    this.isClosed = true;
+    for (const listener of this.listeners) listener(null);
+    for (const peer of this.peers.values()) cancelProbes(peer);
+    for (const connection of this.connections) connection.close();
+  }
+
+  private learnFrom({ role, active, leaders, store }: ListLeadersResponse): void {
+    this.isShared = store?.shared === true;
+    if (!this.isShared || !this.options.followsHints) return;
+    const isComplete = role === 'active' && store?.problem === '';
+    this.candidates.learn([active, ...leaders.map(({ address }) => address)], isComplete);
+  }
+
+  private onChange(): void {
+    const present = new Set(this.candidates.all);
+    for (const [address, peer] of this.peers) {
+      const name = this.candidates.nameOf(address);
+      const isGone = peer.isCandidate && !present.has(address);
+      // A reported address has turned out to be a record of a given name.
+      const isRenamed = name !== address && name !== peer.name;
+      if (isGone || isRenamed) this.disconnect(peer);
+      if (isRenamed) peer.name = name;
+      if (isGone) {
+        cancelProbes(peer);
+        this.peers.delete(address);
+      }
+    }
+    for (const listener of this.listeners) listener(null);
+  }
+}
+
+function cancelProbes({ probes }: Peer): void {
+  const open = [...probes];
+  probes.clear();
+  for (const call of open) call.cancel();
+}
+
+/** True if a standby has answered at an address other than its own. */
+function mayBeBalanced({ answer, address, name }: Peer): boolean {
+  if (answer === null || answer.relayed || answer.role === 'active') return false;
+  const own = answer.leaders.find(({ id }) => id === answer.id)?.address;
+  return own !== address && own !== name;
+}
