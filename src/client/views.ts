@@ -248,9 +248,13 @@ export class ViewSource {
 
   /** Returns the view leaders as the active one knows them, or else as a standby does. */
   listLeaders(): Promise<ListLeadersResponse> {
-    const start: Start<ListLeadersResponse> = (leader, deliver) =>
-      leader.listLeaders({ id: '', address: '' }, ...deliver);
-    return this.askLeader(start, STATUS, true, 'any');
+    const request = { id: '', address: '' };
+    return this.askLeader(
+      (leader, deliver) => leader.listLeaders(request, ...deliver),
+      STATUS,
+      true,
+      'any',
+    );
   }
 
   /** Returns the connection to the active view leader; null if there are no standbys. */
@@ -318,7 +322,7 @@ export class ViewSource {
     this.finder.close();
   }
 
-  /** Makes one call, and ends it when another view leader has replaced the one that it waits for. */
+  /** Makes one call, and cancels it when another view leader has taken over. */
   private send<R>(
     address: string,
     start: Start<R>,

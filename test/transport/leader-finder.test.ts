@@ -215,7 +215,7 @@ test('a server keeps its stream to a silent view leader that no standby replaces
   first.isFrozen = true;
   await until(() => 'details' in link.leader);
   const asked = second.count('listLeaders');
-  await until(() => second.count('listLeaders') > asked + 10);
+  await until(() => second.count('listLeaders') > asked + 30);
   first.isFrozen = false;
   await until(() => !('details' in link.leader));
   expect([first.streams, epochs]).toEqual([1, [1]]);

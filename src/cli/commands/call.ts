@@ -81,7 +81,7 @@ async function call(
   }
 }
 
-/** The active view leader, the processes that the global options name, then the servers of the view. */
+/** The active view leader or the processes that the options name, then the servers of the view. */
 class Processes {
   private readonly opened: { close(): void }[] = [];
 

@@ -1,6 +1,12 @@
 import { isIP } from 'node:net';
 
-import { type ChannelOptions, connectivityState, experimental } from '@grpc/grpc-js';
+import {
+  type ChannelOptions,
+  connectivityState,
+  experimental,
+  InterceptingCall,
+  type Interceptor,
+} from '@grpc/grpc-js';
 
 import { LeaderServiceClient } from '../../wire/gen/kvs/v1/leader.js';
 import { parseAddress } from '../address.js';
@@ -33,7 +39,7 @@ class AbortableAddress implements experimental.Resolver {
     const [host, port] = parseAddress(this.target.path, null);
     const address = { host, port, signal: this.options[SIGNAL_OPTION] as AbortSignal };
     const endpoints = experimental.statusOrFromValue([{ addresses: [address] }]);
-    process.nextTick(() => this.listener(endpoints, {}, null, ''));
+    process.nextTick(() => this.isResolved && this.listener(endpoints, {}, null, ''));
   }
 
   destroy(): void {
@@ -49,13 +55,14 @@ export class Connection {
   /** `Credentials.version` of the channel. */
   readonly version: number;
   private readonly aborter = new AbortController();
-  private wasReady = false;
+  private openCalls = 0;
+  private onUnused: (() => void) | null = null;
 
   /** `name`: the address whose host the certificate must have. */
   constructor(address: string, name: string, credentials: Credentials, options: ChannelOptions) {
     this.version = credentials.version;
     const target = isIP(parseAddress(address, null)[0]) === 0 ? address : `${SCHEME}:${address}`;
-    const all = { ...options, [SIGNAL_OPTION]: this.aborter.signal };
+    const all = { ...options, [SIGNAL_OPTION]: this.aborter.signal, interceptors: [this.count] };
     this.client = new LeaderServiceClient(target, credentials.channel(name), all);
   }
 
@@ -75,16 +82,42 @@ export class Connection {
     }
   }
 
-  /** Takes no more calls. Calls that were sent continue. */
-  drain(): void {
-    if (this.state === connectivityState.SHUTDOWN) return;
-    this.wasReady = this.state === connectivityState.READY;
-    this.client.close();
+  /**
+   * Closes the channel when its calls have ended, and then calls `done`. Closing it earlier would
+   * end them with the next keepalive ping.
+   */
+  retire(done: () => void): void {
+    // The end of one call may begin the next one.
+    this.onUnused = () => {
+      setImmediate(() => {
+        if (this.openCalls > 0) return;
+        this.close();
+        done();
+      });
+    };
+    this.onUnused();
   }
 
-  /** Like `drain`, and also ends an attempt to connect. */
+  /** Also ends an attempt to connect. */
   close(): void {
-    this.drain();
-    if (!this.wasReady) this.aborter.abort();
+    const { state } = this;
+    if (state === connectivityState.SHUTDOWN) return;
+    this.client.close();
+    // A socket that the library is about to create would ignore an earlier signal.
+    if (state !== connectivityState.READY) setImmediate(() => this.aborter.abort());
   }
+
+  private readonly count: Interceptor = (options, nextCall) =>
+    new InterceptingCall(nextCall(options), {
+      start: (metadata, _listener, next) => {
+        this.openCalls += 1;
+        next(metadata, {
+          onReceiveStatus: (status, pass) => {
+            this.openCalls -= 1;
+            if (this.openCalls === 0) this.onUnused?.();
+            pass(status);
+          },
+        });
+      },
+    });
 }

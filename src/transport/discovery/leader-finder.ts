@@ -1,8 +1,8 @@
 import { connectivityState, type ServiceError } from '@grpc/grpc-js';
 
-import type { LeaderServiceClient, ListLeadersResponse } from '../../wire/gen/kvs/v1/leader.js';
+import type { LeaderServiceClient } from '../../wire/gen/kvs/v1/leader.js';
 import { codeOf, denialIn, STANDBY } from '../kvs-error.js';
-import { PATIENCE_MS, type Peer, Prober, type ProberOptions } from './prober.js';
+import { canWork, PATIENCE_MS, type Peer, Prober, type ProberOptions } from './prober.js';
 
 /**
  * Pause between two rounds of probes while no view leader is known to work, ms. It grows with the
@@ -53,7 +53,7 @@ export class LeaderFinder {
       const answer = peer?.answer ?? null;
       if (answer === null) return;
       this.takeovers = Math.max(this.takeovers, answer.takeovers);
-      if (isActive(answer) && hasStore(answer)) this.workedMs = performance.now();
+      if (canWork(answer) && !answer.relayed) this.workedMs = performance.now();
     });
   }
 
@@ -202,7 +202,7 @@ export class LeaderFinder {
       clearTimeout(timer);
       isSilent = prober.isShared && !isAnswered;
       // A view leader that is cut off from its store cannot learn that it was replaced.
-      const isDoubted = isSilent || (known !== null && !hasStore(known));
+      const isDoubted = isSilent || (known !== null && !canWork(known));
       const isRound = isDoubted || (prober.isShared && checks % CHECKS_PER_ROUND === 0);
       checks += 1;
       isAnswered = false;
@@ -242,7 +242,7 @@ export class LeaderFinder {
     if (answer.role !== 'active') return wanted === 'any' ? 'usable' : 'none';
     if (answer.relayed) return wanted === 'active' ? 'none' : 'usable';
     const isNewest = answer.takeovers >= this.takeovers;
-    const isBest = isNewest && hasStore(answer) && peer !== this.failed;
+    const isBest = isNewest && canWork(answer) && peer !== this.failed;
     return isBest ? 'best' : 'usable';
   }
 
@@ -251,15 +251,6 @@ export class LeaderFinder {
     const grownMs = (performance.now() - this.workedMs) * share;
     return Math.max(least, Math.min(most, 2 * this.options.checkMs, grownMs));
   }
-}
-
-/** True if the active view leader itself has answered. */
-function isActive(answer: ListLeadersResponse | null): answer is ListLeadersResponse {
-  return answer?.role === 'active' && !answer.relayed;
-}
-
-function hasStore({ store }: ListLeadersResponse): boolean {
-  return (store?.problem ?? '') === '';
 }
 
 /** Orders usable peers: a refusal, a standby, then active view leaders from old to new. */

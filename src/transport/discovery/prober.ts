@@ -138,11 +138,7 @@ export class Prober {
     const { connection } = peer;
     if (connection === null) return;
     peer.connection = null;
-    if (connection.state !== connectivityState.CONNECTING) connection.drain();
-    setTimeout(() => {
-      connection.close();
-      this.connections.delete(connection);
-    }, PROBE_MS).unref();
+    connection.retire(() => this.connections.delete(connection));
   }
 
   close(): void {
@@ -152,11 +148,11 @@ export class Prober {
     for (const connection of this.connections) connection.close();
   }
 
-  private learnFrom({ role, active, leaders, store }: ListLeadersResponse): void {
+  private learnFrom(answer: ListLeadersResponse): void {
+    const { active, leaders, store } = answer;
     this.isShared = store?.shared === true;
     if (!this.isShared || !this.options.followsHints) return;
-    const isComplete = role === 'active' && store?.problem === '';
-    this.candidates.learn([active, ...leaders.map(({ address }) => address)], isComplete);
+    this.candidates.learn([active, ...leaders.map(({ address }) => address)], canWork(answer));
   }
 
   private onChange(): void {
@@ -177,15 +173,20 @@ export class Prober {
   }
 }
 
+/** True if the view leader is active and reaches its store. */
+export function canWork({ role, store }: ListLeadersResponse): boolean {
+  return role === 'active' && (store?.problem ?? '') === '';
+}
+
 function cancelProbes({ probes }: Peer): void {
   const open = [...probes];
   probes.clear();
   for (const call of open) call.cancel();
 }
 
-/** True if a standby has answered at an address other than its own. */
+/** True if a view leader that cannot work has answered at an address other than its own. */
 function mayBeBalanced({ answer, address, name }: Peer): boolean {
-  if (answer === null || answer.relayed || answer.role === 'active') return false;
+  if (answer === null || answer.relayed || canWork(answer)) return false;
   const own = answer.leaders.find(({ id }) => id === answer.id)?.address;
   return own !== address && own !== name;
 }
