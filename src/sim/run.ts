@@ -4,6 +4,7 @@ import { bucketInPool } from '../core/common/hash.js';
 import { CODES } from '../core/common/codes.js';
 import { ChangePhase, isGivenUp, isUp, primaryOf } from '../core/view/view.js';
 import { checkChanges } from '../checkers/changes.js';
+import { checkSpread } from '../checkers/spread.js';
 import { checkLists } from '../checkers/lists.js';
 import { checkHistory, checkLastWrites } from '../checkers/register.js';
 import { CausalHistory } from '../checkers/causal.js';
@@ -412,7 +413,7 @@ class Run {
       if (!this.allUp()) upSinceMs = world.clock.now;
     }
     const hadTime = !runs() || world.clock.now - upSinceMs >= MOVED_WITHIN_MS;
-    if (this.allUp() && hadTime) this.violations.push(...checkChanges(world.view));
+    if (this.allUp() && hadTime) this.violations.push(...checkChanges(world.view), ...checkSpread(world.view));
   }
 
   /** True if all members are up. A server whose disk stalls may leave, which is no violation. */

@@ -1,4 +1,5 @@
 import { DEFAULT_SERVER_SETTINGS, type ServerSettings } from '../core/protocol/server-context.js';
+import type { Location } from '../core/view/failure-domains.js';
 import type { LeaderSettings } from '../core/view-leader/view-leader.js';
 import type { ViewParameters } from '../core/view/view.js';
 import type { DiskSpeed } from './log.js';
@@ -10,6 +11,8 @@ export interface Settings {
   /** Number of servers at the start, and of those that may join later. */
   readonly servers: number;
   readonly joinsLater: number;
+  /** Failure domains of the servers, by node; further servers begin the list again. */
+  readonly locations: readonly Location[];
   readonly clients: number;
   readonly keys: number;
   readonly accounts: number;
@@ -116,6 +119,15 @@ export function drawSettings(random: Prng, early = false): Settings {
   return !early && random.fork('few replicas').chance(FEW_REPLICAS) ? fewReplicas(drawn) : drawn;
 }
 
+/** Half of the runs are on one machine. */
+function drawLocations(random: Prng): Location[] {
+  const [zones, machines] = random.chance(0.5) ? [1, 1] : [random.whole(1, 3), random.whole(2, 3)];
+  return Array.from({ length: 8 }, () => {
+    const zone = `zone ${random.whole(1, zones)}`;
+    return { zone, machine: `${zone} machine ${random.whole(1, machines)}` };
+  });
+}
+
 function drawAll(random: Prng, early: boolean): Settings {
   const servers = random.whole(1, 5);
   const leaseMs = random.pick([60, 160, 400]);
@@ -127,6 +139,7 @@ function drawAll(random: Prng, early: boolean): Settings {
   return {
     servers,
     joinsLater: random.whole(0, servers < 5 ? 1 : 0),
+    locations: drawLocations(random.fork('locations')),
     clients: random.whole(2, 6),
     keys: random.whole(1, 6),
     accounts: random.whole(2, 4),

@@ -149,11 +149,11 @@ export class Host {
   private register(life: number): void {
     const { world, disk, node } = this;
     const { clusterId = '', epoch = 0 } = this.process?.machine.view ?? {};
+    const { locations } = world.settings;
     const request = {
       id: disk.id,
       address: `host${node}:7000`,
-      zone: '',
-      machine: '',
+      ...locations[node % locations.length]!,
       weight: this.weight,
       incarnation: disk.incarnation,
       start: disk.starts,

@@ -3,7 +3,11 @@ import type { Candidate, PlacementParameters, PlacementTable } from './placement
 import { HashRing } from './hash-ring.js';
 import { placePrimaries } from './primaries.js';
 import { separate, type SeparateTeam } from './separate-teams.js';
+import { isUniform } from './spread.js';
 import { type Team, teamsOf } from './teams.js';
+
+/** Most times that a table is placed again until it stays the same. */
+const REPEATS = 4;
 
 /**
  * Consistent hashing with bounded load (Mirrokni, Thorup, Zadimoghaddam 2018) over teams of
@@ -12,6 +16,22 @@ import { type Team, teamsOf } from './teams.js';
  * newcomer's share and what its partners lack of it.
  */
 export function placeByRing(
+  servers: readonly Candidate[],
+  parameters: PlacementParameters,
+  previous: PlacementTable | null,
+): Ordinal[][] {
+  let table = placeOnce(servers, parameters, previous);
+  // Teams that had to overlap to be spread may turn out to be separable. The next plan would then
+  // move data without a cause.
+  for (let repeat = isUniform(servers) ? REPEATS : 0; repeat < REPEATS; repeat += 1) {
+    const again = placeOnce(servers, parameters, table);
+    if (again.join(';') === table.join(';')) break;
+    table = again;
+  }
+  return table;
+}
+
+function placeOnce(
   servers: readonly Candidate[],
   { bucketCount, replicaCount }: PlacementParameters,
   previous: PlacementTable | null,

@@ -59,7 +59,7 @@ function rowOf(
 function serversOf(count: number, shardCount: number): ShardCandidate[] {
   const servers = Array.from({ length: count }, (_, at) => {
     const id = `00000000-0000-4000-8000-${String(at + 1).padStart(12, '0')}`;
-    return { ordinal: at + 1, id, zone: '', weight: 1, shard: 0 };
+    return { ordinal: at + 1, id, zone: '', machine: '', weight: 1, shard: 0 };
   });
   if (shardCount === 0) return servers;
   const split = evenSplit(servers, shardCount);
@@ -75,7 +75,7 @@ function newcomer(servers: readonly ShardCandidate[], shardCount: number): Shard
   const shard = shardCount === 0 ? 0 : sizes.indexOf(Math.min(...sizes)) + 1;
   const ordinal = servers.length + 1;
   const id = `00000000-0000-4000-8000-${String(ordinal).padStart(12, '0')}`;
-  return { ordinal, id, zone: '', weight: 1, shard };
+  return { ordinal, id, zone: '', machine: '', weight: 1, shard };
 }
 
 function movement(

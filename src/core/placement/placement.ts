@@ -1,10 +1,10 @@
+import type { Location } from '../view/failure-domains.js';
 import type { Ordinal } from '../common/ids.js';
 
 /** A server as a placement policy sees it. */
-export interface Candidate {
+export interface Candidate extends Location {
   readonly ordinal: Ordinal;
   readonly id: string;
-  readonly zone: string;
   readonly weight: number;
   /** True if the server has no processor time left; undefined if that is not known. */
   readonly isBusy?: boolean | undefined;

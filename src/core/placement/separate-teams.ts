@@ -1,5 +1,10 @@
+import { crowding, leastCrowded } from '../view/failure-domains.js';
 import type { Ordinal } from '../common/ids.js';
 import { type Candidate, type PlacementTable, quotas } from './placement.js';
+import { isUniform, Spread } from './spread.js';
+
+/** Servers are alike if none has to hold more than this many times the share of another. */
+const ALIKE = 1.1;
 
 /** Servers that hold the same buckets, and no others. */
 export interface SeparateTeam {
@@ -31,33 +36,27 @@ export function separate(
   if (servers.length <= replicas) {
     return { teams: [{ members: servers, size: bucketCount }], others: [], othersSize: 0 };
   }
-  const zones = zonesOf(servers);
-  if (!areAlike(servers, zones, replicas)) {
+  const spread = new Spread(servers, replicas);
+  const isSameWeight = servers.every(({ weight }) => weight === servers[0]!.weight);
+  if (!isSameWeight || !areAlike(servers, spread, replicas)) {
     return { teams: [], others: servers, othersSize: bucketCount };
   }
-  const isWhole = servers.length % replicas === 0;
-  const wanted = Math.floor(servers.length / replicas) - (isWhole ? 0 : 1);
-  const open = new Map(servers.map((server) => [server.ordinal, server]));
-  const teams: Candidate[][] = [];
-  const take = (team: Candidate[]): void => {
-    teams.push(team);
-    for (const { ordinal } of team) open.delete(ordinal);
-  };
   const former = setsIn(previous, replicas);
-  for (const { members } of former.values()) {
-    const team = members.flatMap((one) => open.get(one) ?? []);
-    const isComplete = team.length === replicas && zonesOf(team).size === zones.size;
-    if (isComplete && teams.length < wanted) take(team);
+  const teams = formTeams(servers, spread, replicas, former);
+  const open = new Set(servers);
+  for (const server of teams.flat()) open.delete(server);
+  const left = (): Candidate[] => servers.filter((server) => open.has(server));
+  // The others may be in too few domains. Then teams are dissolved, the newest first.
+  while (open.size > 0 && !areAlike(left(), spread, replicas)) {
+    for (const server of teams.pop()!) open.add(server);
   }
-  while (teams.length < wanted) {
-    // One server of each zone, or any if there is only one.
-    const free = Array.from(zones.values(), (zone) =>
-      zone.filter(({ ordinal }) => open.has(ordinal)),
-    );
-    take(free.flatMap((zone) => zone.slice(0, replicas / zones.size)));
-  }
-  const others = Array.from(open.values());
-  const parts = [...teams, others].map((team, ordinal) => ({ ordinal, weight: team.length }));
+  const others = left();
+  // The fullest of the others holds as much as a member of a team.
+  const fullest = Math.max(...new Spread(others, replicas).shares().values());
+  const weight = isUniform(others) ? others.length : replicas / fullest;
+  const parts = [...teams.map(() => replicas), weight].map((part, ordinal) => {
+    return { ordinal, weight: part };
+  });
   const held = new Map(teams.map((team, at) => [at, former.get(nameOf(team))?.buckets ?? 0]));
   const sizes = quotas(parts, bucketCount, bucketCount, held);
   return {
@@ -67,29 +66,46 @@ export function separate(
   };
 }
 
-/**
- * True if the servers have the same weight, and are all in one zone or evenly in as many zones as
- * there are replicas. Then every way to form teams is equally good.
- */
-function areAlike(
-  servers: readonly Candidate[],
-  zones: ReadonlyMap<string, readonly Candidate[]>,
-  replicas: number,
-): boolean {
-  const sizes = Array.from(zones.values(), (zone) => zone.length);
-  const areEven = Math.max(...sizes) - Math.min(...sizes) <= 1;
-  const isSameWeight = servers.every(({ weight }) => weight === servers[0]!.weight);
-  return isSameWeight && areEven && (zones.size === 1 || zones.size === replicas);
+/** True if these servers alone can hold sets that are as good as `best`, and in equal shares. */
+function areAlike(servers: readonly Candidate[], best: Spread, replicas: number): boolean {
+  const spread = new Spread(servers, replicas);
+  const shares = Array.from(spread.shares().values());
+  return spread.cost === best.cost && Math.max(...shares) <= ALIKE * Math.min(...shares);
 }
 
-function zonesOf(servers: readonly Candidate[]): Map<string, Candidate[]> {
-  const zones = new Map<string, Candidate[]>();
-  for (const server of servers) {
-    const known = zones.get(server.zone);
-    if (known === undefined) zones.set(server.zone, [server]);
-    else known.push(server);
+/** Keeps former teams that are spread well, and forms new ones from the servers that are left. */
+function formTeams(
+  servers: readonly Candidate[],
+  spread: Spread,
+  replicas: number,
+  former: ReadonlyMap<string, FormerSet>,
+): Candidate[][] {
+  const isWhole = servers.length % replicas === 0;
+  const wanted = Math.floor(servers.length / replicas) - (isWhole ? 0 : 1);
+  const open = new Map(servers.map((server) => [server.ordinal, server]));
+  const teams: Candidate[][] = [];
+  const take = (team: Candidate[]): boolean => {
+    if (teams.length === wanted || team.length < replicas || !spread.isBest(team)) return false;
+    teams.push(team);
+    for (const { ordinal } of team) open.delete(ordinal);
+    return true;
+  };
+  for (const { members } of former.values()) take(members.flatMap((one) => open.get(one) ?? []));
+  // Servers of the domains with the most servers go first, so that the last teams are spread, too.
+  const free = Array.from(open.values());
+  const mates = new Map(free.map((one) => [one, crowding(one, free)]));
+  for (;;) {
+    const team: Candidate[] = [];
+    while (team.length < replicas && mates.size > 0) {
+      const next = leastCrowded([...mates.keys()], team).reduce((best, one) => {
+        return mates.get(one)! > mates.get(best)! ? one : best;
+      });
+      team.push(next);
+      mates.delete(next);
+      for (const [one, cost] of mates) mates.set(one, cost - crowding(one, [next]));
+    }
+    if (!take(team)) return teams;
   }
-  return zones;
 }
 
 interface FormerSet {

@@ -1,7 +1,9 @@
+import { crowding, type Location } from '../view/failure-domains.js';
 import { murmur3 } from '../common/hash.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Candidate, PlacementTable } from './placement.js';
 import { placePrimaries } from './primaries.js';
+import { isUniform } from './spread.js';
 
 /** Servers that a shard should have. It may have fewer, but then has no copy to spare. */
 export const WANTED_MEMBERS = 2;
@@ -60,4 +62,55 @@ export function seededSplit(servers: readonly Candidate[], shardCount: number): 
     if (sizes.every((size) => size >= least)) return table;
   }
   return null;
+}
+
+/** Returns the shard that a new server crowds least, and of those the smallest. */
+export function shardFor(
+  newcomer: Location,
+  servers: readonly ShardCandidate[],
+  shardCount: number,
+): number {
+  const [best] = Array.from({ length: shardCount }, (_, at) => {
+    const members = servers.filter(({ shard }) => shard === at + 1);
+    return { shard: at + 1, cost: crowding(newcomer, members), size: members.length };
+  }).toSorted((a, b) => a.cost - b.cost || a.size - b.size);
+  return best?.shard ?? 0;
+}
+
+/**
+ * Lets servers of different shards change places while that spreads the copies better (H3). The
+ * shards keep their sizes. Returns the new shards of the servers that have moved.
+ */
+export function spreadShards<Server extends ShardCandidate>(
+  servers: readonly Server[],
+  mayMove: (server: Server) => boolean,
+): ShardTable {
+  if (isUniform(servers)) return new Map();
+  const shards = new Map(servers.map((server) => [server, server.shard]));
+  const members: Server[][] = [];
+  for (const server of servers) (members[server.shard] ??= []).push(server);
+  const matesOf = (server: Server): Server[] =>
+    members[shards.get(server)!]!.filter((other) => other !== server);
+  // The newest servers come first, because they have the least data.
+  const movable = servers.filter((server) => server.shard > 0 && mayMove(server)).toReversed();
+  const swap = (one: Server): boolean => {
+    const mates = matesOf(one);
+    const cost = crowding(one, mates);
+    if (cost === 0) return false;
+    const gains = movable.map((other) => {
+      if (shards.get(other) === shards.get(one)) return 0;
+      const theirs = matesOf(other);
+      return cost + crowding(other, theirs) - crowding(one, theirs) - crowding(other, mates);
+    });
+    const most = Math.max(...gains);
+    if (most <= 0) return false;
+    const other = movable[gains.indexOf(most)]!;
+    const [from, to] = [shards.get(one)!, shards.get(other)!];
+    [members[from], members[to]] = [[...mates, other], [...matesOf(other), one]];
+    shards.set(one, to).set(other, from);
+    return true;
+  };
+  while (movable.filter(swap).length > 0);
+  const moved = servers.filter((server) => shards.get(server) !== server.shard);
+  return new Map(moved.map((server) => [server.ordinal, shards.get(server)!]));
 }

@@ -1,5 +1,7 @@
+import { crowding, leastCrowded } from '../view/failure-domains.js';
 import type { Ordinal } from '../common/ids.js';
 import { type Candidate, type PlacementTable, quotas } from './placement.js';
+import { isUniform, Spread } from './spread.js';
 
 /** Shares are whole parts of this. */
 const WHOLE = 2 ** 20;
@@ -7,6 +9,16 @@ const WHOLE = 2 ** 20;
 const FITTINGS = 30;
 /** What a share may be wrong by, in buckets. */
 const INEXACT = 0.01;
+/** Amounts that differ by less than this are equal but for rounding. */
+const NOISE = 1e-6;
+/** Most servers for which each exchange of a partner is judged by fitting all shares again. */
+const FEW = 24;
+/** Exchanges that are judged in one step. */
+const TRIALS = 12;
+/** No data moves for a more even load while no server holds more than this times its quota. */
+const EVEN = 1.03;
+/** Least fall of the squared errors for which data moves: about that of 2 % on one server. */
+const LEAST_GAIN = 2e-4;
 
 /**
  * The servers that hold the same buckets. Teams overlap: each server leads one, and is a partner in
@@ -19,7 +31,10 @@ export interface Team {
   readonly size: number;
 }
 
-/** Forms a team for each server. Teams of the previous table stay as they are where they can. */
+/**
+ * Forms a team for each server, spread as well as possible (H3). Teams of the previous table stay
+ * as they are where they can.
+ */
 export function teamsOf(
   servers: readonly Candidate[],
   replicas: number,
@@ -38,7 +53,9 @@ class TeamDraft {
   private readonly quota: ReadonlyMap<Ordinal, number>;
   /** What each server holds more than that, in all of its teams. */
   private readonly excess = new Map<Ordinal, number>();
-  private readonly zones: ReadonlyMap<Ordinal, string>;
+  private readonly byOrdinal: ReadonlyMap<Ordinal, Candidate>;
+  /** Null if failure domains do not restrict the teams. */
+  private readonly spread: Spread | null;
   /** Number of buckets that each server has led. */
   private readonly led = new Map<Ordinal, number>();
 
@@ -47,35 +64,44 @@ class TeamDraft {
     private readonly replicas: number,
     previous: PlacementTable,
   ) {
-    this.quota = quotas(servers, WHOLE * replicas, WHOLE, new Map());
-    this.zones = new Map(servers.map(({ ordinal, zone }) => [ordinal, zone]));
+    this.spread = isUniform(servers) ? null : new Spread(servers, replicas);
+    this.quota =
+      this.spread === null
+        ? quotas(servers, WHOLE * replicas, WHOLE, new Map())
+        : new Map(Array.from(this.spread.shares(), ([one, share]) => [one, share * WHOLE]));
+    this.byOrdinal = new Map(servers.map((server) => [server.ordinal, server]));
     for (const [ordinal, quota] of this.quota) this.excess.set(ordinal, -quota);
     const former = formerTeams(previous);
     for (const [leader = 0] of previous) this.led.set(leader, (this.led.get(leader) ?? 0) + 1);
     this.teams = servers.map(({ ordinal }) => {
-      const partners = (former.get(ordinal) ?? []).filter((one) => this.quota.has(one));
+      // Domains leave little choice, so a server that led no team begins with one that it was in.
+      const joined = this.spread === null ? [] : previous.find((set) => set.includes(ordinal));
+      const partners = (former.get(ordinal) ?? joined ?? []).filter((one) => {
+        return one !== ordinal && this.quota.has(one);
+      });
       const team = [ordinal, ...partners.slice(0, replicas - 1)];
       for (const member of team) this.add(member, this.shareOf(team));
       return team;
     });
   }
 
-  /** Gives every team all of its partners. */
+  /** Gives every team all of its partners, and replaces those that crowd it. */
   fill(): void {
     for (const team of this.teams) {
-      while (team.length < this.replicas) {
-        const partner = this.partnerFor(team);
-        team.push(partner);
-        this.add(partner, this.shareOf(team));
+      this.complete(team);
+      while (this.spread?.isBest(this.serversOf(team)) === false) {
+        const gains = team.map((_, at) => (at === 0 ? 0 : this.gainWithout(team, at)));
+        const [crowded = 0] = team.splice(gains.indexOf(Math.max(...gains)), 1);
+        this.add(crowded, -this.shareOf(team));
+        this.complete(team);
       }
     }
   }
 
-  /** Exchanges partners while that makes the loads more even, or brings teams into more zones. */
+  /** Exchanges partners while that makes the loads more even. */
   balance(): void {
-    do {
-      while (this.exchange());
-    } while (this.spread());
+    const isCoarse = this.spread !== null && this.servers.length <= FEW;
+    while (isCoarse ? this.exchangeFitted() : this.exchange());
   }
 
   /** Returns the teams with their numbers of buckets. */
@@ -140,28 +166,45 @@ class TeamDraft {
     this.excess.set(server, (this.excess.get(server) ?? 0) + share);
   }
 
-  /** The server that lacks the most; of another zone than the members, where one has room. */
-  private partnerFor(team: readonly Ordinal[]): Ordinal {
-    const used = new Set(team.map((member) => this.zones.get(member)));
-    const half = this.shareOf(team) / 2;
-    const rank = ({ ordinal, zone }: Candidate): number => {
-      const excess = this.excess.get(ordinal) ?? 0;
-      if (excess > -half) return 2 * WHOLE * this.replicas + excess;
-      return used.has(zone) ? WHOLE * this.replicas + excess : excess;
-    };
+  /** Adds the partners that crowd the team least, and of those the ones that lack the most. */
+  private complete(team: Ordinal[]): void {
+    const excessOf = ({ ordinal }: Candidate): number => this.excess.get(ordinal) ?? 0;
+    while (team.length < this.replicas) {
+      const { ordinal } = this.partnersFor(team).reduce((best, one) => {
+        return excessOf(one) < excessOf(best) - NOISE ? one : best;
+      });
+      team.push(ordinal);
+      this.add(ordinal, this.shareOf(team));
+    }
+  }
+
+  private partnersFor(team: readonly Ordinal[]): Candidate[] {
     const others = this.servers.filter(({ ordinal }) => !team.includes(ordinal));
-    return others.reduce((best, one) => (rank(one) < rank(best) ? one : best)).ordinal;
+    return this.spread === null ? others : leastCrowded(others, this.serversOf(team));
+  }
+
+  /** Returns how much less the team is crowded with the best server in that place. */
+  private gainWithout(team: readonly Ordinal[], at: number): number {
+    const [best] = this.partnersFor(team.toSpliced(at, 1));
+    return this.crowdingAt(team, at, team[at]!) - this.crowdingAt(team, at, best!.ordinal);
+  }
+
+  private crowdingAt(team: readonly Ordinal[], at: number, server: Ordinal): number {
+    return crowding(this.byOrdinal.get(server)!, this.serversOf(team.toSpliced(at, 1)));
+  }
+
+  private serversOf(team: readonly Ordinal[]): Candidate[] {
+    return team.map((one) => this.byOrdinal.get(one)!);
   }
 
   /**
    * Replaces the partner by which the loads get more even than by any other, of those that keep the
-   * team in as many zones if there is one. Returns false if nothing makes the loads more even.
+   * team spread. Returns false if nothing makes the loads more even.
    */
   private exchange(): boolean {
     const { excess } = this;
     const lacking = this.servers.filter(({ ordinal }) => excess.get(ordinal)! < -1);
     let best: { team: Ordinal[]; at: number; to: Ordinal; gain: number } | null = null;
-    let isNarrower = false;
     for (const team of this.teams) {
       const share = this.shareOf(team);
       for (let at = 1; at < team.length; at += 1) {
@@ -172,11 +215,9 @@ class TeamDraft {
           const under = excess.get(to)!;
           const after = Math.abs(over - share) + Math.abs(under + share);
           const gain = Math.abs(over) + Math.abs(under) - after;
-          if (gain <= 1) continue;
-          const narrows = this.narrows(team, at, to);
-          if (best !== null && (narrows === isNarrower ? gain <= best.gain : narrows)) continue;
+          if (gain <= (best?.gain ?? 1)) continue;
+          if (this.crowdingAt(team, at, to) > this.crowdingAt(team, at, team[at]!)) continue;
           best = { team, at, to, gain };
-          isNarrower = narrows;
         }
       }
     }
@@ -188,44 +229,41 @@ class TeamDraft {
     return true;
   }
 
-  /** Lets teams of the same size swap partners if one gets into more zones, and none into fewer. */
-  private spread(): boolean {
-    let isChanged = false;
-    if (new Set(this.zones.values()).size === 1) return false;
-    for (const team of this.teams) {
-      for (let at = 1; at < team.length; at += 1) {
-        if (this.hasNeighbour(team, at, team[at]!) && this.swap(team, at)) isChanged = true;
-      }
+  /**
+   * Like `exchange`, for few teams that domains restrict. Their fitted shares are far from those of
+   * their leaders, so exchanges are judged by the loads after fitting.
+   */
+  private exchangeFitted(): boolean {
+    const { fullness, error } = this.fit();
+    if (Math.max(...fullness.values()) <= EVEN) return false;
+    const trials = this.teams.flatMap((team) =>
+      team.slice(1).map((from, before) => {
+        const at = before + 1;
+        const { ordinal: to } = this.partnersFor(team.toSpliced(at, 1)).reduce((best, one) => {
+          return fullness.get(one.ordinal)! < fullness.get(best.ordinal)! - NOISE ? one : best;
+        });
+        return { team, at, from, to, gain: fullness.get(from)! - fullness.get(to)! };
+      }),
+    );
+    const best = trials.filter(({ gain }) => gain > NOISE).toSorted((a, b) => b.gain - a.gain);
+    return best.slice(0, TRIALS).some(({ team, at, from, to }) => {
+      team[at] = to;
+      if (this.fit().error < error - LEAST_GAIN) return true;
+      team[at] = from;
+      return false;
+    });
+  }
+
+  /** Returns each server's load by its quota after fitting, and the sum of the squared errors. */
+  private fit(): { fullness: Map<Ordinal, number>; error: number } {
+    const fullness = new Map<Ordinal, number>();
+    let error = 0;
+    for (const [one, load] of this.loadsWith(this.fitted())) {
+      const quota = this.quota.get(one)! / WHOLE;
+      fullness.set(one, load / quota);
+      error += (load - quota) ** 2 / quota;
     }
-    return isChanged;
-  }
-
-  private swap(team: Ordinal[], at: number): boolean {
-    const from = team[at]!;
-    const share = this.shareOf(team);
-    for (const other of this.teams) {
-      if (Math.abs(this.shareOf(other) - share) > 1 || other.includes(from)) continue;
-      for (let place = 1; place < other.length; place += 1) {
-        const to = other[place]!;
-        if (team.includes(to) || this.hasNeighbour(team, at, to)) continue;
-        if (this.narrows(other, place, from)) continue;
-        team[at] = to;
-        other[place] = from;
-        return true;
-      }
-    }
-    return false;
-  }
-
-  /** True when a server is in the zone of a member other than the one at that place. */
-  private hasNeighbour(team: readonly Ordinal[], at: number, server: Ordinal): boolean {
-    const zone = this.zones.get(server);
-    return team.some((member, place) => place !== at && this.zones.get(member) === zone);
-  }
-
-  /** True when the team would be in fewer zones with that server at that place. */
-  private narrows(team: readonly Ordinal[], at: number, server: Ordinal): boolean {
-    return this.hasNeighbour(team, at, server) && !this.hasNeighbour(team, at, team[at]!);
+    return { fullness, error };
   }
 }
 

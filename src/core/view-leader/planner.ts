@@ -9,7 +9,7 @@ import type { RebalanceProgress } from './rebalance-progress.js';
 import { Regrouping } from './regrouping.js';
 import type { ShardCommands } from './shard-commands.js';
 import { slownessOf } from '../view/slow-members.js';
-import { MemberState, targetsIn } from '../view/view.js';
+import { MemberState, targetsIn, type ViewParameters } from '../view/view.js';
 
 /** In a large cluster, loads change often, and each look at them takes time. */
 const SHARE_EVERY_MS = 10_000;
@@ -80,6 +80,7 @@ export class Planner {
     if (draft.changesRows) {
       const founders = `founded with ${servers} server${servers > 1 ? 's' : ''}`;
       draft.because(founding ? founders : 'placement planned');
+      if (founding) draft.because(choiceOfTwo(table, draft.parameters));
     }
     if (!founding) this.change.plan();
   };
@@ -137,4 +138,17 @@ export class Planner {
       draft.addLog({ buckets, replicas, target, floor, founded: 0, before: [] });
     }
   }
+}
+
+/** States what happens when one of two copies is away, and the alternative; '' without such sets. */
+function choiceOfTwo(table: PlacementTable, parameters: ViewParameters): string {
+  const { policy, replicaCount, minInSync } = parameters;
+  // More servers may be about to join.
+  const isPlanned = policy === 'shards' ? table.some((set) => set.length < 2) : replicaCount === 2;
+  if (!isPlanned && !table.some((set) => set.length === 2)) return '';
+  return minInSync > 1
+    ? 'with two copies, writes wait for a second one while a server is away; to keep writing at ' +
+        'once, with one copy: --min-in-sync 1, or kvs-client settings set min-in-sync=1'
+    : 'with two copies, writes continue on one while a server is away, and are lost with its ' +
+        'disk; to wait for a second copy: kvs-client settings set min-in-sync=2';
 }

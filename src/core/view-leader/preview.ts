@@ -1,13 +1,25 @@
+import { byDomain } from '../view/failure-domains.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { BucketCount } from '../protocol/messages.js';
 import type { PlacementTable } from '../placement/placement.js';
 import { placePools } from '../placement/place-pools.js';
-import type { ShardCandidate } from '../placement/shards.js';
-import { shardMembers } from './shard-commands.js';
-import { candidates, type Member, type View } from '../view/view.js';
+import { shardFor, spreadShards } from '../placement/shards.js';
+import { mayChangeShard } from './shard-commands.js';
+import { candidates, type Member, MemberState, type View } from '../view/view.js';
 
 /** Most new servers in a preview. */
 export const MOST_ADDED = 1000;
+
+const NEW_SERVER = {
+  address: '',
+  weight: 1,
+  state: MemberState.Up,
+  incarnation: 1,
+  drained: false,
+  pinned: false,
+  givenUp: 0,
+  certificate: '',
+};
 
 /** Hypothetical membership for a preview. */
 export interface Supposition {
@@ -66,7 +78,7 @@ export function previewOf(view: View, census: Census, supposed: Supposition): Pr
   if (missing !== undefined) {
     return { ok: false, code: 'UNKNOWN_SERVER', message: `there is no server ${missing}` };
   }
-  const servers: ShardCandidate[] = [
+  const servers: Member[] = [
     ...(only === null ? candidates(known) : known.filter(({ id }) => only.includes(id))).filter(
       ({ id }) => !without.includes(id),
     ),
@@ -76,7 +88,9 @@ export function previewOf(view: View, census: Census, supposed: Supposition): Pr
     return { ok: false, code: 'NO_SERVERS', message: 'no server would be left to hold anything' };
   }
   const targets = view.rows.map(({ target }) => target);
-  const table = placePools(servers, view, targets);
+  const moved = spreadShards(servers, mayChangeShard);
+  const spread = servers.map((one) => ({ ...one, shard: moved.get(one.ordinal) ?? one.shard }));
+  const table = placePools(spread, view, targets);
   const moves = movesTo(table, view, census);
   const loads = loadsOf(table, view);
   const replicasLeast = loads.reduce(
@@ -86,15 +100,22 @@ export function previewOf(view: View, census: Census, supposed: Supposition): Pr
   return { ok: true, preview: { moves, loads, replicasLeast, seconds: secondsFor(moves, view) } };
 }
 
-/** Makes new servers. With shards, each joins the shard that is the smallest at that point. */
-function newServers(known: readonly Member[], count: number, shardCount: number): ShardCandidate[] {
-  const sizes = shardMembers(known, shardCount).map((members) => members.length);
+/**
+ * Makes new servers. Each is in the zone with the fewest servers at that point, and on a machine of
+ * its own, unless the whole cluster is on one machine.
+ */
+function newServers(known: readonly Member[], count: number, shardCount: number): Member[] {
+  const servers = candidates(known);
   const highest = known.reduce((most, { ordinal }) => Math.max(most, ordinal), 0);
+  const machines = Array.from(byDomain(servers, 'machine').keys());
   return Array.from({ length: count }, (_, at) => {
     const ordinal = highest + 1 + at;
-    const smallest = sizes.indexOf(Math.min(...sizes));
-    if (sizes.length > 0) sizes[smallest]! += 1;
-    return { ordinal, id: `new server ${ordinal}`, zone: '', weight: 1, shard: smallest + 1 };
+    const id = `new server ${ordinal}`;
+    const zones = Array.from(byDomain(servers, 'zone')).toSorted(([, a], [, b]) => a.length - b.length);
+    const place = { zone: zones[0]?.[0] ?? '', machine: machines.length === 1 ? machines[0]! : id };
+    const server = { ...NEW_SERVER, ...place, ordinal, id, shard: shardFor(place, servers, shardCount) };
+    servers.push(server);
+    return server;
   });
 }
 

@@ -1,7 +1,8 @@
+import { crowding } from '../view/failure-domains.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { cannot, type OperatorRefusal } from './operator-refusal.js';
-import { evenSplit, seededSplit, type ShardTable, WANTED_MEMBERS } from '../placement/shards.js';
+import { evenSplit, seededSplit, shardFor, type ShardTable, spreadShards, WANTED_MEMBERS } from '../placement/shards.js';
 import { candidates, type Member, MemberState, type View } from '../view/view.js';
 
 export type ShardSpread = 'even' | 'seeded';
@@ -18,7 +19,7 @@ export class ShardCommands {
 
   /**
    * Gives every server a shard: all at once when the cluster is founded; later each new server
-   * joins the smallest one. Returns why that is impossible, or ''.
+   * joins the one that it crowds least. Returns why that is impossible, or ''.
    */
   settle(): string {
     const { draft } = this;
@@ -29,12 +30,15 @@ export class ShardCommands {
       if (typeof split === 'string') return split;
       this.assign(split);
       this.fillUp();
+      this.spread();
       return '';
     }
     for (const server of servers.filter(({ shard }) => shard === 0)) {
-      draft.setMember({ ...server, shard: this.smallest() }, '');
+      const shard = shardFor(server, candidates(draft.members()), shardCount);
+      draft.setMember({ ...server, shard }, '');
     }
     this.fillUp();
+    this.spread();
     const empty = this.sizes().indexOf(0);
     return empty < 0 ? '' : `shard ${empty + 1} has no server left: add one`;
   }
@@ -45,7 +49,10 @@ export class ShardCommands {
     if (refusal !== null) return refusal;
     const member = this.draft.memberById(id);
     if (member === undefined) return cannot('UNKNOWN_SERVER', `there is no server ${id}`);
-    if (member.shard === shard) return { ok: true };
+    if (member.shard === shard) {
+      if (!member.pinned) this.draft.setMember({ ...member, pinned: true }, `server ${member.ordinal} stays in shard ${shard}`);
+      return { ok: true };
+    }
     const left = this.sizes()[member.shard - 1] ?? Infinity;
     const least = serversForWrites(this.draft);
     if (left <= least) {
@@ -53,7 +60,8 @@ export class ShardCommands {
       const why = `shard ${member.shard} would keep ${kept}`;
       return cannot('TOO_FEW_SERVERS', `server ${id} cannot leave: ${why}`);
     }
-    this.draft.setMember({ ...member, shard }, `server ${member.ordinal} joins shard ${shard}`);
+    const what = `server ${member.ordinal} joins shard ${shard}`;
+    this.draft.setMember({ ...member, shard, pinned: true }, what);
     this.plan();
     return { ok: true };
   }
@@ -76,7 +84,7 @@ export class ShardCommands {
     if (typeof split === 'string') return split;
     const { view } = this.draft;
     const members = Array.from(view.members.values(), (member) => {
-      return { ...member, shard: split.get(member.ordinal) ?? 0 };
+      return { ...member, shard: split.get(member.ordinal) ?? 0, pinned: false };
     });
     return {
       ...view,
@@ -114,7 +122,7 @@ export class ShardCommands {
     const { shardCount } = draft.parameters;
     if (shardCount === 1) return cannot('LAST_SHARD', 'it is the only shard: it has all the data');
     for (const member of draft.members()) {
-      if (member.shard === shard) draft.setMember({ ...member, shard: 0, drained: true }, '');
+      if (member.shard === shard) draft.setMember({ ...member, shard: 0, pinned: false, drained: true }, '');
       // The last shard takes the number that is free, so that the others keep theirs.
       else if (member.shard === shardCount) draft.setMember({ ...member, shard }, '');
     }
@@ -133,39 +141,43 @@ export class ShardCommands {
     return cannot('UNKNOWN_SHARD', `there is no shard ${shard}: there are ${shardCount}`);
   }
 
+  /** Exchanges servers between shards to spread copies, except those that an operator placed. */
+  private spread(): void {
+    const moved = spreadShards(candidates(this.draft.members()), mayChangeShard);
+    this.assign(moved);
+    if (moved.size > 0) this.draft.because('servers change shards to spread copies');
+  }
+
   private assign(split: ShardTable): void {
     for (const [ordinal, shard] of split) {
       const member = this.draft.member(ordinal);
-      if (member !== undefined) this.draft.setMember({ ...member, shard }, '');
+      if (member !== undefined) this.draft.setMember({ ...member, shard, pinned: false }, '');
     }
   }
 
-  /** Gives shards with fewer than two servers one of the largest shard, if that can spare one. */
+  /** Gives shards with fewer than two servers one that another shard can spare. */
   private fillUp(): void {
     const wanted = this.wanted;
     for (;;) {
       const sizes = this.sizes();
       const short = sizes.findIndex((size) => size < wanted);
-      const most = Math.max(...sizes);
-      if (short < 0 || most <= wanted) return;
-      const rich = sizes.indexOf(most) + 1;
-      const spare = candidates(this.draft.members()).findLast(
-        ({ shard, state }) => shard === rich && state === MemberState.Up,
-      );
+      if (short < 0) return;
+      const members = shardMembers(this.draft.members(), sizes.length);
+      const cost = (server: Member): number =>
+        crowding(server, members[short]!) - crowding(server, members[server.shard - 1]!);
+      const [spare] = members
+        .flatMap((shard) => (shard.length > wanted ? shard.toReversed() : []))
+        .filter(({ state }) => state === MemberState.Up)
+        .toSorted((a, b) => Number(a.pinned) - Number(b.pinned) || cost(a) - cost(b));
       if (spare === undefined) return;
       const what = `server ${spare.ordinal} joins shard ${short + 1}`;
-      this.draft.setMember({ ...spare, shard: short + 1 }, what);
+      this.draft.setMember({ ...spare, shard: short + 1, pinned: false }, what);
     }
   }
 
   /** Servers that each shard should have, if there are enough: writes may need more than two. */
   private get wanted(): number {
     return Math.max(WANTED_MEMBERS, serversForWrites(this.draft));
-  }
-
-  private smallest(): number {
-    const sizes = this.sizes();
-    return sizes.indexOf(Math.min(...sizes)) + 1;
   }
 
   private sizes(): number[] {
@@ -175,6 +187,11 @@ export class ShardCommands {
     }
     return sizes;
   }
+}
+
+/** True if the server may be moved to another shard to spread copies. */
+export function mayChangeShard({ state, pinned }: Pick<Member, 'state' | 'pinned'>): boolean {
+  return state === MemberState.Up && !pinned;
 }
 
 /** The members of a view by shard, from shard 1 on. */

@@ -1,3 +1,5 @@
+import { domainWarnings } from './domain-warnings.js';
+import type { Location } from '../view/failure-domains.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
@@ -111,6 +113,8 @@ export interface StatusInputs {
   readonly unreachable: readonly string[];
   /** Nearly full shares of the view leader's own resources. */
   readonly usages: readonly Usage[];
+  /** Where the live view leaders run. */
+  readonly viewLeaders: readonly Location[];
   /** True when the server is up in the view, and sends heartbeats. */
   readonly isLive: (ordinal: Ordinal) => boolean;
 }
@@ -150,6 +154,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     ...fullDisks(view, inputs),
     ...fullShares(view, inputs),
     ...storageWarnings(view, inputs),
+    ...domainWarnings(view, inputs.viewLeaders),
   ].filter((text) => text !== '');
   return {
     clusterId: view.clusterId,

@@ -5,6 +5,7 @@ import { NextView } from './next-view.js';
 import { type BucketId, type Epoch, NOBODY, type Ordinal } from '../common/ids.js';
 import { Deaths } from './deaths.js';
 import { type DetectorSettings, FailureDetector } from './failure-detector.js';
+import type { Location } from '../view/failure-domains.js';
 import { FoundingGuard } from './founding-guard.js';
 import {
   type BucketCount,
@@ -80,6 +81,8 @@ const SWAPS = 64;
 export class ViewLeader {
   /** Set it to report shares of resources outside of this machine, such as those of ports. */
   outerUsages: () => readonly Usage[] = () => [];
+  /** Set it to report where the live view leaders run, this one included. */
+  viewLeaders: () => readonly Location[] = () => [];
   private readonly draft: NextView;
   private readonly detector: FailureDetector;
   private readonly deaths: Deaths;
@@ -339,6 +342,7 @@ export class ViewLeader {
       isUnreachable: (ordinal) => this.reachability.lost.has(ordinal),
       unreachable: this.reachability.warnings(now),
       usages: this.outerUsages(),
+      viewLeaders: this.viewLeaders(),
     });
   }
 
@@ -411,7 +415,8 @@ export class ViewLeader {
     const isVoid = admit === NOBODY;
     const { minInSync } = parameters;
     const { isFit } = this.slow;
-    const change = isVoid ? { ...row, sets: true } : withAdmitted(row, admit, minInSync, isFit);
+    const locate = (server: Ordinal): Member => this.draft.member(server)!;
+    const change = isVoid ? { ...row, sets: true } : withAdmitted(row, admit, minInSync, isFit, locate);
     const reason = isVoid ? 'proposals voided' : `moved buckets to server ${admit}`;
     this.draft.setRow(row, change, reason, dueMs);
     if (!isVoid) this.change.moved(from, request, row.buckets.length, dueMs);

@@ -1,3 +1,4 @@
+import { crowding, type Location } from './failure-domains.js';
 import { NOBODY, type Ordinal } from '../common/ids.js';
 import { type LogRow, learnersOf } from './view.js';
 
@@ -82,29 +83,34 @@ export function withTarget(row: LogRow, target: readonly Ordinal[]): RowChange |
 /**
  * Admits a learner that has caught up: the compare-and-set of a hand-over. Replicas that are not in
  * the target leave in the same change, as far as the set stays as large as the target and as writes
- * need it (D2).
+ * need it (D2). Those that crowd the new replicas leave first, so that a move does not gather the
+ * copies in one failure domain (H3).
  */
 export function withAdmitted(
   row: LogRow,
   admit: Ordinal,
   minInSync: number,
   isUp: IsUp,
+  locate: (server: Ordinal) => Location,
 ): RowChange {
   const { target } = row;
   const kept = row.replicas.filter((ordinal) => target.includes(ordinal));
   const extra = row.replicas.filter((ordinal) => !target.includes(ordinal));
   const wanted = target.filter((ordinal) => kept.includes(ordinal) || ordinal === admit);
-  const room = Math.max(target.length, row.floor) - wanted.length;
+  const size = Math.max(target.length, row.floor);
   const present = row.replicas[0];
+  const members = [...wanted];
+  const cost = (server: Ordinal): number => crowding(locate(server), members.map(locate));
+  while (members.length < size && extra.length > 0) {
+    extra.sort((a, b) => cost(a) - cost(b));
+    members.push(extra.shift()!);
+  }
+  const floor = Math.max(row.floor, Math.min(minInSync, members.length));
   // While a replica is missing, the present primary stays, because it copies the data to learners.
-  const staying = extra
-    .toSorted((a, b) => Number(b === present) - Number(a === present))
-    .slice(0, Math.max(0, room));
-  const members = [...wanted, ...staying];
+  if (wanted.length < size && extra.includes(present ?? NOBODY)) members.push(present ?? NOBODY);
   const first = members[0] === target[0] && isUp(target[0] ?? 0) ? members[0] : present;
   const primary = first !== undefined && members.includes(first) ? first : members.find(isUp);
   const replicas = headedBy(members, primary);
-  const floor = Math.max(row.floor, Math.min(minInSync, replicas.length));
   return { replicas, target, floor, sets: true };
 }
 

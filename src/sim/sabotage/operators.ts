@@ -1,4 +1,5 @@
 import type { ClusterSettings } from '../../core/view-leader/cluster-settings.js';
+import { Spread } from '../../core/placement/spread.js';
 import { ViewLeader } from '../../core/view-leader/view-leader.js';
 import { ServerRemoval } from '../../core/view-leader/server-removal.js';
 import type { ViewParameters } from '../../core/view/view.js';
@@ -25,6 +26,17 @@ export const OPERATORS: readonly Sabotage[] = [
         const orphans = original(...args) as object[];
         return orphans.map((orphan) => ({ ...orphan, survivors: null, isEnding: false }));
       }),
+  },
+  {
+    name: 'copies-share-a-machine',
+    breaks: 'H3: placement takes every set of servers for well spread',
+    settings: (drawn) => ({
+      ...drawn,
+      servers: 4,
+      locations: ['1', '1', '2', '2'].map((machine) => ({ zone: '', machine })),
+      view: { ...drawn.view, policy: 'modulo', shardCount: 0, bucketCount: 8, replicaCount: 2 },
+    }),
+    install: () => wrap(Spread.prototype, 'isBest', () => true),
   },
   {
     name: 'restart-resets-settings',

@@ -13,6 +13,7 @@ function serversOf(count: number, zones = 1, weights: readonly number[] = []): C
     ordinal: index + 1,
     id: `00000000-0000-4000-8000-${String(index).padStart(12, '0')}`,
     zone: zones === 1 ? '' : `zone ${index % zones}`,
+    machine: '',
     weight: weights[index] ?? 1,
   }));
 }
@@ -130,7 +131,7 @@ describe('teams of servers', () => {
       expect(crowded(table, zones)).toBe(0);
       const others = servers.filter((server) => server.ordinal !== ordinal);
       table = placeByRing(others, parameters, table);
-      servers = [...others, { ordinal: 10 + ordinal, id: `id ${ordinal}`, zone, weight: 1 }];
+      servers = [...others, { ordinal: 10 + ordinal, id: `id ${ordinal}`, zone, machine: '', weight: 1 }];
     }
   });
 
@@ -170,8 +171,7 @@ test('servers of one zone do not form a team because they have the same weight',
   const table = placeByRing(servers, { bucketCount: 64, replicaCount: 3 }, null);
   const zoneOf = new Map(servers.map(({ ordinal, zone }) => [ordinal, zone]));
   const crowded = table.filter((set) => new Set(set.map((one) => zoneOf.get(one))).size === 1);
-  // Some are, because even loads come first.
-  expect(crowded.length).toBeLessThan(32);
+  expect(crowded).toEqual([]);
 });
 
 describe('any chain of joins and leaves', () => {
@@ -216,7 +216,8 @@ describe('any chain of joins and leaves', () => {
           if (servers.length <= replicas) continue;
           // Each team may have one bucket more than others.
           const fair = buckets / servers.length;
-          expect(Math.max(...loads(table).values())).toBeLessThan((fair + 1) * replicas);
+          const most = Math.max(...loads(table).values());
+          expect(zones > 1 || most < (fair + 1) * replicas).toBe(true);
           // A team without a bucket is forgotten.
           if (buckets >= servers.length) {
             expect(moved(table, placeByRing(servers, settings, table))).toBe(0);

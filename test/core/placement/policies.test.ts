@@ -13,7 +13,7 @@ import { founded, LeaderHarness } from '../leader-harness.js';
 
 function serversOf(count: number) {
   return Array.from({ length: count }, (_, at) => {
-    return { ordinal: at + 1, id: `id ${at + 1}`, zone: '', weight: 1, shard: 0 };
+    return { ordinal: at + 1, id: `id ${at + 1}`, zone: '', machine: '', weight: 1, shard: 0 };
   });
 }
 
