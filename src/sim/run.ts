@@ -413,7 +413,8 @@ class Run {
       if (!this.allUp()) upSinceMs = world.clock.now;
     }
     const hadTime = !runs() || world.clock.now - upSinceMs >= MOVED_WITHIN_MS;
-    if (this.allUp() && hadTime) this.violations.push(...checkChanges(world.view), ...checkSpread(world.view));
+    if (this.allUp() && hadTime)
+      this.violations.push(...checkChanges(world.view), ...checkSpread(world.view));
   }
 
   /** True if all members are up. A server whose disk stalls may leave, which is no violation. */

@@ -26,6 +26,7 @@ function settingsOf(scene: string): Settings {
   const policy = regroups ? 'ring' : scene;
   return {
     servers: policy === 'shards' || scene === 'joining' ? 4 : 3,
+    locations: [{ zone: '', machine: '' }],
     joinsLater: scene === 'joining' ? 0 : 1,
     clients: 2,
     keys: 24,

@@ -214,7 +214,10 @@ describe('rows of the bucket table', () => {
     const row = rowOf(5, [1, 2, 3], [4, 2, 3]);
     const admitted = withAdmitted(row, 4, 2, up(1, 2, 3, 4), () => ({ zone: '', machine: '' }));
     expect(admitted).toMatchObject({ replicas: [4, 2, 3], sets: true });
-    const two = withAdmitted(rowOf(5, [1, 2, 3], [4, 5, 3]), 4, 2, up(1, 2, 3, 4, 5), () => ({ zone: '', machine: '' }));
+    const two = withAdmitted(rowOf(5, [1, 2, 3], [4, 5, 3]), 4, 2, up(1, 2, 3, 4, 5), () => ({
+      zone: '',
+      machine: '',
+    }));
     expect(two.replicas).toHaveLength(3);
     expect(two.replicas).toEqual(expect.arrayContaining([4, 3, 1]));
     expect(two.replicas[0]).toBe(4);
@@ -236,7 +239,9 @@ describe('rows of the bucket table', () => {
   test('a floor rises with what a bucket once had, up to the wish', () => {
     const row = rowOf(5, [1], [1, 2, 3], 1);
     expect(withAdmitted(row, 2, 2, up(1, 2), () => ({ zone: '', machine: '' })).floor).toBe(2);
-    expect(withAdmitted({ ...row, floor: 2 }, 2, 1, up(1, 2), () => ({ zone: '', machine: '' })).floor).toBe(2);
+    expect(
+      withAdmitted({ ...row, floor: 2 }, 2, 1, up(1, 2), () => ({ zone: '', machine: '' })).floor,
+    ).toBe(2);
   });
 });
 

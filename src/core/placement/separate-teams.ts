@@ -3,8 +3,8 @@ import type { Ordinal } from '../common/ids.js';
 import { type Candidate, type PlacementTable, quotas } from './placement.js';
 import { isUniform, Spread } from './spread.js';
 
-/** Servers are alike if none has to hold more than this many times the share of another. */
-const ALIKE = 1.1;
+/** Most that the member of a separate team may hold, as a multiple of the mean load. */
+const MOST_LOAD = 1.1;
 
 /** Servers that hold the same buckets, and no others. */
 export interface SeparateTeam {
@@ -22,7 +22,7 @@ export interface Separation {
 }
 
 /**
- * Divides servers that are alike into as many teams without a common server as possible. If a part
+ * Divides servers of equal weight into as many teams without a common server as possible. If a part
  * of a team would be left over, it and one team are the others. Fewer sets of servers with the same
  * buckets make fewer logs, and fewer combinations of failures that lose data (copysets: Cidon et
  * al., USENIX ATC 2013).
@@ -36,24 +36,23 @@ export function separate(
   if (servers.length <= replicas) {
     return { teams: [{ members: servers, size: bucketCount }], others: [], othersSize: 0 };
   }
-  const spread = new Spread(servers, replicas);
-  const isSameWeight = servers.every(({ weight }) => weight === servers[0]!.weight);
-  if (!isSameWeight || !areAlike(servers, spread, replicas)) {
+  if (servers.some(({ weight }) => weight !== servers[0]!.weight)) {
     return { teams: [], others: servers, othersSize: bucketCount };
   }
+  const spread = new Spread(servers, replicas);
   const former = setsIn(previous, replicas);
   const teams = formTeams(servers, spread, replicas, former);
   const open = new Set(servers);
   for (const server of teams.flat()) open.delete(server);
   const left = (): Candidate[] => servers.filter((server) => open.has(server));
-  // The others may be in too few domains. Then teams are dissolved, the newest first.
-  while (open.size > 0 && !areAlike(left(), spread, replicas)) {
+  // The others may be in too few domains for their share. Then the newest teams are dissolved.
+  let weight = weightOf(left(), spread, replicas);
+  const isUneven = (): boolean => (teams.length * replicas + weight) * MOST_LOAD < servers.length;
+  while (open.size > 0 && teams.length > 0 && (weight === 0 || isUneven())) {
     for (const server of teams.pop()!) open.add(server);
+    weight = weightOf(left(), spread, replicas);
   }
   const others = left();
-  // The fullest of the others holds as much as a member of a team.
-  const fullest = Math.max(...new Spread(others, replicas).shares().values());
-  const weight = isUniform(others) ? others.length : replicas / fullest;
   const parts = [...teams.map(() => replicas), weight].map((part, ordinal) => {
     return { ordinal, weight: part };
   });
@@ -66,11 +65,14 @@ export function separate(
   };
 }
 
-/** True if these servers alone can hold sets that are as good as `best`, and in equal shares. */
-function areAlike(servers: readonly Candidate[], best: Spread, replicas: number): boolean {
+/**
+ * Returns the load that overlapping teams of these servers can take, in loads of their fullest
+ * server; 0 if their sets cannot be as good as `best`.
+ */
+function weightOf(servers: readonly Candidate[], best: Spread, replicas: number): number {
   const spread = new Spread(servers, replicas);
-  const shares = Array.from(spread.shares().values());
-  return spread.cost === best.cost && Math.max(...shares) <= ALIKE * Math.min(...shares);
+  if (spread.cost > best.cost) return 0;
+  return isUniform(servers) ? servers.length : replicas / Math.max(...spread.shares().values());
 }
 
 /** Keeps former teams that are spread well, and forms new ones from the servers that are left. */

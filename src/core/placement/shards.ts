@@ -106,7 +106,10 @@ export function spreadShards<Server extends ShardCandidate>(
     if (most <= 0) return false;
     const other = movable[gains.indexOf(most)]!;
     const [from, to] = [shards.get(one)!, shards.get(other)!];
-    [members[from], members[to]] = [[...mates, other], [...matesOf(other), one]];
+    [members[from], members[to]] = [
+      [...mates, other],
+      [...matesOf(other), one],
+    ];
     shards.set(one, to).set(other, from);
     return true;
   };

@@ -57,7 +57,12 @@ function copyWarnings(view: View, kind: Kind): string[] {
     const most = Math.max(...domains.map(([, copies]) => copies.length));
     const risk = riskOf(view, row, set.length, most);
     if (risk === null) continue;
-    const finding = findings.get(risk) ?? { domains: new Set(), buckets: 0, isAvoidable: false, copies: 0 };
+    const finding = findings.get(risk) ?? {
+      domains: new Set(),
+      buckets: 0,
+      isAvoidable: false,
+      copies: 0,
+    };
     findings.set(risk, finding);
     for (const [name, copies] of domains) if (copies.length === most) finding.domains.add(name);
     finding.buckets += row.buckets.length;
@@ -81,7 +86,9 @@ function copyWarnings(view: View, kind: Kind): string[] {
 /** `most`: copies in the domain that has the most. */
 function riskOf(view: View, row: LogRow, copies: number, most: number): Risk | null {
   const pool = Math.floor((row.buckets[0] ?? 0) / view.parameters.bucketCount);
-  const users = Array.from(view.namespaces.values()).filter((one) => one.pool === pool && !one.deleted);
+  const users = Array.from(view.namespaces.values()).filter(
+    (one) => one.pool === pool && !one.deleted,
+  );
   if (copies === 0 || (pool > 0 && users.length === 0)) return null;
   if (most === copies) return 'lost';
   // Causal writes need only one replica.

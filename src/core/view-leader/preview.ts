@@ -111,9 +111,17 @@ function newServers(known: readonly Member[], count: number, shardCount: number)
   return Array.from({ length: count }, (_, at) => {
     const ordinal = highest + 1 + at;
     const id = `new server ${ordinal}`;
-    const zones = Array.from(byDomain(servers, 'zone')).toSorted(([, a], [, b]) => a.length - b.length);
+    const zones = Array.from(byDomain(servers, 'zone')).toSorted(
+      ([, a], [, b]) => a.length - b.length,
+    );
     const place = { zone: zones[0]?.[0] ?? '', machine: machines.length === 1 ? machines[0]! : id };
-    const server = { ...NEW_SERVER, ...place, ordinal, id, shard: shardFor(place, servers, shardCount) };
+    const server = {
+      ...NEW_SERVER,
+      ...place,
+      ordinal,
+      id,
+      shard: shardFor(place, servers, shardCount),
+    };
     servers.push(server);
     return server;
   });

@@ -2,7 +2,14 @@ import { crowding } from '../view/failure-domains.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { cannot, type OperatorRefusal } from './operator-refusal.js';
-import { evenSplit, seededSplit, shardFor, type ShardTable, spreadShards, WANTED_MEMBERS } from '../placement/shards.js';
+import {
+  evenSplit,
+  seededSplit,
+  shardFor,
+  type ShardTable,
+  spreadShards,
+  WANTED_MEMBERS,
+} from '../placement/shards.js';
 import { candidates, type Member, MemberState, type View } from '../view/view.js';
 
 export type ShardSpread = 'even' | 'seeded';
@@ -50,7 +57,11 @@ export class ShardCommands {
     const member = this.draft.memberById(id);
     if (member === undefined) return cannot('UNKNOWN_SERVER', `there is no server ${id}`);
     if (member.shard === shard) {
-      if (!member.pinned) this.draft.setMember({ ...member, pinned: true }, `server ${member.ordinal} stays in shard ${shard}`);
+      if (!member.pinned)
+        this.draft.setMember(
+          { ...member, pinned: true },
+          `server ${member.ordinal} stays in shard ${shard}`,
+        );
       return { ok: true };
     }
     const left = this.sizes()[member.shard - 1] ?? Infinity;
@@ -122,7 +133,8 @@ export class ShardCommands {
     const { shardCount } = draft.parameters;
     if (shardCount === 1) return cannot('LAST_SHARD', 'it is the only shard: it has all the data');
     for (const member of draft.members()) {
-      if (member.shard === shard) draft.setMember({ ...member, shard: 0, pinned: false, drained: true }, '');
+      if (member.shard === shard)
+        draft.setMember({ ...member, shard: 0, pinned: false, drained: true }, '');
       // The last shard takes the number that is free, so that the others keep theirs.
       else if (member.shard === shardCount) draft.setMember({ ...member, shard }, '');
     }

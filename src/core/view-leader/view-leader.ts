@@ -416,7 +416,9 @@ export class ViewLeader {
     const { minInSync } = parameters;
     const { isFit } = this.slow;
     const locate = (server: Ordinal): Member => this.draft.member(server)!;
-    const change = isVoid ? { ...row, sets: true } : withAdmitted(row, admit, minInSync, isFit, locate);
+    const change = isVoid
+      ? { ...row, sets: true }
+      : withAdmitted(row, admit, minInSync, isFit, locate);
     const reason = isVoid ? 'proposals voided' : `moved buckets to server ${admit}`;
     this.draft.setRow(row, change, reason, dueMs);
     if (!isVoid) this.change.moved(from, request, row.buckets.length, dueMs);

@@ -131,7 +131,10 @@ describe('teams of servers', () => {
       expect(crowded(table, zones)).toBe(0);
       const others = servers.filter((server) => server.ordinal !== ordinal);
       table = placeByRing(others, parameters, table);
-      servers = [...others, { ordinal: 10 + ordinal, id: `id ${ordinal}`, zone, machine: '', weight: 1 }];
+      servers = [
+        ...others,
+        { ordinal: 10 + ordinal, id: `id ${ordinal}`, zone, machine: '', weight: 1 },
+      ];
     }
   });
 

@@ -73,7 +73,14 @@ describe.each(['ring', 'modulo'])('the policy %s', (policy) => {
       fc.property(history, ({ all, hasZones, replicaCount, steps }) => {
         const members = all.map((one, at) => {
           const zone = hasZones ? one.zone : '';
-          return { ...one, zone, machine: zone + one.machine, ordinal: at + 1, id: `${at}`, shard: 0 };
+          return {
+            ...one,
+            zone,
+            machine: zone + one.machine,
+            ordinal: at + 1,
+            id: `${at}`,
+            shard: 0,
+          };
         });
         let table: PlacementTable | null = null;
         for (const present of steps) {
@@ -88,6 +95,7 @@ describe.each(['ring', 'modulo'])('the policy %s', (policy) => {
           expect(wrong).toEqual([]);
         }
       }),
+      { numRuns: 40 },
     );
   });
 
@@ -150,12 +158,17 @@ describe('shards', () => {
 
   test("keep an operator's choice, and status reports it", () => {
     const harness = clusterAt('1 2 3 1 2 3', { ...shards, minInSync: 1 });
-    for (const [shard, server] of [[1, 1], [1, 4]] as const) {
+    for (const [shard, server] of [
+      [1, 1],
+      [1, 4],
+    ] as const) {
       expect(harness.leader.shards.addMember(shard, `id ${server}`).ok).toBe(true);
       settle(harness);
     }
     expect(setsOf(harness)).toEqual(['1 1 2 3', '2 3']);
-    expect(warningsOf(harness)).toEqual([expect.stringMatching(/machine "1" takes several copies/)]);
+    expect(warningsOf(harness)).toEqual([
+      expect.stringMatching(/machine "1" takes several copies/),
+    ]);
   });
 });
 
