@@ -16,6 +16,7 @@ import { World } from '../../src/sim/world.js';
 /** Default timings, four servers, sixteen buckets. */
 const SETTINGS: Settings = {
   servers: 4,
+  locations: [{ zone: '', machine: '' }],
   joinsLater: 0,
   clients: 4,
   keys: 16,

@@ -12,6 +12,7 @@ import { type Host, World } from '../../src/sim/world.js';
 
 const SETTINGS: Settings = {
   servers: 3,
+  locations: [{ zone: '', machine: '' }],
   joinsLater: 0,
   clients: 0,
   keys: 0,

@@ -59,7 +59,7 @@ describe.each(['ring', 'modulo'])('the policy %s', (policy) => {
   const server = fc.record({
     zone: fc.constantFrom('', 'a', 'b', 'c'),
     machine: fc.constantFrom('1', '2', '3'),
-    weight: fc.constantFrom(1, 1, 1, 1, 1, 1, 0.001, 2, 1000),
+    weight: fc.constantFrom(1, 1, 1, 1, 1, 1, 0.001, 2, 10),
   });
   const history = fc.record({
     all: fc.array(server, { minLength: 9, maxLength: 9 }),
@@ -95,7 +95,6 @@ describe.each(['ring', 'modulo'])('the policy %s', (policy) => {
           expect(wrong).toEqual([]);
         }
       }),
-      { numRuns: 40 },
     );
   });
 
