@@ -1,6 +1,13 @@
-# The same file on each machine of a cluster, here with the view leader on 10.0.0.1:
-#   KVS_LEADER=10.0.0.1 docker compose -f deploy/compose.yaml --profile leader up -d    on 10.0.0.1
-#   KVS_LEADER=10.0.0.1 docker compose -f deploy/compose.yaml up -d                     on the others
+# The same file on each machine of a cluster. Both layouts survive the loss of any one machine.
+#
+# With the view leader on a machine of its own, after `export KVS_LEADER=10.0.0.4`:
+#   docker compose -f deploy/compose.yaml up -d viewleader       on 10.0.0.4
+#   docker compose -f deploy/compose.yaml up -d                  on three other machines
+#
+# With standbys, on each of three machines that has a member of an etcd (docs/deploying.md):
+#   export KVS_LEADER=10.0.0.1,10.0.0.2,10.0.0.3 KVS_ADVERTISE=ADDRESS_OF_THIS_MACHINE:7400
+#   export KVS_VIEW_STORE=etcd://10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379/kvs
+#   docker compose -f deploy/compose.yaml --profile leader up -d
 #
 # Each machine needs its certificates in /etc/kvs/certs, readable by user 1000: docs/security.md.
 # The containers use the network of their machine, so a server finds its address by itself.
@@ -20,6 +27,7 @@ services:
   viewleader:
     <<: *common
     profiles: [leader]
+    environment: [KVS_VIEW_STORE, KVS_ADVERTISE, KVS_ZONE, KVS_MACHINE]
     command:
       - kvs-viewleader
       - --listen
@@ -42,10 +50,11 @@ services:
       interval: 5s
   server:
     <<: *common
+    environment: [KVS_ZONE, KVS_MACHINE]
     command:
       - kvs-server
       - --leader
-      - ${KVS_LEADER:?set it to the address of the view leader's machine}
+      - ${KVS_LEADER:?set it to the addresses of the view leaders}
       - --listen
       - 0.0.0.0:7411
       - --http

@@ -76,24 +76,25 @@ test.each(['kvs-viewleader', 'kvs-server'])('%s.service has settings that are va
   });
 });
 
-testIfPossible('the services of compose.yaml are a cluster on three machines', async () => {
-  const islands = new Islands(3);
+testIfPossible('the services of compose.yaml survive the loss of a machine', async () => {
+  const islands = new Islands(4);
   afterTest(() => islands.remove());
-  const leader = islands.address(1);
+  const leader = islands.address(4);
   const text = readFileSync(join(ROOT, 'deploy', 'compose.yaml'), 'utf8');
   const { services } = parse(text.replace(/\$\{KVS_LEADER:[^}]*\}/, leader), { merge: true }) as {
     services: Readonly<Record<'viewleader' | 'server', Service>>;
   };
-  const hosts = [1, 2, 3].map((island) => islands.address(island));
+  const hosts = [1, 2, 3, 4].map((island) => islands.address(island));
   const certs = makeCertificates(temporaryDirectory(), hosts);
-  const start = async (island: number, { command, healthcheck }: Service): Promise<void> => {
+  const start = async (island: number, { command, healthcheck }: Service): Promise<Daemon> => {
     const [program, ...args] = command;
     const directory = temporaryDirectory();
     const places = new Map([
       ['/data', join(directory, 'data')],
       ['/certs', certs],
     ]);
-    const options = args.map((arg) => places.get(arg) ?? arg);
+    // The islands share a kernel.
+    const options = [...args.map((arg) => places.get(arg) ?? arg), '--machine', `m${island}`];
     const prefix = islands.prefix(island);
     const daemon = new Daemon(program, program, directory, options, false, [], prefix);
     afterTest(() => daemon.kill());
@@ -102,18 +103,22 @@ testIfPossible('the services of compose.yaml are a cluster on three machines', a
     expect([kind, node]).toEqual(['CMD', 'node']);
     const [ip = '', ...inside] = [...prefix, process.execPath, ...check];
     await waitFor(`${program} to be healthy`, 30_000, () => spawnSync(ip, inside).status === 0);
+    return daemon;
   };
-  await start(1, services.viewleader);
-  await Promise.all([1, 2, 3].map((island) => start(island, services.server)));
-  const argv = [
-    join(ROOT, 'bin', 'kvs-client.js'),
-    '--leader',
-    leader,
-    '--certs-dir',
-    certs,
-    'members',
-  ];
-  const { stdout, stderr } = spawnSync(process.execPath, argv, { encoding: 'utf8' });
-  expect(stderr).toBe('');
-  for (const island of [1, 2, 3]) expect(stdout).toContain(` ${islands.address(island)}:7411 `);
+  const viewLeader = await start(4, services.viewleader);
+  const [server] = await Promise.all([1, 2, 3].map((island) => start(island, services.server)));
+  const client = (...args: string[]): string => {
+    const argv = [join(ROOT, 'bin', 'kvs-client.js'), '--certs-dir', certs, ...args];
+    const env = { ...process.env, KVS_LEADER: `${leader},${hosts[1]}:7411`, KVS_TIMEOUT: '30s' };
+    return spawnSync(process.execPath, argv, { env, encoding: 'utf8' }).stdout;
+  };
+  const isWell = (): boolean => /"well":true.*"phase":"idle"/.test(client('status', '-o', 'json'));
+  await waitFor('a cluster without warnings', 60_000, isWell);
+  const members = client('members');
+  for (const at of [1, 2, 3])
+    expect(members).toMatch(new RegExp(` ${hosts[at - 1]}:7411 .* m${at} `));
+  await server!.kill();
+  expect(client('set', 'a', '1')).toMatch(/^OK/);
+  await viewLeader.kill();
+  expect(client('get', 'a')).toMatch(/^1/);
 });

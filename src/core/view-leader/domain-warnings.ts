@@ -33,13 +33,15 @@ interface Finding {
 export function domainWarnings(view: View, leaders: readonly Location[]): string[] {
   const used = new Set(Array.from(view.logs.values(), copiesOf).flat());
   const holders = Array.from(view.members.values()).filter(({ ordinal }) => used.has(ordinal));
-  const isLocal = ({ address, machine }: Member): boolean =>
-    machine === '' || LOOPBACK.test(address);
   const kinds: Kind[] = [];
   if (byDomain(holders, 'zone').size > 1) kinds.push('zone');
   if (byDomain(holders, 'machine').size > 1 || !holders.every(isLocal)) kinds.push('machine');
   const [leader] = kinds.toReversed().flatMap((kind) => leaderWarning(kind, leaders, holders));
   return [...kinds.flatMap((kind) => copyWarnings(view, kind)), ...(leader ? [leader] : [])];
+}
+
+function isLocal({ address, machine }: Member): boolean {
+  return machine === '' || LOOPBACK.test(address);
 }
 
 /** Servers with the copies of a log. Other warnings report replicas that are missing. */

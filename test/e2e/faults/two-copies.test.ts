@@ -1,0 +1,42 @@
+// Sets of two copies: writes wait for a second copy, or continue at once with `--min-in-sync 1`.
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { expect, jest, test } from '@jest/globals';
+
+import type { LocalCluster } from '../../../src/harness/local-cluster.js';
+import { newCluster } from '../support.js';
+
+jest.setTimeout(120_000);
+
+/** Starts one shard of two servers, and kills one. The floor does not fall during the test. */
+async function withOneLeft(...options: string[]): Promise<LocalCluster> {
+  const shard = ['--policy', 'shards', '--shards', '1', '--replace-after', '1h'];
+  const cluster = newCluster(undefined, [...shard, ...options]);
+  await cluster.start(2);
+  await cluster.settled(2);
+  expect((await cluster.client(['set', 'a', '1'])).code).toBe(0);
+  await cluster.servers[1]!.kill();
+  await cluster.waitForStatus('one copy', 60_000, ({ underReplicated }) => underReplicated > 0);
+  return cluster;
+}
+
+function logOf({ leader }: LocalCluster): string {
+  return readFileSync(join(leader.directory, 'log'), 'utf8');
+}
+
+test('by default, reads continue and writes wait for a second copy', async () => {
+  const cluster = await withOneLeft();
+  expect(logOf(cluster)).toMatch(/founded .* writes wait .* --min-in-sync 1/);
+  expect((await cluster.client(['get', 'a'])).stdout.toString()).toMatch(/^1/);
+  expect((await cluster.client(['set', 'a', '2', '--timeout', '1s'])).code).not.toBe(0);
+  await cluster.addServer();
+  expect((await cluster.client(['set', 'a', '3'])).code).toBe(0);
+});
+
+test('with --min-in-sync 1, writes continue on one copy', async () => {
+  const cluster = await withOneLeft('--min-in-sync', '1');
+  expect(logOf(cluster)).toMatch(/founded .* writes continue on one/);
+  expect((await cluster.client(['set', 'a', '2'])).code).toBe(0);
+  expect((await cluster.client(['get', 'a'])).stdout.toString()).toMatch(/^2/);
+});
