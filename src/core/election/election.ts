@@ -1,0 +1,333 @@
+import type { Ordinal } from '../common/ids.js';
+import type { LeaderMessage } from '../protocol/messages.js';
+import type { View } from '../view/view.js';
+import type { RegisterAnswer, Registrant } from '../view-leader/registration.js';
+import type { LeaderOutbox, ViewLeader } from '../view-leader/view-leader.js';
+import { type Candidate, lacksView, soundView, type StoreRecord, withView } from './record.js';
+import { Standbys } from './standbys.js';
+import { type Found, type Learned, type StoreCalls, StoreLink } from './store-link.js';
+import { type Probe, type ProbeResult, Succession } from './succession.js';
+import { type OnStored, type Reply, Term } from './term.js';
+
+/** At most this much of the time between two inputs counts, because the rest is a stall, ms. */
+const MOST_STEP_MS = 150;
+/** A term expires when its store has been away for this many times `storeMs`. */
+const STALE = 5;
+
+export interface ElectionSettings {
+  readonly self: Candidate;
+  /** False for a store that only one process can open. That process claims it at once. */
+  readonly isShared: boolean;
+  /** Silence of the active view leader after which a standby takes over, ms. */
+  readonly silenceMs: number;
+  /** Time within which a healthy store answers, ms. The other times are multiples of it. */
+  readonly storeMs: number;
+  /** True if this process is to rebuild a lost view, and pass it to `Election.recover`. */
+  readonly recovers: boolean;
+}
+
+/** `moved`: to another store · `foreign`: another cluster took its place · `sound`: not lost */
+export type Halt = 'moved' | 'foreign' | 'sound';
+
+/** Effects of the election. `publish` and `send` are called when their epoch is stored (V1). */
+export interface ElectionOutbox extends StoreCalls, LeaderOutbox {
+  /** Asks the active view leader how it is. `Election.onProbed` gets the result, if any. */
+  probe(probe: Probe): void;
+  /** Creates the machine of a new term. `isTakeover`: a view leader was active just before. */
+  begin(view: View | null, isTakeover: boolean): ViewLeader;
+  /** The term is over. Streams must end, so that servers and clients find the active one. */
+  end(): void;
+  /** The process must exit, because of the view that the store has. */
+  halt(why: Halt): void;
+  /** A sentence for the log. */
+  note(what: string): void;
+}
+
+/**
+ * Decides whether this process is the active view leader, and stores its views (H1, V1).
+ *
+ * Safety rests on the store's compare-and-set alone. A claim replaces the record, so every later
+ * write of the former view leader fails. Nothing is sent before it is stored, and no request is
+ * answered before a later call has shown that this process is still active. See
+ * docs/internals/protocol.md.
+ */
+export class Election {
+  /** Null while this process does not lead. */
+  term: Term | null = null;
+  readonly standbys: Standbys;
+  /** Time for which this process has run, without its stalls, ms. All waits count in it. */
+  ranMs = 0;
+  private readonly link: StoreLink;
+  private readonly succession: Succession;
+  private inputMs = Infinity;
+  /** True while the record is one that this process has written, and names it as active. */
+  private holds = false;
+  private recovers: boolean;
+  private recovered: View | null = null;
+  /** True while the wanted record is a claim that `succession` has advised. */
+  private isChallenging = false;
+  private isHalted = false;
+
+  constructor(
+    private readonly settings: ElectionSettings,
+    private readonly outbox: ElectionOutbox,
+  ) {
+    const { self, silenceMs, storeMs } = settings;
+    this.link = new StoreLink(self.id, storeMs, outbox);
+    this.succession = new Succession(silenceMs);
+    this.standbys = new Standbys(self.address);
+    this.recovers = settings.recovers;
+  }
+
+  /** The newest record that this process knows. */
+  get record(): StoreRecord {
+    return this.link.record;
+  }
+
+  /** True if this process believes that it is active. It has no term while the view is lost. */
+  get isActive(): boolean {
+    return this.holds;
+  }
+
+  /** Why the store counts as away; '' if it does not. */
+  get problem(): string {
+    return this.link.problem(this.ranMs);
+  }
+
+  /** Call every 20–100 ms, with both clocks read at the same moment, and then `flush`. */
+  tick(now: number, wallMs: number): void {
+    if (!this.advance(now)) return;
+    const { link, term, ranMs, settings } = this;
+    link.tick(ranMs);
+    term?.leader.tick(now, wallMs);
+    if (this.problem === '') return;
+    this.succession.onStoreAway();
+    term?.onStoreAway();
+    // Servers would stay with this process, although another one may have taken over.
+    if (this.holds && this.standbys.isAnySilent(ranMs - 2 * settings.silenceMs)) {
+      this.resign('it has lost the store, and a standby may have taken over');
+    } else if (term?.isStale === false && link.waitedMs(ranMs) >= STALE * settings.storeMs) {
+      term.expire();
+      this.claim(this.record);
+    }
+  }
+
+  /** Ends a batch of inputs: claims the store, or stores what has changed, if that is due. */
+  flush(now: number, wallMs: number): void {
+    if (!this.advance(now) || !this.link.isKnown) return;
+    const { link, term, ranMs, record } = this;
+    if (!this.holds) {
+      this.standBy();
+      return;
+    }
+    if (link.wanted !== null) return;
+    const needsCall = term?.flush(link.calls, now, wallMs) === true;
+    const leaders = this.standbys.addresses(ranMs);
+    if (term?.next && !term.awaitsServers(this.settings.storeMs, ranMs)) {
+      link.write(withView({ ...record, leaders }, term.next.view), ranMs);
+    } else if (this.recovered !== null) {
+      link.write(withView({ ...record, loss: '' }, this.recovered), ranMs);
+    } else if (leaders.join() !== record.leaders.join()) link.write({ ...record, leaders }, ranMs);
+    else if (needsCall) link.read(ranMs);
+  }
+
+  /**
+   * Calls `done` when all changes so far are stored. `isPatient`: it also waits while the store is
+   * away, until the term expires.
+   */
+  whenStored(done: OnStored, isPatient = true): void {
+    if (this.term === null) done(false);
+    else this.term.wait(done, isPatient);
+  }
+
+  /** Registers a server. `done` gets null if the server must try again. */
+  register(
+    request: Registrant,
+    certificate: string | null,
+    now: number,
+    done: (answer: RegisterAnswer | null) => void,
+  ): void {
+    const { term } = this;
+    if (term === null || term.isStale || this.revealsLoss(request)) {
+      done(null);
+      return;
+    }
+    const answer = term.leader.register(request, certificate, now);
+    if (answer.ok) term.onRegistered(request.id, this.ranMs);
+    term.wait((isStored) => {
+      if (isStored) done(answer.ok ? { ...answer, view: term.view } : answer);
+      else done(null);
+    }, true);
+  }
+
+  /** Handles a message of a server. Answers go to `reply`. */
+  step(from: Ordinal, message: LeaderMessage, now: number, reply: Reply): void {
+    const { term } = this;
+    if (term === null) return;
+    if (message.type === 'heartbeat' && message.epoch > term.view.epoch) {
+      // The registration shows whether there is a successor, or the store has lost epochs.
+      const what = `this view leader does not know epoch ${message.epoch}`;
+      reply({ type: 'refusal', code: 'REGISTER_AGAIN', message: what });
+    } else term.step(from, message, now, reply);
+  }
+
+  /** Takes the view that was rebuilt from the servers' copies. */
+  recover(view: View): void {
+    if (this.recovers) this.recovered = view;
+  }
+
+  /** A standby has sent a probe. */
+  onProbe({ id, address }: Candidate): void {
+    if (this.holds && this.settings.isShared) this.standbys.heard(id, address, this.ranMs);
+  }
+
+  onProbed(probe: Probe, result: ProbeResult, now: number): void {
+    if (this.advance(now)) this.succession.onProbed(probe, result, this.ranMs);
+  }
+
+  onRead(call: number, found: Found, now: number): void {
+    if (!this.advance(now)) return;
+    const { record, isKnown } = this.link;
+    const learned = this.link.onRead(call, found, this.ranMs);
+    if (learned === 'replaced') this.onReplaced(record, isKnown);
+    else this.onLearned(call, learned);
+  }
+
+  /** `version`: null if the comparison failed. */
+  onWritten(call: number, version: string | null, now: number): void {
+    if (this.advance(now)) this.onLearned(call, this.link.onWritten(call, version, this.ranMs));
+  }
+
+  /** See `StoreLink.onFailed`. */
+  onFailed(call: number, why: string, isRefusal: boolean): void {
+    this.link.onFailed(call, why, isRefusal);
+  }
+
+  /** Ends the term, and ignores all later inputs. */
+  stop(): void {
+    this.isHalted = true;
+    this.holds = false;
+    this.endTerm();
+  }
+
+  /** Returns false if the machine has stopped. */
+  private advance(now: number): boolean {
+    if (this.isHalted) return false;
+    const stepMs = Math.max(0, now - this.inputMs);
+    this.inputMs = now;
+    this.ranMs += Math.min(stepMs, MOST_STEP_MS);
+    if (this.holds && stepMs >= this.settings.silenceMs / 2) this.link.read(this.ranMs);
+    return true;
+  }
+
+  private standBy(): void {
+    const { link, succession, ranMs, record } = this;
+    const { self } = this.settings;
+    if (record.active?.id === self.id) {
+      if (link.wanted === null) this.claim(record);
+      return;
+    }
+    const probe = succession.probe(ranMs);
+    if (probe !== null) this.outbox.probe(probe);
+    const before = record.leaders.filter((other) => other < self.address);
+    const rank = before.filter((other) => other !== record.active?.address).length;
+    const why = succession.verdict(rank, link.answeredMs, ranMs);
+    if (why !== '' && link.wanted === null) {
+      this.outbox.note(`claiming the active role, because ${why}`);
+      this.claim(record);
+      this.isChallenging = true;
+    } else if (why === '' && this.isChallenging) {
+      link.withdraw();
+      this.isChallenging = false;
+    }
+  }
+
+  private claim(record: StoreRecord): void {
+    this.isChallenging = false;
+    this.link.write({ ...record, active: this.settings.self }, this.ranMs);
+  }
+
+  private onLearned(call: number, learned: Learned): void {
+    if (learned === 'nothing') return;
+    const { term, record, settings } = this;
+    if (term?.isStale === false) term.onConfirmed(call, record.view);
+    if (learned !== 'stored' || term?.isStale === false) return;
+    this.isChallenging = false;
+    this.succession.follow(record.active, this.ranMs);
+    if (record.active?.id !== settings.self.id) return;
+    if (!this.holds) this.standbys.reset(settings.isShared ? record.leaders : [], this.ranMs);
+    this.holds = true;
+    this.endTerm();
+    const wasRecovery = this.recovers;
+    if (soundView(record) !== null) this.endRecovery();
+    if (record.loss !== '' || this.recovers) return;
+    const isTakeover = this.succession.hasSeenLeader && !wasRecovery;
+    this.term = new Term(this.outbox.begin(record.view, isTakeover), this.outbox, this.ranMs);
+    this.succession.hasSeenLeader = true;
+  }
+
+  /** The store has a record that this process did not expect. */
+  private onReplaced(former: StoreRecord, wasKnown: boolean): void {
+    const { record, succession, settings } = this;
+    const { active, view } = record;
+    this.isChallenging = false;
+    if (this.holds && active?.id !== settings.self.id) succession.onDeposed();
+    if (this.holds) this.resign(active === null ? 'the store was changed' : describe(active));
+    succession.follow(active, this.ranMs);
+    const [known, sound] = [soundView(former), soundView(record)];
+    if (record.movedTo !== '') this.halt('moved');
+    else if (known !== null && sound !== null && known.clusterId !== sound.clusterId) {
+      this.halt('foreign');
+    } else if (known !== null && record.loss === '' && (view?.epoch ?? 0) < known.epoch) {
+      const loss = `it had epoch ${known.epoch}, and then epoch ${view?.epoch ?? 0}`;
+      // The active one stays, because it may be recovering the view already.
+      this.link.write({ ...former, active, loss }, this.ranMs);
+    } else if (this.recovers && sound !== null) {
+      if (wasKnown) this.endRecovery();
+      else this.halt('sound');
+    } else if (!settings.isShared || (this.recovers && !wasKnown)) this.claim(record);
+  }
+
+  /**
+   * True if the server has a view that the record lacks. Either a successor made it, or the store
+   * has lost it. The write decides, because it succeeds only if there is no successor.
+   */
+  private revealsLoss({ id, clusterId, epoch, viewAtMs }: Registrant): boolean {
+    const { record } = this;
+    if (record.view?.clusterId !== clusterId || viewAtMs === undefined) return false;
+    if (!lacksView(record, epoch, viewAtMs)) return false;
+    this.resign(`server ${id} has a view that it does not know`);
+    const loss = `it has epoch ${record.view.epoch}, and lacks epoch ${epoch} of server ${id}`;
+    this.claim({ ...record, loss });
+    return true;
+  }
+
+  private resign(why: string): void {
+    this.outbox.note(`this view leader is no longer active, because ${why}`);
+    this.holds = false;
+    this.link.withdraw();
+    this.endTerm();
+  }
+
+  private endTerm(): void {
+    const { term } = this;
+    if (term === null) return;
+    this.term = null;
+    term.expire();
+    this.outbox.end();
+  }
+
+  private endRecovery(): void {
+    this.recovers = false;
+    this.recovered = null;
+  }
+
+  private halt(why: Halt): void {
+    this.stop();
+    this.outbox.halt(why);
+  }
+}
+
+function describe({ address }: Candidate): string {
+  return `the store names the one at ${address}`;
+}

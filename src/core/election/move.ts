@@ -1,0 +1,47 @@
+import type { StoreRecord } from './record.js';
+
+/** A view store and its present record. */
+export interface Place {
+  readonly name: string;
+  readonly record: StoreRecord;
+}
+
+export type MoveStep =
+  /** Write `record` by compare-and-set: `fence` to the former store, `copy` to the new one. */
+  | { readonly kind: 'fence' | 'copy'; readonly record: StoreRecord }
+  | { readonly kind: 'done' }
+  | { readonly kind: 'refused'; readonly why: string; readonly hint: string };
+
+/**
+ * Returns the next step of a move between two stores. It depends on their records alone, so a move
+ * resumes after a crash. The former store is fenced first, so at most one store accepts epochs.
+ */
+export function nextMoveStep(from: Place, to: Place): MoveStep {
+  const { view, movedTo, moves } = from.record;
+  const there = to.record.view?.clusterId;
+  if (view === null) return refused(`${from.name} holds no view`, 'check --move-from');
+  if (there !== undefined && there !== view.clusterId) {
+    return refused(`${to.name} holds another cluster, ${there}`, 'name an empty --view-store');
+  }
+  const isThere = there !== undefined && to.record.movedTo === '';
+  if (movedTo === '') {
+    if (isThere) {
+      const hint = 'if the former is an old copy, omit --move-from; else empty the latter';
+      return refused(`both ${from.name} and ${to.name} hold this cluster`, hint);
+    }
+    const fence = { active: null, leaders: [], movedTo: to.name };
+    const count = Math.max(moves, to.record.moves) + 1;
+    return { kind: 'fence', record: { ...from.record, ...fence, stamp: 'fence', moves: count } };
+  }
+  if (isThere) return { kind: 'done' };
+  const last = to.record.moves > moves ? to : from;
+  if (last === to || movedTo !== to.name) {
+    const hint = `use --view-store ${last.record.movedTo} --move-from ${last.name}`;
+    return refused(`the cluster has moved from ${last.name} to ${last.record.movedTo}`, hint);
+  }
+  return { kind: 'copy', record: { ...from.record, stamp: 'copy', movedTo: '' } };
+}
+
+function refused(why: string, hint: string): MoveStep {
+  return { kind: 'refused', why, hint };
+}

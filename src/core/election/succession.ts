@@ -1,0 +1,116 @@
+import type { Candidate } from './record.js';
+
+/** Probes within the time of silence that leads to a takeover. */
+const PROBES = 5;
+/** A first connection takes longer than a probe, so its silence may last this many times as long. */
+const FIRST_CONTACT = 3;
+/** The patience doubles at most this many times. */
+const MOST_DOUBLINGS = 5;
+/** One doubling is undone after this many times `silenceMs` with answers. */
+const CALM = 15;
+/** Share of the slowest round trip that is remembered after each further answer. */
+const DECAY = 0.98;
+
+/**
+ * `storeless`: it answers, but has lost its store · `refused`: the connection failed, or another
+ * process answers at its address
+ */
+export type ProbeResult = 'healthy' | 'storeless' | 'refused';
+
+export interface Probe {
+  readonly to: Candidate;
+  readonly sentMs: number;
+}
+
+/**
+ * Decides when a standby claims the active role. Safety does not depend on it: a wrong decision
+ * costs one takeover. It probes the active view leader directly, because periodic writes would fill
+ * a store that keeps its history.
+ */
+export class Succession {
+  /** True once this process has led, or an active view leader has answered it. */
+  hasSeenLeader = false;
+  private active: Candidate | null = null;
+  private hasAnswered = false;
+  private heardMs = 0;
+  private probedMs = -Infinity;
+  private refusals = 0;
+  /** Since when the active view leader has lost the store and this process has not. */
+  private storelessMs = Infinity;
+  /** The slowest recent round trip, which shows a machine that is short of CPU time. */
+  private slowestMs = 0;
+  /** Number of times that this process was deposed lately. */
+  private defeats = 0;
+  private calmMs = 0;
+
+  constructor(private readonly silenceMs: number) {}
+
+  /** Call with each record that another process has written. */
+  follow(active: Candidate | null, now: number): void {
+    if (active?.id === this.active?.id) {
+      // Its writes show that it lives, although this process cannot reach it.
+      if (!this.hasAnswered) this.heardMs = now;
+      return;
+    }
+    this.active = active;
+    this.hasAnswered = false;
+    this.heardMs = now;
+    this.calmMs = now;
+    this.probedMs = -Infinity;
+    this.refusals = 0;
+    this.storelessMs = Infinity;
+    this.slowestMs = 0;
+  }
+
+  /** Two view leaders that reach the store but not each other must not take turns quickly. */
+  onDeposed(): void {
+    this.defeats = Math.min(MOST_DOUBLINGS + 1, this.defeats + 1);
+  }
+
+  /** Returns the probe to send now, if one is due. */
+  probe(now: number): Probe | null {
+    if (this.active === null || now - this.probedMs < this.silenceMs / PROBES) return null;
+    this.probedMs = now;
+    return { to: this.active, sentMs: now };
+  }
+
+  onProbed({ to, sentMs }: Probe, result: ProbeResult, now: number): void {
+    if (to.id !== this.active?.id) return;
+    if (result === 'refused') {
+      this.refusals += 1;
+      // The first failure may be the reset of an old connection.
+      if (this.refusals === 1) this.probedMs = -Infinity;
+      return;
+    }
+    if (this.hasAnswered) this.slowestMs = Math.max(this.slowestMs * DECAY, now - sentMs);
+    this.hasSeenLeader = true;
+    this.hasAnswered = true;
+    this.heardMs = now;
+    this.refusals = 0;
+    this.storelessMs = result === 'healthy' ? Infinity : Math.min(this.storelessMs, now);
+    if (now - this.calmMs < CALM * this.silenceMs) return;
+    this.calmMs = now;
+    this.defeats = Math.max(0, this.defeats - 1);
+  }
+
+  /** Call while this process has lost the store, too. A takeover would not help then. */
+  onStoreAway(): void {
+    this.storelessMs = Infinity;
+  }
+
+  /**
+   * Returns why this process should take over, or ''. `rank`: its place among the standbys, from 0.
+   * `storeAnsweredMs`: when the store last answered it.
+   */
+  verdict(rank: number, storeAnsweredMs: number, now: number): string {
+    const { silenceMs, hasAnswered, defeats } = this;
+    if (this.active === null) return 'no view leader is active';
+    const who = `the view leader at ${this.active.address}`;
+    if (this.refusals > 1 && (hasAnswered || defeats === 0)) return `${who} has stopped`;
+    const usualMs = hasAnswered ? silenceMs + 2 * this.slowestMs : FIRST_CONTACT * silenceMs;
+    const staggerMs = (Math.min(rank, PROBES) * silenceMs) / (2 * PROBES);
+    const patienceMs = usualMs * 2 ** Math.max(0, defeats - 1) + staggerMs;
+    if (now - this.heardMs >= patienceMs) return `${who} does not answer`;
+    return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
+  }
+}
