@@ -36,6 +36,7 @@ const mayImportInCore: Record<string, readonly string[]> = {
   placement: ['common', 'view'],
   protocol: ['common', 'view'],
   'view-leader': ['common', 'view', 'placement', 'protocol'],
+  election: ['common', 'view', 'protocol', 'view-leader'],
   replication: ['common', 'view', 'protocol'],
   ordered: ['common', 'view', 'protocol', 'replication'],
   transactions: ['common', 'view', 'protocol', 'replication'],

@@ -5,6 +5,7 @@ import { POLICIES } from '../core/placement/place.js';
 import { SPREADS } from '../core/view-leader/shard-commands.js';
 import type { ViewLeaderOptions } from '../leader/leader-process.js';
 import { FOUNDING_FLAGS } from '../leader/founding.js';
+import { isWildcard, parseAddress } from '../transport/address.js';
 import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
 import { CommandError } from './exit-code.js';
 import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from './options.js';
@@ -29,7 +30,24 @@ export function main(argv: string[]): Promise<number> {
         '127.0.0.1:7480',
       ),
     )
+    .addOption(
+      setting(
+        '--advertise <host:port>',
+        'address under which other processes reach this view leader; default: as --listen',
+      ),
+    )
     .addOption(setting('--data-dir <directory>', 'directory for the view').default('./kvs-leader'))
+    .addOption(
+      setting(
+        '--view-store <place>',
+        'where the view is kept: a directory, etcd://HOST:PORT,…/NAME or ' +
+          'kubernetes://NAMESPACE/NAME; several view leaders can share the last two; default: ' +
+          '--data-dir',
+      ),
+    )
+    .addOption(
+      setting('--move-from <place>', 'first move the view from this store to --view-store'),
+    )
     .addOption(
       setting(
         '--buckets <number>',
@@ -139,6 +157,32 @@ function duration(flag: string, description: string, value: string): ReturnType<
   return option.argParser(parseDuration).default(parseDuration(value), value);
 }
 
+function placeOptions(
+  options: OptionValues,
+): Pick<Settings, 'viewStore' | 'moveFrom' | 'advertise'> {
+  const { dataDir, viewStore = dataDir, moveFrom, advertise, listen } = options;
+  // Settings are printed by --check-config.
+  if ([viewStore, moveFrom].some((place) => /:\/\/.*@/.test(place))) {
+    throw CommandError.usage('the URL of a view store has credentials', 'give them by options');
+  }
+  if (moveFrom === viewStore) {
+    throw CommandError.usage('--move-from names the view store itself', 'name the former store');
+  }
+  if (
+    viewStore.includes('://') &&
+    advertise === undefined &&
+    isWildcard(parseAddress(listen, 0)[0])
+  ) {
+    const what = `other view leaders cannot connect to ${listen}`;
+    throw CommandError.usage(what, "give this machine's address with --advertise");
+  }
+  return {
+    viewStore,
+    ...(moveFrom !== undefined && { moveFrom }),
+    ...(advertise !== undefined && { advertise }),
+  };
+}
+
 function settings(options: OptionValues): Omit<Settings, 'given'> {
   const { replicas, heartbeatInterval, downAfter, replaceAfter } = options;
   const minInSync = options['minInSync'] ?? Math.min(2, replicas);
@@ -164,7 +208,7 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
     ...auditOptions(options),
     listen: options['listen'],
     http: options['http'],
-    dataDir: options['dataDir'],
+    ...placeOptions(options),
     buckets: options['buckets'] ?? (policy === 'modulo' ? MODULO_BUCKETS : RING_BUCKETS),
     replicas,
     policy,

@@ -1,12 +1,7 @@
 import { performance } from 'node:perf_hooks';
 
-import {
-  type LeaderOutbox,
-  type LeaderReply,
-  type LeaderSettings,
-  type LeaderStatus,
-  ViewLeader,
-} from '../core/view-leader/view-leader.js';
+import type { LeaderReply, LeaderStatus, ViewLeader } from '../core/view-leader/view-leader.js';
+import type { Election } from '../core/election/election.js';
 import type { SettingsAnswer, SettingsChange } from '../core/view-leader/cluster-settings.js';
 import { TOGETHER_MS } from '../core/view-leader/deaths.js';
 import type { Ordinal } from '../core/common/ids.js';
@@ -20,55 +15,54 @@ import type {
   Steered,
   Steering,
 } from '../core/view-leader/operator-commands.js';
-import { cannot, type OperatorRefusal } from '../core/view-leader/operator-refusal.js';
+import { cannot, type OperatorRefusal, unchanged } from '../core/view-leader/operator-refusal.js';
 import type { PreviewAnswer, Supposition } from '../core/view-leader/preview.js';
 import type { RegisterAnswer, Registrant } from '../core/view-leader/registration.js';
 import type { Removal } from '../core/view-leader/server-removal.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-commands.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import type { View, ViewDelta } from '../core/view/view.js';
-import type { AppendOnlyStore } from '../viewstore/port.js';
+import type { KvsError } from '../transport/kvs-error.js';
 import { type Guard, OpenGuard } from '../transport/security/guard.js';
 import { certificateWarnings } from './certificate-ends.js';
+import { DEPOSED, UNKNOWN_OUTCOME } from './command-error.js';
 import { Connector } from './connector.js';
 import { RefusedServers } from './refused-servers.js';
 
-const TICK_MS = 50;
 const NEARLY_FULL = "the view leader's disk is nearly full";
 const NO_ROOM = "the view leader's disk is full: the view cannot change";
+const STORE_FULL = 'the view nearly fills its store: remove users, permissions or tokens';
 
-/**
- * Runs the view leader's state machine on the real clock and its store. A new epoch is written to
- * the store before it is sent to any process (V1).
- */
-export class LeaderDriver implements LeaderOutbox {
-  private readonly machine: ViewLeader;
+/** What a term needs of the process that runs the election. */
+export interface TermHost {
+  readonly election: Election;
+  /** The error of the last call to the store that failed. */
+  readonly failure: KvsError | null;
+  /** True if the store has no room for more namespaces or users. */
+  readonly isStoreFull: boolean;
+  tick(): void;
+  flushSoon(): void;
+}
+
+/** Connects the `ViewLeader` of one term to its servers, clients and operators. */
+export class LeaderDriver {
   /**
    * Heartbeat streams and the server of each. A server may have several, because an old one may not
    * have ended yet, or one may be forged. So no stream replaces another.
    */
   private readonly streams = new Map<(reply: LeaderReply) => void, Ordinal>();
-  /** The stream whose message is being handled. */
-  private answering: ((reply: LeaderReply) => void) | null = null;
   private readonly watchers = new Set<(update: ViewUpdate) => void>();
+  /** Functions that end the open streams. */
+  private readonly closers = new Set<() => void>();
   /** The newest durable view, which other processes may know. */
   private durable: View;
-  private writing: Promise<void> = Promise.resolve();
-  private readonly ticker: NodeJS.Timeout;
-  private flushing: Promise<void> | null = null;
-  private stopped = false;
-  /** True when a view could not be written. */
-  private isBroken = false;
+  private isOver = false;
   private readonly refused = new RefusedServers();
   private readonly connector: Connector;
 
   constructor(
-    settings: LeaderSettings,
-    recovered: View | null,
-    clusterId: string,
-    private readonly store: AppendOnlyStore,
-    private readonly fatal: (error: Error) => void,
-    private readonly onEpoch: (view: View) => void,
+    readonly machine: ViewLeader,
+    private readonly host: TermHost,
     /** True if the disk has room for more than the changes that failures require. */
     private readonly hasRoom: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
@@ -76,13 +70,11 @@ export class LeaderDriver implements LeaderOutbox {
     this.connector = new Connector(guard.credentials, (server, address, why, failure) => {
       this.machine.onTriedToConnect(server, address, why, performance.now(), failure);
       if (failure !== 'refused') return;
-      void this.flushSoon();
+      this.host.flushSoon();
       // A timer may fire a moment early.
-      setTimeout(() => this.tick(), TOGETHER_MS + 2).unref();
+      setTimeout(() => host.tick(), TOGETHER_MS + 2).unref();
     });
-    this.machine = new ViewLeader(settings, recovered, clusterId, performance.now());
-    this.durable = this.machine.view;
-    this.ticker = setInterval(() => this.tick(), TICK_MS);
+    this.durable = machine.view;
   }
 
   /** The newest durable view. */
@@ -104,12 +96,16 @@ export class LeaderDriver implements LeaderOutbox {
   }
 
   /**
-   * Registers a server. Resolves when the resulting change is durable. `certificate`: name of its
-   * certificate; null if the cluster has none.
+   * Registers a server. Resolves when the resulting change is durable, or to null if the server
+   * must try again. `certificate`: name of its certificate; null if the cluster has none.
    */
-  async register(request: Registrant, certificate: string | null): Promise<RegisterAnswer> {
-    const now = performance.now();
-    const answer = await this.durably(this.machine.register(request, certificate, now));
+  async register(request: Registrant, certificate: string | null): Promise<RegisterAnswer | null> {
+    if (this.isOver) return null;
+    const answer = await new Promise<RegisterAnswer | null>((resolve) => {
+      this.host.election.register(request, certificate, performance.now(), resolve);
+      this.host.flushSoon();
+    });
+    if (answer === null) return null;
     if (!answer.ok) {
       if (!isOfFounding(answer.code)) this.noteRefusal(request, answer.message);
       return answer;
@@ -141,7 +137,7 @@ export class LeaderDriver implements LeaderOutbox {
   async remove(id: string, acceptLoss: boolean, dryRun: boolean): Promise<Removal> {
     const { operator } = this.machine;
     // The command may be the first event after a stall, which only a tick notices.
-    this.tick();
+    this.host.tick();
     if (dryRun) return operator.remove(id, acceptLoss, true);
     return this.changed(() => operator.remove(id, acceptLoss, false));
   }
@@ -175,16 +171,22 @@ export class LeaderDriver implements LeaderOutbox {
     return this.changed(() => change(this.machine.shards));
   }
 
-  /** Changes the namespaces. */
+  /** Changes the namespaces. `grows`: the view becomes larger. */
   async namespaces(
     change: (namespaces: NamespaceCommands) => NamespaceAnswer,
+    grows = false,
   ): Promise<NamespaceAnswer> {
+    if (grows && this.host.isStoreFull) return unchanged('VIEW_STORE_FULL', STORE_FULL);
     return this.changed(() => change(this.machine.namespaces));
   }
 
-  /** Changes users, their permissions and tokens. */
-  async users(change: (users: UserCommands) => UserAnswer): Promise<UserAnswer> {
-    return this.changed(() => change(this.machine.users));
+  /**
+   * Changes users, their permissions and tokens. It does not read the store first, because a
+   * revocation must count at once: see `newestUsers`.
+   */
+  async users(change: (users: UserCommands) => UserAnswer, grows = false): Promise<UserAnswer> {
+    if (grows && this.host.isStoreFull) return unchanged('VIEW_STORE_FULL', STORE_FULL);
+    return this.refusal() ?? this.durably(change(this.machine.users));
   }
 
   previewReshard(shardCount: number): PreviewAnswer {
@@ -205,27 +207,20 @@ export class LeaderDriver implements LeaderOutbox {
     if (server === undefined) return;
     this.streams.delete(reply);
     this.machine.onStreamEnded(server, performance.now());
-    void this.flushSoon();
+    this.host.flushSoon();
   }
 
   /** Handles a message of a server. Answers go to `reply`. */
   receive(from: Ordinal, message: LeaderMessage, reply: (reply: LeaderReply) => void): void {
-    this.answering = reply;
-    this.machine.step(from, message, performance.now(), this);
-    this.answering = null;
-    void this.flushSoon();
+    if (this.isOver) return;
+    this.host.election.step(from, message, performance.now(), reply);
+    this.host.flushSoon();
   }
 
-  /** Schedules a new epoch. Requests that arrive together, or during a write, share one epoch. */
-  private flushSoon(): Promise<void> {
-    const flush = async (): Promise<void> => {
-      await this.writing;
-      await new Promise((resolve) => setImmediate(resolve));
-      this.flushing = null;
-      if (!this.stopped) this.flush();
-    };
-    this.flushing ??= flush();
-    return this.flushing;
+  /** Calls `close` when the term ends, unless it is unsubscribed. */
+  onEnd(close: () => void): () => void {
+    this.closers.add(close);
+    return () => this.closers.delete(close);
   }
 
   /** Calls `watcher` with the current view, then with each change, until it is unsubscribed. */
@@ -244,95 +239,84 @@ export class LeaderDriver implements LeaderOutbox {
       ...certificateWarnings(this.guard.validity, this.connector.certificateEnds, Date.now()),
     ];
     const status = { ...known, warnings };
-    if (!this.store.waitsForRoom) {
+    const { problem } = this.host.election;
+    if (problem === '') {
+      if (this.host.isStoreFull) warnings.unshift(STORE_FULL);
       if (this.hasRoom()) return status;
       const warning = `${NEARLY_FULL}: it takes no commands that change anything; make room on it`;
-      return { ...status, warnings: [warning, ...status.warnings] };
+      return { ...status, warnings: [warning, ...warnings] };
     }
-    // Servers have not received the epochs that wait to be written.
+    // Servers have not received the epoch that waits to be written.
     const { epoch, reason, rows } = this.durable;
     const { rows: next } = this.machine.view;
     const late = rows.filter(({ replicas }, at) => replicas[0] !== next[at]?.replicas[0]).length;
     const effect = late === 0 ? '' : `, and ${late} buckets wait for another primary`;
-    const warning = `${NO_ROOM}${effect}; make room on it`;
+    const warning = this.isDiskFull
+      ? `${NO_ROOM}${effect}; make room on it`
+      : `the view cannot change${effect}: ${problem}`;
     return { ...status, epoch, reason, warnings: [warning, ...warnings] };
   }
 
-  async stop(): Promise<void> {
-    this.stopped = true;
-    clearInterval(this.ticker);
+  /** Ends the term's streams, so that servers and clients look for the active view leader. */
+  end(): void {
+    this.isOver = true;
     this.connector.close();
-    // No server has received an epoch that waits for room on the disk.
-    if (!this.store.waitsForRoom) await this.writing;
+    this.streams.clear();
+    for (const close of Array.from(this.closers)) close();
   }
 
-  // LeaderOutbox
-
+  /** Sends a view that is stored. */
   publish(delta: ViewDelta, view: View): void {
-    this.writing = this.write(this.writing, delta, view);
-  }
-
-  private async write(former: Promise<void>, delta: ViewDelta, view: View): Promise<void> {
-    await former;
-    try {
-      await this.store.append(view);
-    } catch (error) {
-      this.isBroken = true;
-      if (this.stopped) return;
-      this.stopped = true;
-      this.fatal(error instanceof Error ? error : new Error(String(error)));
-      return;
-    }
     this.durable = view;
     const update = new ViewUpdate(null, delta);
     for (const reply of this.streams.keys()) reply(update);
     for (const watcher of this.watchers) watcher(update);
-    this.onEpoch(view);
   }
 
-  /** Sends an answer to the requesting stream, and anything else to all streams of the server. */
   send(to: Ordinal, message: LeaderReply): void {
-    const { answering } = this;
-    // The message may refer to an epoch that is still being written.
-    const deliver = async (): Promise<void> => {
-      await this.writing;
-      if (this.isBroken) return;
-      for (const [reply, server] of this.streams) {
-        if (answering === null ? server === to : reply === answering) reply(message);
-      }
-    };
-    void deliver();
+    for (const [reply, server] of this.streams) if (server === to) reply(message);
   }
 
   tryConnect(to: Ordinal, address: string): void {
     this.connector.connect(to, address, this.machine.view.clusterId);
   }
 
+  private get isDiskFull(): boolean {
+    return this.host.election.problem !== '' && this.host.failure?.code === 'DISK_FULL';
+  }
+
   /**
-   * Carries out an operator's command and resolves when it is durable. Without room on the disk the
-   * command is refused before it changes anything, because it would take effect at a later time.
+   * Carries out an operator's command and resolves when it is durable. It reads the store first, so
+   * that a view leader that has lost its store or its role refuses before anything has changed.
    */
   private async changed<T>(change: () => T): Promise<T | OperatorRefusal> {
-    if (!this.store.waitsForRoom && this.hasRoom()) return this.durably(change());
-    return cannot('DISK_FULL', `${NEARLY_FULL}; nothing was changed; make room on it`);
+    const isActive = this.refusal() === null && (await this.stored(false));
+    const refusal = this.refusal();
+    if (refusal !== null) return refusal;
+    if (!isActive) return unchanged('VIEW_STORE_UNAVAILABLE', 'the view store is too slow');
+    return this.durably(change());
+  }
+
+  /** Returns why no command can be stored now, or null. */
+  private refusal(): OperatorRefusal | null {
+    if (this.isOver) return DEPOSED;
+    if (this.isDiskFull || !this.hasRoom()) {
+      return cannot('DISK_FULL', `${NEARLY_FULL}; nothing was changed; make room on it`);
+    }
+    const { problem } = this.host.election;
+    if (problem === '') return null;
+    return cannot('VIEW_STORE_UNAVAILABLE', `nothing was changed: ${problem}`);
   }
 
   /** Resolves to the answer when its changes are durable. */
-  private async durably<T>(answer: T): Promise<T> {
-    await this.flushSoon();
-    await this.writing;
-    // After a failed write the outcome is unknown. The caller learns that when the process ends.
-    if (this.isBroken) await new Promise<never>(() => undefined);
-    return answer;
+  private async durably<T>(answer: T): Promise<T | OperatorRefusal> {
+    return (await this.stored(true)) ? answer : UNKNOWN_OUTCOME;
   }
 
-  private tick(): void {
-    if (this.stopped) return;
-    this.machine.tick(performance.now(), Date.now());
-    this.flush();
-  }
-
-  private flush(): void {
-    this.machine.flush(performance.now(), Date.now(), this);
+  private stored(isPatient: boolean): Promise<boolean> {
+    return new Promise((resolve) => {
+      this.host.election.whenStored(resolve, isPatient);
+      this.host.flushSoon();
+    });
   }
 }

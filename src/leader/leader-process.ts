@@ -1,21 +1,19 @@
 import { randomUUID } from 'node:crypto';
-import { mkdir, readdir } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
+import { hostname } from 'node:os';
+import { performance } from 'node:perf_hooks';
 
 import { Gauge, Registry } from 'prom-client';
 
 import { Shares } from '../core/common/shares.js';
 import { MemberState, type View } from '../core/view/view.js';
+import { ViewLeader } from '../core/view-leader/view-leader.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
-import { isLoopback, parseAddress } from '../transport/address.js';
-import type { OwnCluster } from '../transport/cluster-id.js';
+import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
 import { deferred } from '../transport/deferred.js';
 import { DiskWatch, type RoomLevel } from '../transport/disk-watch.js';
 import { HttpListener } from '../transport/http.js';
 import type { Logger } from '../transport/logger.js';
 import { Listener } from '../transport/listener.js';
-import { KvsError } from '../transport/kvs-error.js';
-import { LocalViewStore } from '../viewstore/local.js';
 import { type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import {
   CERTIFICATE_METRIC,
@@ -28,15 +26,20 @@ import { clientLimitsOf } from '../transport/security/client-limits.js';
 import { AddressChecks } from './address-checks.js';
 import { audited } from './audited-service.js';
 import { LeaderDriver } from './driver.js';
+import { ElectionDriver } from './election-driver.js';
 import { type FoundingOptions, ignoredOptions, parametersOf } from './founding.js';
 import { RecoveryGate } from './recovery-gate.js';
+import type { Roles } from './roles.js';
 import { LEADER_SERVICE, leaderService } from './service.js';
+import { isShared, openStore, type StoreOptions } from './stores.js';
 import { VIEW_WATCHES } from './watches.js';
 
-export interface ViewLeaderOptions extends FoundingOptions, GuardOptions, AuditOptions {
+export interface ViewLeaderOptions
+  extends FoundingOptions, GuardOptions, AuditOptions, StoreOptions {
   readonly listen: string;
   readonly http: string;
-  readonly dataDir: string;
+  /** Address for other processes. Default: the actual listen address. */
+  readonly advertise?: string;
   /** Given options of `FOUNDING_FLAGS`; the others have their defaults. */
   readonly given: readonly string[];
   readonly heartbeatIntervalMs: number;
@@ -52,14 +55,16 @@ export interface ViewLeaderOptions extends FoundingOptions, GuardOptions, AuditO
 export interface RunningViewLeader {
   readonly listen: string;
   readonly http: string;
-  /** Cluster id. */
+  /** Cluster id; '' while a shared store has not been read. */
   readonly id: string;
   stop(): Promise<void>;
   readonly failed: Promise<Error>;
 }
 
-/** Directory of the view's store in the data directory. */
-const VIEW = 'view';
+/** A standby takes over after this share of `--down-after` without an answer. */
+const TAKEOVER_SHARE = 0.7;
+/** See `ElectionSettings.storeMs`. */
+const STORE_MS = 1000;
 const JOIN_WINDOW_MS = 500;
 const HANDOVER_WINDOW_MS = 1000;
 /**
@@ -72,37 +77,34 @@ const STOP_MS = 1000;
 /** The view takes a few MiB. The rest is reserved for the changes that failures require. */
 const MIN_FREE_BYTES = 16 * 1024 * 1024;
 
-/** Starts a view leader. Resolves when it serves. Throws typed errors. */
+/** Starts a view leader. Resolves when it serves or stands by. Throws typed errors. */
 export async function startViewLeader(options: ViewLeaderOptions): Promise<RunningViewLeader> {
   const { log } = options;
-  await makeDirectory(options.dataDir);
+  const shared = isShared(options.viewStore);
   const audit = auditLogOf(options, log);
-  const store = await LocalViewStore.open(join(options.dataDir, VIEW), (isFull) => {
-    if (isFull) log.error('the disk is full: the view cannot change until it has room');
-    else log.info('the disk has room again: the view can change');
-  });
+  const store = await openStore(options, log);
   let room: RoomLevel = 'enough';
-  const disk = new DiskWatch(options.dataDir, MIN_FREE_BYTES, (level, freeBytes) => {
+  const onRoom = (level: RoomLevel, freeBytes: number): void => {
     room = level;
     if (level === 'none') log.warn({ freeBytes }, 'the disk is nearly full: make room on it');
-  });
-  let driver: LeaderDriver | null = null;
-  const guard = guardOf(
+  };
+  const disk = shared ? null : new DiskWatch(options.viewStore, MIN_FREE_BYTES, onRoom);
+  const guard: Guard = guardOf(
     options,
-    () => driver?.newestUsers ?? new Map(),
+    () => gate.driver?.newestUsers ?? gate.view.users,
     (what) => log.warn(what),
     audit?.refuse,
   );
   const { credentials } = guard;
-  let cluster: () => OwnCluster;
+  const recovery = options.recover ? new ViewRecovery(new Set(options.recoverWithout)) : null;
+  const gate = new RecoveryGate(recovery, log, new AddressChecks(credentials));
   const listener = new Listener(['kvs.v1.LeaderService'], {
     guard,
-    cluster: () => cluster(),
+    cluster: () => gate.cluster,
     limits: clientLimitsOf(undefined, audit),
     onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
   });
   try {
-    const recovered = await store.load();
     const { promise: failed, resolve: fail } = deferred<Error>();
     const settings = {
       parameters: parametersOf(options),
@@ -115,31 +117,29 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     };
     const watches = new Shares(VIEW_WATCHES);
     const hasRoom = (): boolean => room !== 'none';
-    const onEpoch = ({ epoch, reason, members }: View): void => {
-      const isAlarming = Array.from(members.values()).some((one) => one.slowness?.epoch === epoch);
-      log[isAlarming ? 'warn' : 'info']({ epoch }, reason);
-    };
-    const begin = (view: View | null): LeaderDriver => {
-      const ignored = view === null ? [] : ignoredOptions(options.given, options, view.parameters);
-      for (const what of ignored) log.warn(what);
-      listener.health.setServing(true);
-      const id = randomUUID();
-      driver = new LeaderDriver(settings, view, id, store, fail, onEpoch, hasRoom, guard);
+    const begin = (view: View | null, isTakeover: boolean): LeaderDriver => {
+      logBegin(options, store.name, view);
+      const machine = new ViewLeader(settings, view, randomUUID(), performance.now(), isTakeover);
+      const driver = new LeaderDriver(machine, gate.elected!, hasRoom, guard);
       driver.reportUsages(() => [...listener.usages(), ...watches.nearlyFull()]);
       return driver;
     };
-    const recovery = recoveryOf(options, recovered);
-    const directory = resolve(options.dataDir);
-    if (recovered !== null && recovery === null) {
-      const { clusterId, epoch } = recovered;
-      log.info(`cluster ${clusterId} goes on from epoch ${epoch} in ${directory}`);
-    } else if (recovery === null) {
-      log.info(`${directory} has no view: a new cluster begins, unless former servers register`);
-    }
-    const addresses = new AddressChecks(credentials);
-    const gate = new RecoveryGate(recovery, store, begin, log, recovered, addresses);
-    cluster = () => gate.cluster;
-    const handlers = leaderService(gate, options.heartbeatIntervalMs, watches);
+    const started = deferred<Error | null>();
+    let wasServing = false;
+    const onFlushed = (): void => {
+      const { election, failure } = gate.elected!;
+      if (election.isActive || (shared && election.record.view !== null)) started.resolve(null);
+      else if (!shared && failure !== null) started.resolve(failure);
+      if (election.record.loss !== '') gate.warn(gate.obstacle);
+      const isServing = gate.driver !== null;
+      if (isServing !== wasServing) listener.health.setServing(isServing);
+      wasServing = isServing;
+    };
+    const roles: Roles = {
+      list: () => gate.elected!.list(),
+      onProbe: (id, address) => gate.elected!.onProbe(id, address),
+    };
+    const handlers = leaderService(gate, options.heartbeatIntervalMs, watches, roles);
     const recorded =
       audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
     listener.addService(LEADER_SERVICE, recorded);
@@ -153,28 +153,41 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const stopped = async (error: unknown): Promise<never> => {
       listener.cut();
       await http.stop();
-      await gate.driver?.stop();
+      gate.elected?.stop();
       throw error;
     };
     const address = await listener.listen(options.listen).catch(stopped);
+    const election = {
+      self: { id: randomUUID(), address: advertised(options, address) },
+      isShared: shared,
+      silenceMs: TAKEOVER_SHARE * options.downAfterMs,
+      storeMs: STORE_MS,
+      recovers: options.recover,
+    };
+    const callbacks = { begin, onFlushed, onFatal: fail };
+    gate.elected = new ElectionDriver(election, store, credentials, log, callbacks);
     const httpAddress = await http.listen(options.http).catch(stopped);
+    // A shared store may be away for long, and the process reports that while it waits.
+    if (shared) setTimeout(() => started.resolve(null), STORE_MS).unref();
+    const problem = await Promise.race([failed, started.promise]);
+    if (problem !== null) await stopped(problem);
     if (recovery !== null) log.warn(gate.waitsFor);
     return {
       listen: address,
       http: httpAddress,
-      id: gate.driver?.view.clusterId ?? '',
+      id: gate.view.clusterId,
       failed,
       stop: async () => {
-        disk.stop();
+        disk?.stop();
+        await gate.elected?.finish(STOP_MS);
         await listener.stop(STOP_MS);
         await http.stop();
-        await gate.driver?.stop();
         await store.close();
         await audit?.close();
       },
     };
   } catch (error) {
-    disk.stop();
+    disk?.stop();
     await store.close();
     throw error;
   }
@@ -185,36 +198,22 @@ function foundingDelayMs(listen: string): number {
   return isLoopback(parseAddress(listen, 0)[0]) ? loopback : network;
 }
 
-/** Returns the recovery for `--recover`. Refused if it would replace the view of a cluster. */
-function recoveryOf(options: ViewLeaderOptions, stored: View | null): ViewRecovery | null {
-  if (!options.recover) return null;
-  if (stored === null || stored.rows.length === 0)
-    return new ViewRecovery(new Set(options.recoverWithout));
-  throw KvsError.ofProcess(
-    'NOTHING_TO_RECOVER',
-    `${options.dataDir} holds the view of cluster ${stored.clusterId}; nothing was changed`,
-    'start without --recover; to recover another cluster, name an empty directory with --data-dir',
-  );
+/** Returns the address at which other processes reach this one. `bound`: the actual one. */
+function advertised({ advertise }: ViewLeaderOptions, bound: string): string {
+  const [host, port] = parseAddress(bound, 0);
+  return advertise ?? (isWildcard(host) ? formatAddress(hostname(), port) : bound);
 }
 
-async function makeDirectory(path: string): Promise<void> {
-  let names: string[];
-  try {
-    await mkdir(path, { recursive: true });
-    names = await readdir(path);
-  } catch (error) {
-    const why = error instanceof Error ? error.message : String(error);
-    const hint = 'name a directory that this user may write with --data-dir';
-    throw KvsError.ofProcess('NO_ACCESS', `cannot use ${path}: ${why}`, hint, error);
+/** Logs with what a term begins. */
+function logBegin(options: ViewLeaderOptions, store: string, view: View | null): void {
+  const { log, given } = options;
+  if (view === null) {
+    log.info(`${store} has no view: a new cluster begins, unless former servers register`);
+    return;
   }
-  const foreign = names.filter((name) => name !== 'lost+found');
-  if (foreign.length === 0 || names.includes(VIEW)) return;
-  const found = foreign.slice(0, 3).join(', ');
-  throw KvsError.ofProcess(
-    'NOT_A_DATA_DIRECTORY',
-    `${path} holds other things (${found}) and no view; nothing was changed`,
-    'name the directory of the view leader, or an empty one, with --data-dir',
-  );
+  log.info(`cluster ${view.clusterId} goes on from epoch ${view.epoch} in ${store}`);
+  if (options.recover) log.info({ epoch: view.epoch }, view.reason);
+  for (const what of ignoredOptions(given, options, view.parameters)) log.warn(what);
 }
 
 function metricsOf(gate: RecoveryGate, guard: Guard): () => Promise<string> {

@@ -1,3 +1,5 @@
+import type { EventEmitter } from 'node:events';
+
 import type {
   sendUnaryData,
   ServerDuplexStream,
@@ -27,7 +29,7 @@ import type { ViewUpdate } from '../core/protocol/messages.js';
 import { withoutUsers } from '../core/view/view.js';
 import type { Mode } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
-import { isOfFounding, VIEW_LOST } from '../core/view-leader/founding-guard.js';
+import { isOfFounding } from '../core/view-leader/founding-guard.js';
 import { Shares } from '../core/common/shares.js';
 import { ADDRESS_REFUSED } from '../core/view-leader/registration.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
@@ -52,6 +54,7 @@ import type {
   SteerRebalanceRequest,
   SteerRebalanceResponse,
 } from '../wire/gen/kvs/v1/leader.js';
+import { commandError } from './command-error.js';
 import type { LeaderDriver } from './driver.js';
 import type { RecoveryGate } from './recovery-gate.js';
 import { ALONE, type Roles } from './roles.js';
@@ -70,8 +73,11 @@ export function leaderService(
 ): LeaderServiceServer {
   /** Refuses the call and returns true if this process is a standby. */
   const standsBy = (refuse: (error: Partial<ServiceError>) => void): boolean => {
-    const { role, active } = roles.list();
-    if (role !== 'active') refuse(standbyError(active));
+    const { role, active, store } = roles.list();
+    if (role !== 'active') {
+      const error = standbyError(active);
+      refuse(store?.problem ? { ...error, details: `${error.details}; ${store.problem}` } : error);
+    }
     return role !== 'active';
   };
   /** Returns the view leader, or refuses the call while it is a standby or has no view yet. */
@@ -79,7 +85,7 @@ export function leaderService(
     if (standsBy(refuse)) return null;
     const { driver, obstacle } = gate;
     if (obstacle === '') return driver;
-    refuse(unavailableError(driver === null ? 'RECOVERING' : VIEW_LOST, obstacle));
+    refuse(unavailableError(gate.code, obstacle));
     return null;
   };
   return {
@@ -94,7 +100,9 @@ export function leaderService(
       standsBy(done) ? undefined : register(gate, call, heartbeatIntervalMs, done),
     heartbeat: (call) => {
       const driver = ready((error) => call.emit('error', error));
-      if (driver !== null) serveHeartbeats(call, driver);
+      if (driver === null) return;
+      endWithTerm(call, driver);
+      serveHeartbeats(call, driver);
     },
     getView: (_call, done) => {
       const driver = ready(done);
@@ -109,6 +117,7 @@ export function leaderService(
         return;
       }
       watches.add(user, 1);
+      endWithTerm(call, driver);
       let isOpen = true;
       let unsubscribe: (() => void) | null = null;
       const stop = (): void => {
@@ -167,6 +176,12 @@ export function leaderService(
   };
 }
 
+/** Ends a stream when this process is no longer the active view leader. */
+function endWithTerm(call: EventEmitter, driver: LeaderDriver): void {
+  const forget = driver.onEnd(() => call.emit('error', standbyError('')));
+  for (const event of ['cancelled', 'close', 'error', 'end']) call.on(event, forget);
+}
+
 async function remove(
   driver: LeaderDriver,
   call: ServerUnaryCall<RemoveServerRequest, RemoveServerResponse>,
@@ -175,7 +190,7 @@ async function remove(
   const { id, dryRun } = call.request;
   const removal = await removeWhenKnown(driver, call);
   if (!removal.ok) {
-    done(preconditionError(removal.code, removal.message));
+    done(commandError(removal));
     return;
   }
   const { buckets, lost: bucketsLost, older } = removal;
@@ -198,7 +213,7 @@ async function changeSettings(
 ): Promise<void> {
   const answer = await driver.changeSettings(given, dryRun);
   if (!answer.ok) {
-    done(preconditionError(answer.code, answer.message));
+    done(commandError(answer));
     return;
   }
   const told = { epoch: driver.view.epoch, effects: [...answer.effects] };
@@ -225,7 +240,7 @@ async function changeView(
     return;
   }
   const answer = await driver.change(servers);
-  if (!answer.ok) done(preconditionError(answer.code, answer.message));
+  if (!answer.ok) done(commandError(answer));
   else done(null, { epoch: driver.view.epoch, replicas: answer.replicas, preview: undefined });
 }
 
@@ -234,14 +249,15 @@ async function createNamespace(
   { name, mode, ttlMs, replicas, history, previous }: CreateNamespaceRequest,
   done: sendUnaryData<CreateNamespaceResponse>,
 ): Promise<void> {
-  const answer = await driver.namespaces((all) =>
-    all.create(name, mode as number as Mode, ttlMs, replicas, history ?? null, previous),
+  const answer = await driver.namespaces(
+    (all) => all.create(name, mode as number as Mode, ttlMs, replicas, history ?? null, previous),
+    true,
   );
   if (answer.ok) {
     const { namespace } = answer;
     const told = { ...namespace, mode: namespace.mode as number };
     done(null, { epoch: driver.view.epoch, namespace: told });
-  } else done(preconditionError(answer.code, answer.message));
+  } else done(commandError(answer));
 }
 
 async function deleteNamespace(
@@ -251,7 +267,7 @@ async function deleteNamespace(
 ): Promise<void> {
   const answer = await driver.namespaces((all) => all.delete(name));
   if (answer.ok) done(null, { epoch: driver.view.epoch });
-  else done(preconditionError(answer.code, answer.message));
+  else done(commandError(answer));
 }
 
 async function drain(
@@ -260,7 +276,7 @@ async function drain(
   done: sendUnaryData<DrainServerResponse>,
 ): Promise<void> {
   const answer = await driver.drain(id, undo);
-  if (!answer.ok) done(preconditionError(answer.code, answer.message));
+  if (!answer.ok) done(commandError(answer));
   else done(null, { epoch: driver.view.epoch, buckets: answer.buckets });
 }
 
@@ -275,7 +291,7 @@ async function steer(
     ...(rateBytes !== undefined && { rateBytes }),
   });
   if (!steered.ok) {
-    done(preconditionError(steered.code, steered.message));
+    done(commandError(steered));
     return;
   }
   const { epoch, parameters } = driver.view;
@@ -290,18 +306,18 @@ async function register(
   done: sendUnaryData<RegisterResponse>,
 ): Promise<void> {
   const { request } = call;
-  let driver: LeaderDriver | null;
+  const { driver } = gate;
   try {
     // All servers and clients will connect to this address.
     checkAdvertised(request.address);
-    driver = gate.driver ?? (await gate.offer(request));
+    gate.offer(request);
   } catch (error) {
     if (!(error instanceof KvsError || error instanceof WireError)) throw error;
     done(serviceError(Code.Invalid, `${error.message}; the server was not registered`));
     return;
   }
   if (driver === null) {
-    done(unavailableError('RECOVERING', gate.waitsFor));
+    done(unavailableError(gate.code, gate.obstacle));
     return;
   }
   // A server of another cluster is refused for good, wherever it is.
@@ -320,7 +336,13 @@ async function register(
     done(refusalError(status.UNAUTHENTICATED, 'UNAUTHENTICATED', IS_OVER));
     return;
   }
-  const answer = await driver.register(request, role === Role.Trusted ? null : name);
+  const viewAtMs = request.view?.epoch === request.epoch ? request.view.atMs : undefined;
+  const certificate = role === Role.Trusted ? null : name;
+  const answer = await driver.register({ ...request, viewAtMs }, certificate);
+  if (answer === null) {
+    done(unavailableError('UNAVAILABLE', 'the view leader has lost its store or its role'));
+    return;
+  }
   if (!answer.ok) {
     const { code, message } = answer;
     if (isStranger) gate.warn(`the server at ${request.address} was refused: ${message}`);

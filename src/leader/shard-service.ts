@@ -9,6 +9,7 @@ import type {
   ListShardsResponse,
   PreviewPlacementResponse,
 } from '../wire/gen/kvs/v1/leader.js';
+import { commandError } from './command-error.js';
 import type { LeaderDriver } from './driver.js';
 
 type Ready = (refuse: (error: Partial<ServiceError>) => void) => LeaderDriver | null;
@@ -100,5 +101,5 @@ async function tell(
 ): Promise<void> {
   const answer = await answering;
   if (answer.ok) done(null, { epoch: driver.view.epoch, preview: undefined });
-  else done(preconditionError(answer.code, answer.message));
+  else done(commandError(answer));
 }

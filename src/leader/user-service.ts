@@ -4,7 +4,6 @@ import { Right, tokenIdOf, type User } from '../core/view/access.js';
 import { unchanged } from '../core/view-leader/operator-refusal.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import type { View } from '../core/view/view.js';
-import { preconditionError } from '../transport/kvs-error.js';
 import { fromBinary, toBinary } from '../wire/binary.js';
 import type {
   GrantAccessRequest,
@@ -12,6 +11,7 @@ import type {
   LeaderServiceServer,
   UserAccess,
 } from '../wire/gen/kvs/v1/leader.js';
+import { commandError } from './command-error.js';
 import type { LeaderDriver } from './driver.js';
 
 type Ready = (refuse: (error: Partial<ServiceError>) => void) => LeaderDriver | null;
@@ -27,16 +27,21 @@ export function userService(
   const change = async (
     done: sendUnaryData<{ epoch: number }>,
     command: (users: UserCommands) => UserAnswer,
+    grows = false,
   ): Promise<void> => {
     const driver = ready(done);
     if (driver === null) return;
-    const answer = await driver.users(command);
+    const answer = await driver.users(command, grows);
     if (answer.ok) done(null, { epoch: driver.view.epoch });
-    else done(preconditionError(answer.code, answer.message));
+    else done(commandError(answer));
   };
   return {
     grantAccess: ({ request }, done) =>
-      change(done, (users) => ambiguityOf(request) ?? users.grant(request.name, accessOf(request))),
+      change(
+        done,
+        (users) => ambiguityOf(request) ?? users.grant(request.name, accessOf(request)),
+        true,
+      ),
     revokeAccess: ({ request }, done) =>
       change(done, (users) => {
         const ambiguity = ambiguityOf(request);
@@ -45,7 +50,11 @@ export function userService(
         return users.revoke(request.name, accessOf(request));
       }),
     createToken: ({ request: { name, hash, expiresMs } }, done) =>
-      change(done, (users) => users.createToken(name, hash.toString('hex'), expiresMs, Date.now())),
+      change(
+        done,
+        (users) => users.createToken(name, hash.toString('hex'), expiresMs, Date.now()),
+        true,
+      ),
     revokeToken: ({ request }, done) =>
       change(done, (users) => users.revokeToken(request.name, request.id ?? null)),
     listUsers: (_call, done) => {

@@ -6,7 +6,7 @@ const PLACE_BYTES = 512;
 const BODY_BYTES = 8;
 
 /**
- * The highest epoch that was ever reported as durable, in a file of its own. The store of the view
+ * The highest version that was ever reported as durable, in a file of its own. The embedded store
  * silently drops records of its write-ahead file that fail their checksum. This mark reveals such a
  * loss, so that no epoch is used twice (V1). The file has two places, written in turn, so that a
  * crash during a write leaves the other.
@@ -30,19 +30,19 @@ export class EpochMark {
     return new EpochMark(file, Math.max(first, second), first > second ? 1 : 0);
   }
 
-  get epoch(): number {
+  get version(): number {
     return this.highest;
   }
 
   /** Resolves when the mark is durable. */
-  async raise(epoch: number): Promise<void> {
+  async raise(version: number): Promise<void> {
     const place = Buffer.alloc(BODY_BYTES + 4);
-    place.writeDoubleLE(epoch);
+    place.writeDoubleLE(version);
     place.writeUInt32LE(crc32(place.subarray(0, BODY_BYTES)), BODY_BYTES);
     await this.file.write(place, 0, place.length, this.turn * PLACE_BYTES);
     await this.file.datasync();
     this.turn = 1 - this.turn;
-    this.highest = epoch;
+    this.highest = version;
   }
 
   close(): Promise<void> {

@@ -6,20 +6,16 @@ import { crc32 } from 'node:zlib';
 
 import { ClassicLevel } from 'classic-level';
 
-import type { Epoch } from '../core/common/ids.js';
-import type { View } from '../core/view/view.js';
-import { WireError } from '../wire/binary.js';
-import { decodeView, encodeView } from '../wire/convert-view.js';
+import { KvsError } from '../transport/kvs-error.js';
 import { EpochMark } from './epoch-mark.js';
-import { formerView } from './former.js';
-import type { AppendOnlyStore } from './port.js';
+import type { StoredValue, ViewStore } from './port.js';
 
-/** Key of the whole view, encoded as in messages. */
-const VIEW = 'view';
+/** Key of the only row. Its value is a checksum, the version, and the bytes. */
+const ROW = 'record';
+const CHECKSUM_BYTES = 4;
+const HEAD_BYTES = CHECKSUM_BYTES + 8;
 /** Name of the mark's file in the store's directory. The store ignores unknown files. */
 const MARK = 'EPOCH';
-/** While the disk is full, a write is retried at this interval, ms. */
-const ROOM_AGAIN_MS = 1000;
 
 export class ViewStoreError extends Error {
   readonly exitCode = 1;
@@ -37,25 +33,23 @@ export class ViewStoreError extends Error {
 }
 
 /**
- * The view in an embedded store. A new epoch replaces it in one atomic, flushed write, so a crash
- * leaves the old epoch or the new one. A checksum protects it (D7).
+ * The view store in a directory, for one process. Each write is atomic and flushed, so a crash
+ * leaves the old value or the new one. A checksum protects it (D7).
  */
-export class LocalViewStore implements AppendOnlyStore {
-  waitsForRoom = false;
-  private isClosed = false;
+export class LocalViewStore implements ViewStore {
+  private value: StoredValue | null = null;
+  /** Ends with the last write, which waits for the one before it. */
+  private writing: Promise<unknown> = Promise.resolve();
+  private wasFull = false;
 
   private constructor(
-    private readonly path: string,
+    readonly name: string,
     private readonly database: ClassicLevel<string, Buffer>,
     private readonly mark: EpochMark,
-    /** Called when the disk is full, so that an epoch has to wait, and when it has room again. */
-    private readonly onRoom: (isFull: boolean) => void,
   ) {}
 
-  static async open(
-    path: string,
-    onRoom: (isFull: boolean) => void = () => undefined,
-  ): Promise<LocalViewStore> {
+  /** Throws ViewStoreError. */
+  static async open(path: string, name = path): Promise<LocalViewStore> {
     await checkFiles(path).catch((error: unknown) => {
       throw openError(path, { cause: error });
     });
@@ -66,85 +60,76 @@ export class LocalViewStore implements AppendOnlyStore {
     } catch (error) {
       throw openError(path, error);
     }
-    try {
-      const mark = await EpochMark.open(join(path, MARK));
-      return new LocalViewStore(path, database, mark, onRoom);
-    } catch (error) {
+    const mark = await EpochMark.open(join(path, MARK)).catch(async (error: unknown) => {
       await database.close();
       throw openError(path, { cause: error });
-    }
-  }
-
-  async load(): Promise<View | null> {
-    const rows = new Map<string, Buffer>();
-    for await (const [key, value] of this.database.iterator()) {
-      rows.set(key, this.checked(key, value));
-    }
-    const view = this.decoded(rows);
-    const epoch = view?.epoch ?? 0;
-    if (epoch >= this.mark.epoch) return view;
-    throw this.damaged(`it ends at epoch ${epoch}, but ${this.mark.epoch} was in use`);
-  }
-
-  private decoded(rows: ReadonlyMap<string, Buffer>): View | null {
-    const whole = rows.get(VIEW);
-    try {
-      return whole === undefined ? formerView(rows) : decodeView(whole);
-    } catch (error) {
-      if (error instanceof WireError) throw this.damaged(error.message);
+    });
+    const store = new LocalViewStore(name, database, mark);
+    await store.load().catch(async (error: unknown) => {
+      await store.close();
       throw error;
-    }
+    });
+    return store;
   }
 
-  async append(view: View): Promise<void> {
-    const { epoch } = view;
-    const value = sealed(encodeView(view));
-    while (!(await this.write(value, epoch))) {
-      if (!this.waitsForRoom) this.onRoom(true);
-      this.waitsForRoom = true;
-      await new Promise((resolve) => setTimeout(resolve, ROOM_AGAIN_MS));
-      if (this.isClosed) throw new Error('the view store was closed while it waited for room');
-    }
-    if (this.waitsForRoom) this.onRoom(false);
-    this.waitsForRoom = false;
+  async read(): Promise<StoredValue | null> {
+    await this.writing;
+    return this.value;
   }
 
-  /** Returns false if the disk is full. The same write may then be repeated. */
-  private async write(value: Buffer, epoch: Epoch): Promise<boolean> {
-    const { database } = this;
-    try {
-      // After a failed write the database accepts no others until it is opened again.
-      if (this.waitsForRoom) {
-        await database.close();
-        await database.open();
-      }
-      await database.put(VIEW, value, { sync: true });
-      await this.mark.raise(epoch);
-      return true;
-    } catch (error) {
-      if (isForRoom(error)) return false;
-      throw error;
-    }
+  /** Rejects with a KvsError if the disk is full. The write may then be repeated. */
+  write(expected: string | null, bytes: Uint8Array): Promise<string | null> {
+    const written = this.writing.then(() => this.replace(expected, bytes));
+    this.writing = written.catch(() => undefined);
+    return written;
   }
 
   async close(): Promise<void> {
-    this.isClosed = true;
+    await this.writing;
     await this.mark.close();
     await this.database.close();
   }
 
-  private checked(key: string, value: Buffer): Buffer {
-    const body = value.subarray(4);
-    if (value.length < 4 || value.readUInt32LE(0) !== crc32(body)) {
-      throw this.damaged(`row ${key} fails its checksum`);
+  private async load(): Promise<void> {
+    let version = 0;
+    for await (const [key, row] of this.database.iterator()) {
+      if (key !== ROW) throw this.damaged('it has the format of another version of kvs');
+      if (row.length < HEAD_BYTES || row.readUInt32LE(0) !== crc32(row.subarray(CHECKSUM_BYTES))) {
+        throw this.damaged('it fails its checksum');
+      }
+      version = row.readDoubleLE(CHECKSUM_BYTES);
+      this.value = { version: String(version), bytes: row.subarray(HEAD_BYTES) };
     }
-    return body;
+    if (version >= this.mark.version) return;
+    throw this.damaged(`it ends at write ${version}, but ${this.mark.version} was in use`);
+  }
+
+  private async replace(expected: string | null, bytes: Uint8Array): Promise<string | null> {
+    const { database } = this;
+    if (expected !== (this.value?.version ?? null)) return null;
+    const version = Number(expected) + 1;
+    try {
+      // After a failed write the database accepts no others until it is opened again.
+      if (this.wasFull) {
+        await database.close();
+        await database.open();
+      }
+      await database.put(ROW, sealed(version, bytes), { sync: true });
+      await this.mark.raise(version);
+    } catch (error) {
+      if (!isForRoom(error)) throw error;
+      this.wasFull = true;
+      throw KvsError.ofProcess('DISK_FULL', "the view leader's disk is full", 'make room on it');
+    }
+    this.wasFull = false;
+    this.value = { version: String(version), bytes };
+    return this.value.version;
   }
 
   private damaged(what: string): ViewStoreError {
     return new ViewStoreError(
       'DAMAGED',
-      `the view in ${this.path} is damaged: ${what}; nothing was changed`,
+      `the view in ${this.name} is damaged: ${what}; nothing was changed`,
       'restore the directory from a copy; an empty one would found another cluster',
     );
   }
@@ -165,11 +150,12 @@ function isForRoom(error: unknown): boolean {
   return cause !== undefined && cause !== null && isForRoom(cause);
 }
 
-function sealed(body: Uint8Array): Buffer {
-  const value = Buffer.allocUnsafe(4 + body.length);
-  value.writeUInt32LE(crc32(body), 0);
-  value.set(body, 4);
-  return value;
+function sealed(version: number, bytes: Uint8Array): Buffer {
+  const row = Buffer.allocUnsafe(HEAD_BYTES + bytes.length);
+  row.writeDoubleLE(version, CHECKSUM_BYTES);
+  row.set(bytes, HEAD_BYTES);
+  row.writeUInt32LE(crc32(row.subarray(CHECKSUM_BYTES)), 0);
+  return row;
 }
 
 function openError(path: string, error: unknown): ViewStoreError {

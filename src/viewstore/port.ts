@@ -1,19 +1,3 @@
-import type { View } from '../core/view/view.js';
-
-/** The view leader's durable state. */
-export interface AppendOnlyStore {
-  /** The newest stored view; null in a new store. */
-  load(): Promise<View | null>;
-  /**
-   * Resolves when the view is durable. Call in epoch order, one at a time. If the disk is full, it
-   * waits for room until `close`.
-   */
-  append(view: View): Promise<void>;
-  /** True while an `append` waits for room on the disk. */
-  readonly waitsForRoom: boolean;
-  close(): Promise<void>;
-}
-
 /** The value of a view store, and the version by which it is replaced. */
 export interface StoredValue {
   /** Opaque. It changes with every write, and is compared only for equality. */
@@ -25,6 +9,7 @@ export interface StoredValue {
  * Holds one value that changes by compare-and-set: the view, and which view leader is active.
  * Calls may overlap, and end when `signal` aborts. They reject with a `KvsError` that names the
  * store and the cause. A rejected `write` has an unknown outcome, and may still take effect later.
+ * Any other error ends the process.
  */
 export interface ViewStore {
   /** The directory or URL without credentials, for messages. */

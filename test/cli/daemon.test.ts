@@ -182,7 +182,7 @@ describe('the real daemons check their settings', () => {
       insecure: false,
       listen: '127.0.0.1:7400',
       http: '127.0.0.1:7480',
-      dataDir: './kvs-leader',
+      viewStore: './kvs-leader',
       buckets: 64,
       replicas: 1,
       policy: 'ring',

@@ -1,76 +1,74 @@
-import { expect, test } from '@jest/globals';
+import { afterEach, expect, test } from '@jest/globals';
 
 import { Mode } from '../../src/core/view/namespace.js';
-import type { View } from '../../src/core/view/view.js';
+import { ViewLeader } from '../../src/core/view-leader/view-leader.js';
 import { LeaderDriver } from '../../src/leader/driver.js';
-import type { AppendOnlyStore } from '../../src/viewstore/port.js';
+import { ElectionDriver } from '../../src/leader/election-driver.js';
+import { deferred } from '../../src/transport/deferred.js';
+import { KvsError } from '../../src/transport/kvs-error.js';
+import { makeLogger } from '../../src/transport/logger.js';
+import { PLAIN } from '../../src/transport/security/credentials.js';
+import type { StoredValue, ViewStore } from '../../src/viewstore/port.js';
 import { LEADER_SETTINGS } from '../core/leader-harness.js';
 
-/** Returns a view leader on this store, and the errors that ended it. */
-function driverOn(store: AppendOnlyStore) {
-  const failures: Error[] = [];
-  const driver = new LeaderDriver(
-    LEADER_SETTINGS,
-    null,
-    'cluster',
-    store,
-    (error) => failures.push(error),
-    () => undefined,
-  );
-  return { driver, failures };
-}
+const running: ElectionDriver[] = [];
+afterEach(() => {
+  for (const elected of running.splice(0)) elected.stop();
+});
 
-test('a view leader that waits for room on its disk says so, and can be stopped', async () => {
-  const appended: View[] = [];
-  const store: AppendOnlyStore = {
-    waitsForRoom: true,
-    load: async () => null,
-    append: (view) => {
-      appended.push(view);
-      return new Promise(() => undefined);
+/** Returns an active view leader whose store rejects every further write with `error`. */
+async function driverThatMeets(error: Error) {
+  let value: StoredValue | null = null;
+  const store: ViewStore = {
+    name: 'memory',
+    read: async () => value,
+    write: async (_expected, bytes) => {
+      if (value !== null) throw error;
+      value = { version: '1', bytes };
+      return value.version;
     },
     close: async () => undefined,
   };
-  const { driver, failures } = driverOn(store);
-  const registrant = {
-    id: 'id',
-    address: 'host:1',
-    zone: '',
-    machine: '',
-    weight: 1,
-    incarnation: 1,
-    start: 1,
-  };
-  void driver.register({ ...registrant, clusterId: '', epoch: 0 }, null);
-  while (appended.length === 0) await new Promise(setImmediate);
+  const failures: Error[] = [];
+  const begun = deferred<LeaderDriver>();
+  const self = { id: 'id', address: 'host:1' };
+  const settings = { self, isShared: false, silenceMs: 700, storeMs: 1000, recovers: false };
+  const log = makeLogger('silent', 'json', 'test');
+  const elected: ElectionDriver = new ElectionDriver(settings, store, PLAIN, log, {
+    begin: (view) => {
+      const machine = new ViewLeader(LEADER_SETTINGS, view, 'cluster', performance.now());
+      const driver = new LeaderDriver(machine, elected);
+      begun.resolve(driver);
+      return driver;
+    },
+    onFlushed: () => undefined,
+    onFatal: (fatal) => failures.push(fatal),
+  });
+  running.push(elected);
+  return { elected, driver: await begun.promise, failures };
+}
+
+function create(driver: LeaderDriver, name: string) {
+  return driver.namespaces((all) => all.create(name, Mode.Causal, 0, 0));
+}
+
+test('a view leader whose disk is full says so, refuses commands, and can be stopped', async () => {
+  const full = KvsError.ofProcess('DISK_FULL', 'the disk is full', 'make room');
+  const { elected, driver, failures } = await driverThatMeets(full);
+  const first = create(driver, 'one');
+  while (elected.failure === null) await new Promise(setImmediate);
   expect(driver.status().warnings[0]).toMatch(/^the view leader's disk is full/);
+  expect(await create(driver, 'two')).toMatchObject({ code: 'DISK_FULL' });
+  await elected.finish(1000);
+  expect(await first).toMatchObject({ code: 'OUTCOME_UNKNOWN' });
   expect(driver.view.epoch).toBe(0);
-  await driver.stop();
   expect(failures).toEqual([]);
 });
 
 test('a command is not acknowledged when its view could not be written', async () => {
-  const store: AppendOnlyStore = {
-    waitsForRoom: false,
-    load: async () => null,
-    append: () => Promise.reject(new Error('EIO')),
-    close: async () => undefined,
-  };
-  const { driver, failures } = driverOn(store);
-  const create = (name: string) =>
-    Promise.race([
-      driver
-        .namespaces((all) => all.create(name, Mode.Causal, 0, 0))
-        .then(
-          (answer) => answer.ok,
-          () => false,
-        ),
-      new Promise<boolean>((resolve) => setTimeout(() => resolve(false), 200)),
-    ]);
-  const first = await create('one');
-  const second = await create('two');
-  await driver.stop();
+  const { driver, failures } = await driverThatMeets(new Error('EIO'));
+  expect(await create(driver, 'one')).toMatchObject({ code: 'OUTCOME_UNKNOWN' });
+  expect(await create(driver, 'two')).toMatchObject({ code: 'STANDBY' });
   expect(failures).toHaveLength(1);
   expect(driver.view.epoch).toBe(0);
-  expect([first, second]).toEqual([false, false]);
 });

@@ -23,7 +23,10 @@ function serve() {
     watchers.add(watcher);
     return () => watchers.delete(watcher);
   };
-  const { watchView } = leaderService({ driver: { view, watch }, obstacle: '' } as never, 100);
+  const { watchView } = leaderService(
+    { driver: { view, watch, onEnd: () => () => undefined }, obstacle: '' } as never,
+    100,
+  );
   const open = (sender: Identity) => {
     const heard: WatchViewResponse[] = [];
     const errors: unknown[] = [];

@@ -60,6 +60,7 @@ export class Election {
   private readonly link: StoreLink;
   private readonly succession: Succession;
   private inputMs = Infinity;
+  private wallMs = 0;
   /** True while the record is one that this process has written, and names it as active. */
   private holds = false;
   private recovers: boolean;
@@ -89,6 +90,15 @@ export class Election {
     return this.holds;
   }
 
+  /** False until the store has answered once. */
+  get isKnown(): boolean {
+    return this.link.isKnown;
+  }
+
+  get isRecovering(): boolean {
+    return this.recovers;
+  }
+
   /** Why the store counts as away; '' if it does not. */
   get problem(): string {
     return this.link.problem(this.ranMs);
@@ -98,6 +108,7 @@ export class Election {
   tick(now: number, wallMs: number): void {
     if (!this.advance(now)) return;
     const { link, term, ranMs, settings } = this;
+    this.wallMs = wallMs;
     link.tick(ranMs);
     term?.leader.tick(now, wallMs);
     if (this.problem === '') return;
@@ -216,7 +227,8 @@ export class Election {
     const stepMs = Math.max(0, now - this.inputMs);
     this.inputMs = now;
     this.ranMs += Math.min(stepMs, MOST_STEP_MS);
-    if (this.holds && stepMs >= this.settings.silenceMs / 2) this.link.read(this.ranMs);
+    // A standby may have taken over during a stall.
+    if (this.holds && stepMs > 2 * MOST_STEP_MS) this.link.read(this.ranMs);
     return true;
   }
 
@@ -244,7 +256,11 @@ export class Election {
 
   private claim(record: StoreRecord): void {
     this.isChallenging = false;
-    this.link.write({ ...record, active: this.settings.self }, this.ranMs);
+    const { self, isShared } = this.settings;
+    const claim = Math.max(record.claim + 1, this.wallMs);
+    const others = isShared ? record.leaders.filter((address) => address !== self.address) : [];
+    const leaders = [self.address, ...others].toSorted();
+    this.link.write({ ...record, active: self, claim, leaders }, this.ranMs);
   }
 
   private onLearned(call: number, learned: Learned): void {

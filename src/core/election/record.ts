@@ -17,6 +17,8 @@ export interface StoreRecord {
   /** Unique for each write, so that a read shows whether that write has taken effect. */
   readonly stamp: string;
   readonly active: Candidate | null;
+  /** Grows with each claim. At least its wall-clock time, so that it outlasts a lost store. */
+  readonly claim: number;
   /** Addresses of the known view leaders, with the active one. */
   readonly leaders: readonly string[];
   /** Null until the first epoch. */
@@ -35,6 +37,7 @@ export interface StoreRecord {
 export const NO_RECORD: StoreRecord = {
   stamp: '',
   active: null,
+  claim: 0,
   leaders: [],
   view: null,
   times: [],

@@ -54,6 +54,8 @@ export class FailureDetector {
   private readonly downMs = new Map<Ordinal, number>();
   /** Time to come back that a server was given since its last heartbeat, ms. */
   private readonly givenMs = new Map<Ordinal, number>();
+  /** Servers that have not registered since a takeover. */
+  private readonly awaited = new Set<Ordinal>();
   private readonly sleeps = new SleepDetector();
   /** When the clocks were last read, monotonic ms. */
   private readMs = Infinity;
@@ -72,6 +74,16 @@ export class FailureDetector {
   expect(server: Ordinal, down: boolean, now: number): void {
     this.wait(server, this.settings.startupGraceMs, now);
     if (down) this.downMs.set(server, now);
+  }
+
+  /**
+   * Like `expect`, after a takeover. The servers are running and arrive together, so a server has
+   * `downAfterMs` from the last arrival of another one, or a quarter of that if a peer misses it.
+   */
+  expectAtOnce(server: Ordinal, down: boolean, now: number): void {
+    this.heardMs.set(server, now);
+    if (down) this.downMs.set(server, now);
+    else this.awaited.add(server);
   }
 
   /**
@@ -115,6 +127,11 @@ export class FailureDetector {
   }
 
   heard(server: Ordinal, now: number): void {
+    if (this.awaited.delete(server)) {
+      for (const other of this.awaited) {
+        this.heardMs.set(other, Math.max(now, this.heardMs.get(other) ?? now));
+      }
+    }
     this.heardMs.set(server, Math.max(now, this.heardMs.get(server) ?? now));
     this.downMs.delete(server);
     this.givenMs.delete(server);
@@ -160,6 +177,11 @@ export class FailureDetector {
     { holders, isMissed } = NO_EVIDENCE,
   ): Findings {
     const { downAfterMs, replaceAfterMs } = this.settings;
+    for (const server of this.awaited) {
+      const silentMs = this.silentMs(server, now);
+      const isEarly = silentMs >= downAfterMs / 4 && silentMs < downAfterMs;
+      if (isEarly && isMissed(server)) this.heardMs.set(server, now - downAfterMs - 1);
+    }
     this.strain.tick(up, now);
     const isDue = (server: Ordinal): boolean =>
       dead.has(server) || this.countedMs(server, now) >= downAfterMs;

@@ -22,6 +22,8 @@ export interface Registrant extends Location {
   /** '' for a server that never belonged to a cluster. */
   readonly clusterId: string;
   readonly epoch: Epoch;
+  /** `View.atMs` of that epoch, if the server has a view. */
+  readonly viewAtMs?: number | undefined;
 }
 
 export type RegisterAnswer =

@@ -117,6 +117,7 @@ export class ViewLeader {
     recovered: View | null,
     newClusterId: string,
     now: number,
+    isTakeover = false,
   ) {
     this.detector = new FailureDetector(settings);
     const { parameters } = settings;
@@ -157,7 +158,8 @@ export class ViewLeader {
       deferred: () => planner.regrouping.deferred,
     });
     for (const { ordinal, state } of view.members.values()) {
-      this.detector.expect(ordinal, state === MemberState.Down, now);
+      if (isTakeover) this.detector.expectAtOnce(ordinal, state === MemberState.Down, now);
+      else this.detector.expect(ordinal, state === MemberState.Down, now);
       this.deaths.suspect(ordinal, false);
     }
     if (recovered === null) return;

@@ -1,0 +1,22 @@
+import { type ServiceError, status } from '@grpc/grpc-js';
+
+import { Code, CODES } from '../core/common/codes.js';
+import { cannot, type OperatorRefusal } from '../core/view-leader/operator-refusal.js';
+import { preconditionError, refusalError, standbyError } from '../transport/kvs-error.js';
+
+/** The answer to a command whose epoch may have been stored, or may still be. */
+export const UNKNOWN_OUTCOME = cannot(
+  CODES[Code.OutcomeUnknown].name,
+  'the view leader lost its store or its role while it stored the change, which may or may not ' +
+    'take effect; look at the present state, and repeat the command if it is missing',
+);
+
+/** The answer to a command that arrived while the view leader lost its role. */
+export const DEPOSED = cannot('STANDBY', 'this view leader is a standby');
+
+/** Returns the gRPC error for a command that did not succeed. */
+export function commandError(refusal: OperatorRefusal): Partial<ServiceError> {
+  if (refusal === DEPOSED) return standbyError('');
+  if (refusal !== UNKNOWN_OUTCOME) return preconditionError(refusal.code, refusal.message);
+  return refusalError(status.UNKNOWN, refusal.code, refusal.message);
+}

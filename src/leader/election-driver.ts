@@ -1,0 +1,296 @@
+import { Buffer } from 'node:buffer';
+import { performance } from 'node:perf_hooks';
+
+import type { Ordinal } from '../core/common/ids.js';
+import {
+  Election,
+  type ElectionOutbox,
+  type ElectionSettings,
+  type Halt,
+} from '../core/election/election.js';
+import type { StoreRecord } from '../core/election/record.js';
+import type { Found } from '../core/election/store-link.js';
+import type { Probe } from '../core/election/succession.js';
+import type { View, ViewDelta } from '../core/view/view.js';
+import type { LeaderReply, ViewLeader } from '../core/view-leader/view-leader.js';
+import { KvsError } from '../transport/kvs-error.js';
+import type { Logger } from '../transport/logger.js';
+import type { Credentials } from '../transport/security/credentials.js';
+import type { ViewStore } from '../viewstore/port.js';
+import { decodeRecord, encodeRecord, FULL_RECORD_BYTES } from '../viewstore/record-codec.js';
+import type { ViewLeaderStatus } from '../wire/gen/kvs/v1/leader.js';
+import type { LeaderDriver, TermHost } from './driver.js';
+import { Prober } from './prober.js';
+import type { LeaderList, Roles } from './roles.js';
+
+const TICK_MS = 50;
+/** Time after which a call to the store is given up, ms. Later calls do not wait for that. */
+const CALL_MS = 4000;
+
+export interface ElectionCallbacks {
+  /** Creates the driver of a new term. */
+  begin(view: View | null, isTakeover: boolean): LeaderDriver;
+  /** Called after each batch of inputs. */
+  onFlushed(): void;
+  /** The process cannot continue. */
+  onFatal(error: Error): void;
+}
+
+/** Runs the `Election` on the real clock, store and network. */
+export class ElectionDriver implements ElectionOutbox, Roles, TermHost {
+  readonly election: Election;
+  /** Null while this process has no term. */
+  driver: LeaderDriver | null = null;
+  /** The error of the last call to the store that failed. */
+  failure: KvsError | null = null;
+  private readonly prober: Prober;
+  private readonly ticker: NodeJS.Timeout;
+  private readonly calls = new Set<AbortController>();
+  /** The last result of a read, so that an unchanged value is not decoded again. */
+  private last: { readonly bytes: Uint8Array; readonly found: Found } | null = null;
+  private recordBytes = 0;
+  private isFlushDue = false;
+  private isStopped = false;
+  /** The state that was logged last. */
+  private logged = { problem: '', active: '' };
+  private wasActive = false;
+  private roleSinceMs = Date.now();
+
+  constructor(
+    private readonly settings: ElectionSettings,
+    private readonly store: ViewStore,
+    credentials: Credentials,
+    private readonly log: Logger,
+    private readonly callbacks: ElectionCallbacks,
+  ) {
+    this.election = new Election(settings, this);
+    this.prober = new Prober(settings.self, credentials);
+    this.ticker = setInterval(() => this.tick(), TICK_MS);
+    this.election.tick(performance.now(), Date.now());
+  }
+
+  get isStoreFull(): boolean {
+    return this.settings.isShared && this.recordBytes >= FULL_RECORD_BYTES;
+  }
+
+  tick(): void {
+    this.election.tick(performance.now(), Date.now());
+    this.flush();
+  }
+
+  /** Inputs that arrive together share one epoch. */
+  flushSoon(): void {
+    if (this.isFlushDue) return;
+    this.isFlushDue = true;
+    setImmediate(() => {
+      this.isFlushDue = false;
+      this.flush();
+    });
+  }
+
+  /** Stops after the commands under way are stored, or after `mostMs`. */
+  async finish(mostMs: number): Promise<void> {
+    await new Promise((resolve) => {
+      setTimeout(resolve, mostMs).unref();
+      this.election.whenStored(resolve, false);
+      this.flushSoon();
+    });
+    // The answers leave first.
+    await new Promise(setImmediate);
+    this.stop();
+  }
+
+  /** Gives up the role. A standby takes over with its next probe, so no write is needed. */
+  stop(): void {
+    this.isStopped = true;
+    clearInterval(this.ticker);
+    this.election.stop();
+    this.prober.close();
+    for (const call of this.calls) call.abort();
+  }
+
+  // Roles
+
+  list(): LeaderList {
+    const { election, settings } = this;
+    const { isActive, record, problem } = election;
+    const { self, isShared: shared } = settings;
+    const role = isActive ? 'active' : 'standby';
+    const own = { ...self, role, silentMs: 0, sinceMs: this.roleSinceMs };
+    const others = this.others().filter(({ address }) => address !== self.address);
+    const named = record.active?.address ?? '';
+    return {
+      id: this.isStopped ? '' : self.id,
+      role,
+      active: isActive || named !== self.address ? named : '',
+      leaders: [own, ...others].toSorted((one, other) => one.address.localeCompare(other.address)),
+      store: { name: this.store.name, shared, problem },
+      takeovers: record.claim,
+    };
+  }
+
+  onProbe(id: string, address: string): void {
+    this.election.onProbe({ id, address });
+  }
+
+  // ElectionOutbox
+
+  read(call: number): void {
+    void this.call(call, async (signal) => {
+      const value = await this.store.read(signal);
+      return () => {
+        const { last } = this;
+        const isSame =
+          value !== null &&
+          value.version === last?.found.version &&
+          Buffer.compare(value.bytes, last.bytes) === 0;
+        const found = isSame ? last.found : decodeRecord(value, this.store.name);
+        this.last = value === null ? null : { bytes: value.bytes, found };
+        this.election.onRead(call, found, performance.now());
+      };
+    });
+  }
+
+  write(call: number, expected: string | null, record: StoreRecord): void {
+    const bytes = encodeRecord(record);
+    this.recordBytes = bytes.length;
+    void this.call(call, async (signal) => {
+      const version = await this.store.write(expected, bytes, signal);
+      return () => {
+        if (version !== null) this.last = { bytes, found: { version, record } };
+        this.election.onWritten(call, version, performance.now());
+      };
+    });
+  }
+
+  probe(probe: Probe): void {
+    this.prober.probe(probe.to, (result) => {
+      this.election.onProbed(probe, result, performance.now());
+      this.flushSoon();
+    });
+  }
+
+  begin(view: View | null, isTakeover: boolean): ViewLeader {
+    this.prober.close();
+    this.driver = this.callbacks.begin(view, isTakeover);
+    return this.driver.machine;
+  }
+
+  end(): void {
+    const { driver } = this;
+    this.driver = null;
+    driver?.end();
+  }
+
+  publish(delta: ViewDelta, view: View): void {
+    this.driver?.publish(delta, view);
+    this.log.info({ epoch: view.epoch }, view.reason);
+  }
+
+  send(to: Ordinal, message: LeaderReply): void {
+    this.driver?.send(to, message);
+  }
+
+  tryConnect(to: Ordinal, address: string): void {
+    this.driver?.tryConnect(to, address);
+  }
+
+  halt(why: Halt): void {
+    this.callbacks.onFatal(haltError(why, this.store.name, this.election.record));
+  }
+
+  note(what: string): void {
+    if (this.settings.isShared) this.log.info(what);
+  }
+
+  /** Makes one call to the store. `start` resolves to the function that handles its result. */
+  private async call(
+    call: number,
+    start: (signal: AbortSignal) => Promise<() => void>,
+  ): Promise<void> {
+    const abort = new AbortController();
+    const timer = setTimeout(() => abort.abort(), CALL_MS);
+    this.calls.add(abort);
+    const handle = await start(abort.signal).catch((error: unknown) => () => {
+      // Stores reject with a `KvsError` if a later call may succeed.
+      if (!(error instanceof KvsError)) throw error;
+      this.failure = error;
+      this.election.onFailed(call, `${error.message}; ${error.hint}`, !error.retryable);
+    });
+    clearTimeout(timer);
+    this.calls.delete(abort);
+    if (this.isStopped) return;
+    try {
+      handle();
+    } catch (error) {
+      this.stop();
+      this.callbacks.onFatal(error instanceof Error ? error : new Error(String(error)));
+    }
+    this.flushSoon();
+  }
+
+  private flush(): void {
+    if (this.isStopped) return;
+    this.election.flush(performance.now(), Date.now());
+    this.logChanges();
+    this.callbacks.onFlushed();
+  }
+
+  private logChanges(): void {
+    const { log, logged, election } = this;
+    const { problem, isActive, record } = election;
+    if (problem !== '' && logged.problem === '') {
+      log.error(`the view cannot change, waiting for its store: ${problem}`);
+    } else if (problem === '' && logged.problem !== '') log.info('the view store works again');
+    const other = record.active?.id === this.settings.self.id ? null : record.active;
+    if (isActive !== this.wasActive) this.roleSinceMs = Date.now();
+    if (isActive && !this.wasActive) this.note('this view leader is active');
+    if (other !== null && other.id !== logged.active) {
+      this.note(`standing by for the view leader at ${other.address}`);
+    }
+    this.wasActive = isActive;
+    this.logged = { problem, active: other?.id ?? '' };
+  }
+
+  private others(): ViewLeaderStatus[] {
+    const { isActive, standbys, ranMs, record } = this.election;
+    if (isActive) {
+      return Array.from(standbys.all, ([address, { id, heardMs }]) => {
+        return { id, address, role: 'standby', silentMs: Math.round(ranMs - heardMs), sinceMs: 0 };
+      });
+    }
+    const { answer, answeredMs } = this.prober;
+    const ageMs = Math.round(performance.now() - answeredMs);
+    if (answer !== null && answer.id === record.active?.id) {
+      return answer.leaders.map((one) => ({ ...one, silentMs: one.silentMs + ageMs }));
+    }
+    return record.leaders.map((address) => {
+      const role = address === record.active?.address ? 'active' : 'standby';
+      return { id: '', address, role, silentMs: ageMs, sinceMs: 0 };
+    });
+  }
+}
+
+function haltError(why: Halt, store: string, { view, movedTo }: StoreRecord): KvsError {
+  const cluster = `cluster ${view?.clusterId}`;
+  switch (why) {
+    case 'moved':
+      return KvsError.ofProcess(
+        'VIEW_MOVED',
+        `the view of ${cluster} has moved from ${store} to ${movedTo}`,
+        `start with --view-store ${movedTo}; if the move was interrupted, add --move-from ${store}`,
+      );
+    case 'foreign':
+      return KvsError.ofProcess(
+        'FOREIGN_CLUSTER',
+        `${store} now holds another cluster, ${view?.clusterId}; nothing was changed`,
+        'give each cluster a store of its own; to rebuild the view in an empty one, use --recover',
+      );
+    case 'sound':
+      return KvsError.ofProcess(
+        'NOTHING_TO_RECOVER',
+        `${store} holds the view of ${cluster}; nothing was changed`,
+        'start without --recover; to recover another cluster, name an empty store or directory',
+      );
+  }
+}

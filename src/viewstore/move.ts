@@ -1,0 +1,47 @@
+import { nextMoveStep } from '../core/election/move.js';
+import { KvsError } from '../transport/kvs-error.js';
+import type { ViewStore } from './port.js';
+import { decodeRecord, encodeRecord, FULL_RECORD_BYTES } from './record-codec.js';
+
+const CALL_MS = 10_000;
+/** Each epoch of a view leader that still runs on the former store costs one more step. */
+const MOST_STEPS = 100;
+
+/**
+ * Moves a cluster's view to another store. Resolves to false if it is there already. After any
+ * failure or crash, the same call resumes the move. Throws KvsError.
+ */
+export async function moveView(
+  from: ViewStore,
+  to: ViewStore,
+  isShared: boolean,
+): Promise<boolean> {
+  for (let steps = 0; steps < MOST_STEPS; steps += 1) {
+    const [former, next] = await Promise.all([placeOf(from), placeOf(to)]);
+    const step = nextMoveStep(former, next);
+    if (step.kind === 'done') return steps > 0;
+    if (step.kind === 'refused') throw refusal(step.why, step.hint);
+    const bytes = encodeRecord(step.record);
+    if (step.kind === 'copy') {
+      await to.write(next.version, bytes, AbortSignal.timeout(CALL_MS));
+      continue;
+    }
+    if (isShared && bytes.length > FULL_RECORD_BYTES) {
+      const why = `the view has ${bytes.length} bytes, and ${to.name} takes ${FULL_RECORD_BYTES}`;
+      throw refusal(why, 'remove users or permissions');
+    }
+    // A store that refuses writes must do so before the cluster has left the former one.
+    await to.write(next.version, encodeRecord(next.record), AbortSignal.timeout(CALL_MS));
+    await from.write(former.version, bytes, AbortSignal.timeout(CALL_MS));
+  }
+  throw refusal(`${from.name} keeps changing`, 'stop its view leaders, and try again');
+}
+
+async function placeOf(store: ViewStore) {
+  const { name } = store;
+  return { name, ...decodeRecord(await store.read(AbortSignal.timeout(CALL_MS)), name) };
+}
+
+function refusal(why: string, hint: string): KvsError {
+  return KvsError.ofProcess('MOVE_REFUSED', `the view was not moved: ${why}`, hint);
+}

@@ -1,0 +1,65 @@
+// The record in a view store: one line of JSON, which an operator can read, then the view in gzip.
+import { Buffer } from 'node:buffer';
+import { gunzipSync, gzipSync } from 'node:zlib';
+
+import { NO_RECORD, type StoreRecord } from '../core/election/record.js';
+import type { Found } from '../core/election/store-link.js';
+import type { View } from '../core/view/view.js';
+import { KvsError } from '../transport/kvs-error.js';
+import { asBuffer } from '../wire/binary.js';
+import { decodeView, encodeView } from '../wire/convert-view.js';
+import type { StoredValue } from './port.js';
+
+const FORMAT = 1;
+const NEWLINE = 10;
+const MOST_VIEW_BYTES = 256 * 1024 * 1024;
+
+/**
+ * Size of a record from which a shared store gets no more namespaces or users. Kubernetes takes
+ * 1 MiB and etcd 1.5 MiB. The rest is reserved for the changes that failures require.
+ */
+export const FULL_RECORD_BYTES = 640 * 1024;
+
+/** A claim and a repeated write store the same view again. */
+const packed = new WeakMap<View, Buffer>();
+
+export function encodeRecord({ view, ...head }: StoreRecord): Buffer {
+  const line = Buffer.from(`${JSON.stringify({ format: FORMAT, ...head })}\n`);
+  if (view === null) return line;
+  const body = packed.get(view) ?? gzipSync(encodeView(view), { level: 1 });
+  packed.set(view, body);
+  return Buffer.concat([line, body]);
+}
+
+/** Decodes what was read from the store `name`. Throws KvsError. */
+export function decodeRecord(value: StoredValue | null, name: string): Found {
+  if (value === null) return { version: null, record: NO_RECORD };
+  try {
+    return { version: value.version, record: recordOf(asBuffer(value.bytes)) };
+  } catch (error) {
+    const why = error instanceof SyntaxError ? 'it is not a view of kvs' : (error as Error).message;
+    throw KvsError.ofProcess(
+      'DAMAGED',
+      `the value in ${name} cannot be read: ${why}; nothing was changed`,
+      'check --view-store and the version of kvs; if the value is damaged, delete it and ' +
+        'start with --recover',
+      error,
+    );
+  }
+}
+
+function recordOf(bytes: Buffer): StoreRecord {
+  const end = bytes.indexOf(NEWLINE) + 1;
+  const { format, ...head } = JSON.parse(bytes.toString('utf8', 0, end));
+  if (format !== FORMAT) throw new Error(`it has format ${format}, and this build reads ${FORMAT}`);
+  for (const [field, usual] of Object.entries(NO_RECORD)) {
+    const isFit =
+      typeof head[field] === typeof usual && Array.isArray(head[field]) === Array.isArray(usual);
+    if (!isFit && field !== 'view') throw new Error(`its field ${field} is malformed`);
+  }
+  if (end === bytes.length) return { ...head, view: null };
+  const body = bytes.subarray(end);
+  const view = decodeView(gunzipSync(body, { maxOutputLength: MOST_VIEW_BYTES }));
+  packed.set(view, body);
+  return { ...head, view };
+}
