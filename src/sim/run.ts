@@ -2,6 +2,7 @@ import type { Key, Ordinal } from '../core/common/ids.js';
 import type { StoredRecord } from '../core/common/operation.js';
 import { bucketInPool } from '../core/common/hash.js';
 import { CODES } from '../core/common/codes.js';
+import { isSlow } from '../core/view/slow-members.js';
 import { ChangePhase, isGivenUp, isUp, primaryOf } from '../core/view/view.js';
 import { checkChanges } from '../checkers/changes.js';
 import { checkSpread } from '../checkers/spread.js';
@@ -33,7 +34,13 @@ import { changeLoads } from './faults/loads.js';
 import { History, type Violation } from '../checkers/history.js';
 import { Prng } from '../checkers/prng.js';
 import { HONEST, type Sabotage } from './sabotage/sabotage.js';
-import { answeredWithinMs, drawSettings, type Settings, withSlowness } from './settings.js';
+import {
+  answeredWithinMs,
+  drawSettings,
+  type Settings,
+  withSlowAfter,
+  withSlowness,
+} from './settings.js';
 import {
   BALANCE,
   byBucket,
@@ -140,7 +147,9 @@ class Run {
     this.random = new Prng(seed);
     const any = drawSettings(this.random.fork('settings'), limits.early);
     const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
-    const drawn = sabotage.settings?.(paced) ?? paced;
+    const isPlain = sabotage === HONEST && limits.early !== true;
+    const honest = isPlain ? withSlowAfter(paced, this.random.fork('slow after')) : paced;
+    const drawn = sabotage.settings?.(honest) ?? honest;
     const { chaosMs = drawn.chaosMs, clients = drawn.clients } = limits;
     this.settings = { ...drawn, chaosMs, clients };
     this.world = new World(this.settings, this.random.fork('world'), sabotage);
@@ -410,11 +419,11 @@ class Run {
     let upSinceMs = -Infinity;
     while (world.clock.now < untilMs && runs()) {
       world.clock.run(world.clock.now + 100);
-      if (!this.allUp()) upSinceMs = world.clock.now;
+      if (!this.allUp() || this.isAnySlow()) upSinceMs = world.clock.now;
     }
     const hadTime = !runs() || world.clock.now - upSinceMs >= MOVED_WITHIN_MS;
-    if (this.allUp() && hadTime)
-      this.violations.push(...checkChanges(world.view), ...checkSpread(world.view));
+    if (!this.allUp() || this.isAnySlow() || !hadTime) return;
+    this.violations.push(...checkChanges(world.view), ...checkSpread(world.view));
   }
 
   /** True if all members are up. A server whose disk stalls may leave, which is no violation. */
@@ -422,6 +431,12 @@ class Run {
     const { view } = this.world;
     const members = Array.from(view.members.keys());
     return members.every((server) => isUp(view, server) || isGivenUp(view, server));
+  }
+
+  /** True while a server is on probation. A move to it waits, maybe for minutes. */
+  private isAnySlow(): boolean {
+    const { view } = this.world;
+    return Array.from(view.members.keys()).some((server) => isSlow(view, server));
   }
 
   private untilIdle(): void {

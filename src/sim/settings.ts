@@ -102,6 +102,11 @@ export function withSlowness(drawn: Settings, random: Prng): Settings {
   };
 }
 
+/** Lets slow servers leave the write path, in half of the runs. */
+export function withSlowAfter(drawn: Settings, random: Prng): Settings {
+  return { ...drawn, view: { ...drawn.view, slowAfterMs: random.pick([0, 0, 0, 10, 40, 100]) } };
+}
+
 /**
  * Returns the time within which a healed cluster answers every operation and every watcher catches
  * up, ms. A slow cluster gets more, because its attempts and round trips are longer.

@@ -2,6 +2,7 @@ import type { Ordinal } from '../core/common/ids.js';
 import { isRead, type Operation, type Result } from '../core/common/operation.js';
 import { Code } from '../core/common/codes.js';
 import type { StorageServer } from '../core/server/storage-server.js';
+import { describeSlow, isSlow } from '../core/view/slow-members.js';
 import type { View } from '../core/view/view.js';
 import type { Violation } from '../checkers/history.js';
 
@@ -17,6 +18,7 @@ export class Watch {
   private readonly adopted = new Map<Ordinal, number>();
   private readonly views = new Map<number, string>();
   private readonly known = new WeakSet<View>();
+  private newest: View | null = null;
   private readonly told = new Set<string>();
 
   /** Called every few milliseconds of virtual time. */
@@ -68,11 +70,31 @@ export class Watch {
     if (!hasEachBucketOnce(view)) {
       this.report('logs', 'V1', `a bucket has no log, or two, in epoch ${view.epoch}`);
     }
+    this.watchFloors(view);
     const content = contentOf(view);
     const same = this.views.get(view.epoch) ?? content;
     this.views.set(view.epoch, same);
     if (same === content) return;
     this.report(`view ${view.epoch}`, 'V1', `there are two views with epoch ${view.epoch}`);
+  }
+
+  /** Checks that an epoch which only marks a server as slow takes no set below its floor. */
+  private watchFloors(view: View): void {
+    const before = this.newest;
+    if (view.epoch <= (before?.epoch ?? 0)) return;
+    this.newest = view;
+    const marks = Array.from(view.members.values()).flatMap((member) => {
+      return member.slowness?.epoch === view.epoch ? describeSlow(member, member.slowness) : [];
+    });
+    // An epoch with further reasons may take the same server out for those.
+    if (before?.epoch !== view.epoch - 1 || !marks.includes(view.reason)) return;
+    for (const { log, replicas, floor } of view.logs.values()) {
+      const left = before.logs.get(log)?.replicas.filter((one) => !replicas.includes(one)) ?? [];
+      if (replicas.length >= floor || left.length === 0) continue;
+      if (!left.every((server) => isSlow(view, server))) continue;
+      const what = `slow server ${left.join()} left log ${log} with ${replicas.length} of ${floor}`;
+      this.report('slow floor', 'H2', `${what} replicas in epoch ${view.epoch}`);
+    }
   }
 
   /** Reports each kind of violation once. */

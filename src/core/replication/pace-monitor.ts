@@ -9,6 +9,8 @@ import { isUp } from '../view/view.js';
 /** Interval of pulses while entries are logged, and at other times. */
 const PULSE_MS = 20;
 const IDLE_PULSE_MS = 250;
+/** The first answer of a server may take this long, because it may wait for a connection. */
+const FIRST_ANSWER_MS = 1000;
 /** A timer that is later than this shows that this process stood still. */
 const LATE_MS = 10;
 /** A window lasts at least this long, and has at least this number of pulses. */
@@ -63,7 +65,7 @@ export class PaceMonitor {
   /** A clock that leaves out the time in which this process stood still, and its last reading. */
   private awakeMs = 0;
   private readMs: number;
-  /** Sum of the periods that ended with a late timer. This process stood still in a part of each. */
+  /** Sum of the periods that ended with a late timer, because this process stood still. */
   private stalledMs = 0;
   /** Time for which a batch was requested; Infinity if none was. */
   private timerMs = Infinity;
@@ -208,6 +210,7 @@ export class PaceMonitor {
     const { trips } = mate;
     if ((!trips.isWaiting && mate.windowsBehind === 0) || !this.isJudged(mate)) return false;
     const waitedMs = trips.waitedMs(this.awakeMs);
+    if (!trips.hasAnswered && waitedMs < FIRST_ANSWER_MS) return true;
     const patience = this.patienceWith(mate);
     if (mate.windowsBehind >= patience) this.report(mate, trips.medianMs ?? 0, mate.othersMs);
     else if (waitedMs >= patience * view.parameters.slowAfterMs) {
@@ -224,7 +227,7 @@ export class PaceMonitor {
   private isJudged(mate: Mate): boolean {
     if (mate === this.own) return mate.isReplica;
     if (mate.slowEpoch > 0) return true;
-    return mate.trips.hasAnswered && (mate.leads || this.isCounted(mate));
+    return mate.leads || this.isCounted(mate);
   }
 
   /** True when commits of this server wait for the mate. */

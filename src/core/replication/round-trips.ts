@@ -15,7 +15,7 @@ export class RoundTrips {
   tailMs = 0;
   /** True if the server reported a high CPU load in the last window. */
   wasWorking = false;
-  /** False until the first answer, which may wait for a connection. */
+  /** False until the first answer. */
   hasAnswered = false;
   /** Unanswered pulses, oldest first, with the time that the sender had been awake by then. */
   private readonly open: { readonly sentMs: number; readonly awakeMs: number }[] = [];

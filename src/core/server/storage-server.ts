@@ -84,7 +84,7 @@ export class StorageServer implements ReplicationContext {
   readonly room = new DiskRoom();
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
-  /** Set it to true while this process uses so much CPU time that its answers are late. */
+  /** Set it to true while this process has a CPU load that explains late answers. */
   isWorking = false;
   /** Set it to true while too much waits to be written to the state store. */
   isDiskBehind = false;

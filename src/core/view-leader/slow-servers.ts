@@ -56,7 +56,7 @@ export class SlowServers {
     // To a slow server, healthy ones may look slow.
     if (from !== member.ordinal && this.isWorse(from, member.ordinal)) return;
     this.laggedMs.set(member.ordinal, now);
-    // A report from an older view may have waited for long. Its sender repeats it if it still holds.
+    // A report from an older view may be outdated. Its sender repeats it if it still holds.
     if (report.epoch !== draft.view.epoch || !this.isWorthMarking(member, report)) return;
     const { lagMs, othersMs } = report;
     const strikes = Math.min(MOST_STRIKES, this.strikesAround(member.ordinal, wallMs) + 1);

@@ -32,8 +32,8 @@ export function probationMs({ strikes }: Slowness): number {
 /** Names a slow server and the evidence, for people. */
 export function describeSlow({ ordinal, address }: Member, slowness: Slowness): string {
   const { lagMs, othersMs, reporter } = slowness;
-  const evidence = `server ${reporter} waited ${lagMs} ms for it, and ${othersMs} ms for the others`;
-  return `server ${ordinal} (${address}) is slow: ${evidence}`;
+  const evidence = `waited ${lagMs} ms for it, and ${othersMs} ms for the others`;
+  return `server ${ordinal} (${address}) is slow: server ${reporter} ${evidence}`;
 }
 
 /**

@@ -13,6 +13,7 @@ import { LEADER_NODE } from '../network.js';
 import { OPERATOR_FAULTS } from './operator-faults.js';
 import { disturbRegrouping } from './regrouping-faults.js';
 import type { Settings } from '../settings.js';
+import { SLOW_FAULTS } from './slow-faults.js';
 import type { World } from '../world.js';
 
 /** A fault that was injected, and when. */
@@ -341,7 +342,8 @@ export class Faults {
     const loses = isMixed && random.fork('disks').chance(0.3);
     const combined = random.fork('combined');
     const more = isMixed ? COMBINED.filter(() => combined.chance(0.25)) : [];
-    const all = [...drawn, ...(loses ? [loseDisk, loseDisk] : []), ...more];
+    const slow = isMixed && settings.view.slowAfterMs > 0 ? SLOW_FAULTS : [];
+    const all = [...drawn, ...(loses ? [loseDisk, loseDisk] : []), ...more, ...slow];
     this.kinds = world.sabotage.faults ?? all;
     this.next();
   }

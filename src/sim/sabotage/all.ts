@@ -12,6 +12,7 @@ import { PERMISSIONS } from './permissions.js';
 import { REPLICATION } from './replication.js';
 import type { Sabotage } from './sabotage.js';
 import { SHARING } from './sharing.js';
+import { SLOWNESS } from './slowness.js';
 import { STORAGE } from './storage.js';
 import { TRUST } from './trust.js';
 import { VIEWS } from './views.js';
@@ -31,6 +32,7 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...TRUST,
   ...REACH,
   ...LIVENESS,
+  ...SLOWNESS,
   ...OPERATORS,
   ...ORDERED,
   ...WATCHES,

@@ -1,0 +1,41 @@
+// A slow secondary leaves the write path, is named, and returns (H2). The times are checked in
+// test/sim/slow-servers.test.ts, because any process here may stand still at any moment.
+import { expect, jest, test } from '@jest/globals';
+
+import { isSlow } from '../../../src/core/view/slow-members.js';
+import { waitFor } from '../../../src/harness/local-cluster.js';
+import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+
+jest.setTimeout(180_000);
+
+test('writes and reads continue without a stopped secondary that is not down', async () => {
+  const cluster = newCluster(temporaryDirectory(), [
+    '--down-after',
+    '10m',
+    '--replace-after',
+    '1h',
+  ]);
+  await cluster.start(3);
+  await cluster.settled(3);
+  const client = await clientOf(cluster, 60_000);
+  await client.set('k', 'before');
+  const { rows, members } = await client.view();
+  const server = rows[0]!.replicas[2]!;
+  const { address } = members.get(server)!;
+  const daemon = cluster.servers.find(({ listen }) => listen === address)!;
+  daemon.signal('SIGSTOP');
+  // Set only now, so that no stall of another server comes first.
+  await client.admin.changeSettings({ slowAfterMs: 2000 });
+
+  await client.set('k', 'after');
+  expect(Buffer.from((await client.get('k'))?.value ?? '').toString()).toBe('after');
+  await waitFor('the mark', 60_000, async () => isSlow(await client.view(), server));
+  const evidence = `server ${server} (${address}) is slow: server`;
+  expect((await cluster.status()).warnings.join('\n')).toContain(evidence);
+  expect(cluster.leader.logTail()).toContain(evidence);
+
+  daemon.signal('SIGCONT');
+  await waitFor('its return', 120_000, async () => {
+    return (await client.view()).rows.every(({ replicas }) => replicas.includes(server));
+  });
+});
