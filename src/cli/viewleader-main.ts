@@ -8,6 +8,7 @@ import { FOUNDING_FLAGS } from '../leader/founding.js';
 import { isWildcard, parseAddress } from '../transport/address.js';
 import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
 import { CommandError } from './exit-code.js';
+import { addLocationOptions, locationOptions } from './location.js';
 import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from './options.js';
 
 type Settings = Omit<ViewLeaderOptions, 'log'>;
@@ -136,6 +137,7 @@ export function main(argv: string[]): Promise<number> {
       ),
     )
     .addHelpText('after', '\nExample:\n  $ kvs-viewleader --data-dir /var/lib/kvs-leader');
+  addLocationOptions(program);
   const isGiven = (option: Option): boolean => {
     const source = program.getOptionValueSource(option.attributeName());
     return source !== undefined && source !== 'default';
@@ -206,6 +208,7 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
   return {
     ...guardOptions(options),
     ...auditOptions(options),
+    ...locationOptions(options),
     listen: options['listen'],
     http: options['http'],
     ...placeOptions(options),

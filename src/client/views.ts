@@ -248,7 +248,7 @@ export class ViewSource {
 
   /** Returns the view leaders as the active one knows them, or else as a standby does. */
   listLeaders(): Promise<ListLeadersResponse> {
-    const request = { id: '', address: '' };
+    const request = { id: '', address: '', zone: '', machine: '' };
     return this.askLeader(
       (leader, deliver) => leader.listLeaders(request, ...deliver),
       STATUS,

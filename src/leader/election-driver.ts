@@ -11,6 +11,7 @@ import {
 import type { StoreRecord } from '../core/election/record.js';
 import type { Found } from '../core/election/store-link.js';
 import type { Probe } from '../core/election/succession.js';
+import { type Location, NO_LOCATION } from '../core/view/failure-domains.js';
 import type { View, ViewDelta } from '../core/view/view.js';
 import type { LeaderReply, ViewLeader } from '../core/view-leader/view-leader.js';
 import { KvsError } from '../transport/kvs-error.js';
@@ -18,7 +19,7 @@ import type { Logger } from '../transport/logger.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import type { ViewStore } from '../viewstore/port.js';
 import { decodeRecord, encodeRecord, FULL_RECORD_BYTES } from '../viewstore/record-codec.js';
-import type { ViewLeaderStatus } from '../wire/gen/kvs/v1/leader.js';
+import type { ListLeadersRequest, ViewLeaderStatus } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderDriver, TermHost } from './driver.js';
 import { Prober } from './prober.js';
 import type { LeaderList, Roles } from './roles.js';
@@ -57,14 +58,14 @@ export class ElectionDriver implements ElectionOutbox, Roles, TermHost {
   private roleSinceMs = Date.now();
 
   constructor(
-    private readonly settings: ElectionSettings,
+    private readonly settings: ElectionSettings & { readonly location: Location },
     private readonly store: ViewStore,
     credentials: Credentials,
     private readonly log: Logger,
     private readonly callbacks: ElectionCallbacks,
   ) {
     this.election = new Election(settings, this);
-    this.prober = new Prober(settings.self, credentials);
+    this.prober = new Prober({ ...settings.self, ...settings.location }, credentials);
     this.ticker = setInterval(() => this.tick(), TICK_MS);
     this.election.tick(performance.now(), Date.now());
   }
@@ -116,7 +117,7 @@ export class ElectionDriver implements ElectionOutbox, Roles, TermHost {
     const { isActive, record, problem } = election;
     const { self, isShared: shared } = settings;
     const role = isActive ? 'active' : 'standby';
-    const own = { ...self, role, silentMs: 0, sinceMs: this.roleSinceMs };
+    const own = { ...self, ...settings.location, role, silentMs: 0, sinceMs: this.roleSinceMs };
     const others = this.others().filter(({ address }) => address !== self.address);
     const named = record.active?.address ?? '';
     return {
@@ -129,8 +130,8 @@ export class ElectionDriver implements ElectionOutbox, Roles, TermHost {
     };
   }
 
-  onProbe(id: string, address: string): void {
-    this.election.onProbe({ id, address });
+  onProbe({ id, address, zone, machine }: ListLeadersRequest): void {
+    this.election.onProbe({ id, address }, { zone, machine });
   }
 
   // ElectionOutbox
@@ -255,8 +256,15 @@ export class ElectionDriver implements ElectionOutbox, Roles, TermHost {
   private others(): ViewLeaderStatus[] {
     const { isActive, standbys, ranMs, record } = this.election;
     if (isActive) {
-      return Array.from(standbys.all, ([address, { id, heardMs }]) => {
-        return { id, address, role: 'standby', silentMs: Math.round(ranMs - heardMs), sinceMs: 0 };
+      return Array.from(standbys.all, ([address, { id, heardMs, location }]) => {
+        return {
+          id,
+          address,
+          ...location,
+          role: 'standby',
+          silentMs: Math.round(ranMs - heardMs),
+          sinceMs: 0,
+        };
       });
     }
     const { answer, answeredMs } = this.prober;
@@ -266,7 +274,7 @@ export class ElectionDriver implements ElectionOutbox, Roles, TermHost {
     }
     return record.leaders.map((address) => {
       const role = address === record.active?.address ? 'active' : 'standby';
-      return { id: '', address, role, silentMs: ageMs, sinceMs: 0 };
+      return { id: '', address, ...NO_LOCATION, role, silentMs: ageMs, sinceMs: 0 };
     });
   }
 }

@@ -5,11 +5,13 @@ import { performance } from 'node:perf_hooks';
 import { Gauge, Registry } from 'prom-client';
 
 import { Shares } from '../core/common/shares.js';
+import type { Location } from '../core/view/failure-domains.js';
 import { MemberState, type View } from '../core/view/view.js';
 import { ViewLeader } from '../core/view-leader/view-leader.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
 import { deferred } from '../transport/deferred.js';
+import { isLive } from '../transport/discovery/liveness.js';
 import { DiskWatch, type RoomLevel } from '../transport/disk-watch.js';
 import { HttpListener } from '../transport/http.js';
 import type { Logger } from '../transport/logger.js';
@@ -35,7 +37,7 @@ import { isShared, openStore, type StoreOptions } from './stores.js';
 import { VIEW_WATCHES } from './watches.js';
 
 export interface ViewLeaderOptions
-  extends FoundingOptions, GuardOptions, AuditOptions, StoreOptions {
+  extends FoundingOptions, GuardOptions, AuditOptions, StoreOptions, Location {
   readonly listen: string;
   readonly http: string;
   /** Address for other processes. Default: the actual listen address. */
@@ -120,6 +122,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const begin = (view: View | null, isTakeover: boolean): LeaderDriver => {
       logBegin(options, store.name, view);
       const machine = new ViewLeader(settings, view, randomUUID(), performance.now(), isTakeover);
+      machine.viewLeaders = () => gate.elected!.list().leaders.filter(isLive);
       const driver = new LeaderDriver(machine, gate.elected!, hasRoom, guard);
       driver.reportUsages(() => [...listener.usages(), ...watches.nearlyFull()]);
       return driver;
@@ -137,7 +140,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     };
     const roles: Roles = {
       list: () => gate.elected!.list(),
-      onProbe: (id, address) => gate.elected!.onProbe(id, address),
+      onProbe: (probe) => gate.elected!.onProbe(probe),
     };
     const handlers = leaderService(gate, options.heartbeatIntervalMs, watches, roles);
     const recorded =
@@ -159,6 +162,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const address = await listener.listen(options.listen).catch(stopped);
     const election = {
       self: { id: randomUUID(), address: advertised(options, address) },
+      location: { zone: options.zone, machine: options.machine },
       isShared: shared,
       silenceMs: TAKEOVER_SHARE * options.downAfterMs,
       storeMs: STORE_MS,

@@ -4,7 +4,11 @@ import type { Candidate } from '../core/election/record.js';
 import type { ProbeResult } from '../core/election/succession.js';
 import { leaderChannelOptions } from '../transport/channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
-import { LeaderServiceClient, type ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
+import {
+  LeaderServiceClient,
+  type ListLeadersRequest,
+  type ListLeadersResponse,
+} from '../wire/gen/kvs/v1/leader.js';
 
 const PROBE_MS = 2000;
 
@@ -17,7 +21,7 @@ export class Prober {
   private targetId = '';
 
   constructor(
-    private readonly self: Candidate,
+    private readonly self: ListLeadersRequest,
     private readonly credentials: Credentials,
   ) {}
 

@@ -1,4 +1,4 @@
-import type { ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
+import type { ListLeadersRequest, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
 
 /** The view leaders and the store, as one view leader knows them. */
 export type LeaderList = Omit<ListLeadersResponse, 'relayed'>;
@@ -8,7 +8,7 @@ export interface Roles {
   /** Returns the view leaders that this process knows. Does not call the store. */
   list(): LeaderList;
   /** Called with each probe of a standby. */
-  onProbe(id: string, address: string): void;
+  onProbe(probe: ListLeadersRequest): void;
 }
 
 /** For a view leader that has no standbys. */

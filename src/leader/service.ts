@@ -92,8 +92,8 @@ export function leaderService(
     ...shardService(ready),
     ...userService(ready),
     listLeaders: (call, done) => {
-      const { id, address } = call.request;
-      if (id !== '' && senderOf(call).role !== Role.User) roles.onProbe(id, address);
+      const { request } = call;
+      if (request.id !== '' && senderOf(call).role !== Role.User) roles.onProbe(request);
       done(null, { ...roles.list(), relayed: false });
     },
     register: (call, done) =>

@@ -367,7 +367,7 @@ const LEADER = {
   DeleteNamespaceRequest: { name: NAME },
   SteerRebalanceRequest: { rateBytes: NUMBER },
   PreviewPlacementRequest: { added: whole(0, LIMITS.servers), without: SERVER_IDS },
-  ListLeadersRequest: { id: ID_OR_NONE, address: NAME },
+  ListLeadersRequest: { id: ID_OR_NONE, address: NAME, zone: NAME, machine: NAME },
   ListShardsRequest: {},
   AddShardMemberRequest: { shard: whole(1, LIMITS.servers), id: TEXT },
   ReshardRequest: { shards: whole(1, LIMITS.servers) },

@@ -183,6 +183,8 @@ describe('the real daemons check their settings', () => {
       listen: '127.0.0.1:7400',
       http: '127.0.0.1:7480',
       viewStore: './kvs-leader',
+      zone: '',
+      machine: expect.stringMatching(/./),
       buckets: 64,
       replicas: 1,
       policy: 'ring',

@@ -32,7 +32,14 @@ async function driverThatMeets(error: Error) {
   const failures: Error[] = [];
   const begun = deferred<LeaderDriver>();
   const self = { id: 'id', address: 'host:1' };
-  const settings = { self, isShared: false, silenceMs: 700, storeMs: 1000, recovers: false };
+  const settings = {
+    self,
+    isShared: false,
+    silenceMs: 700,
+    storeMs: 1000,
+    recovers: false,
+    location: { zone: '', machine: '' },
+  };
   const log = makeLogger('silent', 'json', 'test');
   const elected: ElectionDriver = new ElectionDriver(settings, store, PLAIN, log, {
     begin: (view) => {

@@ -96,7 +96,15 @@ class Fake {
   private list(): object {
     const { address: id, role, active, takeovers, storeProblem: problem } = this;
     const leaders = this.known.map((one) => {
-      return { id: one.address, address: one.address, role: one.role, silentMs: 0, sinceMs: 0 };
+      return {
+        id: one.address,
+        address: one.address,
+        role: one.role,
+        silentMs: 0,
+        sinceMs: 0,
+        zone: '',
+        machine: '',
+      };
     });
     const store = { name: 'store', shared: this.isShared, problem };
     return { id, role, active, leaders, store, takeovers, relayed: false };

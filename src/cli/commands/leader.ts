@@ -32,9 +32,10 @@ async function listLeaders(session: Session): Promise<void> {
   }
   const cells = leaders.map((one) => {
     const { address, state, since, id } = leaderFields(one);
-    return [address, one.role, state, `${(one.silentMs / 1000).toFixed(1)} s`, since ?? '-', id];
+    const silent = `${(one.silentMs / 1000).toFixed(1)} s`;
+    return [address, one.role, state, silent, since ?? '-', id, one.zone, one.machine];
   });
-  const head = ['ADDRESS', 'ROLE', 'STATE', 'SILENT', 'SINCE', 'ID'];
+  const head = ['ADDRESS', 'ROLE', 'STATE', 'SILENT', 'SINCE', 'ID', 'ZONE', 'MACHINE'];
   await output.result({}, `${table(head, cells)}\n\nstore  ${storeLine(store)}`);
 }
 
@@ -45,13 +46,24 @@ interface LeaderFields {
   readonly since: string | null;
   readonly state: 'up' | 'silent';
   readonly silent_ms: number;
+  readonly zone: string;
+  readonly machine: string;
 }
 
 export function leaderFields(leader: ViewLeaderStatus): LeaderFields {
-  const { id, address, role, sinceMs, silentMs } = leader;
+  const { id, address, role, sinceMs, silentMs, zone, machine } = leader;
   const since = sinceMs === 0 ? null : new Date(sinceMs).toISOString();
   const state = isLive(leader) ? 'up' : 'silent';
-  return { id, address, active: role === 'active', since, state, silent_ms: silentMs };
+  return {
+    id,
+    address,
+    active: role === 'active',
+    since,
+    state,
+    silent_ms: silentMs,
+    zone,
+    machine,
+  };
 }
 
 export function storeFields(store: ViewStoreStatus | undefined): object | null {

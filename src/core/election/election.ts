@@ -1,4 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
+import type { Location } from '../view/failure-domains.js';
 import type { LeaderMessage } from '../protocol/messages.js';
 import type { View } from '../view/view.js';
 import type { RegisterAnswer, Registrant } from '../view-leader/registration.js';
@@ -188,8 +189,9 @@ export class Election {
   }
 
   /** A standby has sent a probe. */
-  onProbe({ id, address }: Candidate): void {
-    if (this.holds && this.settings.isShared) this.standbys.heard(id, address, this.ranMs);
+  onProbe({ id, address }: Candidate, location?: Location): void {
+    if (this.holds && this.settings.isShared)
+      this.standbys.heard(id, address, this.ranMs, location);
   }
 
   onProbed(probe: Probe, result: ProbeResult, now: number): void {

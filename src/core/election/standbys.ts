@@ -1,3 +1,5 @@
+import { type Location, NO_LOCATION } from '../view/failure-domains.js';
+
 /** Most view leaders in the record. Further ones can take over, but are not listed. */
 const MOST_LEADERS = 16;
 /** A standby that has been silent for this time leaves the record, ms. */
@@ -7,6 +9,7 @@ export interface Standby {
   /** '' until it has sent a probe to this process. */
   readonly id: string;
   readonly heardMs: number;
+  readonly location: Location;
 }
 
 /** The other view leaders by their addresses, as the active one knows them from their probes. */
@@ -21,7 +24,7 @@ export class Standbys {
     for (const address of addresses) this.heard('', address, now);
   }
 
-  heard(id: string, address: string, now: number): void {
+  heard(id: string, address: string, now: number, location = NO_LOCATION): void {
     const { all } = this;
     if (address === this.ownAddress) return;
     if (!all.has(address) && all.size + 1 >= MOST_LEADERS) {
@@ -29,7 +32,7 @@ export class Standbys {
       this.forget(now - FORGET_MS / 60);
       if (all.size + 1 >= MOST_LEADERS) return;
     }
-    all.set(address, { id, heardMs: now });
+    all.set(address, { id, heardMs: now, location });
   }
 
   /** Returns the addresses for the record, in order. */

@@ -5,6 +5,8 @@ export interface Location {
   readonly machine: string;
 }
 
+export const NO_LOCATION: Location = { zone: '', machine: '' };
+
 /** Begins the name of a machine that changes when the machine boots. */
 export const BOOT_PREFIX = 'boot-';
 

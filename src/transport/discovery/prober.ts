@@ -108,7 +108,7 @@ export class Prober {
     peer.probedMs = now;
     const connection = this.connectionTo(peer);
     const call = connection.client.listLeaders(
-      { id: '', address: '' },
+      { id: '', address: '', zone: '', machine: '' },
       metadataFor(this.options.clusterId()),
       { deadline: Date.now() + PROBE_MS },
       (error, answer) => {

@@ -778,6 +778,8 @@ export const FIELDS = {
   ListLeadersRequest: {
     id: [1, 'string'],
     address: [2, 'string'],
+    zone: [3, 'string'],
+    machine: [4, 'string'],
   },
   ListLeadersResponse: {
     id: [1, 'string'],
@@ -794,6 +796,8 @@ export const FIELDS = {
     role: [3, 'string'],
     silentMs: [4, 'uint64'],
     sinceMs: [5, 'uint64'],
+    zone: [6, 'string'],
+    machine: [7, 'string'],
   },
   ViewStoreStatus: {
     name: [1, 'string'],

@@ -523,9 +523,11 @@ export interface WatchViewResponse {
 
 /** Empty, except in the probe of a standby. Ignored unless the sender has a node certificate. */
 export interface ListLeadersRequest {
-  /** Id and advertised address of the standby. */
+  /** Id, advertised address and failure domains of the standby. */
   id: string;
   address: string;
+  zone: string;
+  machine: string;
 }
 
 export interface ListLeadersResponse {
@@ -557,6 +559,9 @@ export interface ViewLeaderStatus {
   silentMs: number;
   /** When it took its role, in milliseconds since 1970; 0: unknown. */
   sinceMs: number;
+  /** Its failure domains; both are empty if they are not known yet. */
+  zone: string;
+  machine: string;
 }
 
 export interface ViewStoreStatus {
@@ -5645,7 +5650,7 @@ export const WatchViewResponse: MessageFns<WatchViewResponse> = {
 };
 
 function createBaseListLeadersRequest(): ListLeadersRequest {
-  return { id: "", address: "" };
+  return { id: "", address: "", zone: "", machine: "" };
 }
 
 export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
@@ -5655,6 +5660,12 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
     }
     if (message.address !== "") {
       writer.uint32(18).string(message.address);
+    }
+    if (message.zone !== "") {
+      writer.uint32(26).string(message.zone);
+    }
+    if (message.machine !== "") {
+      writer.uint32(34).string(message.machine);
     }
     return writer;
   },
@@ -5688,6 +5699,22 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
             message.address = reader.string();
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.zone = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.machine = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5707,6 +5734,8 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
     const message = createBaseListLeadersRequest();
     message.id = object.id ?? "";
     message.address = object.address ?? "";
+    message.zone = object.zone ?? "";
+    message.machine = object.machine ?? "";
     return message;
   },
 };
@@ -5841,7 +5870,7 @@ export const ListLeadersResponse: MessageFns<ListLeadersResponse> = {
 };
 
 function createBaseViewLeaderStatus(): ViewLeaderStatus {
-  return { id: "", address: "", role: "", silentMs: 0, sinceMs: 0 };
+  return { id: "", address: "", role: "", silentMs: 0, sinceMs: 0, zone: "", machine: "" };
 }
 
 export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
@@ -5860,6 +5889,12 @@ export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
     }
     if (message.sinceMs !== 0) {
       writer.uint32(40).uint64(message.sinceMs);
+    }
+    if (message.zone !== "") {
+      writer.uint32(50).string(message.zone);
+    }
+    if (message.machine !== "") {
+      writer.uint32(58).string(message.machine);
     }
     return writer;
   },
@@ -5917,6 +5952,22 @@ export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
             message.sinceMs = longToNumber(reader.uint64());
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.zone = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.machine = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5939,6 +5990,8 @@ export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
     message.role = object.role ?? "";
     message.silentMs = object.silentMs ?? 0;
     message.sinceMs = object.sinceMs ?? 0;
+    message.zone = object.zone ?? "";
+    message.machine = object.machine ?? "";
     return message;
   },
 };
