@@ -108,6 +108,14 @@ export function testNetwork(create: () => Promise<Relayed>): void {
     },
   );
 
+  test('calls with an aborted signal reject, and the store stays usable', async () => {
+    const { direct: store } = await create();
+    const typed = { code: 'VIEW_STORE_UNAVAILABLE' };
+    await expect(store.read(AbortSignal.abort())).rejects.toMatchObject(typed);
+    await expect(store.write(null, bytesOf('a'), AbortSignal.abort())).rejects.toMatchObject(typed);
+    expect(await store.write(null, bytesOf('b'), inTime())).not.toBeNull();
+  });
+
   test('a connection that went silent is closed, and later calls use another', async () => {
     const { relay, relayed } = await create();
     const version = await relayed.write(null, bytesOf('a'), inTime());
