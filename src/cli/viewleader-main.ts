@@ -50,6 +50,27 @@ export function main(argv: string[]): Promise<number> {
       setting('--move-from <place>', 'first move the view from this store to --view-store'),
     )
     .addOption(
+      setting('--etcd-cacert <file>', 'CA of the etcd view store; default: ETCDCTL_CACERT'),
+    )
+    .addOption(setting('--etcd-cert <file>', 'client certificate for etcd; default: ETCDCTL_CERT'))
+    .addOption(setting('--etcd-key <file>', 'key of that certificate; default: ETCDCTL_KEY'))
+    .addOption(setting('--etcd-user <name>', 'user in etcd; default: ETCDCTL_USER'))
+    .addOption(
+      setting(
+        '--etcd-password-file <file>',
+        'file with the password of that user; default: the password in ETCDCTL_PASSWORD',
+      ),
+    )
+    .addOption(
+      setting(
+        '--kubeconfig <file>',
+        'credentials for the Kubernetes view store; default: as kubectl, or those of the pod',
+      ),
+    )
+    .addOption(
+      setting('--kube-context <name>', 'context in the kubeconfig; default: the current one'),
+    )
+    .addOption(
       setting(
         '--buckets <number>',
         'number of buckets, which cannot be changed later; default: 64, or 5040 with --policy ' +
@@ -185,6 +206,18 @@ function placeOptions(
   };
 }
 
+function credentialOptions(options: OptionValues): Pick<Settings, 'etcd' | 'kubernetes'> {
+  const { etcdCacert: cacert, etcdCert: cert, etcdKey: key, etcdUser: user } = options;
+  if (user?.includes(':')) {
+    const what = '--etcd-user has a password, which the process list would show';
+    throw CommandError.usage(what, 'give --etcd-password-file, or set ETCDCTL_PASSWORD');
+  }
+  return {
+    etcd: { cacert, cert, key, user, passwordFile: options['etcdPasswordFile'] },
+    kubernetes: { kubeconfig: options['kubeconfig'], context: options['kubeContext'] },
+  };
+}
+
 function settings(options: OptionValues): Omit<Settings, 'given'> {
   const { replicas, heartbeatInterval, downAfter, replaceAfter } = options;
   const minInSync = options['minInSync'] ?? Math.min(2, replicas);
@@ -212,6 +245,7 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
     listen: options['listen'],
     http: options['http'],
     ...placeOptions(options),
+    ...credentialOptions(options),
     buckets: options['buckets'] ?? (policy === 'modulo' ? MODULO_BUCKETS : RING_BUCKETS),
     replicas,
     policy,

@@ -10,7 +10,7 @@ import { EtcdCluster } from '../../../src/harness/etcd-cluster.js';
 import { waitFor } from '../../../src/harness/local-cluster.js';
 import type { EtcdOptions } from '../../../src/viewstore/etcd.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
-import { afterTest, temporaryDirectory } from '../support.js';
+import { afterTest, newCluster, temporaryDirectory } from '../support.js';
 import { describeWith, expectProblem, open, Relay, testNetwork } from './shared.js';
 
 jest.setTimeout(120_000);
@@ -119,7 +119,7 @@ describeEtcd('TLS and users', () => {
       'user grant-role root root',
       'user add kvs:secret',
       'role add kvs',
-      'role grant-permission kvs readwrite /kvs/own',
+      'role grant-permission kvs readwrite /kvs/own --prefix',
       'user grant-role kvs kvs',
       'auth enable',
     ]) {
@@ -158,6 +158,17 @@ describeEtcd('TLS and users', () => {
     writeFileSync(passwordFile, 'secret\n');
     expect(await store.read(inTime())).toBeNull();
     await expectProblem((await open(etcd.url('other'), options)).read(inTime()), 'DENIED');
+  });
+
+  test('a view leader takes its credentials from its options', async () => {
+    const passwordFile = join(temporaryDirectory(), 'password');
+    writeFileSync(passwordFile, 'secret');
+    const given = { ...filesIn(certs, 'node'), user: 'kvs', 'password-file': passwordFile };
+    const flags = Object.entries(given).map(([name, value]) => `--etcd-${name}=${value}`);
+    const url = etcd.url('own-view');
+    await newCluster(undefined, ['--view-store', url, '--replicas=1', ...flags]).start(1);
+    const store = await open(url, { etcd: filesIn(certs) });
+    expect(await store.read(inTime())).not.toBeNull();
   });
 
   test('a token that etcd has withdrawn is replaced within the call', async () => {

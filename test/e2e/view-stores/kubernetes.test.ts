@@ -11,7 +11,7 @@ import { EtcdCluster } from '../../../src/harness/etcd-cluster.js';
 import { KubeApiServer, kubeconfigOf } from '../../../src/harness/kube-api-server.js';
 import type { ViewStore } from '../../../src/viewstore/port.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
-import { temporaryDirectory } from '../support.js';
+import { newCluster, temporaryDirectory } from '../support.js';
 import { describeWith, expectProblem, open, Relay, testNetwork } from './shared.js';
 
 jest.setTimeout(240_000);
@@ -113,6 +113,12 @@ describeWith(
     await api.control('apply', '-n', 'team', '-f', MANIFEST);
     expect(shown(await store.read(inTime()))).toEqual([version, 'view']);
     await expectProblem((await open('kubernetes:///other', pod)).read(inTime()), 'DENIED');
+  });
+
+  test('a view leader takes its credentials from its options', async () => {
+    const flags = [`--kubeconfig=${api.kubeconfig}`, '--kube-context=test', '--replicas=1'];
+    await newCluster(undefined, ['--view-store', api.url('cluster'), ...flags]).start(1);
+    expect(await (await asAdmin(api.url('cluster'))).read(inTime())).not.toBeNull();
   });
 
   test('labels and annotations of other programs are kept', async () => {
