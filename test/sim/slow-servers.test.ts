@@ -259,3 +259,25 @@ test.each([
   for (let minute = 0; minute < 10; minute += 1) weather.pass(60_000);
   expect(weather.epoch - epoch).toBeLessThanOrEqual(20);
 });
+
+test('a slow server can be drained, and is released when the setting is off', () => {
+  const weather = new Weather({ bucketCount: 8 }, 4);
+  weather.writeEveryMs = 20;
+  weather.pass(1000);
+  const { world } = weather;
+  const server = weather.row.replicas[2]!;
+  weather.delay(server, 400, false);
+  weather.pass(2000);
+  expect(weather.slow).toEqual([server]);
+  world.leader.changeSettings({ slowAfterMs: 0 });
+  weather.pass(600);
+  expect(weather.slow).toEqual([]);
+  world.leader.changeSettings({ slowAfterMs: 100 });
+  weather.pass(5000);
+  expect(weather.slow).toEqual([server]);
+  world.leader.drain(weather.host(server).disk.id, false);
+  weather.pass(10_000);
+  for (const { replicas, target } of world.view.rows) {
+    expect([replicas.length, target.includes(server)]).toEqual([3, false]);
+  }
+});
