@@ -6,7 +6,7 @@ import type { LogRow, Member } from '../view/view.js';
 
 /** Processes that die within this time of each other are taken out together, ms. */
 export const TOGETHER_MS = 30;
-/** The same, if a single server would be left in a replica set, ms. */
+/** Replaces `TOGETHER_MS` if a single server would be left in a replica set, ms. */
 const OUTLIVE_MS = 250;
 /** Pause between the first attempts to connect to a suspect, ms. It doubles up to `most`. */
 const PAUSE_MS = { least: 10, most: 200 } as const;

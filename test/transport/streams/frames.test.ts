@@ -1,5 +1,5 @@
 import { EventEmitter, once } from 'node:events';
-import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 
 import { credentials, status } from '@grpc/grpc-js';
 import { describe, expect, jest, test } from '@jest/globals';
@@ -223,6 +223,28 @@ describe('messages between servers', () => {
     expect(heard.map(({ from, message }) => [from, (message as Beacon).epoch])).toEqual(
       Array.from({ length: 2000 }, (_, index) => [3, index + 1]),
     );
+  });
+
+  test('arrive over a link that answers later than a connection usually may', async () => {
+    const heard: Heard[] = [];
+    const [host = '', port = ''] = (await listen(peers(heard))).split(':');
+    const proxy = createServer((near) => {
+      const far = connect(Number(port), host);
+      for (const one of [near, far]) one.on('error', () => undefined);
+      near.pipe(far);
+      far.on('data', (chunk: Buffer) => setTimeout(() => near.write(chunk), 1200).unref());
+    });
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    undo.push(() => proxy.close());
+    const link = new PeerLink(`127.0.0.1:${(proxy.address() as AddressInfo).port}`, SENDER, 5);
+    undo.push(() => link.close());
+    const sender = setInterval(() => {
+      link.send(new Beacon(1, 1));
+      link.flush();
+    }, 50);
+    undo.push(() => clearInterval(sender));
+    await until(() => heard.length > 0);
+    expect(heard[0]?.from).toBe(3);
   });
 
   test('of a process that died are not heard after those of the next one', async () => {
