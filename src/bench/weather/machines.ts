@@ -24,8 +24,8 @@ const PORT = { leader: 7400, server: 7410 } as const;
 const NUMBERS = [1, 2, 3];
 const CALL_MS = 1000;
 const POLL_MS = 200;
-/** A replica that has failed repeatedly is admitted again later each time. */
-const WHOLE_MS = 180_000;
+/** Exceeds the longest probation of a server that was slow repeatedly. */
+const WHOLE_MS = 400_000;
 
 /** One network namespace with its processes. */
 export interface Machine {

@@ -25,6 +25,8 @@ const COMBINATIONS: readonly (readonly Role[])[] = [
   ['primary', 'etcd'],
   ['etcd'],
 ];
+/** A machine stays away for the longest goal, so that its return cannot help to meet it. */
+const AWAY_MS = 4000;
 const FOURTH_PORT = 7411;
 const SAMPLE_MS = 500;
 
@@ -42,7 +44,7 @@ export async function loseMachines(trial: Trial, kind: StoreKind): Promise<Figur
     const [isKill, at] = [fault % 2 === 0, clock()];
     if (isKill) await machines.kill(victim);
     else machines.islands.cut(victim.number);
-    await survival(machines, victim, load);
+    await Promise.all([survival(machines, victim, load), pause(AWAY_MS)]);
     const back = clock();
     if (isKill) await machines.boot(victim);
     else machines.islands.heal(victim.number);

@@ -44,9 +44,9 @@ after 5 s. Every read is checked, and at the end all records are read back.
 - \`link\`: a forwarder delays one direction between the member and the others.
 - \`machines\`, \`kubernetes\`: three network namespaces, each with a server and a view leader. Each
   also has a member of etcd, or one API server runs outside of them. Faults alternate: all processes
-  of a machine are killed, or its packets are dropped. Before each fault the cluster is whole, and
-  the roles are moved so that the machine has the next combination of the primary, the active view
-  leader and etcd's leader.
+  of a machine are killed, or its packets are dropped, for at least 4 s. Before each fault the
+  cluster is whole, and the roles are moved so that the machine has the next combination of the
+  primary, the active view leader and etcd's leader.
 - \`away\`: all members of the view's etcd are paused, and a fourth server asks to join meanwhile.
   The logs of the view leaders must have each epoch once, and agree with the servers' views.
 - \`busy\`: 256 callers each begin an operation as soon as their last one has ended.
