@@ -66,7 +66,7 @@ export class Spread {
   }
 }
 
-/** Raises the copies per weight in all domains together until they hold `copies` (water filling). */
+/** Raises the copies per weight in all domains until they hold `copies` (water filling). */
 function divide(domains: readonly Domain[], copies: number): [Ordinal, number][] {
   let [low, high]: [number, number] = [LEVELS.least, LEVELS.most];
   for (let step = 0; step < LEVELS.steps; step += 1) {

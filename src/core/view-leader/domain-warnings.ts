@@ -27,15 +27,16 @@ interface Finding {
  * Warns where the loss of one zone or machine loses data, stops the cluster, or takes several
  * copies (H3). `leaders`: the live view leaders.
  *
- * Zones count if the servers are in several. Machines count unless all servers are on one and only
- * its own processes can reach them.
+ * One machine that only its own processes can reach gets no warning, unless its servers name
+ * several zones. Nor does the one zone of servers that name none.
  */
 export function domainWarnings(view: View, leaders: readonly Location[]): string[] {
   const used = new Set(Array.from(view.logs.values(), copiesOf).flat());
   const holders = Array.from(view.members.values()).filter(({ ordinal }) => used.has(ordinal));
-  const kinds: Kind[] = [];
-  if (byDomain(holders, 'zone').size > 1) kinds.push('zone');
-  if (byDomain(holders, 'machine').size > 1 || !holders.every(isLocal)) kinds.push('machine');
+  const isSeveral = (kind: Kind): boolean => byDomain(holders, kind).size > 1;
+  const hasMachines = isSeveral('machine') || !holders.every(isLocal);
+  const hasZones = isSeveral('zone') || (hasMachines && holders[0]?.zone !== '');
+  const kinds = (['zone', 'machine'] as const).filter((kind) => kind === 'zone' ? hasZones : hasMachines);
   const [leader] = kinds.toReversed().flatMap((kind) => leaderWarning(kind, leaders, holders));
   return [...kinds.flatMap((kind) => copyWarnings(view, kind)), ...(leader ? [leader] : [])];
 }

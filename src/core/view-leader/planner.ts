@@ -140,7 +140,7 @@ export class Planner {
   }
 }
 
-/** States what happens when one of two copies is away, and the alternative; '' without such sets. */
+/** States what happens when one of two copies is away, and the alternative; else returns ''. */
 function choiceOfTwo(table: PlacementTable, parameters: ViewParameters): string {
   const { policy, replicaCount, minInSync } = parameters;
   // More servers may be about to join.
