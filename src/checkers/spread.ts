@@ -35,7 +35,7 @@ export function bestSpread(
  * no common servers, so they cannot all have the best.
  */
 export function checkSpread(view: View): Violation[] {
-  if (view.parameters.policy === 'shards' || view.change.cancelled) return [];
+  if (view.parameters.policy === 'shards') return [];
   const servers = candidates(Array.from(view.members.values()));
   return Array.from(view.logs.values()).flatMap(({ log, target }): Violation[] => {
     const set = target.flatMap((server) => view.members.get(server) ?? []);

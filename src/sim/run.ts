@@ -331,6 +331,7 @@ class Run {
     world.clock.run(world.clock.now + REST_MS);
     this.addClient(this.random.fork('reader'), readAll(everything(this.play)));
     this.untilIdle();
+    this.untilSpread();
     this.untilMoved();
     world.clock.run(world.clock.now + REST_MS);
     this.withoutOne(faults);
@@ -423,7 +424,17 @@ class Run {
     }
     const hadTime = !runs() || world.clock.now - upSinceMs >= MOVED_WITHIN_MS;
     if (!this.allUp() || this.isAnySlow() || !hadTime) return;
-    this.violations.push(...checkChanges(world.view), ...checkSpread(world.view));
+    this.violations.push(...checkChanges(world.view));
+  }
+
+  /** H3: waits until copies are spread. The plan for a server that has returned may be due. */
+  private untilSpread(): void {
+    const { world } = this;
+    if (world.wasCancelled) return;
+    const untilMs = world.clock.now + answeredWithinMs(this.settings);
+    const found = (): Violation[] => (this.allUp() ? checkSpread(world.view) : []);
+    while (world.clock.now < untilMs && found().length > 0) world.clock.run(world.clock.now + 100);
+    this.violations.push(...found());
   }
 
   /** True if all members are up. A server whose disk stalls may leave, which is no violation. */

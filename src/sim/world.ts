@@ -199,6 +199,8 @@ export class World {
   /** Null: requests have no users, as in a cluster without certificates. */
   users: SimulatedUsers | null = null;
   refusedRegistrations = 0;
+  /** True once an operator has cancelled a move, which may leave copies in one domain. */
+  wasCancelled = false;
   shortChunks: number;
   /** Most records that a scan of a store returns at once. */
   pageRecords = 5;

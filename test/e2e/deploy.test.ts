@@ -72,7 +72,7 @@ test.each(['kvs-viewleader', 'kvs-server'])('%s.service has settings that are va
   expect(JSON.parse(stdout)).toMatchObject({
     listen: expect.stringMatching(/^0\.0\.0\.0:\d+$/),
     http: expect.stringMatching(/^127\.0\.0\.1:\d+$/),
-    dataDir: `%S/${name}`,
+    [name === 'kvs-server' ? 'dataDir' : 'viewStore']: `%S/${name}`,
   });
 });
 

@@ -36,7 +36,9 @@ export function domainWarnings(view: View, leaders: readonly Location[]): string
   const isSeveral = (kind: Kind): boolean => byDomain(holders, kind).size > 1;
   const hasMachines = isSeveral('machine') || !holders.every(isLocal);
   const hasZones = isSeveral('zone') || (hasMachines && holders[0]?.zone !== '');
-  const kinds = (['zone', 'machine'] as const).filter((kind) => kind === 'zone' ? hasZones : hasMachines);
+  const kinds = (['zone', 'machine'] as const).filter((kind) =>
+    kind === 'zone' ? hasZones : hasMachines,
+  );
   const [leader] = kinds.toReversed().flatMap((kind) => leaderWarning(kind, leaders, holders));
   return [...kinds.flatMap((kind) => copyWarnings(view, kind)), ...(leader ? [leader] : [])];
 }

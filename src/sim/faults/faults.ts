@@ -129,6 +129,7 @@ const steerRebalance: Injector = (world, random) => {
   const forMs = random.pick([20, 300, 2_000]);
   if (random.chance(0.3)) {
     world.leader.steer({ cancel: true });
+    world.wasCancelled = true;
     return 'cancel the rebalance';
   }
   const rateBytes = random.pick([0, 2_000, 50_000]);
