@@ -1,6 +1,10 @@
 import type { SettingsChange } from '../core/view-leader/cluster-settings.js';
 import type { Ordinal } from '../core/common/ids.js';
-import { type LeaderOutbox, ViewLeader } from '../core/view-leader/view-leader.js';
+import { Election, type ElectionOutbox } from '../core/election/election.js';
+import type { Candidate, StoreRecord } from '../core/election/record.js';
+import type { Probe, ProbeResult } from '../core/election/succession.js';
+import type { Term } from '../core/election/term.js';
+import { type LeaderReply, ViewLeader } from '../core/view-leader/view-leader.js';
 import { type LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
 import type { HistoryLimits, Mode } from '../core/view/namespace.js';
 import type { Steering } from '../core/view-leader/operator-commands.js';
@@ -8,61 +12,56 @@ import type { RegisterAnswer, Registrant } from '../core/view-leader/registratio
 import type { Access } from '../core/view-leader/user-commands.js';
 import { isUp, type View, type ViewDelta } from '../core/view/view.js';
 import type { ProcessClock } from './clock.js';
-import { LEADER_NODE } from './network.js';
+import type { Command } from './leaders.js';
+import type { Node } from './network.js';
 import type { Prng } from '../checkers/prng.js';
 import type { World } from './world.js';
 
 const TICK_MS = 50;
 /** Duration of an attempt to connect, with and without an answer. */
 const CONNECT_MS = { answered: 1, silent: 700 } as const;
+/** A standby takes over after this share of `downAfterMs`, as in production. */
+const TAKEOVER_SHARE = 0.7;
 
-type Reply = Parameters<LeaderOutbox['send']>[1];
-
-/** The view leader's disk, which has the last view that was written completely. */
-export class ViewDisk {
-  newest: View | null = null;
-}
-
-/** One incarnation of the view leader. Drives the state machine as the real driver does. */
-export class LeaderProcess implements LeaderOutbox {
+/** One start of a view leader. Drives the state machines as the real drivers do. */
+export class LeaderProcess implements ElectionOutbox {
   alive = true;
-  /** For faults: called when an epoch is created. */
+  /** For faults: called when an epoch is about to be stored. */
   onPublish: ((view: View) => void) | null = null;
-  /** The newest durable view. Other processes may know it. */
-  durable: View;
-  private readonly machine: ViewLeader;
+  readonly node: Node;
+  readonly election: Election;
   private readonly connected = new Set<Ordinal>();
-  /** Writes and the actions that wait for them, in order. */
-  private readonly queue: { readonly view: View | null; readonly done: () => void }[] = [];
-  /** The permissions that this process has last set for each user. */
+  /** The permissions that this term has last set for each user. */
   private readonly access = new Map<string, string>();
-  private writing = false;
+  private written: View | null = null;
   private pausedUntilMs = 0;
   private readonly backlog: (() => void)[] = [];
 
   constructor(
     private readonly world: World,
-    private readonly disk: ViewDisk,
+    private readonly self: Candidate,
     private readonly processClock: ProcessClock,
     private readonly random: Prng,
   ) {
-    this.machine = new ViewLeader(
-      world.leaderSettings,
-      disk.newest,
-      world.clusterId,
-      processClock.monotonicMs(),
-    );
-    this.durable = this.machine.view;
-    this.world.noteLogs(this.durable);
-    this.tickAgain();
+    const { leader, viewLeaders = 1 } = world.settings;
+    const times = { silenceMs: TAKEOVER_SHARE * leader.downAfterMs, storeMs: leader.downAfterMs };
+    this.node = Number(self.address);
+    const settings = { self, isShared: viewLeaders > 1, recovers: false, ...times };
+    this.election = new Election(settings, this);
+    this.tickAfter(0);
+  }
+
+  /** The term, as long as its streams are open. */
+  get term(): Term | null {
+    return this.alive ? this.election.term : null;
+  }
+
+  get isPaused(): boolean {
+    return this.world.clock.now < this.pausedUntilMs;
   }
 
   crash(): void {
-    if (!this.alive) return;
     this.alive = false;
-    // A write under way may have reached the disk, although it was not acknowledged.
-    const underWay = this.writing ? this.queue[0]?.view : null;
-    if (underWay && this.random.chance(0.5)) this.disk.newest = underWay;
   }
 
   pause(forMs: number): void {
@@ -90,25 +89,26 @@ export class LeaderProcess implements LeaderOutbox {
     for (const action of this.backlog.splice(0)) if (this.alive) action();
   }
 
-  register(request: Registrant, reply: (answer: RegisterAnswer) => void): void {
-    this.input((now) => {
-      const answer = this.machine.register(request, null, now);
-      this.machine.flush(now, this.processClock.wallMs(), this);
-      this.afterWrites(() => {
+  register(request: Registrant, reply: (answer: RegisterAnswer, term: Term | null) => void): void {
+    this.batch((now) => {
+      this.election.register(request, null, now, (answer) => {
+        if (answer === null) return;
         if (answer.ok) this.connected.add(answer.ordinal);
-        reply(answer.ok ? { ...answer, view: this.durable } : answer);
+        reply(answer, this.term);
       });
     });
   }
 
-  /** True if received messages are not processed yet. */
+  /** True if a view leader has received messages whose changes are in none of `views` yet. */
   get isBehind(): boolean {
-    return this.backlog.length > 0;
+    return this.world.leaders.all.some((one) => {
+      return one.alive && (one.backlog.length > 0 || one.election.isWriting);
+    });
   }
 
-  /** The current view and the durable view. All others may be forgotten. */
+  /** The views that are stored or may still be. All others may be forgotten. */
   get views(): readonly View[] {
-    return [this.machine.view, this.durable];
+    return this.world.leaders.views;
   }
 
   /** True if the server counts as up, or is or will be among the replicas of a bucket. */
@@ -122,55 +122,44 @@ export class LeaderProcess implements LeaderOutbox {
 
   /** An operator removes a server, by default only if that loses nothing (D6). */
   remove(id: string, acceptsLoss: () => boolean = () => false): void {
-    this.input((now) => {
-      this.machine.operator.remove(id, acceptsLoss());
-      this.machine.flush(now, this.processClock.wallMs(), this);
-    });
+    this.command(({ operator }) => operator.remove(id, acceptsLoss()));
   }
 
   /** True if the view leader receives the server's heartbeats. */
   hears(server: Ordinal): boolean {
-    const { members } = this.machine.status(this.processClock.monotonicMs());
+    const machine = this.election.term?.leader;
+    if (machine === undefined) return false;
+    const { members } = machine.status(this.processClock.monotonicMs());
     return members.some(({ member, isSilent }) => {
-      return member.ordinal === server && isUp(this.machine.view, server) && !isSilent;
+      return member.ordinal === server && isUp(machine.view, server) && !isSilent;
     });
   }
 
   /** An operator changes settings, if the change is valid. */
   changeSettings(wanted: SettingsChange): void {
     const { world } = this;
-    this.input((now) => {
-      if (!this.machine.clusterSettings.change(wanted, false).ok) return;
+    this.command(({ clusterSettings }) => {
+      if (!clusterSettings.change(wanted, false).ok) return;
       world.wanted = [...world.wanted, wanted];
-      this.machine.flush(now, this.processClock.wallMs(), this);
-      this.afterWrites(() => {
-        world.wanted = world.wanted.slice(world.wanted.indexOf(wanted));
+      this.election.whenStored((isStored) => {
+        if (isStored) world.wanted = world.wanted.slice(Math.max(0, world.wanted.indexOf(wanted)));
       });
     });
   }
 
   /** An operator drains a server, or cancels that. */
   drain(id: string, undo: boolean): void {
-    this.input((now) => {
-      this.machine.operator.drain(id, undo);
-      this.machine.flush(now, this.processClock.wallMs(), this);
-    });
+    this.insist(({ operator }) => operator.drain(id, undo));
   }
 
   /** An operator changes the number of shards, if that is possible. */
   reshard(shardCount: number): void {
-    this.input((now) => {
-      this.machine.shards.reshard(shardCount);
-      this.machine.flush(now, this.processClock.wallMs(), this);
-    });
+    this.command(({ shards }) => shards.reshard(shardCount));
   }
 
   /** An operator chooses the servers that hold the data, if that is possible. */
   changeView(ids: readonly string[]): void {
-    this.input((now) => {
-      this.machine.operator.change(ids);
-      this.machine.flush(now, this.processClock.wallMs(), this);
-    });
+    this.command(({ operator }) => operator.change(ids));
   }
 
   /** `history`: set for an ordered namespace. */
@@ -182,129 +171,182 @@ export class LeaderProcess implements LeaderOutbox {
     history: HistoryLimits | null = null,
     previous = false,
   ): void {
-    this.input((now) => {
-      this.machine.namespaces.create(name, mode, ttlMs, replicas, history, previous);
-      this.machine.flush(now, this.processClock.wallMs(), this);
-    });
+    this.insist(({ namespaces }) => namespaces.create(name, mode, ttlMs, replicas, history, previous));
   }
 
   /** An operator gives a user exactly these permissions, unless it has them. */
   setAccess(name: string, wanted: readonly Access[]): void {
-    this.input((now) => {
-      const { users, view } = this.machine;
+    this.command(({ users, view }) => {
       const text = JSON.stringify(wanted);
       if (view.rows.length === 0 || this.access.get(name) === text) return;
       users.remove(name);
       if (wanted.every((access) => users.grant(name, access).ok)) this.access.set(name, text);
-      this.machine.flush(now, this.processClock.wallMs(), this);
     });
   }
 
   steer(steering: Steering): void {
-    this.input((now) => {
-      this.machine.operator.steer(steering);
-      this.machine.flush(now, this.processClock.wallMs(), this);
-    });
+    this.insist(({ operator }) => operator.steer(steering));
   }
 
   receive(from: Ordinal, message: LeaderMessage): void {
     this.input((now) => {
-      // A heartbeat stream belongs to a registration with this process.
+      // A heartbeat stream belongs to a registration in this term.
       if (!this.connected.has(from)) return;
-      this.machine.step(from, message, now, this);
-      this.world.clock.after(this.random.between(0, 1), () => {
-        this.input((at) => this.machine.flush(at, this.processClock.wallMs(), this));
-      });
+      this.election.step(from, message, now, (reply) => this.send(from, reply));
+      this.world.clock.after(this.random.between(0, 1), () => this.batch(() => undefined));
     });
   }
 
   onStreamEnded(server: Ordinal): void {
-    this.input((now) => {
-      this.machine.onStreamEnded(server, now);
-      this.machine.flush(now, this.processClock.wallMs(), this);
-    });
+    this.batch((now) => this.term?.leader.onStreamEnded(server, now));
   }
 
-  // LeaderOutbox
+  // ElectionOutbox
 
-  publish(delta: ViewDelta, view: View): void {
+  read(call: number): void {
+    this.world.leaders.store.read(
+      this.node,
+      (found) => this.batch((now) => this.election.onRead(call, found, now)),
+      () => this.onFailed(call),
+    );
+  }
+
+  write(call: number, expected: string | null, record: StoreRecord): void {
+    const { view } = record;
+    this.world.leaders.store.write(
+      this.node,
+      { version: expected, record },
+      (version) => this.batch((now) => this.election.onWritten(call, version, now)),
+      () => this.onFailed(call),
+    );
+    if (view === null || view === this.written || view === this.election.record.view) return;
+    this.written = view;
     this.world.noteLogs(view);
     this.onPublish?.(view);
-    this.queue.push({
-      view,
-      done: () => {
-        this.durable = view;
-        for (const server of this.connected) this.deliver(server, new ViewUpdate(null, delta));
-      },
-    });
-    this.write();
   }
 
-  send(to: Ordinal, message: Reply): void {
-    this.afterWrites(() => this.deliver(to, message));
+  probe(probe: Probe): void {
+    const { network, leaders } = this.world;
+    const node = Number(probe.to.address);
+    const answer = (result: ProbeResult): void => {
+      network.sendOnce(node, this.node, 'probed', () => {
+        this.batch((now) => this.election.onProbed(probe, result, now));
+      });
+    };
+    network.sendOnce(this.node, node, 'probe', () => {
+      const other = leaders.on(node);
+      if (!other.alive || other.self.id !== probe.to.id) answer('refused');
+      else {
+        other.input(() => {
+          other.election.onProbe(this.self);
+          answer(other.election.problem === '' ? 'healthy' : 'storeless');
+        });
+      }
+    });
+  }
+
+  begin(view: View | null, isTakeover: boolean): ViewLeader {
+    const { leaders, leaderSettings, clusterId, clock } = this.world;
+    if (view !== null && view.epoch > leaders.view.epoch) leaders.view = view;
+    clock.after(0, () => {
+      for (const command of leaders.commands) this.repeat(command);
+    });
+    const now = this.processClock.monotonicMs();
+    return new ViewLeader(leaderSettings, view, clusterId, now, isTakeover);
+  }
+
+  end(): void {
+    this.connected.clear();
+    this.access.clear();
+  }
+
+  halt(why: string): void {
+    this.world.leaders.report(`a view leader exits: ${why}`);
+  }
+
+  note(): void {}
+
+  publish(delta: ViewDelta, view: View): void {
+    const { leaders } = this.world;
+    if (!leaders.store.has(view)) leaders.report(`epoch ${view.epoch} is published, but not stored`);
+    if (view.epoch > leaders.view.epoch) leaders.view = view;
+    for (const server of this.connected) this.send(server, new ViewUpdate(null, delta));
   }
 
   /** Uses no random numbers, so that runs do not depend on the number and time of attempts. */
   tryConnect(to: Ordinal, address: string): void {
     const { clock, network } = this.world;
+    const { term } = this;
     const host = this.world.host(to);
     // The server has not received its registration yet.
     if (host === undefined) return;
-    const canConnect = network.canConnect(LEADER_NODE, host.node);
+    const canConnect = network.canConnect(this.node, host.node);
     clock.after(canConnect ? CONNECT_MS.answered : CONNECT_MS.silent, () => {
       const why = canConnect && host.up ? '' : 'no answer';
       const failure = canConnect && host.refuses ? 'refused' : 'other';
-      this.input((now) => this.machine.onTriedToConnect(to, address, why, now, failure));
+      if (this.term !== term) return;
+      this.input((now) => term?.leader.onTriedToConnect(to, address, why, now, failure));
     });
   }
 
-  private deliver(to: Ordinal, message: Reply): void {
+  send(to: Ordinal, message: LeaderReply): void {
     if (message.type === 'refusal' && message.code === 'REGISTER_AGAIN') {
-      this.world.tellToRegister(to);
+      this.world.tellToRegister(this.node, to);
       return;
     }
     if (message.type !== 'viewUpdate') return;
     const arriving = this.world.codec.peer(message);
-    this.world.toServer(LEADER_NODE, to, message.type, (process) => process.receive(0, arriving));
+    this.world.toServer(this.node, to, message.type, (process) => process.receive(0, arriving));
   }
 
-  private afterWrites(done: () => void): void {
-    this.queue.push({ view: null, done });
-    this.write();
+  private onFailed(call: number): void {
+    this.input(() => this.election.onFailed(call, 'no answer', false));
   }
 
-  /** Writes one view after the other. No view is sent before it is durable (V1). */
-  private write(): void {
-    if (this.writing) return;
-    const next = this.queue[0];
-    if (next === undefined) return;
-    this.writing = true;
-    const delayMs = next.view === null ? 0 : this.random.between(0.2, 10);
-    this.world.clock.after(delayMs, () => {
-      if (!this.alive) return;
-      if (next.view !== null) this.disk.newest = next.view;
-      this.queue.shift();
-      this.writing = false;
-      this.input(() => next.done());
-      this.write();
+  /** Carries out a command if this process leads. */
+  private command(command: Command): void {
+    this.batch(() => {
+      if (this.term?.isStale === false) command(this.term.leader);
+    });
+  }
+
+  /** Sends a command to the active view leader, and again until it is acknowledged. */
+  private insist(command: Command): void {
+    const { leaders } = this.world;
+    leaders.commands = [...leaders.commands, command];
+    leaders.active.repeat(command);
+  }
+
+  private repeat(command: Command): void {
+    const { leaders } = this.world;
+    this.command((machine) => {
+      if (!leaders.commands.includes(command)) return;
+      command(machine);
+      this.election.whenStored((isStored) => {
+        if (isStored) leaders.commands = leaders.commands.filter((other) => other !== command);
+      });
+    });
+  }
+
+  /** Handles an input, and flushes. */
+  private batch(action: (now: number) => void): void {
+    this.input((now) => {
+      action(now);
+      this.election.flush(now, this.processClock.wallMs());
     });
   }
 
   private input(action: (now: number) => void): void {
     if (!this.alive) return;
-    if (this.world.clock.now < this.pausedUntilMs) {
-      this.backlog.push(() => action(this.processClock.monotonicMs()));
-    } else action(this.processClock.monotonicMs());
+    if (this.isPaused) this.backlog.push(() => action(this.processClock.monotonicMs()));
+    else action(this.processClock.monotonicMs());
   }
 
-  private tickAgain(): void {
-    this.world.clock.after(this.random.between(TICK_MS / 2, TICK_MS * 1.5), () => {
+  private tickAfter(delayMs: number): void {
+    this.world.clock.after(delayMs, () => {
       if (!this.alive) return;
-      this.input((now) => {
-        this.machine.tick(now, this.processClock.wallMs());
-        this.machine.flush(now, this.processClock.wallMs(), this);
-      });
-      this.tickAgain();
+      this.batch((now) => this.election.tick(now, this.processClock.wallMs()));
+      this.tickAfter(this.random.between(TICK_MS / 2, TICK_MS * 1.5));
     });
   }
 }

@@ -2,7 +2,7 @@ import type { Clock } from './clock.js';
 import type { Prng } from '../checkers/prng.js';
 import type { Trace } from './trace.js';
 
-/** A simulated machine: 0 is the view leader, 1 … are servers, from `CLIENTS` on clients. */
+/** A simulated machine: 0, -1 … are view leaders, 1 … servers, from `CLIENTS` on clients. */
 export type Node = number;
 export const LEADER_NODE: Node = 0;
 export const CLIENTS: Node = 100;
@@ -110,7 +110,7 @@ export class Network {
   }
 
   private isLost(from: Node, to: Node): boolean {
-    return this.isCut(from, to) || (from !== LEADER_NODE && this.deaf.has(to));
+    return this.isCut(from, to) || (from > LEADER_NODE && this.deaf.has(to));
   }
 
   private isCut(from: Node, to: Node): boolean {

@@ -21,7 +21,7 @@ import type {
 import { StorageServer } from '../core/server/storage-server.js';
 import type { ProcessClock } from './clock.js';
 import type { Disk } from './disk.js';
-import { LEADER_NODE, type Node } from './network.js';
+import type { Node } from './network.js';
 import { ServerPermissions } from '../checkers/permissions.js';
 import type { Prng } from '../checkers/prng.js';
 import type { World } from './world.js';
@@ -214,8 +214,9 @@ export class ServerProcess implements Outbox {
   toLeader(message: LeaderMessage): void {
     const { world, node, machine } = this;
     const arriving = world.codec.leader(message);
-    world.network.send(node, LEADER_NODE, message.type, () => {
-      world.leader.receive(machine.self, arriving);
+    const { leaderNode } = world.hosts[node - 1]!;
+    world.network.send(node, leaderNode, message.type, () => {
+      world.leaders.on(leaderNode).receive(machine.self, arriving);
     });
   }
 

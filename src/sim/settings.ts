@@ -13,6 +13,8 @@ export interface Settings {
   readonly joinsLater: number;
   /** Failure domains of the servers, by node; further servers begin the list again. */
   readonly locations: readonly Location[];
+  /** Number of view leaders; default: 1. */
+  readonly viewLeaders?: number;
   readonly clients: number;
   readonly keys: number;
   readonly accounts: number;
@@ -145,6 +147,7 @@ function drawAll(random: Prng, early: boolean): Settings {
     servers,
     joinsLater: random.whole(0, servers < 5 ? 1 : 0),
     locations: drawLocations(random.fork('locations')),
+    viewLeaders: early ? 1 : random.fork('view leaders').pick([1, 1, 2, 3]),
     clients: random.whole(2, 6),
     keys: random.whole(1, 6),
     accounts: random.whole(2, 4),

@@ -4,6 +4,7 @@ import type { BucketId, LogId, Ordinal } from '../core/common/ids.js';
 import type { LeaderSettings } from '../core/view-leader/view-leader.js';
 import type { RegisterAnswer } from '../core/view-leader/registration.js';
 import type { Operation, Result } from '../core/common/operation.js';
+import type { Term } from '../core/election/term.js';
 import type { Alarm } from '../core/protocol/outbox.js';
 import type { View } from '../core/view/view.js';
 import { Watch } from './watch.js';
@@ -11,7 +12,8 @@ import type { SimulatedUsers } from './clients/users.js';
 import { Clock, ProcessClock } from './clock.js';
 import { type Codec, codecOf } from './codec.js';
 import { Disk } from './disk.js';
-import { LeaderProcess, ViewDisk } from './leader-process.js';
+import type { LeaderProcess } from './leader-process.js';
+import { Leaders } from './leaders.js';
 import { LEADER_NODE, Network, type Node } from './network.js';
 import { losesNothing } from './faults/operator-faults.js';
 import type { Prng } from '../checkers/prng.js';
@@ -43,7 +45,9 @@ export class Host {
   /** Number of starts and crashes, so that a pending start can be cancelled. */
   private life = 0;
   private killedLife = -1;
-  private registeredWith: LeaderProcess | null = null;
+  /** The machine of the view leader to which the server sends its heartbeats. */
+  leaderNode = LEADER_NODE;
+  private registeredWith: Term | null = null;
 
   constructor(
     private readonly world: World,
@@ -81,8 +85,8 @@ export class Host {
     this.crash();
     this.killedLife = this.life;
     const { world, disk, node } = this;
-    const { leader } = world;
-    if (this.registeredWith !== leader || !world.network.canConnect(node, LEADER_NODE)) return;
+    const leader = world.leaders.on(this.leaderNode);
+    if (this.registeredWith !== leader.term || !world.network.canConnect(node, leader.node)) return;
     world.clock.after(CLOSE_MS, () => leader.onStreamEnded(disk.ordinal));
   }
 
@@ -136,19 +140,33 @@ export class Host {
   }
 
   /**
-   * Registers with every new view leader process until it answers. A known server serves meanwhile
+   * Registers with every new term of a view leader until it answers. A known server serves meanwhile
    * (V3).
    */
   private keepRegistered(life: number): void {
     if (this.life !== life) return;
-    if (this.registeredWith !== this.world.leader) this.register(life);
+    const leader = this.nextLeader();
+    if (leader !== null) this.register(life, leader.node);
     const delayMs = REGISTER_AGAIN_MS * this.random.between(0.5, 1.5);
     this.world.clock.after(delayMs, () => this.keepRegistered(life));
   }
 
-  private register(life: number): void {
+  /** Returns the view leader to register with. A server stays with one as long as it answers. */
+  private nextLeader(): LeaderProcess | null {
+    const { leaders, network } = this.world;
+    const own = leaders.on(this.leaderNode);
+    const answering = leaders.all.filter(({ term, isPaused, node }) => {
+      return term !== null && !isPaused && network.canConnect(this.node, node);
+    });
+    if (this.registeredWith !== null && this.registeredWith === own.term) {
+      if (answering.length === 0 || answering.includes(own)) return null;
+    }
+    return answering.length > 0 ? this.random.pick(answering) : leaders.active;
+  }
+
+  private register(life: number, to: Node): void {
     const { world, disk, node } = this;
-    const { clusterId = '', epoch = 0 } = this.process?.machine.view ?? {};
+    const { clusterId = '', epoch = 0, atMs } = this.process?.machine.view ?? {};
     const { locations } = world.settings;
     const request = {
       id: disk.id,
@@ -159,13 +177,13 @@ export class Host {
       start: disk.starts,
       clusterId,
       epoch,
+      viewAtMs: atMs,
     };
-    world.network.send(node, LEADER_NODE, 'register', () => {
-      const { leader } = world;
-      leader.register(request, (answer) => {
-        world.network.send(LEADER_NODE, node, 'registered', () => {
+    world.network.send(node, to, 'register', () => {
+      world.leaders.on(to).register(request, (answer, term) => {
+        world.network.send(to, node, 'registered', () => {
           if (this.life !== life) return;
-          if (answer.ok) this.registeredWith = leader;
+          if (answer.ok) [this.registeredWith, this.leaderNode] = [term, to];
           this.onRegistered(answer);
         });
       });
@@ -195,7 +213,7 @@ export class World {
   readonly nodes = new Map<Ordinal, Node>();
   readonly clusterId = 'simulated';
   readonly leaderSettings: LeaderSettings;
-  leader: LeaderProcess;
+  readonly leaders: Leaders;
   /** Null: requests have no users, as in a cluster without certificates. */
   users: SimulatedUsers | null = null;
   refusedRegistrations = 0;
@@ -218,12 +236,8 @@ export class World {
   onOldDisk: (server: Ordinal, kept: number) => void = () => undefined;
   /** Buckets with a damaged record. */
   readonly damaged = new Set<BucketId>();
-  private readonly viewDisk = new ViewDisk();
   /** The buckets of all logs that there ever were. */
   readonly bucketsOf = new Map<LogId, readonly BucketId[]>();
-  private readonly leaderRandom: Prng;
-  /** For the clocks of all view leader processes. */
-  private readonly clockRandom: Prng;
 
   constructor(
     readonly settings: Settings,
@@ -234,8 +248,6 @@ export class World {
     this.wanted = [{ replicas, minInSync }];
     this.leaderSettings = leaderSettingsOf(settings);
     this.shortChunks = settings.shortChunks;
-    this.clockRandom = random.fork('clocks');
-    this.leaderRandom = random.fork('leader');
     const { orderedLinks } = settings;
     this.codec = codecOf(settings);
     this.network = new Network(this.clock, random.fork('network'), this.trace, orderedLinks);
@@ -244,7 +256,7 @@ export class World {
       const { nodes, linkMs } = settings.slowness;
       this.network.lastingMs = (...ends) => (ends.some((end) => nodes.includes(end)) ? linkMs : 0);
     }
-    this.leader = this.newLeader();
+    this.leaders = new Leaders(this, random.fork('leader'), random.fork('clocks'));
     for (let node = 1; node <= settings.servers + settings.joinsLater; node++) {
       const own = random.fork(`server ${node}`);
       this.hosts.push(new Host(this, node, this.newDisk(node, own), own));
@@ -291,8 +303,14 @@ export class World {
     if (this.suspect === null) this.leader.remove(disk.id);
   }
 
+  /** The view leader that the store names. It may be dead. */
+  get leader(): LeaderProcess {
+    return this.leaders.active;
+  }
+
+  /** Restarts every view leader that is dead. */
   restartLeader(): void {
-    this.leader = this.newLeader();
+    for (const process of this.leaders.all.slice()) this.leaders.restart(process);
   }
 
   host(ordinal: Ordinal): Host | undefined {
@@ -311,10 +329,10 @@ export class World {
   }
 
   /** Called when the view leader has refused a heartbeat. */
-  tellToRegister(server: Ordinal): void {
+  tellToRegister(from: Node, server: Ordinal): void {
     const host = this.host(server);
     if (host === undefined) return;
-    this.network.send(LEADER_NODE, host.node, 'refusal', () => host.forgotten());
+    this.network.send(from, host.node, 'refusal', () => host.forgotten());
   }
 
   /** Sends an operation to a server, which answers over the network. Both messages may be lost. */
@@ -349,7 +367,7 @@ export class World {
   }
 
   get view(): View {
-    return this.leader.durable;
+    return this.leaders.view;
   }
 
   /** Repeats the removal until the view contains it. */
@@ -366,11 +384,6 @@ export class World {
     const { disk, slowness } = this.settings;
     const speed = slowness?.nodes.includes(node) === true ? slowness.disk : disk;
     return new Disk(this.clock, random.fork('disk'), speed, id);
-  }
-
-  private newLeader(): LeaderProcess {
-    const { leaderRandom } = this;
-    return new LeaderProcess(this, this.viewDisk, this.newClock(this.clockRandom), leaderRandom);
   }
 
   private lookAgain(): void {

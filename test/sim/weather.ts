@@ -78,9 +78,9 @@ export class Weather {
   /** Repeated faults end when this changes. */
   private healings = 0;
 
-  constructor(view: Partial<ViewParameters> = {}, servers = 3, seed = 1) {
+  constructor(view: Partial<ViewParameters> = {}, servers = 3, seed = 1, viewLeaders = 1) {
     this.random = new Prng(seed);
-    const settings = { ...SETTINGS, servers, view: { ...SETTINGS.view, ...view } };
+    const settings = { ...SETTINGS, servers, viewLeaders, view: { ...SETTINGS.view, ...view } };
     this.world = new World(settings, this.random.fork('world'), HONEST);
     for (const host of this.world.hosts) host.start();
     this.world.clock.run(3000);

@@ -96,6 +96,11 @@ export class Election {
     return this.link.isKnown;
   }
 
+  /** True while changes wait for the store. */
+  get isWriting(): boolean {
+    return this.link.wanted !== null || Boolean(this.term?.next);
+  }
+
   get isRecovering(): boolean {
     return this.recovers;
   }

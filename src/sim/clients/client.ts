@@ -13,7 +13,7 @@ import {
 import { CODES, Code } from '../../core/common/codes.js';
 import { primaryOf, type View } from '../../core/view/view.js';
 import type { Call, History, Outcome } from '../../checkers/history.js';
-import { CLIENTS, LEADER_NODE, type Node } from '../network.js';
+import { CLIENTS, type Node } from '../network.js';
 import type { Prng } from '../../checkers/prng.js';
 import { NO_CONTEXT } from '../../core/common/session-context.js';
 import { isNamed } from '../../core/view/namespace.js';
@@ -233,8 +233,10 @@ export class Client {
       });
     };
     if (random.chance(0.3)) {
-      world.network.send(node, LEADER_NODE, 'askView', () => {
-        if (world.leader.alive) learn(LEADER_NODE, world.leader.durable);
+      const leader = world.leader.node;
+      world.network.send(node, leader, 'askView', () => {
+        const { term } = world.leaders.on(leader);
+        if (term !== null) learn(leader, term.view);
       });
       return;
     }

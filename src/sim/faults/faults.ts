@@ -3,13 +3,13 @@ import type { Key } from '../../core/common/ids.js';
 import { causalHalf } from '../../core/protocol/causal-record.js';
 import { CLOCK_FAULTS, restartPrimary } from './clock-faults.js';
 import { cutPower, DISK_FAULTS } from './disk-faults.js';
+import { ELECTION_FAULTS } from './election-faults.js';
 import { EmptyLeader } from './empty-leader.js';
 import { cutGroups, type Injector } from './injector.js';
 import { beginLastingFault, LASTING, type LastingFault } from './lasting-faults.js';
 import { beginLeaderless } from './leaderless.js';
 import { fillDisk } from './full-disk.js';
 import { LINK_FAULTS } from './link-faults.js';
-import { LEADER_NODE } from '../network.js';
 import { OPERATOR_FAULTS } from './operator-faults.js';
 import { disturbRegrouping } from './regrouping-faults.js';
 import type { Settings } from '../settings.js';
@@ -55,7 +55,7 @@ export const crashLeader: Injector = (world, random) => {
   world.leader.crash();
   const { leader } = world;
   world.clock.after(backMs, () => {
-    if (world.leader === leader) world.restartLeader();
+    world.leaders.restart(leader);
   });
   void new EmptyLeader(world, random.fork('empty leader'));
   return `kill -9 the view leader, back in ${backMs} ms; until then one with an empty disk`;
@@ -70,7 +70,7 @@ const crashLeaderAtEpoch: Injector = (world, random) => {
     world.clock.after(random.between(0, 10), () => {
       leader.crash();
       world.clock.after(backMs, () => {
-        if (world.leader === leader) world.restartLeader();
+        world.leaders.restart(leader);
       });
     });
   };
@@ -197,7 +197,7 @@ export const loseDisk: Injector = (world, random) => {
 };
 
 export const partition: Injector = (world, random) => {
-  const nodes = [LEADER_NODE, ...world.hosts.map(({ node }) => node)];
+  const nodes = [...world.leaders.all, ...world.hosts].map(({ node }) => node);
   const one = nodes.filter(() => random.chance(0.5));
   const other = nodes.filter((node) => !one.includes(node));
   const forMs = random.pick([100, 600, 2_500]);
@@ -208,7 +208,7 @@ export const partition: Injector = (world, random) => {
 };
 
 const cutLink: Injector = (world, random) => {
-  const nodes = [LEADER_NODE, ...world.hosts.map(({ node }) => node)];
+  const nodes = [...world.leaders.all, ...world.hosts].map(({ node }) => node);
   const from = random.pick(nodes);
   const to = random.pick(nodes);
   const forMs = random.pick([100, 600, 2_500]);
@@ -232,7 +232,7 @@ const pauseLeader: Injector = (world, random) => {
 };
 
 const slowLink: Injector = (world, random) => {
-  const nodes = [LEADER_NODE, ...world.hosts.map(({ node }) => node)];
+  const nodes = [...world.leaders.all, ...world.hosts].map(({ node }) => node);
   const from = random.pick(nodes);
   const to = random.pick(nodes);
   const extraMs = random.pick([5, 50, 500]);
@@ -302,6 +302,7 @@ const COMBINED = [
   fillDisk,
   disturbRegrouping,
   disturbRegrouping,
+  ...ELECTION_FAULTS,
 ];
 
 const RESTART_EVERY_MS = 400;
@@ -355,9 +356,7 @@ export class Faults {
     this.over = true;
     world.network.calm();
     world.shortChunks = 0;
-    world.leader.onPublish = null;
-    if (!world.leader.alive) world.restartLeader();
-    world.leader.wake();
+    world.leaders.heal();
     for (const host of world.hosts) {
       host.process?.wake();
       host.disk.retains = true;

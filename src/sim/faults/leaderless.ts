@@ -2,7 +2,6 @@ import type { Prng } from '../../checkers/prng.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import { isUp, type View } from '../../core/view/view.js';
 import type { LastingFault } from './lasting-faults.js';
-import { LEADER_NODE } from '../network.js';
 import type { World } from '../world.js';
 
 /** The view leader dies after this time at the latest, also if it makes too few epochs, ms. */
@@ -43,7 +42,7 @@ export function beginLeaderless(
   const { disk } = random.pick(hosts);
   const end = (): void => {
     network.calm();
-    if (!world.leader.alive) world.restartLeader();
+    world.restartLeader();
     world.leader.drain(disk.id, true);
   };
   leader.steer({ rateBytes: 0 });
@@ -59,7 +58,7 @@ export function beginLeaderless(
     epochs = Infinity;
     deathMs = clock.now + random.between(0, random.pick([15, 100]));
     if (random.chance(0.5)) return;
-    for (const { node } of hosts) if (random.chance(0.6)) network.cut(LEADER_NODE, node);
+    for (const { node } of hosts) if (random.chance(0.6)) network.cut(leader.node, node);
   };
   leader.drain(disk.id, false);
   const undoMs = random.pick([50, 300, Infinity]) + clock.now;
@@ -67,8 +66,9 @@ export function beginLeaderless(
     clock.run(clock.now + 1);
     if (clock.now >= undoMs && clock.now < undoMs + 1) leader.drain(disk.id, true);
   }
-  leader.crash();
-  const step = `epoch ${leader.durable.epoch} (${leader.durable.reason})`;
+  for (const process of world.leaders.all) process.crash();
+  views.push(...leader.views);
+  const step = `epoch ${world.view.epoch} (${world.view.reason})`;
   const what = `server ${disk.ordinal} drained, the view leader dead after ${step}`;
   // A stalled disk has taken a server out, which only the view leader can bring back.
   if (!views.every(isServed)) {

@@ -11,7 +11,7 @@ function strike(world: World, random: Prng): void {
   else if (draw < 0.4) {
     leader.crash();
     clock.after(backMs, () => {
-      if (world.leader === leader) world.restartLeader();
+      world.leaders.restart(leader);
     });
   } else {
     const host = random.pick(world.hosts);

@@ -3,6 +3,7 @@ import { CAUSAL_CLOCKS } from './causal-clocks.js';
 import { CHANGES } from './changes.js';
 import { CLOCKS } from './clocks.js';
 import { COMMIT } from './commit.js';
+import { ELECTION } from './election.js';
 import { IDENTITY } from './identity.js';
 import { LIVENESS } from './liveness.js';
 import { REACH } from './reach.js';
@@ -21,6 +22,7 @@ import { WATCHES } from './watches.js';
 export const SABOTAGES: readonly Sabotage[] = [
   ...REPLICATION,
   ...VIEWS,
+  ...ELECTION,
   ...IDENTITY,
   ...COMMIT,
   ...STORAGE,

@@ -4,14 +4,10 @@ import type { SnapshotAck } from '../../core/protocol/messages.js';
 import type { Primary } from '../../core/replication/primary.js';
 import { Replicas } from '../../core/server/replicas.js';
 import { type LogRow, NO_CHANGE, tableOf, type View } from '../../core/view/view.js';
-import { World } from '../world.js';
+import { LeaderProcess } from '../leader-process.js';
 import { changeView } from '../faults/faults.js';
 import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
-
-interface Forgetful {
-  viewDisk: { newest: View | null };
-}
 
 function aimless(row: LogRow): LogRow {
   return { ...row, target: row.replicas };
@@ -64,14 +60,12 @@ export const CHANGES: readonly Sabotage[] = [
     name: 'plan-forgotten',
     breaks: 'V4: a view leader that starts again has forgotten what was to move',
     install: () =>
-      wrap<Forgetful>(World.prototype, 'newLeader', (original, { viewDisk }) => {
-        const { newest } = viewDisk;
-        if (newest !== null) {
-          const change = { ...NO_CHANGE, cancelled: true };
-          const table = tableOf(Array.from(newest.logs.values(), aimless));
-          viewDisk.newest = { ...newest, change, ...table };
-        }
-        return original();
+      wrap(LeaderProcess.prototype, 'begin', (original, _, [stored, isTakeover]) => {
+        const view = stored as View | null;
+        if (view === null) return original(view, isTakeover);
+        const change = { ...NO_CHANGE, cancelled: true };
+        const table = tableOf(Array.from(view.logs.values(), aimless));
+        return original({ ...view, change, ...table }, isTakeover);
       }),
   },
 ];

@@ -2,9 +2,10 @@ import type { BeaconAnswer, PeerMessage } from '../../core/protocol/messages.js'
 import { Lease, TakeoverWait } from '../../core/replication/lease.js';
 import { Primary } from '../../core/replication/primary.js';
 import { StorageServer } from '../../core/server/storage-server.js';
+import { Term } from '../../core/election/term.js';
+import type { LeaderOutbox } from '../../core/view-leader/outbox.js';
 import { NextView } from '../../core/view-leader/next-view.js';
 import type { LogRow } from '../../core/view/view.js';
-import { LeaderProcess } from '../leader-process.js';
 import type { ServerProcess } from '../server-process.js';
 import { partition } from '../faults/faults.js';
 import { replace, wrap } from './patch.js';
@@ -79,17 +80,13 @@ export const VIEWS: readonly Sabotage[] = [
   },
   {
     name: 'tell-before-durable',
-    seedFrom: 18,
     breaks: 'V1: the view leader tells an epoch before it is durable, and may give it out again',
     install: () =>
-      wrap<{ queue: { done: () => void }[] }>(
-        LeaderProcess.prototype,
-        'publish',
-        (original, self, args) => {
-          original(...args);
-          self.queue.at(-1)?.done();
-        },
-      ),
+      wrap<Pick<Term, 'next'> & { outbox: LeaderOutbox }>(Term.prototype, 'flush', (original, self, args) => {
+        const needsCall = original(...args);
+        if (self.next !== null) self.outbox.publish(self.next.delta, self.next.view);
+        return needsCall;
+      }),
   },
   {
     name: 'give-up-last-copy',
