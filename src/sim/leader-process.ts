@@ -171,7 +171,9 @@ export class LeaderProcess implements ElectionOutbox {
     history: HistoryLimits | null = null,
     previous = false,
   ): void {
-    this.insist(({ namespaces }) => namespaces.create(name, mode, ttlMs, replicas, history, previous));
+    this.insist(({ namespaces }) =>
+      namespaces.create(name, mode, ttlMs, replicas, history, previous),
+    );
   }
 
   /** An operator gives a user exactly these permissions, unless it has them. */
@@ -268,7 +270,8 @@ export class LeaderProcess implements ElectionOutbox {
 
   publish(delta: ViewDelta, view: View): void {
     const { leaders } = this.world;
-    if (!leaders.store.has(view)) leaders.report(`epoch ${view.epoch} is published, but not stored`);
+    if (!leaders.store.has(view))
+      leaders.report(`epoch ${view.epoch} is published, but not stored`);
     if (view.epoch > leaders.view.epoch) leaders.view = view;
     for (const server of this.connected) this.send(server, new ViewUpdate(null, delta));
   }

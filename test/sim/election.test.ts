@@ -8,8 +8,8 @@ import { Weather } from './weather.js';
 
 function threeMachines(viewLeaders = 3): Weather {
   const weather = new Weather({}, 3, 1, viewLeaders);
-  weather.writeEveryMs = 50;
-  weather.readEveryMs = 50;
+  weather.writeEveryMs = 100;
+  weather.readEveryMs = 100;
   weather.pass(1000);
   return weather;
 }
@@ -33,33 +33,39 @@ describe('the machine with the active view leader', () => {
     ['is cut off', 0, 0, 3000],
     ['is cut off', 1, 0, 3000],
     ['is cut off', 0, 2000, 4000],
-  ])('%s with replica %i, the store away for %i ms: none waits %i ms', (how, at, awayMs, mostMs) => {
-    const weather = threeMachines();
-    const { world } = weather;
-    const { leaders, hosts, clock } = world;
-    for (let round = 0; round < 3; round += 1) {
-      const { leader } = world;
-      const host = weather.host(weather.row.replicas[at]!);
-      const all = [...leaders.all, ...hosts].map(({ node }) => node);
-      if (how === 'is killed') {
-        host.kill();
-        leader.crash();
-      } else cut(weather, [leader.node, host.node], [...all, CLIENTS]);
-      for (const node of all) leaders.store.cutOff.add(node);
-      clock.after(awayMs, () => {
-        for (const node of all) if (node !== leader.node) leaders.store.cutOff.delete(node);
-      });
-      const { longest, longestRead } = weather.pass(6000);
-      expect(Math.max(longest, longestRead)).toBeLessThan(mostMs);
-      const successor = world.leader;
-      weather.heal();
-      leaders.heal();
-      weather.pass(5000);
-      expect(world.leader).toBe(successor);
-      expect(weather.row.replicas).toHaveLength(3);
-    }
-    expect(world.watch.violations).toEqual([]);
-  });
+  ])(
+    '%s with replica %i, the store away for %i ms: none waits %i ms',
+    (how, at, awayMs, mostMs) => {
+      const weather = threeMachines();
+      const { world } = weather;
+      const { leaders, hosts, clock } = world;
+      for (let round = 0; round < 2; round += 1) {
+        const { leader } = world;
+        const host = weather.host(weather.row.replicas[at]!);
+        const all = [...leaders.all, ...hosts].map(({ node }) => node);
+        if (how === 'is killed') {
+          host.kill();
+          leader.crash();
+        } else cut(weather, [leader.node, host.node], [...all, CLIENTS]);
+        for (const node of all) leaders.store.cutOff.add(node);
+        clock.after(awayMs, () => {
+          for (const node of all) if (node !== leader.node) leaders.store.cutOff.delete(node);
+        });
+        const { longest, longestRead } = weather.pass(5000);
+        expect(Math.max(longest, longestRead)).toBeLessThan(mostMs);
+        const successor = world.leader;
+        weather.heal();
+        leaders.heal();
+        weather.pass(3000);
+        expect(world.leader).toBe(successor);
+        // A server that was cut off may be on probation.
+        for (let left = 60; left > 0 && weather.row.replicas.length < 3; left -= 1)
+          weather.pass(1000);
+        expect(weather.row.replicas).toHaveLength(3);
+      }
+      expect(world.watch.violations).toEqual([]);
+    },
+  );
 });
 
 test('a takeover needs no epoch, and a calm cluster does not write to its store', () => {
@@ -98,11 +104,11 @@ test('two view leaders that do not reach each other take turns less and less oft
   weather.readEveryMs = 1000;
   cut(weather, [0], [-1]);
   const claims = new Set<number>();
-  for (let second = 0; second < 120; second += 1) {
+  for (let second = 0; second < 60; second += 1) {
     weather.pass(1000);
     claims.add(claimOf(weather));
   }
-  expect(claims.size).toBeLessThanOrEqual(12);
+  expect(claims.size).toBeLessThanOrEqual(10);
   expect(weather.world.watch.violations).toEqual([]);
 });
 

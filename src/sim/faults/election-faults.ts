@@ -45,4 +45,9 @@ const crashAny: Injector = (world, random) => {
   return `kill -9 view leader ${victim.node}, back in ${backMs} ms`;
 };
 
-export const ELECTION_FAULTS: readonly Injector[] = [troubleStore, loseStore, splitLeaders, crashAny];
+export const ELECTION_FAULTS: readonly Injector[] = [
+  troubleStore,
+  loseStore,
+  splitLeaders,
+  crashAny,
+];

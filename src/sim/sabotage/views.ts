@@ -82,11 +82,15 @@ export const VIEWS: readonly Sabotage[] = [
     name: 'tell-before-durable',
     breaks: 'V1: the view leader tells an epoch before it is durable, and may give it out again',
     install: () =>
-      wrap<Pick<Term, 'next'> & { outbox: LeaderOutbox }>(Term.prototype, 'flush', (original, self, args) => {
-        const needsCall = original(...args);
-        if (self.next !== null) self.outbox.publish(self.next.delta, self.next.view);
-        return needsCall;
-      }),
+      wrap<Pick<Term, 'next'> & { outbox: LeaderOutbox }>(
+        Term.prototype,
+        'flush',
+        (original, self, args) => {
+          const needsCall = original(...args);
+          if (self.next !== null) self.outbox.publish(self.next.delta, self.next.view);
+          return needsCall;
+        },
+      ),
   },
   {
     name: 'give-up-last-copy',

@@ -21,7 +21,11 @@ function move(places: Record<string, Place>, from: string, to: string, steps = 3
 
 function stores(b = NO_RECORD): Record<string, Place> {
   const a = recordOf('one');
-  return { a: { name: 'a', record: a }, b: { name: 'b', record: b }, c: { name: 'c', record: NO_RECORD } };
+  return {
+    a: { name: 'a', record: a },
+    b: { name: 'b', record: b },
+    c: { name: 'c', record: NO_RECORD },
+  };
 }
 
 test('an interrupted move can only be completed, also on the way back', () => {
