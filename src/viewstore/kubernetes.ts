@@ -122,7 +122,7 @@ export class KubernetesViewStore implements ViewStore {
     return [isAbsent(answer) ? null : this.secretOf(answer), agent];
   }
 
-  /** Returns the Secret in an answer. Throws for a refusal, or if the Secret is not a view store. */
+  /** Returns the Secret in an answer. Throws for a refusal or for a foreign Secret. */
   private secretOf(answer: Answer): Body {
     const { status, body } = answer;
     if (status >= 300 || body.kind !== 'Secret' || !body.metadata?.resourceVersion) {
