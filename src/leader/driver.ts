@@ -33,8 +33,8 @@ const NEARLY_FULL = "the view leader's disk is nearly full";
 const NO_ROOM = "the view leader's disk is full: the view cannot change";
 const STORE_FULL = 'the view nearly fills its store: remove users, permissions or tokens';
 
-/** What a term needs of the process that runs the election. */
-export interface TermHost {
+/** What a tenure needs of the process that runs the election. */
+export interface TenureHost {
   readonly election: Election;
   /** The error of the last call to the store that failed. */
   readonly failure: KvsError | null;
@@ -44,7 +44,7 @@ export interface TermHost {
   flushSoon(): void;
 }
 
-/** Connects the `ViewLeader` of one term to its servers, clients and operators. */
+/** Connects the `ViewLeader` of one tenure to its servers, clients and operators. */
 export class LeaderDriver {
   /**
    * Heartbeat streams and the server of each. A server may have several, because an old one may not
@@ -62,7 +62,7 @@ export class LeaderDriver {
 
   constructor(
     readonly machine: ViewLeader,
-    private readonly host: TermHost,
+    private readonly host: TenureHost,
     /** True if the disk has room for more than the changes that failures require. */
     private readonly hasRoom: () => boolean = () => true,
     private readonly guard: Pick<Guard, 'credentials' | 'validity'> = new OpenGuard(false),
@@ -217,7 +217,7 @@ export class LeaderDriver {
     this.host.flushSoon();
   }
 
-  /** Calls `close` when the term ends, unless it is unsubscribed. */
+  /** Calls `close` when the tenure ends, unless it is unsubscribed. */
   onEnd(close: () => void): () => void {
     this.closers.add(close);
     return () => this.closers.delete(close);
@@ -257,7 +257,7 @@ export class LeaderDriver {
     return { ...status, epoch, reason, warnings: [warning, ...warnings] };
   }
 
-  /** Ends the term's streams, so that servers and clients look for the active view leader. */
+  /** Ends the tenure's streams, so that servers and clients look for the active view leader. */
   end(): void {
     this.isOver = true;
     this.connector.close();

@@ -20,7 +20,7 @@ import type { Credentials } from '../transport/security/credentials.js';
 import type { ViewStore } from '../viewstore/port.js';
 import { decodeRecord, encodeRecord, FULL_RECORD_BYTES } from '../viewstore/record-codec.js';
 import type { ListLeadersRequest, ViewLeaderStatus } from '../wire/gen/kvs/v1/leader.js';
-import type { LeaderDriver, TermHost } from './driver.js';
+import type { LeaderDriver, TenureHost } from './driver.js';
 import { Prober } from './prober.js';
 import type { LeaderList, Roles } from './roles.js';
 
@@ -29,7 +29,7 @@ const TICK_MS = 50;
 const CALL_MS = 4000;
 
 export interface ElectionCallbacks {
-  /** Creates the driver of a new term. */
+  /** Creates the driver of a new tenure. */
   begin(view: View | null, isTakeover: boolean): LeaderDriver;
   /** Called after each batch of inputs. */
   onFlushed(): void;
@@ -38,9 +38,9 @@ export interface ElectionCallbacks {
 }
 
 /** Runs the `Election` on the real clock, store and network. */
-export class ElectionDriver implements ElectionOutbox, Roles, TermHost {
+export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   readonly election: Election;
-  /** Null while this process has no term. */
+  /** Null while this process has no tenure. */
   driver: LeaderDriver | null = null;
   /** The error of the last call to the store that failed. */
   failure: KvsError | null = null;

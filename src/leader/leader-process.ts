@@ -208,7 +208,7 @@ function advertised({ advertise }: ViewLeaderOptions, bound: string): string {
   return advertise ?? (isWildcard(host) ? formatAddress(hostname(), port) : bound);
 }
 
-/** Logs with what a term begins. */
+/** Logs with what a tenure begins. */
 function logBegin(options: ViewLeaderOptions, store: string, view: View | null): void {
   const { log, given } = options;
   if (view === null) {

@@ -44,12 +44,12 @@ export class RecoveryGate {
     const election = this.elected?.election;
     if (election?.isRecovering === true) return this.waitsFor;
     if (election?.isKnown !== true) {
-      return `the view leader waits for its store${election?.problem ? `: ${election.problem}` : ''}`;
+      return `the view leader waits for its store: ${election?.problem || 'no answer yet'}`;
     }
     if (election.record.loss === '') return '';
     return (
-      `the view store has gone back in time (${election.record.loss}), so the view cannot change; ` +
-      'the servers continue with theirs; start one view leader with --recover'
+      `the view store has gone back in time (${election.record.loss}), so the view cannot ` +
+      'change; the servers continue with theirs; start one view leader with --recover'
     );
   }
 

@@ -101,7 +101,7 @@ export function leaderService(
     heartbeat: (call) => {
       const driver = ready((error) => call.emit('error', error));
       if (driver === null) return;
-      endWithTerm(call, driver);
+      endWithTenure(call, driver);
       serveHeartbeats(call, driver);
     },
     getView: (_call, done) => {
@@ -117,7 +117,7 @@ export function leaderService(
         return;
       }
       watches.add(user, 1);
-      endWithTerm(call, driver);
+      endWithTenure(call, driver);
       let isOpen = true;
       let unsubscribe: (() => void) | null = null;
       const stop = (): void => {
@@ -177,7 +177,7 @@ export function leaderService(
 }
 
 /** Ends a stream when this process is no longer the active view leader. */
-function endWithTerm(call: EventEmitter, driver: LeaderDriver): void {
+function endWithTenure(call: EventEmitter, driver: LeaderDriver): void {
   const forget = driver.onEnd(() => call.emit('error', standbyError('')));
   for (const event of ['cancelled', 'close', 'error', 'end']) call.on(event, forget);
 }

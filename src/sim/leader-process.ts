@@ -3,7 +3,7 @@ import type { Ordinal } from '../core/common/ids.js';
 import { Election, type ElectionOutbox } from '../core/election/election.js';
 import type { Candidate, StoreRecord } from '../core/election/record.js';
 import type { Probe, ProbeResult } from '../core/election/succession.js';
-import type { Term } from '../core/election/term.js';
+import type { Tenure } from '../core/election/tenure.js';
 import { type LeaderReply, ViewLeader } from '../core/view-leader/view-leader.js';
 import { type LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
 import type { HistoryLimits, Mode } from '../core/view/namespace.js';
@@ -31,7 +31,7 @@ export class LeaderProcess implements ElectionOutbox {
   readonly node: Node;
   readonly election: Election;
   private readonly connected = new Set<Ordinal>();
-  /** The permissions that this term has last set for each user. */
+  /** The permissions that this tenure has last set for each user. */
   private readonly access = new Map<string, string>();
   private written: View | null = null;
   private pausedUntilMs = 0;
@@ -51,9 +51,9 @@ export class LeaderProcess implements ElectionOutbox {
     this.tickAfter(0);
   }
 
-  /** The term, as long as its streams are open. */
-  get term(): Term | null {
-    return this.alive ? this.election.term : null;
+  /** The tenure, as long as its streams are open. */
+  get tenure(): Tenure | null {
+    return this.alive ? this.election.tenure : null;
   }
 
   get isPaused(): boolean {
@@ -89,12 +89,15 @@ export class LeaderProcess implements ElectionOutbox {
     for (const action of this.backlog.splice(0)) if (this.alive) action();
   }
 
-  register(request: Registrant, reply: (answer: RegisterAnswer, term: Term | null) => void): void {
+  register(
+    request: Registrant,
+    reply: (answer: RegisterAnswer, tenure: Tenure | null) => void,
+  ): void {
     this.batch((now) => {
       this.election.register(request, null, now, (answer) => {
         if (answer === null) return;
         if (answer.ok) this.connected.add(answer.ordinal);
-        reply(answer, this.term);
+        reply(answer, this.tenure);
       });
     });
   }
@@ -127,7 +130,7 @@ export class LeaderProcess implements ElectionOutbox {
 
   /** True if the view leader receives the server's heartbeats. */
   hears(server: Ordinal): boolean {
-    const machine = this.election.term?.leader;
+    const machine = this.election.tenure?.leader;
     if (machine === undefined) return false;
     const { members } = machine.status(this.processClock.monotonicMs());
     return members.some(({ member, isSilent }) => {
@@ -192,7 +195,7 @@ export class LeaderProcess implements ElectionOutbox {
 
   receive(from: Ordinal, message: LeaderMessage): void {
     this.input((now) => {
-      // A heartbeat stream belongs to a registration in this term.
+      // A heartbeat stream belongs to a registration in this tenure.
       if (!this.connected.has(from)) return;
       this.election.step(from, message, now, (reply) => this.send(from, reply));
       this.world.clock.after(this.random.between(0, 1), () => this.batch(() => undefined));
@@ -200,7 +203,7 @@ export class LeaderProcess implements ElectionOutbox {
   }
 
   onStreamEnded(server: Ordinal): void {
-    this.batch((now) => this.term?.leader.onStreamEnded(server, now));
+    this.batch((now) => this.tenure?.leader.onStreamEnded(server, now));
   }
 
   // ElectionOutbox
@@ -279,7 +282,7 @@ export class LeaderProcess implements ElectionOutbox {
   /** Uses no random numbers, so that runs do not depend on the number and time of attempts. */
   tryConnect(to: Ordinal, address: string): void {
     const { clock, network } = this.world;
-    const { term } = this;
+    const { tenure } = this;
     const host = this.world.host(to);
     // The server has not received its registration yet.
     if (host === undefined) return;
@@ -287,8 +290,8 @@ export class LeaderProcess implements ElectionOutbox {
     clock.after(canConnect ? CONNECT_MS.answered : CONNECT_MS.silent, () => {
       const why = canConnect && host.up ? '' : 'no answer';
       const failure = canConnect && host.refuses ? 'refused' : 'other';
-      if (this.term !== term) return;
-      this.input((now) => term?.leader.onTriedToConnect(to, address, why, now, failure));
+      if (this.tenure !== tenure) return;
+      this.input((now) => tenure?.leader.onTriedToConnect(to, address, why, now, failure));
     });
   }
 
@@ -309,7 +312,7 @@ export class LeaderProcess implements ElectionOutbox {
   /** Carries out a command if this process leads. */
   private command(command: Command): void {
     this.batch(() => {
-      if (this.term?.isStale === false) command(this.term.leader);
+      if (this.tenure?.isStale === false) command(this.tenure.leader);
     });
   }
 

@@ -18,7 +18,7 @@ export class Leaders {
   readonly all: LeaderProcess[] = [];
   /** The newest view that any view leader has published or begun with. */
   view: View;
-  /** Commands that the operator repeats with each new term, until they are acknowledged. */
+  /** Commands that the operator repeats with each new tenure, until they are acknowledged. */
   commands: readonly Command[] = [];
   private starts = 0;
 
@@ -44,7 +44,7 @@ export class Leaders {
   /** Every view that is stored, or may still be. */
   get views(): View[] {
     const { found, underWay } = this.store;
-    const made = this.all.map((one) => (one.alive ? one.election.term?.leader.view : null));
+    const made = this.all.map((one) => (one.alive ? one.election.tenure?.leader.view : null));
     const stored = [found.record, ...underWay].map(({ view }) => view);
     return [this.view, ...stored, ...made].flatMap((view) => view ?? []);
   }

@@ -4,7 +4,7 @@ import type { BucketId, LogId, Ordinal } from '../core/common/ids.js';
 import type { LeaderSettings } from '../core/view-leader/view-leader.js';
 import type { RegisterAnswer } from '../core/view-leader/registration.js';
 import type { Operation, Result } from '../core/common/operation.js';
-import type { Term } from '../core/election/term.js';
+import type { Tenure } from '../core/election/tenure.js';
 import type { Alarm } from '../core/protocol/outbox.js';
 import type { View } from '../core/view/view.js';
 import { Watch } from './watch.js';
@@ -47,7 +47,7 @@ export class Host {
   private killedLife = -1;
   /** The machine of the view leader to which the server sends its heartbeats. */
   leaderNode = LEADER_NODE;
-  private registeredWith: Term | null = null;
+  private registeredWith: Tenure | null = null;
 
   constructor(
     private readonly world: World,
@@ -86,7 +86,8 @@ export class Host {
     this.killedLife = this.life;
     const { world, disk, node } = this;
     const leader = world.leaders.on(this.leaderNode);
-    if (this.registeredWith !== leader.term || !world.network.canConnect(node, leader.node)) return;
+    if (this.registeredWith !== leader.tenure || !world.network.canConnect(node, leader.node))
+      return;
     world.clock.after(CLOSE_MS, () => leader.onStreamEnded(disk.ordinal));
   }
 
@@ -140,8 +141,8 @@ export class Host {
   }
 
   /**
-   * Registers with every new term of a view leader until it answers. A known server serves meanwhile
-   * (V3).
+   * Registers in every new tenure of a view leader until it answers. A known server serves
+   * meanwhile (V3).
    */
   private keepRegistered(life: number): void {
     if (this.life !== life) return;
@@ -155,10 +156,10 @@ export class Host {
   private nextLeader(): LeaderProcess | null {
     const { leaders, network } = this.world;
     const own = leaders.on(this.leaderNode);
-    const answering = leaders.all.filter(({ term, isPaused, node }) => {
-      return term !== null && !isPaused && network.canConnect(this.node, node);
+    const answering = leaders.all.filter(({ tenure, isPaused, node }) => {
+      return tenure !== null && !isPaused && network.canConnect(this.node, node);
     });
-    if (this.registeredWith !== null && this.registeredWith === own.term) {
+    if (this.registeredWith !== null && this.registeredWith === own.tenure) {
       if (answering.length === 0 || answering.includes(own)) return null;
     }
     return answering.length > 0 ? this.random.pick(answering) : leaders.active;
@@ -180,10 +181,10 @@ export class Host {
       viewAtMs: atMs,
     };
     world.network.send(node, to, 'register', () => {
-      world.leaders.on(to).register(request, (answer, term) => {
+      world.leaders.on(to).register(request, (answer, tenure) => {
         world.network.send(to, node, 'registered', () => {
           if (this.life !== life) return;
-          if (answer.ok) [this.registeredWith, this.leaderNode] = [term, to];
+          if (answer.ok) [this.registeredWith, this.leaderNode] = [tenure, to];
           this.onRegistered(answer);
         });
       });

@@ -85,7 +85,7 @@ test('a standby takes over from a view leader that has lost only its store', () 
   const { leader, leaders } = weather.world;
   leaders.store.cutOff.add(leader.node);
   weather.pass(8000);
-  expect(leaders.all.filter(({ term }) => term !== null)).toEqual([weather.world.leader]);
+  expect(leaders.all.filter(({ tenure }) => tenure !== null)).toEqual([weather.world.leader]);
   expect(weather.world.leader).not.toBe(leader);
 });
 
@@ -146,7 +146,7 @@ describe('a store that has lost epochs', () => {
       world.leader.steer({ rateBytes: 2000 });
       expect(weather.pass(5000).longest).toBeLessThan(100);
       expect(leaders.store.found.record.loss).not.toBe('');
-      expect(leaders.all.map(({ term }) => term)).toEqual([null, null, null]);
+      expect(leaders.all.map(({ tenure }) => tenure)).toEqual([null, null, null]);
       expect(world.view).toBe(view);
       expect(world.watch.violations).toEqual([]);
     },

@@ -8,11 +8,11 @@ import { type Candidate, lacksView, soundView, type StoreRecord, withView } from
 import { Standbys } from './standbys.js';
 import { type Found, type Learned, type StoreCalls, StoreLink } from './store-link.js';
 import { type Probe, type ProbeResult, Succession } from './succession.js';
-import { type OnStored, type Reply, Term } from './term.js';
+import { type OnStored, type Reply, Tenure } from './tenure.js';
 
 /** At most this much of the time between two inputs counts, because the rest is a stall, ms. */
 const MOST_STEP_MS = 150;
-/** A term expires when its store has been away for this many times `storeMs`. */
+/** A tenure expires when its store has been away for this many times `storeMs`. */
 const STALE = 5;
 
 export interface ElectionSettings {
@@ -34,9 +34,9 @@ export type Halt = 'moved' | 'foreign' | 'sound';
 export interface ElectionOutbox extends StoreCalls, LeaderOutbox {
   /** Asks the active view leader how it is. `Election.onProbed` gets the result, if any. */
   probe(probe: Probe): void;
-  /** Creates the machine of a new term. `isTakeover`: a view leader was active just before. */
+  /** Creates the machine of a new tenure. `isTakeover`: a view leader was active just before. */
   begin(view: View | null, isTakeover: boolean): ViewLeader;
-  /** The term is over. Streams must end, so that servers and clients find the active one. */
+  /** The tenure is over. Streams must end, so that servers and clients find the active one. */
   end(): void;
   /** The process must exit, because of the view that the store has. */
   halt(why: Halt): void;
@@ -54,7 +54,7 @@ export interface ElectionOutbox extends StoreCalls, LeaderOutbox {
  */
 export class Election {
   /** Null while this process does not lead. */
-  term: Term | null = null;
+  tenure: Tenure | null = null;
   readonly standbys: Standbys;
   /** Time for which this process has run, without its stalls, ms. All waits count in it. */
   ranMs = 0;
@@ -86,7 +86,7 @@ export class Election {
     return this.link.record;
   }
 
-  /** True if this process believes that it is active. It has no term while the view is lost. */
+  /** True if this process believes that it is active. It has no tenure while the view is lost. */
   get isActive(): boolean {
     return this.holds;
   }
@@ -98,7 +98,7 @@ export class Election {
 
   /** True while changes wait for the store. */
   get isWriting(): boolean {
-    return this.link.wanted !== null || Boolean(this.term?.next);
+    return this.link.wanted !== null || Boolean(this.tenure?.next);
   }
 
   get isRecovering(): boolean {
@@ -113,18 +113,18 @@ export class Election {
   /** Call every 20–100 ms, with both clocks read at the same moment, and then `flush`. */
   tick(now: number, wallMs: number): void {
     if (!this.advance(now)) return;
-    const { link, term, ranMs, settings } = this;
+    const { link, tenure, ranMs, settings } = this;
     this.wallMs = wallMs;
     link.tick(ranMs);
-    term?.leader.tick(now, wallMs);
+    tenure?.leader.tick(now, wallMs);
     if (this.problem === '') return;
     this.succession.onStoreAway();
-    term?.onStoreAway();
+    tenure?.onStoreAway();
     // Servers would stay with this process, although another one may have taken over.
     if (this.holds && this.standbys.isAnySilent(ranMs - 2 * settings.silenceMs)) {
       this.resign('it has lost the store, and a standby may have taken over');
-    } else if (term?.isStale === false && link.waitedMs(ranMs) >= STALE * settings.storeMs) {
-      term.expire();
+    } else if (tenure?.isStale === false && link.waitedMs(ranMs) >= STALE * settings.storeMs) {
+      tenure.expire();
       this.claim(this.record);
     }
   }
@@ -132,16 +132,16 @@ export class Election {
   /** Ends a batch of inputs: claims the store, or stores what has changed, if that is due. */
   flush(now: number, wallMs: number): void {
     if (!this.advance(now) || !this.link.isKnown) return;
-    const { link, term, ranMs, record } = this;
+    const { link, tenure, ranMs, record } = this;
     if (!this.holds) {
       this.standBy();
       return;
     }
     if (link.wanted !== null) return;
-    const needsCall = term?.flush(link.calls, now, wallMs) === true;
+    const needsCall = tenure?.flush(link.calls, now, wallMs) === true;
     const leaders = this.standbys.addresses(ranMs);
-    if (term?.next && !term.awaitsServers(this.settings.storeMs, ranMs)) {
-      link.write(withView({ ...record, leaders }, term.next.view), ranMs);
+    if (tenure?.next && !tenure.awaitsServers(this.settings.storeMs, ranMs)) {
+      link.write(withView({ ...record, leaders }, tenure.next.view), ranMs);
     } else if (this.recovered !== null) {
       link.write(withView({ ...record, loss: '' }, this.recovered), ranMs);
     } else if (leaders.join() !== record.leaders.join()) link.write({ ...record, leaders }, ranMs);
@@ -150,11 +150,11 @@ export class Election {
 
   /**
    * Calls `done` when all changes so far are stored. `isPatient`: it also waits while the store is
-   * away, until the term expires.
+   * away, until the tenure expires.
    */
   whenStored(done: OnStored, isPatient = true): void {
-    if (this.term === null) done(false);
-    else this.term.wait(done, isPatient);
+    if (this.tenure === null) done(false);
+    else this.tenure.wait(done, isPatient);
   }
 
   /** Registers a server. `done` gets null if the server must try again. */
@@ -164,28 +164,28 @@ export class Election {
     now: number,
     done: (answer: RegisterAnswer | null) => void,
   ): void {
-    const { term } = this;
-    if (term === null || term.isStale || this.revealsLoss(request)) {
+    const { tenure } = this;
+    if (tenure === null || tenure.isStale || this.revealsLoss(request)) {
       done(null);
       return;
     }
-    const answer = term.leader.register(request, certificate, now);
-    if (answer.ok) term.onRegistered(request.id, this.ranMs);
-    term.wait((isStored) => {
-      if (isStored) done(answer.ok ? { ...answer, view: term.view } : answer);
+    const answer = tenure.leader.register(request, certificate, now);
+    if (answer.ok) tenure.onRegistered(request.id, this.ranMs);
+    tenure.wait((isStored) => {
+      if (isStored) done(answer.ok ? { ...answer, view: tenure.view } : answer);
       else done(null);
     }, true);
   }
 
   /** Handles a message of a server. Answers go to `reply`. */
   step(from: Ordinal, message: LeaderMessage, now: number, reply: Reply): void {
-    const { term } = this;
-    if (term === null) return;
-    if (message.type === 'heartbeat' && message.epoch > term.view.epoch) {
+    const { tenure } = this;
+    if (tenure === null) return;
+    if (message.type === 'heartbeat' && message.epoch > tenure.view.epoch) {
       // The registration shows whether there is a successor, or the store has lost epochs.
       const what = `this view leader does not know epoch ${message.epoch}`;
       reply({ type: 'refusal', code: 'REGISTER_AGAIN', message: what });
-    } else term.step(from, message, now, reply);
+    } else tenure.step(from, message, now, reply);
   }
 
   /** Takes the view that was rebuilt from the servers' copies. */
@@ -221,11 +221,11 @@ export class Election {
     this.link.onFailed(call, why, isRefusal);
   }
 
-  /** Ends the term, and ignores all later inputs. */
+  /** Ends the tenure, and ignores all later inputs. */
   stop(): void {
     this.isHalted = true;
     this.holds = false;
-    this.endTerm();
+    this.endTenure();
   }
 
   /** Returns false if the machine has stopped. */
@@ -272,20 +272,20 @@ export class Election {
 
   private onLearned(call: number, learned: Learned): void {
     if (learned === 'nothing') return;
-    const { term, record, settings } = this;
-    if (term?.isStale === false) term.onConfirmed(call, record.view);
-    if (learned !== 'stored' || term?.isStale === false) return;
+    const { tenure, record, settings } = this;
+    if (tenure?.isStale === false) tenure.onConfirmed(call, record.view);
+    if (learned !== 'stored' || tenure?.isStale === false) return;
     this.isChallenging = false;
     this.succession.follow(record.active, this.ranMs);
     if (record.active?.id !== settings.self.id) return;
     if (!this.holds) this.standbys.reset(settings.isShared ? record.leaders : [], this.ranMs);
     this.holds = true;
-    this.endTerm();
+    this.endTenure();
     const wasRecovery = this.recovers;
     if (soundView(record) !== null) this.endRecovery();
     if (record.loss !== '' || this.recovers) return;
     const isTakeover = this.succession.hasSeenLeader && !wasRecovery;
-    this.term = new Term(this.outbox.begin(record.view, isTakeover), this.outbox, this.ranMs);
+    this.tenure = new Tenure(this.outbox.begin(record.view, isTakeover), this.outbox, this.ranMs);
     this.succession.hasSeenLeader = true;
   }
 
@@ -329,14 +329,14 @@ export class Election {
     this.outbox.note(`this view leader is no longer active, because ${why}`);
     this.holds = false;
     this.link.withdraw();
-    this.endTerm();
+    this.endTenure();
   }
 
-  private endTerm(): void {
-    const { term } = this;
-    if (term === null) return;
-    this.term = null;
-    term.expire();
+  private endTenure(): void {
+    const { tenure } = this;
+    if (tenure === null) return;
+    this.tenure = null;
+    tenure.expire();
     this.outbox.end();
   }
 

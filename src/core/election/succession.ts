@@ -2,7 +2,7 @@ import type { Candidate } from './record.js';
 
 /** Probes within the time of silence that leads to a takeover. */
 const PROBES = 5;
-/** A first connection takes longer than a probe, so its silence may last this many times as long. */
+/** Factor of the patience before the first answer, which needs a new connection. */
 const FIRST_CONTACT = 3;
 /** The patience doubles at most this many times. */
 const MOST_DOUBLINGS = 5;

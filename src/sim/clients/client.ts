@@ -235,8 +235,8 @@ export class Client {
     if (random.chance(0.3)) {
       const leader = world.leader.node;
       world.network.send(node, leader, 'askView', () => {
-        const { term } = world.leaders.on(leader);
-        if (term !== null) learn(leader, term.view);
+        const { tenure } = world.leaders.on(leader);
+        if (tenure !== null) learn(leader, tenure.view);
       });
       return;
     }

@@ -5,7 +5,7 @@ import type { Primary } from '../../core/replication/primary.js';
 import { Replicas } from '../../core/server/replicas.js';
 import { type LogRow, NO_CHANGE, tableOf, type View } from '../../core/view/view.js';
 import { LeaderProcess } from '../leader-process.js';
-import { changeView } from '../faults/faults.js';
+import { changeView, crashLeader, crashOne } from '../faults/faults.js';
 import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
@@ -59,6 +59,8 @@ export const CHANGES: readonly Sabotage[] = [
   {
     name: 'plan-forgotten',
     breaks: 'V4: a view leader that starts again has forgotten what was to move',
+    settings: stormy(),
+    faults: [crashOne, crashLeader],
     install: () =>
       wrap(LeaderProcess.prototype, 'begin', (original, _, [stored, isTakeover]) => {
         const view = stored as View | null;

@@ -18,7 +18,7 @@ function withEpochs(fault: Injector): Injector {
 }
 
 /** Fields of `Election` that a sabotage uses. */
-interface Inside extends Pick<Election, 'term' | 'record'> {
+interface Inside extends Pick<Election, 'tenure' | 'record'> {
   resign(why: string): void;
 }
 
@@ -31,7 +31,7 @@ export const ELECTION: readonly Sabotage[] = [
     faults: [withEpochs(splitLeaders)],
     install: () =>
       wrap<Inside>(Election.prototype, 'onWritten', (original, self, [call, version, now]) => {
-        return original(call, self.term === null ? version : (version ?? 'stale'), now);
+        return original(call, self.tenure === null ? version : (version ?? 'stale'), now);
       }),
   },
   {
@@ -44,13 +44,13 @@ export const ELECTION: readonly Sabotage[] = [
       const undo = [
         wrap<Inside>(Election.prototype, 'onFailed', (original, self, args) => {
           original(...args);
-          if (!self.term?.next) return;
+          if (!self.tenure?.next) return;
           believed.set(self, self.record);
           self.resign('its write has failed');
         }),
         wrap<Inside>(Election.prototype, 'onRead', (original, self, [call, found, now]) => {
           const { version, record } = found as Found;
-          const former = self.term === null ? believed.get(self) : undefined;
+          const former = self.tenure === null ? believed.get(self) : undefined;
           const isOwn = former !== undefined && former.active?.id === record.active?.id;
           return original(call, isOwn ? { version, record: former } : found, now);
         }),

@@ -3,6 +3,7 @@ import { Spread } from '../../core/placement/spread.js';
 import { ViewLeader } from '../../core/view-leader/view-leader.js';
 import { ServerRemoval } from '../../core/view-leader/server-removal.js';
 import type { ViewParameters } from '../../core/view/view.js';
+import { crashLeader } from '../faults/faults.js';
 import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
 import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
@@ -41,6 +42,8 @@ export const OPERATORS: readonly Sabotage[] = [
   {
     name: 'restart-resets-settings',
     breaks: 'D2: a view leader that starts again replaces the settings of the cluster by its own',
+    settings: stormy(),
+    faults: [...OPERATOR_FAULTS, crashLeader],
     install: () => {
       const begun = new WeakSet<object>();
       return wrap<Settings>(ViewLeader.prototype, 'tick', (original, self, args) => {

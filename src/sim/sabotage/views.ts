@@ -2,7 +2,7 @@ import type { BeaconAnswer, PeerMessage } from '../../core/protocol/messages.js'
 import { Lease, TakeoverWait } from '../../core/replication/lease.js';
 import { Primary } from '../../core/replication/primary.js';
 import { StorageServer } from '../../core/server/storage-server.js';
-import { Term } from '../../core/election/term.js';
+import { Tenure } from '../../core/election/tenure.js';
 import type { LeaderOutbox } from '../../core/view-leader/outbox.js';
 import { NextView } from '../../core/view-leader/next-view.js';
 import type { LogRow } from '../../core/view/view.js';
@@ -82,8 +82,8 @@ export const VIEWS: readonly Sabotage[] = [
     name: 'tell-before-durable',
     breaks: 'V1: the view leader tells an epoch before it is durable, and may give it out again',
     install: () =>
-      wrap<Pick<Term, 'next'> & { outbox: LeaderOutbox }>(
-        Term.prototype,
+      wrap<Pick<Tenure, 'next'> & { outbox: LeaderOutbox }>(
+        Tenure.prototype,
         'flush',
         (original, self, args) => {
           const needsCall = original(...args);

@@ -25,12 +25,12 @@ interface Waiter {
  * waits for the store. At most one epoch is not stored. Changes that are made meanwhile share the
  * next one.
  */
-export class Term {
+export class Tenure {
   /** The newest stored view. */
   view: View;
   /** The epoch that is not stored yet. */
   next: { readonly delta: ViewDelta; readonly view: View } | null = null;
-  /** True once the store was away for so long that the verdicts of this term are out of date. */
+  /** True once an outage of the store has made the verdicts of this tenure out of date. */
   isStale = false;
   private waiters: Waiter[] = [];
   private held: (() => void)[] = [];
@@ -43,7 +43,7 @@ export class Term {
   constructor(
     readonly leader: ViewLeader,
     private readonly outbox: LeaderOutbox,
-    /** When the term began, or its first server registered. */
+    /** When the tenure began, or its first server registered. */
     private sinceMs: number,
   ) {
     this.view = leader.view;
@@ -110,7 +110,7 @@ export class Term {
     this.release(false, ({ isPatient }) => !isPatient);
   }
 
-  /** From now on, the term publishes nothing. */
+  /** From now on, the tenure publishes nothing. */
   expire(): void {
     this.isStale = true;
     this.held = [];
