@@ -13,7 +13,8 @@ import { Mode, namespaceOf } from '../core/view/namespace.js';
 import { bucketOf } from '../core/view/key-location.js';
 import { WindowMap } from '../core/common/window-map.js';
 import { Code, CODES } from '../core/common/codes.js';
-import { isUp, type View } from '../core/view/view.js';
+import { slownessOf } from '../core/view/slow-members.js';
+import { isUp, type Member, type View } from '../core/view/view.js';
 import { WriteClock } from '../core/common/write-clock.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import type { Asker, LinkBroken } from '../transport/streams/exchange.js';
@@ -390,15 +391,17 @@ export class Router implements CallKeeper {
     const row = view.rows[bucket];
     if (row === undefined) return null;
     const now = performance.now();
-    const addresses = (servers: readonly Ordinal[]): string[] =>
+    const up = (servers: readonly Ordinal[]): Member[] =>
       servers
         .toSorted((left, right) => left - right)
-        .flatMap((server) => (isUp(view, server) ? (view.members.get(server)?.address ?? []) : []));
-    const replicas = addresses(row.replicas);
-    const heard = (one: string): boolean => (this.broken.get(one)?.untilMs ?? 0) < now;
-    const choices = [replicas, addresses([...holdersOf(row)])].map((some) => some.filter(heard));
+        .flatMap((server) => (isUp(view, server) ? (view.members.get(server) ?? []) : []));
+    const replicas = up(row.replicas);
+    const heard = (one: Member): boolean => (this.broken.get(one.address)?.untilMs ?? 0) < now;
+    const choices = [replicas, up([...holdersOf(row)])].map((some) => some.filter(heard));
     const choice = choices.find((some) => some.length > 0) ?? replicas;
-    return choice[(this.home + attempts) % choice.length] ?? null;
+    // A slow server stays in a set that cannot spare it, but causal operations need not wait (H2).
+    const skipped = slownessOf(choice[this.home % choice.length]) === undefined ? 0 : 1;
+    return choice[(this.home + skipped + attempts) % choice.length]?.address ?? null;
   }
 
   private bucketOf(operation: Operation, view: View | null): BucketId {

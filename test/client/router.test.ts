@@ -232,6 +232,21 @@ describe('the router', () => {
     expect(second).toEqual({ clock: first?.clock, isFirm: true });
   });
 
+  test.each([1, 2])('spares causal operations the slow replica %d (H2)', async (slow) => {
+    const asked: number[] = [];
+    const addresses = [1, 2].map((server) => {
+      return serverOf((_, answer) => {
+        asked.push(server);
+        answer(resultOf(Code.Ok));
+      });
+    });
+    const { router, views } = routerOf(...(await Promise.all(addresses)));
+    const slowness = { epoch: 1, reporter: 1, lagMs: 100, othersMs: 1, strikes: 1, endedAtMs: 0 };
+    Object.assign(views.view!.members.get(slow)!, { slowness });
+    await ask(router, causalWrite);
+    expect(asked[0]).toBe(3 - slow);
+  });
+
   test('gives a causal write a later clock only while it cannot have taken effect', async () => {
     const clocks: (number | undefined)[] = [];
     const refuse = (code: Code, version: number): Result =>

@@ -65,6 +65,32 @@ describe('a secondary', () => {
     expect(weather.pass(2000).longest).toBeLessThan(150);
   });
 
+  test('is also found by a primary that has returned from a long stall', () => {
+    const weather = new Weather();
+    weather.readEveryMs = Infinity;
+    weather.writeEveryMs = 20;
+    weather.pass(1000);
+    const { replicas } = weather.row;
+    weather.host(replicas[0]!).process?.pause(20_000);
+    weather.pass(30_000);
+    expect(weather.row.replicas).toEqual(replicas);
+    STUTTER(weather, replicas[1]!);
+    expect(weather.pass(3000).longest).toBeLessThan(150);
+  });
+
+  test('that is far away stays out until the setting is 25 times its round trip', () => {
+    const weather = new Weather();
+    weather.readEveryMs = Infinity;
+    weather.writeEveryMs = 20;
+    const server = weather.row.replicas[1]!;
+    weather.delay(server, 20, false);
+    weather.pass(4000);
+    expect(weather.slow).toEqual([server]);
+    weather.world.leader.changeSettings({ slowAfterMs: 25 * 20 });
+    weather.pass(10_000);
+    expect(weather.row.replicas).toContain(server);
+  });
+
   test.each(SLOWNESS)('that %s stays out while there are no writes', (_, fault) => {
     const weather = new Weather();
     weather.readEveryMs = Infinity;

@@ -6,6 +6,8 @@ const MOST_KEPT = 64;
 const LEAST_TIMED = 5;
 /** Number of windows from which the tail is taken. */
 const TAIL_WINDOWS = 8;
+/** Limit of a past delay, so that a long stall does not hide slow servers while it fades. */
+const MOST_PEAK_MS = 2000;
 
 /** The times in which one server answers pulses: see `PaceMonitor`. All in monotonic ms. */
 export class RoundTrips {
@@ -59,7 +61,7 @@ export class RoundTrips {
   delayed(delayMs: number, now: number): void {
     this.longestMs = Math.max(this.longestMs, delayMs);
     if (delayMs < this.fadedPeakMs(now)) return;
-    this.peakMs = delayMs;
+    this.peakMs = Math.min(delayMs, MOST_PEAK_MS);
     this.peakAtMs = now;
   }
 

@@ -238,9 +238,10 @@ function slowServers({ members, rows }: View): string[] {
         ? 'writes do not wait for it'
         : `writes to ${needed} buckets wait for it, because they have too few other replicas`;
     const end = `it counts as healthy when it has kept up for ${probationMs(slowness) / 1000} s`;
-    return [
-      `${describeSlow(member, slowness)}; ${effect}; ${end}; check its disk, CPU and network`,
-    ];
+    const hint =
+      'check its disk, CPU and network; if it is only far away, and writes should wait for it: ' +
+      'kvs-client settings set slow-after=off';
+    return [`${describeSlow(member, slowness)}; ${effect}; ${end}; ${hint}`];
   });
 }
 
