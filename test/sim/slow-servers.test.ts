@@ -164,6 +164,20 @@ describe('a primary', () => {
     weather.pass(6000);
     expect(weather.epoch).toBe(epoch);
   });
+
+  test('that is busy with clients leaves if its link is slow, and it is a secondary, too', () => {
+    const weather = new Weather({ bucketCount: 4 });
+    weather.readEveryMs = Infinity;
+    weather.writeEveryMs = 20;
+    for (const { process } of weather.world.hosts) {
+      Object.assign(process!.machine, { isWorking: true, isBusy: true });
+    }
+    weather.pass(12_000);
+    expect(new Set(weather.world.view.rows.map(({ replicas }) => replicas[0])).size).toBe(3);
+    weather.delay(2, 60, false);
+    weather.pass(6000);
+    expect(weather.slow).toEqual([2]);
+  });
 });
 
 describe('the probation', () => {

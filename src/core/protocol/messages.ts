@@ -137,7 +137,7 @@ export class PulseAnswer {
   readonly type = 'pulseAnswer';
   constructor(
     readonly sentMs: number,
-    /** The sender uses much CPU time. */
+    /** The CPU load of the sender may explain a late answer. */
     readonly isWorking: boolean,
   ) {}
 }

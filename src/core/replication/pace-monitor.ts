@@ -71,6 +71,8 @@ export class PaceMonitor {
   private timerMs = Infinity;
   private windowMs: number;
   private windowPulses = 0;
+  /** True if the last window showed a slow link of this server, which its load does not excuse. */
+  private isDistant = false;
 
   constructor(
     private readonly host: ReplicationContext & { readonly isWorking: boolean },
@@ -114,7 +116,8 @@ export class PaceMonitor {
   }
 
   onPulse(from: Ordinal, { sentMs }: Pulse): void {
-    this.host.outbox.sendAfter(from, new PulseAnswer(sentMs, this.host.isWorking));
+    const isWorking = this.host.isWorking && !this.isDistant;
+    this.host.outbox.sendAfter(from, new PulseAnswer(sentMs, isWorking));
   }
 
   onAnswer(from: Ordinal, answer: PulseAnswer): void {
@@ -267,6 +270,7 @@ export class PaceMonitor {
     this.windowPulses = 0;
     const all = [this.own, ...this.mates.values()];
     for (const { trips } of all) trips.endWindow();
+    this.isDistant = this.seesAllLate();
     for (const mate of all) {
       mate.windowsBehind = this.isBehind(mate) ? mate.windowsBehind + 1 : 0;
       if (mate.slowEpoch === 0 || mate === this.own || mate.windowsBehind > 0) continue;
@@ -276,6 +280,18 @@ export class PaceMonitor {
       const keptUpMs = Math.round(now - mate.laggedMs);
       outbox.toLeader(new PaceReport(mate.ordinal, view.epoch, 0, 0, 0, keptUpMs));
     }
+  }
+
+  /**
+   * True when this server is a secondary, and all replicas answered far later than its own disk.
+   * A server that only leads is not concerned, because its own entries may fill its link.
+   */
+  private seesAllLate(): boolean {
+    const replicas = Array.from(this.mates.values()).filter(({ isReplica }) => isReplica);
+    const ownMs = this.own.trips.medianMs ?? Infinity;
+    const leastMs = FAR * ownMs + LASTING_SHARE * this.host.view.parameters.slowAfterMs;
+    const isLate = ({ trips }: Mate): boolean => (trips.medianMs ?? 0) > leastMs;
+    return replicas.some(({ leads }) => leads) && replicas.every(isLate);
   }
 
   /** True when the mate was far behind for most of the last window. */

@@ -229,7 +229,7 @@ export interface Pulse {
 /** Sent when all that the sender had logged before the pulse is durable. */
 export interface PulseAnswer {
   sentMs: number;
-  /** The sender uses much CPU time. */
+  /** The CPU load of the sender may explain a late answer. */
   isWorking: boolean;
 }
 
