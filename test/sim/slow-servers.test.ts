@@ -108,6 +108,21 @@ describe('a secondary', () => {
     expect(sent).not.toContain('snapshotChunk');
   });
 
+  test('that is cut off again and again returns after the first probation each time', () => {
+    const weather = new Weather();
+    weather.readEveryMs = Infinity;
+    weather.writeEveryMs = 20;
+    weather.pass(1000);
+    const { replicas } = weather.row;
+    for (const server of [replicas[1]!, replicas[2]!, replicas[1]!]) {
+      weather.cutOff(server);
+      weather.pass(2500);
+      weather.heal();
+      weather.pass(9000);
+      expect(weather.row.replicas).toEqual(replicas);
+    }
+  });
+
   test('of two leaves only if one in-sync replica is enough', () => {
     const sizes = [1, 2].map((minInSync) => {
       const weather = new Weather({ replicaCount: 2, minInSync }, 2);

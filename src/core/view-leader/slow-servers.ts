@@ -31,6 +31,8 @@ export interface SlowServersCallbacks {
 export class SlowServers {
   /** Last time when a server on probation was reported to lag, monotonic ms. */
   private readonly laggedMs = new Map<Ordinal, number>();
+  /** Servers that have not been down since they were last marked. */
+  private readonly marked = new Set<Ordinal>();
 
   constructor(
     private readonly draft: NextView,
@@ -62,9 +64,22 @@ export class SlowServers {
     const strikes = Math.min(MOST_STRIKES, this.strikesAround(member.ordinal, wallMs) + 1);
     const mark = { epoch: draft.nextEpoch, reporter: from, lagMs, othersMs, strikes, endedAtMs: 0 };
     draft.setMember({ ...member, slowness: mark }, describeSlow(member, mark));
+    this.marked.add(member.ordinal);
     this.settleRows();
     // Commits wait for a learner that is about to be admitted, until its log has a new epoch.
     draft.voidProposals((learner) => learner === member.ordinal);
+  }
+
+  /**
+   * Call before a server is marked as down. A server that is cut off looks slow first, which is no
+   * relapse. It keeps one strike, so that a server with long pauses does not return at once.
+   */
+  onDown(server: Ordinal): void {
+    const member = this.draft.member(server);
+    const slowness = slownessOf(member);
+    if (!this.marked.delete(server) || member === undefined || slowness === undefined) return;
+    const strikes = Math.max(1, slowness.strikes - 1);
+    this.draft.setMember({ ...member, slowness: { ...slowness, strikes } }, '');
   }
 
   /** Call at each tick. Ends probations that no peer can end, and brings the rows in line. */

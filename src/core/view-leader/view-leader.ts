@@ -475,6 +475,7 @@ export class ViewLeader {
     for (const ordinal of down) {
       this.leaving.delete(ordinal);
       this.detector.markDown(ordinal, now);
+      this.slow.onDown(ordinal);
       const what = reachability.lost.has(ordinal) ? 'cannot be reached' : 'is down';
       this.setState(ordinal, MemberState.Down, `server ${ordinal} ${what}`);
     }
