@@ -78,8 +78,9 @@ export function shardFor(
 }
 
 /**
- * Lets servers of different shards change places while that spreads the copies better (H3). The
- * shards keep their sizes. Returns the new shards of the servers that have moved.
+ * Lets servers of different shards change places while that spreads the copies better (H3). Where
+ * no exchange helps, a server that shares a domain may go to a shard without that domain and with
+ * at least two servers less. Returns the new shards of the servers that have moved.
  */
 export function spreadShards<Server extends ShardCandidate>(
   servers: readonly Server[],
@@ -113,7 +114,24 @@ export function spreadShards<Server extends ShardCandidate>(
     shards.set(one, to).set(other, from);
     return true;
   };
-  while (movable.filter(swap).length > 0);
+  const move = (one: Server): boolean => {
+    const mates = matesOf(one);
+    const shares = (others: readonly Server[], kind: keyof Location): boolean =>
+      others.some((other) => other[kind] === one[kind]);
+    const isBetter = (theirs: readonly Server[]): boolean =>
+      crowding(one, theirs) < crowding(one, mates) &&
+      (!shares(theirs, 'zone') || (shares(mates, 'machine') && !shares(theirs, 'machine')));
+    const to = members.findIndex((theirs: Server[] | undefined, shard) => {
+      return shard > 0 && theirs !== undefined && theirs.length < mates.length && isBetter(theirs);
+    });
+    if (to < 0) return false;
+    members[shards.get(one)!] = mates;
+    members[to]!.push(one);
+    shards.set(one, to);
+    return true;
+  };
+  // Each step lowers the sum of the costs, so this ends.
+  while (movable.filter(swap).length > 0 || movable.some(move));
   const moved = servers.filter((server) => shards.get(server) !== server.shard);
   return new Map(moved.map((server) => [server.ordinal, shards.get(server)!]));
 }

@@ -117,10 +117,11 @@ function remedy({ parameters }: View, kind: Kind, risk: Risk, finding: Finding):
 
 /** Warns if one domain has all live view leaders and a server, which nothing could take out. */
 function leaderWarning(kind: Kind, leaders: readonly Location[], holders: Member[]): string[] {
-  // A view leader without a zone is in that of the servers on its machine.
+  // A view leader without a zone is in that of the servers on its machine, if they have only one.
   const places = leaders.map((leader) => {
-    const mate = holders.find(({ machine }) => machine === leader.machine);
-    return { ...leader, zone: leader.zone || (mate?.zone ?? '') };
+    const mates = holders.filter(({ machine }) => machine === leader.machine);
+    const zones = Array.from(byDomain(mates, 'zone').keys());
+    return { ...leader, zone: leader.zone || (zones.length === 1 ? zones[0]! : '') };
   });
   const [name = '', ...others] = byDomain(places, kind).keys();
   const mate = holders.find((holder) => holder[kind] === name);

@@ -3,10 +3,10 @@ import { describe, expect, test } from '@jest/globals';
 import * as fc from 'fast-check';
 
 import { bestSpread, checkSpread } from '../../../src/checkers/spread.js';
-import type { Location } from '../../../src/core/view/failure-domains.js';
+import { byDomain, type Location } from '../../../src/core/view/failure-domains.js';
 import { place } from '../../../src/core/placement/place.js';
 import type { PlacementTable } from '../../../src/core/placement/placement.js';
-import type { ShardCandidate } from '../../../src/core/placement/shards.js';
+import { type ShardCandidate, spreadShards } from '../../../src/core/placement/shards.js';
 import { learnersOf, type ViewParameters } from '../../../src/core/view/view.js';
 import { LeaderHarness } from '../leader-harness.js';
 
@@ -148,6 +148,42 @@ describe('shards', () => {
     expect(setsOf(harness).filter((set) => !/a1.*b1/.test(set))).toEqual([]);
   });
 
+  test.each(['a1 a2 a3 b1 b2 b3 c1 c2', '1 1 1 2 2 2 3 3'])(
+    'get other sizes to spread %s',
+    (text) => {
+      // The even split has 2, 2 and 4 servers, and there are only three domains.
+      const harness = clusterAt(text, { ...shards, shardCount: 3, minInSync: 1 });
+      expect(warningsOf(harness)).toEqual([]);
+    },
+  );
+
+  test('of equal size differ by at most one server in each zone, and then stay', () => {
+    const zones = fc.array(fc.constantFrom('a1', 'b1', 'c1', 'd1'), {
+      minLength: 12,
+      maxLength: 12,
+    });
+    fc.assert(
+      fc.property(zones, fc.constantFrom(2, 3, 4, 6), (places, count) => {
+        const split = serversAt(places.join(' ')).map((one, at) => ({
+          ...one,
+          shard: 1 + (at % count),
+        }));
+        const moved = spreadShards(split, () => true);
+        const servers = split.map((one) => ({
+          ...one,
+          shard: moved.get(one.ordinal) ?? one.shard,
+        }));
+        for (const zone of byDomain(servers, 'zone').values()) {
+          const held = Array.from({ length: count }, (_, at) => {
+            return zone.filter(({ shard }) => shard === at + 1).length;
+          });
+          expect(Math.max(...held) - Math.min(...held)).toBeLessThanOrEqual(1);
+        }
+        expect(spreadShards(servers, () => true).size).toBe(0);
+      }),
+    );
+  });
+
   test('take a new server where its domain is missing', () => {
     const harness = clusterAt('1 2 1 3', shards);
     harness.register(5, { machine: '2' });
@@ -233,6 +269,16 @@ describe('status', () => {
 
   test('has no warning for one machine that only its own processes reach', () => {
     const harness = clusterAt('1 1 1', {}, '127.0.0.1');
+    harness.leader.viewLeaders = () => locations('1');
+    expect(warningsOf(harness)).toEqual([]);
+  });
+
+  test('does not guess the zone of a view leader whose machine has servers of several', () => {
+    const harness = new LeaderHarness();
+    for (const [at, zone] of ['a', 'b', 'c', 'c'].entries()) {
+      harness.register(at + 1, { zone, machine: '1', address: `127.0.0.1:${at + 1}` });
+    }
+    settle(harness);
     harness.leader.viewLeaders = () => locations('1');
     expect(warningsOf(harness)).toEqual([]);
   });
