@@ -136,10 +136,12 @@ export class LeaderDriver {
 
   async remove(id: string, acceptLoss: boolean, dryRun: boolean): Promise<Removal> {
     const { operator } = this.machine;
-    // The command may be the first event after a stall, which only a tick notices.
-    this.host.tick();
-    if (dryRun) return operator.remove(id, acceptLoss, true);
-    return this.changed(() => operator.remove(id, acceptLoss, false));
+    const remove = (): Removal => {
+      // This may be the first event after a stall, which only a tick notices.
+      this.host.tick();
+      return operator.remove(id, acceptLoss, dryRun);
+    };
+    return dryRun ? remove() : this.changed(remove);
   }
 
   async changeSettings(wanted: SettingsChange, dryRun: boolean): Promise<SettingsAnswer> {

@@ -32,8 +32,9 @@ export class Prober {
     const { address } = to;
     let client: LeaderServiceClient;
     try {
-      const channel = this.credentials.channel(address);
-      client = this.client ?? new LeaderServiceClient(address, channel, leaderChannelOptions());
+      client =
+        this.client ??
+        new LeaderServiceClient(address, this.credentials.channel(address), leaderChannelOptions());
     } catch {
       // The address comes from the store, and may be malformed.
       return;

@@ -12,7 +12,7 @@ import { type OnStored, type Reply, Tenure } from './tenure.js';
 
 /** At most this much of the time between two inputs counts, because the rest is a stall, ms. */
 const MOST_STEP_MS = 150;
-/** A tenure expires when its store has been away for this many times `storeMs`. */
+/** Verdicts expire when the store has been away for this many times `storeMs`. */
 const STALE = 5;
 
 export interface ElectionSettings {
@@ -113,17 +113,16 @@ export class Election {
   /** Call every 20–100 ms, with both clocks read at the same moment, and then `flush`. */
   tick(now: number, wallMs: number): void {
     if (!this.advance(now)) return;
-    const { link, tenure, ranMs, settings } = this;
+    const { link, tenure, ranMs } = this;
     this.wallMs = wallMs;
     link.tick(ranMs);
     tenure?.leader.tick(now, wallMs);
     if (this.problem === '') return;
-    this.succession.onStoreAway();
+    this.succession.onStoreAway(this.isLongAway, ranMs);
     tenure?.onStoreAway();
-    // Servers would stay with this process, although another one may have taken over.
-    if (this.holds && this.standbys.isAnySilent(ranMs - 2 * settings.silenceMs)) {
+    if (this.holds && this.mayBeReplaced()) {
       this.resign('it has lost the store, and a standby may have taken over');
-    } else if (tenure?.isStale === false && link.waitedMs(ranMs) >= STALE * settings.storeMs) {
+    } else if (tenure?.isStale === false && this.isLongAway) {
       tenure.expire();
       this.claim(this.record);
     }
@@ -200,7 +199,8 @@ export class Election {
   }
 
   onProbed(probe: Probe, result: ProbeResult, now: number): void {
-    if (this.advance(now)) this.succession.onProbed(probe, result, this.ranMs);
+    // A process that is to recover the view must get the role, also from a healthy view leader.
+    if (this.advance(now) && !this.recovers) this.succession.onProbed(probe, result, this.ranMs);
   }
 
   onRead(call: number, found: Found, now: number): void {
@@ -228,6 +228,11 @@ export class Election {
     this.endTenure();
   }
 
+  /** True if the store has been away for `STALE` × `storeMs`, so verdicts are out of date. */
+  private get isLongAway(): boolean {
+    return this.link.waitedMs(this.ranMs) >= STALE * this.settings.storeMs;
+  }
+
   /** Returns false if the machine has stopped. */
   private advance(now: number): boolean {
     if (this.isHalted) return false;
@@ -236,7 +241,18 @@ export class Election {
     this.ranMs += Math.min(stepMs, MOST_STEP_MS);
     // A standby may have taken over during a stall.
     if (this.holds && stepMs > 2 * MOST_STEP_MS) this.link.read(this.ranMs);
+    if (this.holds && stepMs > 2 * this.settings.silenceMs) this.succession.onPaused();
     return true;
+  }
+
+  /**
+   * True if all standbys have stopped probing since about the last answer of the store. A weaker
+   * sign is not enough, because clients cannot start while no view leader is active.
+   */
+  private mayBeReplaced(): boolean {
+    const { silenceMs, storeMs } = this.settings;
+    const { heardMs } = this.standbys;
+    return heardMs < this.ranMs - 2 * silenceMs && heardMs > this.link.answeredMs - STALE * storeMs;
   }
 
   private standBy(): void {
@@ -250,9 +266,10 @@ export class Election {
     if (probe !== null) this.outbox.probe(probe);
     const before = record.leaders.filter((other) => other < self.address);
     const rank = before.filter((other) => other !== record.active?.address).length;
-    const why = succession.verdict(rank, link.answeredMs, ranMs);
+    const why = this.isLongAway ? '' : succession.verdict(rank, link.answeredMs, ranMs);
     if (why !== '' && link.wanted === null) {
-      this.outbox.note(`claiming the active role, because ${why}`);
+      const reason = this.recovers ? 'this view leader is to recover the view' : why;
+      this.outbox.note(`claiming the active role, because ${reason}`);
       this.claim(record);
       this.isChallenging = true;
     } else if (why === '' && this.isChallenging) {
@@ -294,8 +311,9 @@ export class Election {
     const { record, succession, settings } = this;
     const { active, view } = record;
     this.isChallenging = false;
-    if (this.holds && active?.id !== settings.self.id) succession.onDeposed();
-    if (this.holds) this.resign(active === null ? 'the store was changed' : describe(active));
+    const isOwn = active?.id === settings.self.id;
+    if (this.holds && !isOwn) succession.onDeposed();
+    if (this.holds) this.resign(active && !isOwn ? describe(active) : 'the store was changed');
     succession.follow(active, this.ranMs);
     const [known, sound] = [soundView(former), soundView(record)];
     if (record.movedTo !== '') this.halt('moved');

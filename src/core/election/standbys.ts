@@ -41,9 +41,9 @@ export class Standbys {
     return [this.ownAddress, ...this.all.keys()].toSorted();
   }
 
-  /** True if one has not sent a probe since that time. It may have taken over. */
-  isAnySilent(sinceMs: number): boolean {
-    return Array.from(this.all.values()).some(({ heardMs }) => heardMs < sinceMs);
+  /** Time of the last probe of any standby; -Infinity if there is no standby. */
+  get heardMs(): number {
+    return Math.max(...Array.from(this.all.values(), ({ heardMs }) => heardMs));
   }
 
   private forget(beforeMs: number): void {

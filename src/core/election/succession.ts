@@ -49,15 +49,14 @@ export class Succession {
   follow(active: Candidate | null, now: number): void {
     if (active?.id === this.active?.id) {
       // Its writes show that it lives, although this process cannot reach it.
-      if (!this.hasAnswered) this.heardMs = now;
+      if (!this.hasAnswered) this.forgetSilence(now);
       return;
     }
     this.active = active;
     this.hasAnswered = false;
-    this.heardMs = now;
+    this.forgetSilence(now);
     this.calmMs = now;
     this.probedMs = -Infinity;
-    this.refusals = 0;
     this.storelessMs = Infinity;
     this.slowestMs = 0;
   }
@@ -65,6 +64,11 @@ export class Succession {
   /** Two view leaders that reach the store but not each other must not take turns quickly. */
   onDeposed(): void {
     this.defeats = Math.min(MOST_DOUBLINGS + 1, this.defeats + 1);
+  }
+
+  /** This process stood still, so the takeover that follows is no sign of a duel. */
+  onPaused(): void {
+    this.defeats = Math.max(0, this.defeats - 1);
   }
 
   /** Returns the probe to send now, if one is due. */
@@ -85,17 +89,21 @@ export class Succession {
     if (this.hasAnswered) this.slowestMs = Math.max(this.slowestMs * DECAY, now - sentMs);
     this.hasSeenLeader = true;
     this.hasAnswered = true;
-    this.heardMs = now;
-    this.refusals = 0;
+    this.forgetSilence(now);
     this.storelessMs = result === 'healthy' ? Infinity : Math.min(this.storelessMs, now);
     if (now - this.calmMs < CALM * this.silenceMs) return;
     this.calmMs = now;
     this.defeats = Math.max(0, this.defeats - 1);
   }
 
-  /** Call while this process has lost the store, too. A takeover would not help then. */
-  onStoreAway(): void {
+  /**
+   * Call while this process has lost the store. It may be the one that is cut off, and must not
+   * depose a healthy view leader when it returns. `isLong`: a takeover is late in any case.
+   */
+  onStoreAway(isLong: boolean, now: number): void {
     this.storelessMs = Infinity;
+    this.hasAnswered = false;
+    if (isLong) this.forgetSilence(now);
   }
 
   /**
@@ -112,5 +120,10 @@ export class Succession {
     const patienceMs = usualMs * 2 ** Math.max(0, defeats - 1) + staggerMs;
     if (now - this.heardMs >= patienceMs) return `${who} does not answer`;
     return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
+  }
+
+  private forgetSilence(now: number): void {
+    this.heardMs = now;
+    this.refusals = 0;
   }
 }

@@ -1,0 +1,145 @@
+import { expect, test } from '@jest/globals';
+
+import { Election, type ElectionOutbox } from '../../../src/core/election/election.js';
+import { NO_RECORD } from '../../../src/core/election/record.js';
+import type { Found } from '../../../src/core/election/store-link.js';
+import { ViewLeader } from '../../../src/core/view-leader/view-leader.js';
+import { LEADER_SETTINGS } from '../leader-harness.js';
+
+const TICK_MS = 50;
+
+/** View leaders without servers, on an empty store. Each call takes one tick. */
+class Group {
+  readonly running = new Map<string, Election>();
+  readonly paused = new Set<Election>();
+  /** View leaders whose calls to the store fail, and those whose probes are lost. */
+  readonly storeless = new Set<string>();
+  readonly unheard = new Set<string>();
+  private found: Found = { version: null, record: NO_RECORD };
+  private readonly due = new Map<Election, (() => void)[]>();
+  private now = 0;
+
+  /** The view leader that the store names. */
+  get active(): Election | undefined {
+    return this.running.get(this.found.record.active?.id ?? '');
+  }
+
+  start(id: string, recovers = false): Election {
+    const self = { id, address: id };
+    const later = (action: () => void): void => void this.due.get(election)!.push(action);
+    const use = (call: number, action: () => void): void =>
+      later(() => (this.storeless.has(id) ? election.onFailed(call, 'away', false) : action()));
+    const ignore = (): void => undefined;
+    const outbox: ElectionOutbox = {
+      read: (call) => use(call, () => election.onRead(call, this.found, this.now)),
+      write: (call, expected, record) =>
+        use(call, () => {
+          const version = expected === this.found.version ? record.stamp : null;
+          if (version !== null) this.found = { version, record };
+          election.onWritten(call, version, this.now);
+        }),
+      probe: (probe) =>
+        later(() => {
+          const other = this.running.get(probe.to.id);
+          if (other === undefined || this.paused.has(other) || this.unheard.has(id)) return;
+          other.onProbe(self);
+          election.onProbed(probe, other.problem === '' ? 'healthy' : 'storeless', this.now);
+        }),
+      begin: (view) => new ViewLeader(LEADER_SETTINGS, view, 'cluster', this.now),
+      halt: () => this.running.delete(id),
+      end: ignore,
+      note: ignore,
+      publish: ignore,
+      send: ignore,
+      tryConnect: ignore,
+    };
+    const settings = { self, isShared: true, silenceMs: 700, storeMs: 1000, recovers };
+    const election: Election = new Election(settings, outbox);
+    this.running.set(id, election);
+    this.due.set(election, []);
+    return election;
+  }
+
+  pass(forMs: number): void {
+    for (const endMs = this.now + forMs; this.now < endMs; this.now += TICK_MS) {
+      for (const election of this.running.values()) {
+        if (this.paused.has(election)) continue;
+        for (const action of this.due.get(election)!.splice(0)) action();
+        election.tick(this.now, this.now);
+        election.flush(this.now, this.now);
+      }
+    }
+  }
+}
+
+function groupOf(...ids: string[]): Group {
+  const group = new Group();
+  for (const id of ids) group.start(id);
+  group.pass(2000);
+  return group;
+}
+
+test('a view leader that is to recover the view gets the role, also after it has lost it', () => {
+  const group = new Group();
+  group.start('a');
+  const recovering = group.start('b', true);
+  group.pass(5000);
+  expect(group.active).toBe(recovering);
+  group.paused.add(recovering);
+  group.pass(2000);
+  expect(group.active).not.toBe(recovering);
+  group.paused.clear();
+  group.pass(5000);
+  expect(group.active).toBe(recovering);
+});
+
+test('takeovers do not get slower when one active view leader after the other stands still', () => {
+  const group = groupOf('a', 'b', 'c');
+  for (let round = 0; round < 20; round += 1) {
+    const former = group.active!;
+    group.paused.add(former);
+    group.pass(1200);
+    expect([round, group.active === former]).toEqual([round, false]);
+    group.pass(1800);
+    group.paused.clear();
+    group.pass(2000);
+  }
+});
+
+// Clients that start need an active view leader, although the store is away.
+test.each([
+  ['one of two standbys stops during the outage', ['a', 'b', 'c'], 0],
+  ['its only standby stopped before the outage', ['a', 'b'], 10_000],
+])('a view leader without its store stays active if %s', (_what, ids, beforeMs) => {
+  const group = groupOf(...ids);
+  group.running.delete('b');
+  group.pass(beforeMs);
+  for (const id of ids) group.storeless.add(id);
+  group.pass(60_000);
+  expect(group.running.get('a')!.isActive).toBe(true);
+});
+
+test('a view leader that loses its store and all standbys at once gives up the role', () => {
+  const group = groupOf('a', 'b');
+  group.running.delete('b');
+  group.storeless.add('a');
+  group.pass(4000);
+  expect(group.running.get('a')!.isActive).toBe(false);
+});
+
+test.each([
+  [4000, 'has changed'],
+  [8000, 'is the same'],
+])('a standby that was cut off for %i ms takes nothing over if the record %s', (forMs, record) => {
+  const group = groupOf('a', 'b');
+  group.storeless.add('b');
+  group.unheard.add('b');
+  if (record === 'has changed') group.start('c');
+  group.pass(forMs);
+  // A new connection to the active view leader may take longer than one to the store.
+  group.storeless.clear();
+  group.pass(1000);
+  group.unheard.clear();
+  group.pass(3000);
+  expect(group.active).toBe(group.running.get('a'));
+});
