@@ -290,7 +290,11 @@ export class ViewSource {
     const deadline = Date.now() + this.timeoutMs;
     for (;;) {
       this.assertOpen();
-      const address = await finder.find(wanted, deadline - Date.now());
+      // A standby is asked after half of the time at the latest.
+      const address = await finder.find(
+        wanted,
+        (deadline - Date.now()) / (wanted === 'any' ? 2 : 1),
+      );
       this.assertOpen();
       if (address === null) throw this.notFound();
       const delivery = new Delivery(deadline);

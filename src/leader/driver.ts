@@ -57,6 +57,8 @@ export class LeaderDriver {
   /** The newest durable view, which other processes may know. */
   private durable: View;
   private isOver = false;
+  /** Returns further warnings for `status`. */
+  outerWarnings: () => readonly string[] = () => [];
   private readonly refused = new RefusedServers();
   private readonly connector: Connector;
 
@@ -237,6 +239,7 @@ export class LeaderDriver {
     const known = this.machine.status(now);
     const warnings = [
       ...known.warnings,
+      ...this.outerWarnings(),
       ...this.refused.warnings(now),
       ...certificateWarnings(this.guard.validity, this.connector.certificateEnds, Date.now()),
     ];

@@ -31,8 +31,9 @@ import { LeaderDriver } from './driver.js';
 import { ElectionDriver } from './election-driver.js';
 import { type FoundingOptions, ignoredOptions, parametersOf } from './founding.js';
 import { RecoveryGate } from './recovery-gate.js';
-import type { Roles } from './roles.js';
+import { roleLines, type Roles, standbyWarnings } from './roles.js';
 import { LEADER_SERVICE, leaderService } from './service.js';
+import { standbyGuard } from './standby-guard.js';
 import { isShared, openStore, type StoreOptions } from './stores.js';
 import { VIEW_WATCHES } from './watches.js';
 
@@ -100,8 +101,12 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   const { credentials } = guard;
   const recovery = options.recover ? new ViewRecovery(new Set(options.recoverWithout)) : null;
   const gate = new RecoveryGate(recovery, log, new AddressChecks(credentials));
+  const roles: Roles = {
+    list: () => gate.elected!.list(),
+    onProbe: (probe) => gate.elected!.onProbe(probe),
+  };
   const listener = new Listener(['kvs.v1.LeaderService'], {
-    guard,
+    guard: standbyGuard(guard, roles),
     cluster: () => gate.cluster,
     limits: clientLimitsOf(undefined, audit),
     onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
@@ -125,6 +130,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       machine.viewLeaders = () => gate.elected!.list().leaders.filter(isLive);
       const driver = new LeaderDriver(machine, gate.elected!, hasRoom, guard);
       driver.reportUsages(() => [...listener.usages(), ...watches.nearlyFull()]);
+      driver.outerWarnings = () => standbyWarnings(roles.list());
       return driver;
     };
     const started = deferred<Error | null>();
@@ -134,13 +140,10 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       if (election.isActive || (shared && election.record.view !== null)) started.resolve(null);
       else if (!shared && failure !== null) started.resolve(failure);
       if (election.record.loss !== '') gate.warn(gate.obstacle);
-      const isServing = gate.driver !== null;
+      // A standby is healthy, so that a rolling update continues.
+      const isServing = gate.driver !== null || (shared && gate.obstacle === '');
       if (isServing !== wasServing) listener.health.setServing(isServing);
       wasServing = isServing;
-    };
-    const roles: Roles = {
-      list: () => gate.elected!.list(),
-      onProbe: (probe) => gate.elected!.onProbe(probe),
     };
     const handlers = leaderService(gate, options.heartbeatIntervalMs, watches, roles);
     const recorded =
@@ -149,7 +152,10 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const http = new HttpListener(guard, {
       readiness: () => ({
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
-        limits: gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : [],
+        limits: [
+          ...roleLines(roles.list()),
+          ...(gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : []),
+        ],
       }),
       metrics: metricsOf(gate, guard),
     });
@@ -226,6 +232,7 @@ function metricsOf(gate: RecoveryGate, guard: Guard): () => Promise<string> {
   const gauge = (name: string, help: string): Gauge => new Gauge({ name, help, registers });
   const epoch = gauge('kvs_epoch', 'Number of the current view');
   const ready = gauge('kvs_ready', '1 when /readyz answers 200');
+  const active = gauge('kvs_leader_active', '1 for the active view leader, 0 for a standby');
   const up = gauge('kvs_servers_up', 'Servers that are up');
   const down = gauge('kvs_servers_down', 'Servers that are silent or cannot be reached');
   const records = gauge('kvs_records', 'Distinct records');
@@ -237,7 +244,13 @@ function metricsOf(gate: RecoveryGate, guard: Guard): () => Promise<string> {
     const status = gate.driver?.status();
     ready.set(gate.obstacle === '' ? 1 : 0);
     ends.set(firstEndSeconds(guard));
-    if (status === undefined) return registry.metrics();
+    active.set(gate.elected?.election.isActive === true ? 1 : 0);
+    if (status === undefined) {
+      // The figures of a former term must not stay.
+      for (const one of [up, down, records, short, closed, warnings]) one.set(0);
+      epoch.set(gate.view.epoch);
+      return registry.metrics();
+    }
     const present = status.members.filter(({ member }) => member.state !== MemberState.Replaced);
     const live = present.filter(({ member, isSilent, isUnreachable }) => {
       return member.state === MemberState.Up && !isSilent && !isUnreachable;

@@ -1,3 +1,4 @@
+import { isLive } from '../transport/discovery/liveness.js';
 import type { ListLeadersRequest, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
 
 /** The view leaders and the store, as one view leader knows them. */
@@ -16,3 +17,25 @@ export const ALONE: Roles = {
   list: () => ({ id: '', role: 'active', active: '', leaders: [], store: undefined, takeovers: 0 }),
   onProbe: () => undefined,
 };
+
+/** Returns the warning of the active view leader if no standby could take over. */
+export function standbyWarnings({ leaders, store }: LeaderList): string[] {
+  const standbys = leaders.filter(({ role }) => role !== 'active');
+  if (store?.shared !== true || standbys.some(isLive)) return [];
+  const addresses = standbys.map(({ address }) => address).join(', ');
+  return [
+    `no standby view leader is live${addresses === '' ? '' : ` (silent: ${addresses})`}, so none ` +
+      'can take over; start one on another machine, with the same --view-store',
+  ];
+}
+
+/** Returns the lines of `/readyz` that name the role; none if the store is not shared. */
+export function roleLines({ role, active, store }: LeaderList): string[] {
+  if (store?.shared !== true) return [];
+  if (role === 'active') return ['role: active'];
+  return [
+    'role: standby',
+    ...(active === '' ? [] : [`the active view leader is at ${active}`]),
+    ...(store.problem === '' ? [] : [`it cannot take over without its store: ${store.problem}`]),
+  ];
+}

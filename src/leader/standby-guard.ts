@@ -10,7 +10,7 @@ import type { Roles } from './roles.js';
  * users only as of its last read of the store, so it would refuse a new token or administrator.
  * It checks certificates itself.
  */
-export function standbyGuard(guard: Guard, roles: () => Roles): Guard {
+export function standbyGuard(guard: Guard, roles: Roles): Guard {
   const bearers = new WeakSet<Identity>();
   const overrides: Pick<Guard, 'identityOf' | 'refusal'> = {
     identityOf: (peer, fields) => {
@@ -25,7 +25,7 @@ export function standbyGuard(guard: Guard, roles: () => Roles): Guard {
         rule === Rule.Admin
           ? isUnknownToken || sender.role === Role.User
           : rule === Rule.User && isUnknownToken;
-      const list = needsUsers ? roles().list() : null;
+      const list = needsUsers ? roles.list() : null;
       if (list !== null && list.role !== 'active') return standbyError(list.active);
       return guard.refusal(rule, sender, method);
     },

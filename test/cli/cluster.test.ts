@@ -340,3 +340,46 @@ test('locate tells the way from the key to its servers', async () => {
     replicas: ['127.0.0.1:1', '127.0.0.1:2'],
   });
 });
+
+describe('view leaders', () => {
+  const store = { name: 'etcd://a:2379/kvs', shared: true, problem: 'no answer' };
+  const leaders = [
+    { id: 'x', address: 'a:7400', role: 'active', silentMs: 9000, sinceMs: 1000 },
+    { id: 'y', address: 'b:7400', role: 'standby', silentMs: 0, sinceMs: 0 },
+  ];
+  const list = {
+    id: 'y',
+    role: 'standby',
+    active: '',
+    leaders,
+    store,
+    takeovers: 1,
+    relayed: false,
+  };
+
+  test('`leader list` ends with 5 if only a standby answers', async () => {
+    const { code, stdout, stderr } = await kvsClient(['leader', 'list'], { leaders: list });
+    expect(stdout).toMatch(
+      /a:7400 +active +silent +9.0 s[^]*b:7400 +standby +up[^]*fails: no answer/,
+    );
+    expect([code, stderr]).toEqual([5, expect.stringContaining('no active view leader answers')]);
+  });
+
+  test('`status` has the same fields as `leader list`', async () => {
+    const listed = await kvsClient(['leader', 'list', '-o', 'json'], { leaders: list });
+    const shown = await kvsClient(['status', '-o', 'json'], {
+      status: { ...status, leaders, store },
+    });
+    const since = '1970-01-01T00:00:01.000Z';
+    const first = {
+      id: 'x',
+      address: 'a:7400',
+      active: true,
+      since,
+      state: 'silent',
+      silent_ms: 9000,
+    };
+    expect(JSON.parse(listed.stdout.split('\n')[0]!)).toEqual({ ...first, store });
+    expect(JSON.parse(shown.stdout)).toMatchObject({ leaders: [first, { active: false }], store });
+  });
+});

@@ -109,7 +109,7 @@ export class LeaderFinder {
       const settled = new Set<Peer>();
       let fallback: Peer | null = null;
       /** True while a single address is connected to, without a probe. */
-      let isPatient = true;
+      let isPatient = wanted !== 'any';
       let choosing: NodeJS.Timeout | undefined;
       let next: NodeJS.Timeout | undefined;
       const end = (peer: Peer | null): void => {
@@ -123,7 +123,9 @@ export class LeaderFinder {
         if (worth === 'best') end(peer);
         if (worth !== 'usable') return;
         if (fallback === null || rankOf(peer) > rankOf(fallback)) fallback = peer;
-        choosing ??= setTimeout(() => end(fallback), CHOICE_MS);
+        // A standby's answer counts only when the active view leader has had all its time.
+        if (peer.answer?.role !== 'standby')
+          choosing ??= setTimeout(() => end(fallback), CHOICE_MS);
       };
       const look = (probed: Peer | null): void => {
         if (prober.isClosed) end(null);
