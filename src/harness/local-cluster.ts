@@ -239,7 +239,7 @@ export class LocalCluster {
     const source = new ViewSource(
       this.leaderAddress,
       '',
-      STATUS_MS,
+      STATUS_MS * this.leaders.length,
       credentialsOf(this.clientOptions),
     );
     try {

@@ -56,6 +56,12 @@ export class Candidates {
     return this.given.size === 1 && all.length === 1 ? all[0]! : null;
   }
 
+  /** True if the user gave this address and no other one. It may be that of a load balancer. */
+  isOnlyGiven(address: string): boolean {
+    const records = Array.from(this.given.values()).flatMap((given) => given.records);
+    return records.length === 1 && records[0] === address;
+  }
+
   get isLookingUp(): boolean {
     return Array.from(this.given.values()).some((given) => given.lookup !== null);
   }

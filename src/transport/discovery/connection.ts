@@ -90,12 +90,17 @@ export class Connection {
     // The end of one call may begin the next one.
     this.onUnused = () => {
       setImmediate(() => {
-        if (this.openCalls > 0) return;
+        if (this.openCalls > 0 || this.onUnused === null) return;
         this.close();
         done();
       });
     };
     this.onUnused();
+  }
+
+  /** Undoes `retire`. Call it while a call is open, or when that ends. */
+  keep(): void {
+    this.onUnused = null;
   }
 
   /** Also ends an attempt to connect. */

@@ -19,6 +19,8 @@ const PROBE_MS = 5000;
  * may be lost, or a load balancer may have chosen a dead machine. It doubles with each open probe.
  */
 export const PATIENCE_MS = 300;
+/** The same for one of several addresses. Needless handshakes would slow a busy machine further. */
+const LISTED_PATIENCE_MS = 1500;
 
 export interface ProberOptions {
   /** `HOST:PORT` of view leaders or servers. A name may have several records. */
@@ -102,7 +104,10 @@ export class Prober {
     const now = performance.now();
     const { probes } = peer;
     if (probes.size > 0) {
-      if (now - peer.probedMs < PATIENCE_MS * 2 ** (probes.size - 1)) return;
+      const patienceMs = this.candidates.isOnlyGiven(peer.address)
+        ? PATIENCE_MS
+        : LISTED_PATIENCE_MS;
+      if (now - peer.probedMs < patienceMs * 2 ** (probes.size - 1)) return;
       this.disconnect(peer);
     } else if (isEager && mayBeBalanced(peer)) this.disconnect(peer);
     peer.probedMs = now;
@@ -113,8 +118,7 @@ export class Prober {
       { deadline: Date.now() + PROBE_MS },
       (error, answer) => {
         if (!probes.delete(call) || this.isClosed) return;
-        // The connection of an earlier probe may be the one that lost its packets.
-        if (error === null) cancelProbes(peer);
+        if (error === null) this.settleOn(peer, connection);
         peer.outcome = error ?? answer;
         if (error === null) this.learnFrom(answer);
         else if (peer.connection === connection) this.onFailure(peer, error);
@@ -146,6 +150,15 @@ export class Prober {
     for (const listener of this.listeners) listener(null);
     for (const peer of this.peers.values()) cancelProbes(peer);
     for (const connection of this.connections) connection.close();
+  }
+
+  /** Keeps the connection that has answered first, and gives up the probes on other ones. */
+  private settleOn(peer: Peer, connection: Connection): void {
+    cancelProbes(peer);
+    if (peer.connection === connection || this.peers.get(peer.address) !== peer) return;
+    this.disconnect(peer);
+    connection.keep();
+    peer.connection = connection;
   }
 
   private learnFrom(answer: ListLeadersResponse): void {
