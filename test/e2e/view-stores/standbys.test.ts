@@ -17,6 +17,8 @@ jest.setTimeout(240_000);
 
 const WAIT_MS = 60_000;
 const HOSTS = ['127.0.0.2', '127.0.0.3', '127.0.0.4'];
+/** A stall of the test machine must start no takeover, which may leave a command without outcome. */
+const SLOW_TAKEOVER = ['--down-after', '3s'];
 const NAMES = `--import=${new URL('names.js', import.meta.url).href}`;
 
 /** Writes new keys and reads them back, until `stop`. */
@@ -67,7 +69,7 @@ describeWith('etcd')('standby view leaders', () => {
       directory,
       certsDir,
       leaders: 3,
-      leaderOptions: [...PATIENT, '--view-store', etcd.url(), '--buckets', '16'],
+      leaderOptions: [...PATIENT, '--view-store', etcd.url(), '--buckets', '16', ...SLOW_TAKEOVER],
       serverNodeOptions: [NAMES],
       clientEnvironment: { KVS_TIMEOUT: '30s', NODE_OPTIONS: NAMES },
     });
@@ -136,7 +138,7 @@ describeWith('etcd')('standby view leaders', () => {
     // One machine dies, with a server and the active view leader.
     active = await successorOf(null, 3);
     await Promise.all([active.kill(), servers[0]!.kill()]);
-    await run('--leader', name, 'namespace', 'create', 'one');
+    await run('--leader', name, 'namespace', 'create', 'one', '--mode', 'strong');
     await load.continues();
     servers[0]!.spawn();
     await cluster.restartLeader(active);
@@ -148,7 +150,7 @@ describeWith('etcd')('standby view leaders', () => {
     for (const daemon of [active, servers[1]!]) daemon.signal('SIGSTOP');
     await load.continues();
     await successorOf(active, 2);
-    await run('--server', servers[2]!.listen, 'namespace', 'create', 'two');
+    await run('--server', servers[2]!.listen, 'namespace', 'create', 'two', '--mode', 'causal');
     for (const daemon of [active, servers[1]!]) daemon.signal('SIGCONT');
     await cluster.settled(4);
 
