@@ -15,7 +15,7 @@ help: ## List the targets
 
 .PHONY: run
 run: build ## A small cluster on this machine, shown at work (KEEP=1: leave it running)
-	node dist/demo/main.js $(if $(KEEP),--keep)
+	node dist/tools/demo/main.js $(if $(KEEP),--keep)
 
 .PHONY: build
 build: $(INSTALLED) ## Compile src to dist
@@ -30,31 +30,31 @@ test: build ## The tests except the long ones (ALL=1: all; TEST=pattern: files w
 
 .PHONY: sim
 sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys; SLOW=1: links or disks stay slow)
-	node dist/sim/main.js $(SIM_FLAGS)
+	node dist/tools/sim/main.js $(SIM_FLAGS)
 
 .PHONY: sim-nightly
 sim-nightly: build ## Simulated clusters without end, from SEED_FROM on or a seed of the day; Ctrl-C ends it
-	node dist/sim/main.js --endless --seed-from $(or $(SEED_FROM),$(shell date +%s))
+	node dist/tools/sim/main.js --endless --seed-from $(or $(SEED_FROM),$(shell date +%s))
 
 .PHONY: sim-steps
 sim-steps: build ## A crash at every step of a view change, enumerated, in each placement policy
-	node dist/sim/main.js --steps
+	node dist/tools/sim/main.js --steps
 
 .PHONY: sim-sabotage
 sim-sabotage: build ## Break each promise on purpose; every break must be caught within 2,000 seeds
-	node dist/sim/main.js --sabotage all
+	node dist/tools/sim/main.js --sabotage all
 
 .PHONY: chaos
 chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=pause, stall, kill, disk, gone, deaf, peers, setr, move, watch, lock, cut or fuzz)
-	set -e; for name in $(or $(CHAOS),pause stall kill disk gone deaf peers setr move watch lock cut fuzz); do node dist/chaos/main.js $$name; done
+	set -e; for name in $(or $(CHAOS),pause stall kill disk gone deaf peers setr move watch lock cut fuzz); do node dist/tools/chaos/main.js $$name; done
 
 .PHONY: bench
 bench: build ## Measurements of real clusters (BENCH=commits, failover, growth, leaderless, modes, load, caches, memory, ordered, rest, restart, scale, placement, profile or weather; ARGS: its options)
-	set -e; for name in $(or $(BENCH),failover leaderless); do node dist/bench/main.js $$name $(ARGS); done
+	set -e; for name in $(or $(BENCH),failover leaderless); do node dist/tools/bench/main.js $$name $(ARGS); done
 
 .PHONY: bench-peers
 bench-peers: build ## Beside etcd, Redis and bare parts: writes docs/benchmarks.md (PEERS='--rounds 1': options)
-	node dist/bench/compare/main.js $(PEERS)
+	node dist/tools/bench/compare/main.js $(PEERS)
 
 .PHONY: check
 check: $(INSTALLED) ## Format, lint, types, generated code up to date

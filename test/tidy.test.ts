@@ -21,12 +21,12 @@ const mayImport: Record<string, readonly string[]> = {
   leader: ['transport', 'viewstore', 'wire', 'core'],
   server: ['transport', 'storage', 'wire', 'core'],
   harness: ['client', 'transport', 'wire', 'core'],
-  cli: ['harness', 'client', 'leader', 'server', 'transport', 'storage', 'wire', 'core'],
+  cli: ['client', 'leader', 'server', 'transport', 'storage', 'wire', 'core'],
   demo: ['harness', 'cli', 'client', 'transport', 'wire', 'core'],
   checkers: ['core'],
   sim: ['checkers', 'wire', 'core'],
   bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'storage', 'core'],
-  chaos: ['checkers', 'harness', 'client', 'transport', 'wire', 'core'],
+  chaos: ['checkers', 'harness', 'cli', 'client', 'transport', 'wire', 'core'],
 };
 
 /** Rooms of the core, from the lowest on → the rooms that each may import. */
@@ -88,7 +88,7 @@ const tests = sourcesBelow('test');
 const core = src.filter((source) => source.path.startsWith('src/core/'));
 
 function roomOf(path: string): string {
-  return /^src\/([^/]+)\//.exec(path)?.[1] ?? '';
+  return /^src\/(?:tools\/)?([^/]+)\//.exec(path)?.[1] ?? '';
 }
 
 /** Source files that a file imports, from the root. */
@@ -239,7 +239,7 @@ describe('no decision is made from the text of an error', () => {
 describe('no directory is removed under a running server', () => {
   test('temporary clusters come from withClusters, which waits for their processes', () => {
     // The demo can leave its cluster running.
-    const others = src.filter(({ path }) => path !== 'src/demo/main.ts');
+    const others = src.filter(({ path }) => path !== 'src/tools/demo/main.ts');
     expect(matches(others, /\bnew LocalCluster\(/, 'code')).toEqual([]);
   });
 });
@@ -337,7 +337,7 @@ describe('figures', () => {
   test('every measurement is named in README.md or on another page', () => {
     const pages = ['README.md', ...filesBelow('docs').filter((path) => path.endsWith('.md'))];
     const said = pages.map(read).join('\n');
-    const names = Array.from(read('src/bench/main.ts').matchAll(/\.command\('([a-z]+)'\)/g));
+    const names = Array.from(read('src/tools/bench/main.ts').matchAll(/\.command\('([a-z]+)'\)/g));
     expect(names.length).toBeGreaterThan(10);
     const silent = names.filter(([, name]) => {
       return !new RegExp(`(BENCH=|main\\.js )${name}\\b`).test(said);

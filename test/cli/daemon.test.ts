@@ -16,7 +16,7 @@ import { fileURLToPath } from 'node:url';
 
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
-import { waitFor } from '../../src/harness/local-cluster.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 
 const here = fileURLToPath(new URL('.', import.meta.url));
 let directory = '';

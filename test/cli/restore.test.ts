@@ -14,7 +14,7 @@ import { blockRow, Row, valueRow } from '../../src/core/ordered/rows.js';
 import { packed } from '../../src/core/protocol/packing.js';
 import { STAMP_BYTES } from '../../src/core/protocol/stored-value.js';
 import { FIRST_ORDERED, plainKey } from '../../src/core/view/namespace.js';
-import { textOf } from '../../src/checkers/ordered-model.js';
+import { textOf } from '../../src/tools/checkers/ordered-model.js';
 import type { BackupRecord } from '../../src/wire/gen/kvs/v1/backup.js';
 import type { Cluster } from '../core/cluster.js';
 import {

@@ -9,7 +9,7 @@ import { expect, test } from '@jest/globals';
 
 import { MARK, Watchdog } from '../../src/cli/process-tree.js';
 import { runProgram } from '../../src/cli/run-program.js';
-import { waitFor } from '../../src/harness/local-cluster.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { temporaryDirectory } from '../storage/support.js';
 
 /** Returns the state of a process as proc(5) names it; one that is gone counts as a zombie. */

@@ -6,7 +6,7 @@ import { expect, test } from '@jest/globals';
 
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { connect } from '../../src/client/index.js';
-import { LocalCluster } from '../../src/harness/local-cluster.js';
+import { LocalCluster } from '../../src/tools/harness/local-cluster.js';
 import { afterTest, PATIENT, temporaryDirectory } from './support.js';
 
 type Line = Readonly<Record<string, unknown>>;

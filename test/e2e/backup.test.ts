@@ -7,7 +7,7 @@ import { gzipSync } from 'node:zlib';
 
 import { expect, jest, test } from '@jest/globals';
 
-import type { LocalCluster } from '../../src/harness/local-cluster.js';
+import type { LocalCluster } from '../../src/tools/harness/local-cluster.js';
 import { type KvsClient, Mode } from '../../src/client/index.js';
 import { takeLock } from '../../src/storage/lock.js';
 import { clientOf, newCluster, startCluster, temporaryDirectory } from './support.js';

@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { credentials, status } from '@grpc/grpc-js';
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
-import { type Daemon, type LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
+import { type Daemon, type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { LeaderServiceClient, RegisterRequest } from '../../src/wire/gen/kvs/v1/leader.js';
 import { newCluster, startCluster, temporaryDirectory } from './support.js';
 

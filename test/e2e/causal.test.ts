@@ -5,7 +5,7 @@ import { join } from 'node:path';
 
 import { describe, expect, jest, test } from '@jest/globals';
 
-import { type LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
+import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { type CausalSession, connect, MemberState, Mode } from '../../src/client/index.js';
 
 import { clientOf, isRefused, startCluster, temporaryDirectory } from './support.js';

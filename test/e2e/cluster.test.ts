@@ -4,8 +4,8 @@ import { join } from 'node:path';
 
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../src/bench/lib/load.js';
-import { type LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
+import { Load } from '../../src/tools/bench/lib/load.js';
+import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { MemberState } from '../../src/client/index.js';
 import { clientOf, isRefused, newCluster, startCluster, temporaryDirectory } from './support.js';
 

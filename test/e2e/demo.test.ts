@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { expect, test } from '@jest/globals';
 
 import { Exit } from '../../src/cli/exit-code.js';
-import { waitFor } from '../../src/harness/local-cluster.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest } from './support.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
@@ -30,7 +30,7 @@ function isRunning(pid: number): boolean {
 // With --keep the daemons do not receive the terminal's signals, so the demo must stop them.
 test.each(['SIGINT', 'SIGHUP'] as const)('%s ends the demo and leaves nothing', async (signal) => {
   const before = directories();
-  const demo = spawn(process.execPath, [join(root, 'dist/demo/main.js'), '--keep']);
+  const demo = spawn(process.execPath, [join(root, 'dist/tools/demo/main.js'), '--keep']);
   const ended = once(demo, 'exit');
   let said = '';
   demo.stdout.on('data', (chunk) => (said += String(chunk)));

@@ -7,9 +7,9 @@ import { fileURLToPath } from 'node:url';
 import { expect, jest, test } from '@jest/globals';
 import { parse } from 'yaml';
 
-import { Islands } from '../../src/chaos/islands.js';
-import { makeCertificates } from '../../src/harness/certificates.js';
-import { Daemon, waitFor } from '../../src/harness/local-cluster.js';
+import { Islands } from '../../src/tools/chaos/islands.js';
+import { makeCertificates } from '../../src/tools/harness/certificates.js';
+import { Daemon, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest, temporaryDirectory } from './support.js';
 
 jest.setTimeout(120_000);

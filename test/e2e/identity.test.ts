@@ -8,7 +8,7 @@ import { expect, test } from '@jest/globals';
 
 import { connect, type KvsClient, Mode } from '../../src/client/index.js';
 import { USUAL_HISTORY } from '../../src/core/view/namespace.js';
-import { type Daemon, type LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
+import { type Daemon, type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { KeyValueServiceClient } from '../../src/wire/gen/kvs/v1/kv.js';
 import { afterTest, clientOf, startCluster } from './support.js';
 

@@ -16,7 +16,7 @@ import {
   type ServerReflectionRequest,
   type ServerReflectionResponse,
 } from '../../src/wire/gen/grpc/reflection/v1/reflection.js';
-import { waitFor } from '../../src/harness/local-cluster.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { startCluster } from './support.js';
 
 jest.setTimeout(120_000);

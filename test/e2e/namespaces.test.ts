@@ -1,7 +1,7 @@
 // Named key spaces of both kinds: their rules, their times to live, and their end.
 import { describe, expect, jest, test } from '@jest/globals';
 
-import { waitFor } from '../../src/harness/local-cluster.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { Mode } from '../../src/client/index.js';
 import { clientOf, startCluster } from './support.js';
 

@@ -19,7 +19,7 @@ import {
   Mode,
   type OrderedNamespace,
 } from '../../src/client/index.js';
-import { type Daemon, LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
+import { type Daemon, LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from './support.js';
 
 jest.setTimeout(180_000);

@@ -15,7 +15,7 @@ import { connect, type KvsError, type KvsClient } from '../../src/client/index.j
 import { channelOptions } from '../../src/transport/channel.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { KeyValueServiceClient } from '../../src/wire/gen/kvs/v1/kv.js';
-import { LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
+import { LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest, PATIENT, temporaryDirectory } from './support.js';
 
 jest.setTimeout(180_000);

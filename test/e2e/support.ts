@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { afterEach, expect } from '@jest/globals';
 
-import { type Daemon, LocalCluster, waitFor } from '../../src/harness/local-cluster.js';
+import { type Daemon, LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { connect, type KvsClient } from '../../src/client/index.js';
 
 /** Options of the view leader with which a stall of the test machine changes no replica set. */

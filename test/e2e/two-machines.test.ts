@@ -6,8 +6,8 @@ import { fileURLToPath } from 'node:url';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { Islands } from '../../src/chaos/islands.js';
-import { Daemon, waitFor } from '../../src/harness/local-cluster.js';
+import { Islands } from '../../src/tools/chaos/islands.js';
+import { Daemon, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest, temporaryDirectory } from './support.js';
 
 jest.setTimeout(120_000);

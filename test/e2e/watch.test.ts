@@ -4,7 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { expect, jest, test } from '@jest/globals';
 
 import { type KeysChanged, type KvsClient, type KvsError, Mode } from '../../src/client/index.js';
-import { waitFor } from '../../src/harness/local-cluster.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { clientOf, startCluster } from './support.js';
 
 jest.setTimeout(180_000);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 
 import { expect, test } from '@jest/globals';
 
-import { Prng } from '../../src/checkers/prng.js';
+import { Prng } from '../../src/tools/checkers/prng.js';
 import { ReplicaState } from '../../src/core/replication/replica-state.js';
 import {
   causalHalf,

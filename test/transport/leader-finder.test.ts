@@ -12,7 +12,7 @@ import { Admin } from '../../src/client/admin.js';
 import { ViewSource } from '../../src/client/views.js';
 import { ViewUpdate } from '../../src/core/protocol/messages.js';
 import type { View } from '../../src/core/view/view.js';
-import { waitFor } from '../../src/harness/local-cluster.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { LeaderLink } from '../../src/server/leader-link.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
 import type { Resolve } from '../../src/transport/discovery/candidates.js';

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 
 import { expect, test } from '@jest/globals';
 
-import { waitFor } from '../../src/harness/local-cluster.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import type { StoredValue, ViewStore } from '../../src/viewstore/port.js';
 
 const PATIENCE_MS = 30_000;

@@ -7,10 +7,10 @@ import { parseDuration, parseSize, wholeNumber } from '../options.js';
 import { count, plural, table } from '../output.js';
 import { Progress } from '../progress.js';
 import type { Session } from '../command-context.js';
-import type { Latencies } from '../../harness/workload/latencies.js';
-import type { Mix } from '../../harness/workload/mix.js';
-import type { Outcome } from '../../harness/workload/run.js';
-import type { Workload } from '../../harness/workload/workload.js';
+import type { Latencies } from '../workload/latencies.js';
+import type { Mix } from '../workload/mix.js';
+import type { Outcome } from '../workload/run.js';
+import type { Workload } from '../workload/workload.js';
 
 interface BenchOptions {
   readonly workload: string;
@@ -96,8 +96,8 @@ function parseValueSize(text: string): number {
 async function bench(session: Session, options: BenchOptions): Promise<void> {
   const { stderr, interrupted } = session.surroundings;
   const mix = await mixOf(options);
-  const { Workload } = await import('../../harness/workload/workload.js');
-  const { run } = await import('../../harness/workload/run.js');
+  const { Workload } = await import('../workload/workload.js');
+  const { run } = await import('../workload/run.js');
   const workload = new Workload({ mix, records: options.records, prefix: options.prefix });
   const progress = stderr.isTTY === true ? new Progress(stderr, 'bench:') : null;
   await session.withSpace(async (client) => {
@@ -135,7 +135,7 @@ async function load(
 
 /** Returns the mix that the options select. */
 async function mixOf({ workload, mix: wanted, valueSize }: BenchOptions): Promise<Mix> {
-  const { cacheMixes, YCSB } = await import('../../harness/workload/mix.js');
+  const { cacheMixes, YCSB } = await import('../workload/mix.js');
   const known = YCSB.find(({ name }) => name === workload.toLowerCase());
   let mix = known;
   if (known !== undefined && wanted !== undefined) {
@@ -175,7 +175,7 @@ async function tell(
   { seconds, reads, writes, errors, firstError }: Outcome,
 ): Promise<void> {
   const { output } = session;
-  const { Latencies } = await import('../../harness/workload/latencies.js');
+  const { Latencies } = await import('../workload/latencies.js');
   const all = new Latencies();
   for (const part of [reads, writes]) all.merge(part.toCounts());
   const json = {

@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { Prng } from '../../../src/checkers/prng.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 import { CausalBucket } from '../../../src/core/causal/bucket.js';
 import { type CausalChange, NO_CAUSAL_CHANGE } from '../../../src/core/protocol/causal-change.js';
 import { Tombstones } from '../../../src/core/causal/tombstones.js';
@@ -12,7 +12,7 @@ import {
   NOTHING_SEEN,
   type Vector,
 } from '../../../src/core/common/version-vector.js';
-import { SimulatedStore } from '../../../src/sim/store.js';
+import { SimulatedStore } from '../../../src/tools/sim/store.js';
 import { MapStore } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 

@@ -1,7 +1,7 @@
 // Counters of ordered namespaces.
 import { expect, test } from '@jest/globals';
 
-import { toText } from '../../../src/checkers/history.js';
+import { toText } from '../../../src/tools/checkers/history.js';
 import { Code } from '../../../src/core/common/codes.js';
 import type { Operation } from '../../../src/core/common/operation.js';
 import type { Cluster } from '../cluster.js';

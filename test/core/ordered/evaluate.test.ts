@@ -9,7 +9,7 @@ import {
   type Step,
 } from '../../../src/core/common/ordered.js';
 import { evaluate, type Transaction } from '../../../src/core/ordered/evaluate.js';
-import { toBytes } from '../../../src/checkers/history.js';
+import { toBytes } from '../../../src/tools/checkers/history.js';
 import {
   after,
   carriedOut,
@@ -17,8 +17,8 @@ import {
   textOf,
   textOfResults,
   within,
-} from '../../../src/checkers/ordered-model.js';
-import { Prng } from '../../../src/checkers/prng.js';
+} from '../../../src/tools/checkers/ordered-model.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 
 const KEYS = ['a', 'a\0', 'a\xff', 'b', 'c'];
 

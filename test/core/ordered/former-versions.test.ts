@@ -8,8 +8,8 @@ import { SpaceRows } from '../../../src/core/ordered/space-rows.js';
 import { rowsOf } from '../../../src/core/ordered/transaction-writes.js';
 import { applyTransaction, isTransaction } from '../../../src/core/protocol/history-block.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
-import { Prng } from '../../../src/checkers/prng.js';
-import { toBytes } from '../../../src/checkers/history.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
+import { toBytes } from '../../../src/tools/checkers/history.js';
 import { MapStore } from '../cluster.js';
 import { PREFIX } from './namespace.js';
 

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 
-import { Prng } from '../../../src/checkers/prng.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 import { LeaseTimers } from '../../../src/core/ordered/lease-timers.js';
 
 test('a lease is due soon after its end, and never before', () => {

@@ -1,7 +1,7 @@
 // Reads at old revisions and watches beside a model, through compactions and restarts.
 import { expect, test } from '@jest/globals';
 
-import { Prng } from '../../../src/checkers/prng.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 import { Code } from '../../../src/core/common/codes.js';
 import type { Key } from '../../../src/core/common/ids.js';
 import { only, type Step } from '../../../src/core/common/ordered.js';

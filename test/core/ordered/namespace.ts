@@ -21,7 +21,7 @@ import {
   type Namespace,
 } from '../../../src/core/view/namespace.js';
 import { changesNamespace } from '../../../src/core/view/validate-operation.js';
-import { toBytes } from '../../../src/checkers/history.js';
+import { toBytes } from '../../../src/tools/checkers/history.js';
 import { type Cluster, threeServers } from '../cluster.js';
 
 const PACKER = new Packer();

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer';
 
 import { expect, test } from '@jest/globals';
 
-import { Prng } from '../../../src/checkers/prng.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 import { RunsResult } from '../../../src/core/common/kept-run.js';
 import type { KeyVersion } from '../../../src/core/common/ordered.js';
 import { NewestKeys } from '../../../src/core/ordered/newest-keys.js';

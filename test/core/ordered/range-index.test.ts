@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 
-import { Prng } from '../../../src/checkers/prng.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 import { isInRange, type KeyRange } from '../../../src/core/common/ordered.js';
 import { RangeIndex } from '../../../src/core/ordered/watches/range-index.js';
 

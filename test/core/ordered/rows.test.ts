@@ -21,7 +21,7 @@ import {
   versionIn,
 } from '../../../src/core/ordered/rows.js';
 import { Packer } from '../../../src/core/protocol/packing.js';
-import { Prng } from '../../../src/checkers/prng.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 
 const BYTES = ['\0', '\x01', '\x02', 'a', '\xfe', '\xff'];
 

@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import * as fc from 'fast-check';
 
-import { bestSpread, checkSpread } from '../../../src/checkers/spread.js';
+import { bestSpread, checkSpread } from '../../../src/tools/checkers/spread.js';
 import { byDomain, type Location } from '../../../src/core/view/failure-domains.js';
 import { place } from '../../../src/core/placement/place.js';
 import type { PlacementTable } from '../../../src/core/placement/placement.js';

@@ -1,7 +1,7 @@
 // When a server counts as down: at once if it is dead, and late if all are overloaded.
 import { describe, expect, test } from '@jest/globals';
 
-import { Prng } from '../../../src/checkers/prng.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
 import { MemberState } from '../../../src/core/view/view.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
 

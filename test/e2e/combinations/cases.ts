@@ -11,7 +11,7 @@ import {
   Mode,
   type OrderedNamespace,
 } from '../../../src/client/index.js';
-import { waitFor } from '../../../src/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 
 /** Records with this prefix fill several pages of a scan. All cases of a namespace share them. */
 export const MANY = { prefix: 'many/', records: 1500 } as const;

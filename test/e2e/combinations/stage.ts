@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { createCa, createClient, createNode } from '../../../src/cli/files/certs-directory.js';
 import { connect, type KvsClient, Mode } from '../../../src/client/index.js';
 import { USUAL_HISTORY } from '../../../src/core/view/namespace.js';
-import { type Daemon, LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
+import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { type Handles, MANY } from './cases.js';
 import type { EventName, Kind } from './table.js';
 

@@ -1,7 +1,7 @@
 // What operators are told about clocks in docs/operating.md.
 import { expect, jest, test } from '@jest/globals';
 
-import { LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
+import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { connect, type KvsClient, Mode } from '../../../src/client/index.js';
 import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from '../support.js';
 

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
-import { waitFor } from '../../../src/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { Mode } from '../../../src/client/index.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
 import { blockRow } from '../../../src/core/ordered/rows.js';

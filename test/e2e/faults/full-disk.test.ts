@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { type LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
+import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { Mode } from '../../../src/client/index.js';
 import { SmallDisk } from '../../support/small-disk.js';
 import { afterTest, clientOf, newCluster, temporaryDirectory, says } from '../support.js';

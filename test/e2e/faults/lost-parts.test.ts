@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
-import type { Daemon, LocalCluster } from '../../../src/harness/local-cluster.js';
+import type { Daemon, LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { clientOf, isRefused, startCluster } from '../support.js';
 
 jest.setTimeout(120_000);

@@ -1,9 +1,9 @@
 // A slow secondary leaves the write path, is named, and returns (H2). The times are checked in
-// test/sim/slow-servers.test.ts, because any process here may stand still at any moment.
+// test/tools/sim/slow-servers.test.ts, because any process here may stand still at any moment.
 import { expect, jest, test } from '@jest/globals';
 
 import { isSlow } from '../../../src/core/view/slow-members.js';
-import { waitFor } from '../../../src/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(180_000);

@@ -4,8 +4,12 @@ import { join } from 'node:path';
 
 import { afterEach, expect, jest, test } from '@jest/globals';
 
-import { Forwarder } from '../../../src/chaos/forwarder.js';
-import { type Daemon, type LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
+import { Forwarder } from '../../../src/tools/chaos/forwarder.js';
+import {
+  type Daemon,
+  type LocalCluster,
+  waitFor,
+} from '../../../src/tools/harness/local-cluster.js';
 import type { KvsClient } from '../../../src/client/index.js';
 import { MemberState } from '../../../src/core/view/view.js';
 import { clientOf, newCluster, temporaryDirectory, says } from '../support.js';

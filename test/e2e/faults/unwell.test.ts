@@ -8,8 +8,8 @@ import { text as textOf } from 'node:stream/consumers';
 import { expect, jest, test } from '@jest/globals';
 
 import { processSurroundings, run } from '../../../src/cli/client-main.js';
-import { freePort } from '../../../src/harness/free-port.js';
-import { waitFor } from '../../../src/harness/local-cluster.js';
+import { freePort } from '../../../src/tools/harness/free-port.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { type ClientOptions, connect } from '../../../src/client/index.js';
 import { insecure } from '../../../src/transport/channel.js';
 import { LeaderServiceClient } from '../../../src/wire/gen/kvs/v1/leader.js';

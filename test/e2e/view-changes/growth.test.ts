@@ -1,8 +1,8 @@
 // Three servers hold everything in one log. Then the cluster grows, and shrinks again.
 import { expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../../src/bench/lib/load.js';
-import { type LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
+import { Load } from '../../../src/tools/bench/lib/load.js';
+import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);

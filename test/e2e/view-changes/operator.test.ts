@@ -4,7 +4,11 @@ import { join } from 'node:path';
 
 import { describe, expect, jest, test } from '@jest/globals';
 
-import { type Daemon, type LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
+import {
+  type Daemon,
+  type LocalCluster,
+  waitFor,
+} from '../../../src/tools/harness/local-cluster.js';
 import { MemberState } from '../../../src/client/index.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 

@@ -1,7 +1,7 @@
 // An operator moves things, and changes his mind.
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../../src/bench/lib/load.js';
+import { Load } from '../../../src/tools/bench/lib/load.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);

@@ -1,7 +1,7 @@
 // The membership is set in one step, through any server, and taken back.
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../../src/bench/lib/load.js';
+import { Load } from '../../../src/tools/bench/lib/load.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);

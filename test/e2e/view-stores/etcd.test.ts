@@ -5,9 +5,9 @@ import { join } from 'node:path';
 
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
-import { makeCertificates } from '../../../src/harness/certificates.js';
-import { EtcdCluster } from '../../../src/harness/etcd-cluster.js';
-import { waitFor } from '../../../src/harness/local-cluster.js';
+import { makeCertificates } from '../../../src/tools/harness/certificates.js';
+import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import type { EtcdOptions } from '../../../src/viewstore/etcd.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
 import { afterTest, newCluster, temporaryDirectory } from '../support.js';

@@ -7,8 +7,8 @@ import { fileURLToPath } from 'node:url';
 
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
-import { EtcdCluster } from '../../../src/harness/etcd-cluster.js';
-import { KubeApiServer, kubeconfigOf } from '../../../src/harness/kube-api-server.js';
+import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
+import { KubeApiServer, kubeconfigOf } from '../../../src/tools/harness/kube-api-server.js';
 import type { ViewStore } from '../../../src/viewstore/port.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
 import { newCluster, temporaryDirectory } from '../support.js';

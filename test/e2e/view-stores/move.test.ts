@@ -3,10 +3,10 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../../src/bench/lib/load.js';
+import { Load } from '../../../src/tools/bench/lib/load.js';
 import { connect } from '../../../src/client/index.js';
-import { EtcdCluster } from '../../../src/harness/etcd-cluster.js';
-import { type Daemon, LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
+import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
+import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { inTime } from '../../viewstore/contract.js';
 import { afterTest, PATIENT, temporaryDirectory } from '../support.js';
 import { describeWith, open } from './shared.js';

@@ -5,8 +5,8 @@ import process from 'node:process';
 
 import { describe, expect, test } from '@jest/globals';
 
-import { waitFor } from '../../../src/harness/local-cluster.js';
-import { programPath } from '../../../src/harness/spawned.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { programPath } from '../../../src/tools/harness/spawned.js';
 import { openViewStore, type ViewStoreOptions } from '../../../src/viewstore/open.js';
 import type { ViewStore } from '../../../src/viewstore/port.js';
 import { bytesOf, inTime, shown } from '../../viewstore/contract.js';

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import { connect, type KvsClient } from '../../../src/client/index.js';
-import { makeCertificates } from '../../../src/harness/certificates.js';
-import { EtcdCluster } from '../../../src/harness/etcd-cluster.js';
-import { type Daemon, LocalCluster, waitFor } from '../../../src/harness/local-cluster.js';
-import { freePorts, output } from '../../../src/harness/spawned.js';
+import { makeCertificates } from '../../../src/tools/harness/certificates.js';
+import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
+import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { freePorts, output } from '../../../src/tools/harness/spawned.js';
 import { isLive } from '../../../src/transport/discovery/liveness.js';
 import { afterTest, PATIENT, temporaryDirectory } from '../support.js';
 import { describeWith } from './shared.js';

@@ -9,7 +9,7 @@ import { blockRow } from '../../../src/core/ordered/rows.js';
 import { BLOCK_BYTES } from '../../../src/core/protocol/history-block.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
-import { waitFor } from '../../../src/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { realFiles } from '../../../src/storage/log/files.js';

@@ -4,7 +4,7 @@ import { Buffer } from 'node:buffer';
 import { describe, expect, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
-import { waitFor } from '../../../src/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import type { Database } from '../../../src/storage/engine/open.js';
 import {
   countsKey,

@@ -1,0 +1,133 @@
+import { readFileSync } from 'node:fs';
+import process from 'node:process';
+import { setTimeout as pause } from 'node:timers/promises';
+
+import { Forwarder } from '../../chaos/forwarder.js';
+import { connect } from '../../../client/index.js';
+import { Spawned } from '../../harness/spawned.js';
+import { clock, type Figures, finish, need, noteEpochs, type Trial, warmLoad } from './trial.js';
+import type { Third, Trio, Victim } from './trios.js';
+
+/** The load runs before the fault begins, so that the fault meets operations in flight. */
+const LEAD_MS = 200;
+const LINK_DELAY_MS = 750;
+const BUSY_CALLERS = 256;
+/**
+ * Stops a process at each flush and, by a seccomp filter, at no other system call. The flush
+ * continues when strace runs. `-D` leaves the traced program the child of this process.
+ */
+const TRACED = 'strace -D -f -qq --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync'.split(' ');
+
+interface Scene {
+  readonly trial: Trial;
+  readonly trio: Trio;
+  readonly third: Third;
+}
+
+/** A fault of one member, which lasts until the end of the trial. */
+interface Condition {
+  readonly prepare?: (trial: Trial) => Third | Promise<Third>;
+  readonly role: 'primary' | 'secondary';
+  readonly begin: (victim: Victim, scene: Scene) => void;
+}
+
+const kill: Condition['begin'] = (victim) => victim.signal('SIGKILL');
+const stutter: Condition['begin'] = (victim, { trial }) => throttle(trial, victim, 300, 700);
+
+export const CONDITIONS = {
+  calm: { role: 'primary', begin: () => undefined },
+  stutter: { role: 'secondary', begin: stutter },
+  slow: { role: 'secondary', begin: (victim, { trial }) => throttle(trial, victim, 45, 5) },
+  disk: {
+    role: 'secondary',
+    prepare: () => {
+      need('strace');
+      return { prefix: TRACED };
+    },
+    begin: (victim, { trial }) => throttle(trial, tracerOf(victim), 100, 1),
+  },
+  link: {
+    role: 'secondary',
+    prepare: async ({ defer }) => {
+      const forwarder = await Forwarder.open();
+      defer(() => forwarder.close());
+      return { forwarder };
+    },
+    begin: (_, { trio, third }) => void (third.forwarder!.delayMs[trio.way] = LINK_DELAY_MS),
+  },
+  kill: { role: 'secondary', begin: kill },
+  'primary-kill': { role: 'primary', begin: kill },
+  'primary-stutter': { role: 'primary', begin: stutter },
+} satisfies Record<string, Condition>;
+
+/** Measures the steady load on a new cluster of either system under one condition. */
+export async function underCondition(
+  trial: Trial,
+  start: (trial: Trial, third: Third) => Promise<Trio>,
+  { prepare, role, begin }: Condition,
+): Promise<Figures> {
+  const third = (await prepare?.(trial)) ?? {};
+  const trio = await start(trial, third);
+  const load = await warmLoad(trial, trio.client);
+  const victim = await trio.victim(role);
+  load.start();
+  await pause(LEAD_MS);
+  trial.note(`${clock()} the condition begins`);
+  begin(victim, { trial, trio, third });
+  await pause(trial.options.seconds * 1000);
+  return finish(trial, load);
+}
+
+/** Measures full load on kvs beside processes that want all of the CPU. */
+export async function besideBusy(trial: Trial): Promise<Figures> {
+  const { busy, minutes } = trial.options;
+  const cluster = trial.create();
+  await cluster.start(3);
+  noteEpochs(trial, [cluster.leader]);
+  await cluster.settled(3);
+  const client = await connect(cluster.clientOptions);
+  trial.defer(() => client.close());
+  const load = await warmLoad(trial, client);
+  const before = await cluster.status();
+  // The loops also end if this process is killed.
+  const loop = ['-c', 'while kill -0 $PPID; do :; done'];
+  const loops = Array.from({ length: busy }, () => new Spawned('sh', loop));
+  const operations = await load.saturate(BUSY_CALLERS, minutes * 60_000);
+  await Promise.all(loops.map((one) => one.stop('SIGKILL')));
+  const epochs = (await cluster.status()).epoch - before.epoch;
+  const { failed = 0 } = await finish(trial, load);
+  const failedReads = load.samples.filter((one) => one.hasFailed && !one.isWrite).length;
+  return { failed, failedReads, epochs, perSecond: operations / (minutes * 60) };
+}
+
+/** Stops and continues a process in turns until the end of the trial. */
+function throttle({ defer }: Trial, victim: Victim, stoppedMs: number, runningMs: number): void {
+  let timer: NodeJS.Timeout;
+  const turn = (stops: boolean): void => {
+    victim.signal(stops ? 'SIGSTOP' : 'SIGCONT');
+    timer = setTimeout(turn, stops ? stoppedMs : runningMs, !stops);
+  };
+  const end = (): void => {
+    process.off('exit', end);
+    clearTimeout(timer);
+    victim.signal('SIGCONT');
+  };
+  // A stopped strace would never notice that its program has ended.
+  process.once('exit', end);
+  defer(end);
+  turn(true);
+}
+
+function tracerOf(victim: Victim): Victim {
+  const status = readFileSync(`/proc/${victim.pid}/status`, 'utf8');
+  const pid = Number(/^TracerPid:\s*(\d+)/m.exec(status)?.[1] ?? 0);
+  if (pid === 0) throw new Error('strace may not trace processes here (ptrace)');
+  const signal = (name: NodeJS.Signals): void => {
+    try {
+      process.kill(pid, name);
+    } catch {
+      // strace has ended with its program.
+    }
+  };
+  return { pid, signal };
+}

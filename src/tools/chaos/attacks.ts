@@ -1,0 +1,174 @@
+import { Buffer } from 'node:buffer';
+
+import type { Prng } from '../checkers/prng.js';
+import {
+  Flag,
+  frameOf,
+  FrameType,
+  PREFACE,
+  Setting,
+  settingsOf,
+  windowUpdate,
+} from '../../transport/http2/frame.js';
+import { encodeFields, type Fields } from '../../transport/http2/hpack.js';
+import { HealthService } from '../../wire/gen/grpc/health/v1/health.js';
+import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
+import { LeaderServiceService } from '../../wire/gen/kvs/v1/leader.js';
+import { PeerServiceService } from '../../wire/gen/kvs/v1/peer.js';
+
+/** Returns the parts that one connection sends. */
+export type Attack = (random: Prng) => Buffer[];
+
+const SERVICES = [KeyValueServiceService, LeaderServiceService, PeerServiceService, HealthService];
+const PATHS = SERVICES.flatMap((service) => Object.values(service).map(({ path }) => path));
+const MOST_PARTS = 40;
+/** Limits of 32-bit and 64-bit fields, and of JavaScript's numbers. */
+const EXTREMES = [0n, 1n, 127n, 2n ** 31n - 1n, 2n ** 32n, 2n ** 53n, 2n ** 63n, 2n ** 64n - 1n];
+const REALS = [0, -0, -1, 5e-324, 1e308, Infinity, -Infinity, Number.NaN];
+const HELLO = Buffer.concat([PREFACE, settingsOf([])]);
+
+function randomBytes(random: Prng, most: number): Buffer {
+  return Buffer.from(Array.from({ length: random.whole(0, most) }, () => random.whole(0, 255)));
+}
+
+function varint(value: bigint): Buffer {
+  const bytes: number[] = [];
+  let rest = value;
+  for (; rest > 127n; rest >>= 7n) bytes.push(Number(rest & 127n) | 128);
+  return Buffer.from([...bytes, Number(rest)]);
+}
+
+/** Returns a random protobuf message with existing fields and extreme values. */
+function randomMessage(random: Prng, depth = 0): Buffer {
+  const fields = Array.from({ length: random.whole(0, 8) }, () => {
+    const tag = random.whole(1, 20) * 8;
+    const kind = random.whole(0, 3);
+    if (kind === 0) return Buffer.concat([varint(BigInt(tag)), varint(random.pick(EXTREMES))]);
+    if (kind === 1) {
+      const real = Buffer.alloc(8);
+      real.writeDoubleLE(random.pick(REALS));
+      return Buffer.concat([varint(BigInt(tag + 1)), real]);
+    }
+    const isNested = depth < 4 && kind === 2;
+    const inside = isNested ? randomMessage(random, depth + 1) : randomBytes(random, 40);
+    return Buffer.concat([varint(BigInt(tag + 2)), varint(BigInt(inside.length)), inside]);
+  });
+  return Buffer.concat(fields);
+}
+
+function request(random: Prng, stream: number): Buffer {
+  const path = random.chance(0.05) ? '/a/b' : random.pick(PATHS);
+  return headersOf(stream, path, random.chance(0.05) ? 'text/html' : 'application/grpc');
+}
+
+function headersOf(stream: number, path: string, type: string, more: Fields = []): Buffer {
+  const block = encodeFields([
+    [':method', 'POST'],
+    [':scheme', 'http'],
+    [':path', path],
+    [':authority', 'x'],
+    ['te', 'trailers'],
+    ['content-type', type],
+    ...more,
+  ]);
+  return frameOf(FrameType.Headers, Flag.EndHeaders, stream, block);
+}
+
+function body(random: Prng, stream: number, message = randomMessage(random)): Buffer {
+  const prefix = Buffer.alloc(5);
+  prefix.writeUInt32BE(message.length, 1);
+  const flags = random.chance(0.7) ? Flag.EndStream : 0;
+  return frameOf(FrameType.Data, flags, stream, Buffer.concat([prefix, message]));
+}
+
+function parts(random: Prng, make: () => Buffer): Buffer[] {
+  return Array.from({ length: random.whole(1, MOST_PARTS) }, make);
+}
+
+/** A key with a large value, which `greed` reads. */
+export const LARGE_KEY = 'large';
+
+/** Valid requests that take much time or memory. The sender may not read the answers. */
+const GREED: readonly Attack[] = [
+  (random) => {
+    const key = Buffer.concat([Buffer.of(10, LARGE_KEY.length), Buffer.from(LARGE_KEY)]);
+    const gets = Array.from({ length: random.whole(1, 700) }, (_, at) => {
+      const stream = 2 * at + 1;
+      const head = headersOf(stream, KeyValueServiceService.get.path, 'application/grpc');
+      return Buffer.concat([head, body(random, stream, key)]);
+    });
+    const window = random.pick([0, 65_535, 2 ** 31 - 1]);
+    const open = windowUpdate(0, 2 ** 31 - 65_536);
+    const updates = Array.from({ length: random.whole(0, 20_000) }, () => windowUpdate(0, 1));
+    const hello = [PREFACE, settingsOf([[Setting.InitialWindowSize, window]])];
+    return [Buffer.concat([...hello, ...(window > 0 ? [open] : []), ...gets, ...updates])];
+  },
+  (random) => {
+    const field = ['x', 'y'.repeat(random.whole(0, 15_000))] as const;
+    const requests = Array.from({ length: random.whole(1, 1000) }, (_, at) =>
+      headersOf(2 * at + 1, random.pick(PATHS), 'application/grpc', [field]),
+    );
+    return [HELLO, ...requests];
+  },
+  (random) => {
+    const bytes = Buffer.alloc(random.whole(1, 8 * 1024 * 1024));
+    const head = Buffer.alloc(9);
+    head.writeUIntBE(bytes.length + 1, 0, 3);
+    head[3] = random.whole(0, 9);
+    const direct = [PREFACE, settingsOf([[Setting.Direct, 1]])];
+    return [Buffer.concat([...direct, request(random, 1)]), head, bytes];
+  },
+  (random) => {
+    const repeated = Buffer.alloc(random.whole(1, 4) * 1024 * 1024);
+    const tag = random.whole(1, 15) * 8 + 2;
+    for (let at = 0; at < repeated.length; at += 2) repeated[at] = tag;
+    const message = body(random, 1, repeated);
+    const pieces: Buffer[] = [];
+    const content = message.subarray(9);
+    for (let at = 0; at < content.length; at += 16_384) {
+      const part = content.subarray(at, at + 16_384);
+      const isLast = at + 16_384 >= content.length;
+      pieces.push(frameOf(FrameType.Data, isLast ? Flag.EndStream : 0, 1, part));
+    }
+    return [HELLO, request(random, 1), ...pieces];
+  },
+];
+
+/** Attacks that any process on the network can run against a port, by name. */
+export const ATTACKS: Readonly<Record<string, Attack>> = {
+  bytes: (random) => parts(random, () => randomBytes(random, 2000)),
+  frames: (random) => {
+    const frame = (): Buffer =>
+      frameOf(
+        random.whole(0, 11),
+        random.whole(0, 255),
+        random.whole(0, 9),
+        randomBytes(random, 100),
+      );
+    return [HELLO, ...parts(random, frame)];
+  },
+  /** Valid frames in any order. */
+  order: (random) => {
+    const number = Buffer.alloc(4);
+    const makers: ((stream: number) => Buffer)[] = [
+      (stream) => request(random, stream),
+      (stream) => body(random, stream),
+      (stream) => frameOf(FrameType.ResetStream, 0, stream, number),
+      (stream) =>
+        frameOf(FrameType.WindowUpdate, 0, random.pick([0, stream]), Buffer.of(0, 0, 9, 0)),
+      () => frameOf(FrameType.Ping, 0, 0, Buffer.alloc(8)),
+      () => settingsOf([[random.whole(1, 6), random.pick([0, 1, 16_384, 2 ** 31])]]),
+    ];
+    return [HELLO, ...parts(random, () => random.pick(makers)(random.whole(0, 9)))];
+  },
+  /** Regular calls with random messages. */
+  messages: (random) => {
+    let stream = -1;
+    const call = (): Buffer => {
+      stream += 2;
+      return Buffer.concat([request(random, stream), body(random, stream)]);
+    };
+    return [HELLO, ...parts(random, call)];
+  },
+  greed: (random) => random.pick(GREED)(random),
+};

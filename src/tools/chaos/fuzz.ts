@@ -1,0 +1,126 @@
+import { readFileSync } from 'node:fs';
+import { setTimeout as pause } from 'node:timers/promises';
+import { Worker } from 'node:worker_threads';
+
+import type { LocalCluster, Place } from '../harness/local-cluster.js';
+import { MemoryCell } from '../harness/memory-cell.js';
+import { type ClientOptions, connect } from '../../client/index.js';
+import { Memory } from '../../transport/http2/memory.js';
+import type { Orders } from './attacker.js';
+import { LARGE_KEY } from './attacks.js';
+
+const MiB = 1024 * 1024;
+/** Operations per second of the normal client. */
+const RATE = 100;
+const KEYS = 1000;
+/** Most resident memory of an idle server. */
+const REST_BYTES = 256 * MiB;
+
+export interface FuzzOptions {
+  readonly seconds: number;
+  readonly seed: number;
+  readonly kinds: readonly string[];
+}
+
+/** Runs each process with a hard memory limit, if this process may set one. */
+export class MemoryCells {
+  private readonly cells: MemoryCell[] = [];
+  readonly isHere: boolean;
+
+  constructor(private readonly limitBytes: number) {
+    const trial = MemoryCell.make(limitBytes, 'trial');
+    trial?.remove();
+    this.isHere = trial !== null;
+  }
+
+  readonly place = (name: string): Place => {
+    const cell = this.isHere ? MemoryCell.make(this.limitBytes, name) : null;
+    if (cell !== null) this.cells.push(cell);
+    return { prefix: cell?.prefix ?? [], host: '127.0.0.1' };
+  };
+
+  remove(): void {
+    for (const cell of this.cells) cell.remove();
+  }
+}
+
+/** Returns the peak memory of the process, if the system reports it. */
+function peakBytes(pid: number): number {
+  try {
+    const [, kib = '0'] =
+      /^VmHWM:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8')) ?? [];
+    return Number(kib) * 1024;
+  } catch {
+    return 0;
+  }
+}
+
+/**
+ * Sends invalid and expensive requests to every port while a normal client works. Throws if a
+ * process ends, an operation of that client fails, or a server takes too much memory (promise R1).
+ */
+export async function fuzz(
+  cluster: LocalCluster,
+  { seconds, seed, kinds }: FuzzOptions,
+  say: (line: string) => void,
+): Promise<void> {
+  await cluster.start(3);
+  await cluster.settled(3);
+  const forMs = seconds * 1000;
+  const addresses = cluster.daemons.flatMap(({ listen, ports }) => [listen, ports?.http ?? listen]);
+  const { certsDir } = cluster.clientOptions;
+  const workerData: Orders = { addresses, seed, forMs, kinds, hasTls: certsDir !== undefined };
+  const worker = new Worker(new URL('./attacker.js', import.meta.url), { workerData });
+  const attacks = new Promise<number>((resolve, reject) => {
+    worker.once('message', resolve);
+    worker.once('error', reject);
+  });
+  const { latencies, failures } = await work(cluster.clientOptions, forMs);
+  say(`${await attacks} connections from seed ${seed} on (${kinds.join(', ')})`);
+  const sorted = latencies.toSorted((a, b) => a - b);
+  const at = (part: number): string => (sorted[Math.floor(part * sorted.length)] ?? 0).toFixed(1);
+  say(`normal client: ${sorted.length} operations, p50 ${at(0.5)} ms, p99 ${at(0.99)} ms`);
+  const dead = cluster.daemons.filter(({ alive }) => !alive);
+  for (const daemon of dead) say(daemon.logTail());
+  if (dead.length > 0) throw new Error(`${dead.map(({ name }) => name).join(', ')} ended`);
+  for (const [what, count] of failures) say(`${count} times: ${what}`);
+  if (failures.size > 0) throw new Error('operations of the normal client failed');
+  for (const { name, pid } of cluster.daemons) {
+    const bytes = peakBytes(pid);
+    say(`${name}: at most ${(bytes / MiB).toFixed(0)} MiB`);
+    if (bytes > REST_BYTES + 2 * new Memory().bytes)
+      throw new Error(`${name} took too much memory`);
+  }
+}
+
+/** Runs a well-behaved client. Returns latencies, and how often each error occurred. */
+async function work(
+  options: ClientOptions,
+  forMs: number,
+): Promise<{ latencies: number[]; failures: Map<string, number> }> {
+  const client = await connect(options);
+  await client.set(LARGE_KEY, Buffer.alloc(1_000_000, 'x'));
+  const latencies: number[] = [];
+  const failures = new Map<string, number>();
+  const one = async (number: number): Promise<void> => {
+    const beganMs = performance.now();
+    const key = `normal ${number % KEYS}`;
+    try {
+      if (number % 2 === 0) await client.set(key, String(number));
+      else await client.get(key);
+      latencies.push(performance.now() - beganMs);
+    } catch (error) {
+      failures.set(String(error), (failures.get(String(error)) ?? 0) + 1);
+    }
+  };
+  const all: Promise<void>[] = [];
+  const beganMs = performance.now();
+  for (let number = 0; number * (1000 / RATE) < forMs; number += 1) {
+    all.push(one(number));
+    // Timers are late: without this the rate would be lower.
+    await pause(Math.max(0, beganMs + (number + 1) * (1000 / RATE) - performance.now()));
+  }
+  await Promise.all(all);
+  client.close();
+  return { latencies, failures };
+}

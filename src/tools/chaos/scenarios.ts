@@ -1,0 +1,163 @@
+import { checkLists } from '../checkers/lists.js';
+import { checkHistory, checkLastWrites } from '../checkers/register.js';
+import { checkAtomicity, checkTotal } from '../checkers/transactions.js';
+import { MemberState } from '../../core/view/view.js';
+import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
+import { BALANCE, Workload } from './workload.js';
+
+const SERVERS = 4;
+const CLIENTS = 8;
+/** Number of operations that must succeed before a scenario continues. */
+const OPERATIONS = 200;
+const DONE_MS = 30_000;
+
+/** Faults of a cluster while clients work. `say` prints them. */
+export type Scenario = (
+  cluster: LocalCluster,
+  say: (line: string) => void,
+  /** Returns the number of answered operations so far. */
+  answered: () => number,
+) => Promise<void>;
+
+/** Repeatedly pauses a process for longer than its lease. */
+export function pauses(times: number): Scenario {
+  return async (cluster, say) => {
+    for (let time = 1; time <= times; time += 1) {
+      const victim = pick(cluster.servers);
+      const forMs = 800 + Math.random() * 1700;
+      victim.signal('SIGSTOP');
+      await pause(forMs);
+      victim.signal('SIGCONT');
+      say(`${time}: SIGSTOP ${victim.name} for ${forMs.toFixed(0)} ms`);
+      await pause(300 + Math.random() * 700);
+    }
+  };
+}
+
+/**
+ * Kills servers while processes keep standing still for about half a second, as on an overloaded
+ * host. The cluster must take each dead server out and go on before the stalls end.
+ */
+export function stalls(times: number): Scenario {
+  return async (cluster, say, answered) => {
+    const over = new AbortController();
+    const stalling = stallUntil(cluster, over.signal);
+    try {
+      for (let time = 1; time <= times; time += 1) {
+        const victim = pick(cluster.servers);
+        const id = victim.ports?.id;
+        const killedMs = performance.now();
+        await victim.kill();
+        await cluster.waitForStatus(`${victim.name} to be down`, DONE_MS, ({ members }) =>
+          members.some(({ member }) => member?.id === id && member?.state !== MemberState.Up),
+        );
+        const tookMs = (performance.now() - killedMs).toFixed(0);
+        say(`${time}: kill -9 ${victim.name}, down after ${tookMs} ms`);
+        await workGoesOn(cluster, answered);
+        victim.spawn();
+        await victim.ready();
+        await cluster.settled(cluster.servers.length);
+      }
+    } finally {
+      over.abort();
+      await stalling;
+    }
+  };
+}
+
+/** Stops one process or all of them, again and again. */
+async function stallUntil({ daemons }: LocalCluster, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    const victims = Math.random() < 0.5 ? daemons : [pick(daemons)];
+    for (const victim of victims) victim.signal('SIGSTOP');
+    await pause(400 + Math.random() * 300);
+    for (const victim of victims) victim.signal('SIGCONT');
+    await pause(200 + Math.random() * 600);
+  }
+}
+
+/** Kills a random process with `kill -9` every two seconds, the view leader included. */
+export function kills(forMs: number): Scenario {
+  return async (cluster, say) => {
+    const listen = ['--listen', cluster.leader.listen];
+    const endMs = performance.now() + forMs;
+    const restarts: Promise<void>[] = [];
+    const running = new Set(cluster.daemons);
+    while (performance.now() < endMs) {
+      const victim = pick([...running]);
+      running.delete(victim);
+      const backMs = Math.random() * 1500;
+      await victim.kill();
+      say(`kill -9 ${victim.name}, back in ${backMs.toFixed(0)} ms`);
+      const restart = async (): Promise<void> => {
+        await pause(backMs);
+        victim.spawn(victim === cluster.leader ? listen : []);
+        await victim.ready();
+        running.add(victim);
+      };
+      restarts.push(restart());
+      await pause(2000);
+    }
+    await Promise.all(restarts);
+  };
+}
+
+/**
+ * Runs a scenario under a workload, lets the cluster heal, reads everything, and checks all results
+ * of the clients. Throws if a promise is broken.
+ */
+export async function underFaults(
+  cluster: LocalCluster,
+  scenario: Scenario,
+  say: (line: string) => void,
+  servers = SERVERS,
+): Promise<void> {
+  await cluster.start(servers);
+  await cluster.settled(servers);
+  const workload = new Workload(cluster.leaderAddress, CLIENTS);
+  try {
+    await workload.start();
+    await scenario(cluster, say, () => workload.answered);
+    const healing = performance.now();
+    await cluster.settled(cluster.servers.filter(({ alive }) => alive).length);
+    await workload.stop();
+    const rest = await workload.readAll();
+    const healedMs = performance.now() - healing;
+    const { history, accounts, lists } = workload;
+    const { violations, undecided } = checkHistory(history, []);
+    violations.push(...checkLastWrites(history), ...checkAtomicity(history, rest));
+    violations.push(...checkLists(history, Array.from(lists)));
+    violations.push(...checkTotal(accounts, rest, accounts.length * BALANCE));
+    const count = (outcome: string): number =>
+      history.calls.filter((call) => call.outcome === outcome).length;
+    say(
+      `${history.calls.length} operations: ${count('ok')} done, ${count('refused')} refused, ` +
+        `${count('nothing')} not done, ${count('unknown')} unknown; ${undecided.length} keys ` +
+        `undecided; healed and read back in ${(healedMs / 1000).toFixed(1)} s; ` +
+        `${violations.length} promises broken`,
+    );
+    for (const { promise, what, keys } of violations) {
+      say(`broken ${promise}: ${what}`);
+      for (const call of history.of(keys[0] ?? '')) say(`  ${call.describe()}`);
+    }
+    if (violations.length > 0) throw new Error(`${violations.length} promises were broken`);
+  } finally {
+    workload.close();
+  }
+}
+
+/** Waits until 200 more operations are answered. Throws if that takes more than 30 s. */
+export async function workGoesOn(cluster: LocalCluster, answered: () => number): Promise<void> {
+  const before = answered();
+  await cluster.waitForStatus('operations', DONE_MS, () => answered() >= before + OPERATIONS);
+}
+
+function pick(daemons: readonly Daemon[]): Daemon {
+  const one = daemons[Math.floor(Math.random() * daemons.length)];
+  if (one === undefined) throw new Error('there is nobody to harm');
+  return one;
+}
+
+function pause(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}

@@ -1,0 +1,449 @@
+import { Code } from '../../core/common/codes.js';
+import type {
+  Change,
+  KeyRange,
+  KeyVersion,
+  OrderedAnswer,
+  OrderedRequest,
+  Revision,
+} from '../../core/common/ordered.js';
+import { answerAt, isInRange } from '../../core/common/ordered.js';
+import { toText, type Violation } from './history.js';
+import { LockQueue } from './lock-queue.js';
+import { LockedWrites } from './locked-writes.js';
+import { OrderedLeases } from './ordered-leases.js';
+import {
+  after,
+  carriedOut,
+  type KeyRead,
+  type OrderedCall,
+  readOf,
+  type State,
+  textOf,
+  textOfOne,
+  textOfResults,
+  within,
+} from './ordered-model.js';
+import { TransactionLocks } from './transaction-locks.js';
+
+interface Watched {
+  readonly client: string;
+  readonly range: KeyRange;
+  readonly after: Revision;
+  /** The watcher asked for the versions that were replaced. */
+  readonly previous: boolean;
+  readonly answer: OrderedAnswer;
+}
+
+/** A change as one watcher saw it. */
+interface SeenChange {
+  readonly client: string;
+  readonly change: Change;
+}
+
+function tell({ revision, succeeded, results }: OrderedAnswer): string {
+  return `${revision} ${succeeded} ${textOfResults(results)}`;
+}
+
+/**
+ * The calls of all clients of an ordered namespace, and the order of its transactions as watchers
+ * of all keys saw it. A naive model replays that order and judges each answer (O1, W1, L1, D4).
+ *
+ * Every write of a client ends with a put of a value that no other request writes. So each
+ * transaction is attributed to its request, and those without a value are ends of leases.
+ */
+export class OrderedHistory {
+  readonly violations: Violation[] = [];
+  readonly leases: OrderedLeases;
+  /** Writes of a hashed key under the lock of this namespace. */
+  readonly locked = new LockedWrites();
+  readonly queue = new LockQueue((what) => this.violated('L1', what));
+  readonly calls: OrderedCall[] = [];
+  /** Number of answers that watchers got. */
+  watches = 0;
+  /** Newest transaction that any client has seen. */
+  seen: Revision = 0;
+  /** Compaction was requested up to this revision; Infinity if the history is small anyway. */
+  compacted: Revision = 0;
+  private readonly under = new TransactionLocks((what) => this.violated('L1', what));
+  private readonly changes = new Map<Revision, Change>();
+  /** The whole state at some revisions, read after a part of the history was missed. */
+  private readonly states = new Map<Revision, State>([[0, new Map()]]);
+  private readonly watched: Watched[] = [];
+  private readonly gets: KeyRead[] = [];
+  /** Changes with the versions that they replaced, by revision. */
+  private readonly replaced = new Map<Revision, SeenChange[]>();
+
+  /** `drift`: greatest rate of a server's clock. */
+  constructor(drift: number) {
+    this.leases = new OrderedLeases(drift, (what) => this.violated('L1', what));
+  }
+
+  begin(client: string, request: OrderedRequest, begunMs: number): OrderedCall {
+    const call: OrderedCall = {
+      client,
+      request,
+      begunMs,
+      floor: this.seen,
+      gone: new Set(this.leases.gone),
+      endedMs: Infinity,
+      answer: null,
+      hasMore: false,
+      isRefused: false,
+      isAcknowledged: false,
+      took: 0,
+      replaced: null,
+    };
+    this.calls.push(call);
+    if (request.type === 'compact') this.compacted = Math.max(this.compacted, request.revision);
+    this.leases.begin(call);
+    return call;
+  }
+
+  answered(call: OrderedCall, answer: OrderedAnswer, hasMore: boolean, nowMs: number): void {
+    call.answer = answer;
+    call.hasMore = hasMore;
+    call.endedMs = nowMs;
+    this.see(answer.revision, nowMs);
+    this.leases.answered(call);
+  }
+
+  /** A write that was a part of a transaction on other keys, too, took effect. */
+  acknowledged(call: OrderedCall, nowMs: number): void {
+    call.isAcknowledged = true;
+    call.endedMs = nowMs;
+  }
+
+  /** A write of one key was answered. `replaced`: 0 if there was no version, or for a retry. */
+  wrote(call: OrderedCall, revision: Revision, replaced: Revision, nowMs: number): void {
+    call.replaced = replaced;
+    this.answered(call, answerAt(revision), false, nowMs);
+  }
+
+  got(read: KeyRead, nowMs: number): void {
+    this.see(read.version?.modified ?? 0, nowMs);
+    this.gets.push(read);
+  }
+
+  /** `sends`: number of attempts. */
+  refused(call: OrderedCall, code: Code, hasNoEffect: boolean, nowMs: number): void {
+    call.endedMs = nowMs;
+    call.isRefused = hasNoEffect;
+    const { request, client } = call;
+    if (code === Code.LeaseEnded) this.leases.refused(call);
+    if (code === Code.LockLost) this.under.refused(call);
+    if (code === Code.Compacted) {
+      const asked = request.type === 'read' ? request.options.revision : 0;
+      this.checkCompacted(client, asked);
+    }
+  }
+
+  /** A second attempt of a write was answered, too. */
+  answeredAgain({ client, answer, request }: OrderedCall, again: OrderedAnswer): void {
+    if (answer === null || request.type !== 'transact') return;
+    if (tell(answer) === tell(again)) return;
+    this.violated('D4', `${client} got two answers: [${tell(answer)}] and [${tell(again)}]`);
+  }
+
+  /** Call when a read or watch was refused because the history does not go back that far. */
+  checkCompacted(client: string, revision: Revision): void {
+    if (revision < this.compacted) return;
+    const what = `${client}: revision ${revision} was refused as compacted, without a reason`;
+    this.violated('O1', what);
+  }
+
+  /** `isAll`: the watcher sees all keys, so its changes are the order. */
+  sawChanges(watched: Watched, isAll: boolean, nowMs: number): void {
+    this.watches += 1;
+    const { client, answer, previous } = watched;
+    this.see(answer.revision, nowMs);
+    for (const change of previous ? answer.changes : []) {
+      const { revision } = change;
+      this.replaced.set(revision, [...(this.replaced.get(revision) ?? []), { client, change }]);
+    }
+    if (!isAll) this.watched.push(watched);
+    else {
+      for (const change of answer.changes) this.note(change);
+      this.checkWhole(watched);
+    }
+  }
+
+  /** Notes the whole state, from which the order continues after a gap. */
+  sawState(revision: Revision, versions: readonly KeyVersion[], nowMs: number): void {
+    this.see(revision, nowMs);
+    this.states.set(revision, new Map(versions.map((version) => [version.key, version])));
+  }
+
+  violated(promise: string, what: string): void {
+    this.violations.push({ promise, what, keys: [] });
+  }
+
+  /** Replays the order and judges everything that clients saw. Call once, at the end. */
+  judge(): void {
+    const writers = this.writers();
+    const answers = new Map<Revision, OrderedCall[]>();
+    for (const call of this.calls) {
+      if (call.answer === null) continue;
+      const { revision } = call.answer;
+      answers.set(revision, [...(answers.get(revision) ?? []), call]);
+    }
+    let state: State | null = null;
+    /** Reads that no state has explained yet. */
+    let gets: readonly KeyRead[] = this.gets;
+    for (let revision = 0; revision <= this.seen; revision += 1) {
+      const change = this.changes.get(revision);
+      if (change !== undefined) this.attribute(change, state, writers);
+      if (state !== null) this.checkReplaced(revision, state);
+      state = state === null || change === undefined ? null : after(state, change);
+      const read = this.states.get(revision);
+      if (read !== undefined && state !== null) this.compareStates(revision, state, read);
+      state ??= read ?? null;
+      if (state === null) {
+        // Any version may have been there.
+        gets = gets.filter(({ floor }) => floor > revision);
+        continue;
+      }
+      this.queue.judge(revision, state);
+      const present = state;
+      gets = gets.filter((one) => one.floor > revision || !isAsRead(one, present));
+      for (const call of answers.get(revision) ?? []) {
+        // The missing transaction may be that of the request.
+        const isKnown = change !== undefined || revision === 0 || call.request.type === 'read';
+        if (isKnown) this.judgeAnswer(call, state);
+      }
+    }
+    for (const { client, key, floor, version } of gets) {
+      const what = version === null ? 'nothing' : textOfOne(version);
+      const where = `${JSON.stringify(key)}, which was never there from revision ${floor} on`;
+      this.violated('O1', `${client} read ${what} as ${where}`);
+    }
+    for (const call of this.calls) this.checkTime(call);
+    for (const call of this.calls) if (call.isAcknowledged) this.checkAcknowledged(call);
+    for (const watched of this.watched) this.checkWatched(watched);
+    this.leases.judge(state);
+    for (const what of this.locked.judge()) this.violated('L1', what);
+  }
+
+  private see(revision: Revision, nowMs: number): void {
+    if (revision <= this.seen) return;
+    this.seen = revision;
+    this.leases.sawRevision(revision, nowMs);
+  }
+
+  private note(change: Change): void {
+    const { revision, versions } = change;
+    const before = this.changes.get(revision);
+    if (before === undefined) this.changes.set(revision, change);
+    else if (textOf(before.versions) !== textOf(versions)) {
+      const both = `[${textOf(before.versions)}] and [${textOf(versions)}]`;
+      this.violated('O1', `two transactions have revision ${revision}: ${both}`);
+    }
+  }
+
+  /** W1: a watcher of all keys gets every revision. */
+  private checkWhole({ client, after: from, answer }: Watched): void {
+    const revisions = answer.changes.map(({ revision }) => revision);
+    const isWhole =
+      revisions.length === answer.revision - from &&
+      revisions.every((revision, at) => revision === from + 1 + at);
+    if (isWhole) return;
+    const got = `revisions ${revisions.join() || 'none'} up to ${answer.revision}`;
+    this.violated('W1', `${client} watched all keys after ${from} and got ${got}`);
+  }
+
+  /** W1: checks the versions that a transaction replaced. `state`: before the transaction. */
+  private checkReplaced(revision: Revision, state: State): void {
+    for (const { client, change } of this.replaced.get(revision) ?? []) {
+      const wanted = change.versions.flatMap(({ key }) => state.get(key) ?? []);
+      const what = `${client}: what transaction ${revision} replaced`;
+      this.compare('W1', what, change.previous ?? [], wanted);
+    }
+  }
+
+  /** Returns the transactions by the values that they write. */
+  private writers(): Map<string, OrderedCall> {
+    const writers = new Map<string, OrderedCall>();
+    for (const call of this.calls) {
+      if (call.request.type !== 'transact') continue;
+      for (const step of [...call.request.success, ...call.request.failure]) {
+        if (step.type === 'put') writers.set(toText(step.value)!, call);
+      }
+    }
+    return writers;
+  }
+
+  /** Finds the request of a transaction in the order, and checks what it did. */
+  private attribute(
+    change: Change,
+    state: State | null,
+    writers: ReadonlyMap<string, OrderedCall>,
+  ): void {
+    const { revision, versions } = change;
+    const puts = versions.filter(({ value }) => value !== null);
+    // The sum of an add does not identify a request.
+    const put = puts.find(({ value }) => writers.has(toText(value)!)) ?? puts[0];
+    if (put === undefined) {
+      if (state !== null) this.leases.ended(change, state);
+      return;
+    }
+    const call = writers.get(toText(put.value)!);
+    if (call?.request.type !== 'transact') {
+      this.violated(
+        'O1',
+        `revision ${revision} is the transaction of no client: ${textOfOne(put)}`,
+      );
+      return;
+    }
+    const { client, answer, isRefused } = call;
+    if (call.took > 0) {
+      this.violated('D4', `${client}: one request is transaction ${call.took} and ${revision}`);
+    }
+    if (isRefused) {
+      this.violated('D4', `${client}: a request took effect as ${revision}, and was refused`);
+    }
+    if (answer !== null && answer.revision !== revision) {
+      const what = `was answered as of revision ${answer.revision}`;
+      this.violated('D4', `${client}: a request took effect as ${revision}, and ${what}`);
+    }
+    call.took = revision;
+    this.leases.used(change);
+    if (state === null) return;
+    this.under.carriedOut(call, state);
+    const expected = carriedOut(call.request, state, revision);
+    this.compare('O1', `${client}: transaction ${revision}`, versions, expected.changed);
+    if (call.replaced !== null) this.checkSet(call, expected);
+    else if (answer !== null) this.compareAnswers(client, answer, expected);
+  }
+
+  private checkSet(
+    { client, replaced, took }: OrderedCall,
+    { results }: Pick<OrderedAnswer, 'results'>,
+  ): void {
+    const { modified = 0 } = results[0]?.versions[0] ?? {};
+    // A retry may not know what was replaced.
+    if (replaced === 0 || replaced === modified) return;
+    this.violated('O1', `${client}: set ${took} replaced version ${modified}, not ${replaced}`);
+  }
+
+  /** Judges an answer that rests on the state. */
+  private judgeAnswer(call: OrderedCall, state: State): void {
+    const { client, request, answer, hasMore, took } = call;
+    if (answer === null || took === answer.revision) return;
+    if (request.type === 'transact') {
+      this.under.carriedOut(call, state);
+      const expected = carriedOut(request, state, answer.revision + 1);
+      this.compareAnswers(client, answer, expected);
+      if (expected.changed.length === 0) return;
+      const what = `a request was answered as of ${answer.revision} and had no effect`;
+      this.violated('O1', `${client}: ${what}`);
+    } else if (request.type === 'leases') {
+      for (const { lease, keys = 0 } of answer.leases) {
+        const held = Array.from(state.values()).filter((one) => one.lease === lease).length;
+        if (held === keys) continue;
+        const what = `lease ${lease} was said to hold ${keys} keys, and holds ${held}`;
+        this.violated('L1', `${client}: at ${answer.revision} ${what}`);
+      }
+    } else if (request.type === 'read') {
+      const { range, options } = request;
+      const expected = readOf(state, range, options);
+      const [result] = answer.results;
+      const what = `${client}: a read at ${answer.revision}`;
+      const got = result?.versions.map(textOfOne).join(' ');
+      const wanted = expected.versions.map(textOfOne).join(' ');
+      if (got !== wanted) this.violated('O1', `${what} returned [${got}] instead of [${wanted}]`);
+      const count = within(state, range).length;
+      if (options.countOnly && result?.count !== count) {
+        this.violated('O1', `${what} counted ${result?.count} keys instead of ${count}`);
+      }
+      if (hasMore !== expected.hasMore) this.violated('O1', `${what} said hasMore=${hasMore}`);
+    }
+  }
+
+  private compareAnswers(
+    client: string,
+    { revision, succeeded, results }: OrderedAnswer,
+    expected: Pick<OrderedAnswer, 'succeeded' | 'results'>,
+  ): void {
+    const got = `${succeeded}: ${textOfResults(results)}`;
+    const wanted = `${expected.succeeded}: ${textOfResults(expected.results)}`;
+    if (got === wanted) return;
+    const what = `a transaction at ${revision} was answered [${got}] instead of [${wanted}]`;
+    this.violated('O1', `${client}: ${what}`);
+  }
+
+  /** O1: checks that the order of the transactions is that of real time. */
+  private checkTime({ client, request, answer, floor, took, gone }: OrderedCall): void {
+    if (took > 0 && took <= floor) {
+      const what = `transaction ${took} began when ${floor} had been seen`;
+      this.violated('O1', `${client}: ${what}`);
+    }
+    const isOfPast = request.type === 'read' && request.options.revision > 0;
+    if (answer === null || isOfPast) return;
+    if (answer.revision < floor) {
+      const what = `${request.type} was answered as of ${answer.revision}, after ${floor} was seen`;
+      this.violated('O1', `${client}: ${what}`);
+    }
+    for (const { lease, key } of answer.results.flatMap(({ versions }) => versions)) {
+      if (!gone.has(lease)) continue;
+      this.violated('L1', `${client} read ${JSON.stringify(key)} of lease ${lease}, which ended`);
+    }
+  }
+
+  /** D2, O1: checks that the write is in the order, and that later requests saw it. */
+  private checkAcknowledged({ client, took, endedMs }: OrderedCall): void {
+    if (took === 0) {
+      // It may be a transaction that no watcher saw.
+      if (this.changes.size < this.seen) return;
+      this.violated('D2', `${client}: an acknowledged write is in no transaction`);
+      return;
+    }
+    const isTooOld = ({ answer, begunMs, request }: OrderedCall): boolean => {
+      const isOfPast = request.type === 'read' && request.options.revision > 0;
+      return begunMs > endedMs && !isOfPast && (answer?.revision ?? took) < took;
+    };
+    const late = this.calls.find(isTooOld);
+    if (late === undefined) return;
+    const what = `${late.request.type} was answered as of ${late.answer?.revision}`;
+    this.violated('O1', `${late.client}: ${what}, after ${took} was acknowledged`);
+  }
+
+  /** W1: checks that a watcher got each change of its keys, and no other. */
+  private checkWatched({ client, range, after: from, answer }: Watched): void {
+    const expected: string[] = [];
+    for (let revision = from + 1; revision <= answer.revision; revision += 1) {
+      const change = this.changes.get(revision);
+      if (change === undefined) return;
+      const own = change.versions.filter(({ key }) => isInRange(key, range));
+      if (own.length > 0) expected.push(`${revision}: ${textOf(own)}`);
+    }
+    const got = answer.changes.map(({ revision, versions }) => `${revision}: ${textOf(versions)}`);
+    if (got.join('; ') === expected.join('; ')) return;
+    const what = `[${got.join('; ')}] instead of [${expected.join('; ')}]`;
+    this.violated('W1', `${client} watched from ${from} to ${answer.revision} and got ${what}`);
+  }
+
+  private compareStates(revision: Revision, state: State, read: State): void {
+    this.compare(
+      'O1',
+      `the state at ${revision}`,
+      Array.from(read.values()),
+      Array.from(state.values()),
+    );
+  }
+
+  private compare(
+    promise: string,
+    what: string,
+    got: readonly KeyVersion[],
+    wanted: readonly KeyVersion[],
+  ): void {
+    if (textOf(got) === textOf(wanted)) return;
+    this.violated(promise, `${what} was [${textOf(got)}] instead of [${textOf(wanted)}]`);
+  }
+}
+
+function isAsRead({ key, version }: KeyRead, state: State): boolean {
+  const there = state.get(key);
+  if (there === undefined || version === null) return there === undefined && version === null;
+  return textOfOne(there) === textOfOne(version);
+}

@@ -1,0 +1,174 @@
+import { Code } from '../../core/common/codes.js';
+import type { Key } from '../../core/common/ids.js';
+import {
+  isRead,
+  isScan,
+  type Operation,
+  OperationKind,
+  type Result,
+} from '../../core/common/operation.js';
+import { keyOfNewest } from '../../core/ordered/rows.js';
+import type { CausalRecord } from '../../core/protocol/causal-record.js';
+import { type Entry, EntryKind, type EntryWrite } from '../../core/protocol/entry.js';
+import { changesIn, isTransaction } from '../../core/protocol/history-block.js';
+import type { IndirectDeletion, LogRecord } from '../../core/protocol/outbox.js';
+import { Right, type Users } from '../../core/view/access.js';
+import { isOrdered, keyIn, namespaceOf, plainKey } from '../../core/view/namespace.js';
+import type { Violation } from './history.js';
+
+/** The naive model of permissions: one key at a time, without the code of the servers. */
+function may(users: Users, name: string, right: Right, key: Key): boolean {
+  const user = users.get(name);
+  if (name === '' || user?.isAdmin === true) return true;
+  return (user?.grants ?? []).some((grant) => {
+    const isHere = grant.namespace === namespaceOf(key) && plainKey(key).startsWith(grant.prefix);
+    return isHere && grant.right === right;
+  });
+}
+
+/**
+ * Checks S2 on what servers really log and answer: the user had the permission for each key, in the
+ * view that the server had at that moment.
+ */
+export class PermissionChecker {
+  readonly violations: Violation[] = [];
+  /** Effects that were judged, because other replicas log them again. */
+  private readonly judged = new Set<string>();
+  /** Keys of the intents of each transaction. They change when the coordinator logs its commit. */
+  private readonly intents = new Map<string, Key[]>();
+
+  /** True at the first call with this name. */
+  isNew(effect: string): boolean {
+    return this.judged.size < this.judged.add(effect).size;
+  }
+
+  /** Returns the stored keys that an entry changes. */
+  changedBy(entry: Entry): readonly Key[] {
+    const { kind, transaction } = entry;
+    const { Add, Commit, Delete, Intent, Set } = EntryKind;
+    if (kind === Set || kind === Delete || kind === Add) return keysIn([entry]);
+    const own = keysIn(transaction?.writes ?? []);
+    const others = this.intents.get(nameOf(entry)) ?? [];
+    if (kind === Intent) this.intents.set(nameOf(entry), [...others, ...own]);
+    return kind === Commit && transaction?.commit === true ? [...own, ...others] : [];
+  }
+
+  report(what: string, key: Key): void {
+    if (this.violations.length > 0) return;
+    this.violations.push({ promise: 'S2', what: `${what}: ${JSON.stringify(key)}`, keys: [] });
+  }
+}
+
+/** What one server process did for users. */
+export class ServerPermissions {
+  /** The users that sent each numbered write to this process. */
+  private readonly senders = new Map<string, string[]>();
+  /** Unanswered writes, for causal records, which do not name their request. */
+  private readonly open = new Map<number, Operation>();
+  /** The permissions since the last batch ended. Entries are written to the log at its end. */
+  private lately: Users[] = [];
+
+  constructor(
+    private readonly checker: PermissionChecker,
+    private readonly server: number,
+    private readonly users: () => Users,
+  ) {}
+
+  /** Call before each input. */
+  look(): void {
+    if (this.lately.at(-1) !== this.users()) this.lately.push(this.users());
+  }
+
+  endBatch(): void {
+    // The end of a batch may append entries for the next one.
+    this.lately = [this.users()];
+  }
+
+  submitted(request: number, operation: Operation): void {
+    if (isRead(operation.kind)) return;
+    this.open.set(request, operation);
+    const name = nameOf(operation);
+    this.senders.set(name, [...(this.senders.get(name) ?? []), operation.identity]);
+  }
+
+  answered(request: number, operation: Operation, result: Result): void {
+    this.open.delete(request);
+    const { identity } = operation;
+    if (identity === '' || result.code !== Code.Ok) return;
+    const key = revealedBy(operation, result).find((one) => {
+      return !may(this.users(), identity, Right.Read, one);
+    });
+    if (key === undefined) return;
+    this.checker.report(`server ${this.server} showed ${identity} a key without permission`, key);
+  }
+
+  logged(record: LogRecord): void {
+    const { checker } = this;
+    if (record.type === 'causal') for (const one of record.change.records) this.onCausal(one);
+    if (record.type !== 'entries') return;
+    this.look();
+    for (const entry of record.run.entries) {
+      if (entry.client === '') continue;
+      if (!checker.isNew(`${record.log} ${entry.ballot} ${entry.sequence}`)) continue;
+      this.judge(this.senders.get(nameOf(entry)) ?? [], checker.changedBy(entry));
+    }
+  }
+
+  deleted({ cause, user, keys }: IndirectDeletion): void {
+    if (cause !== 'ExpireLease') this.judge([user], keys, [this.users()]);
+  }
+
+  private onCausal({ key, writer, clock, origin }: CausalRecord): void {
+    if (writer !== this.server || !this.checker.isNew(`${key} ${clock} ${origin}`)) return;
+    const writes = Array.from(this.open.values()).filter((one) => one.key === key);
+    const senders = writes.map(({ identity }) => identity);
+    this.judge(senders, [key], [this.users()]);
+  }
+
+  /** One of the senders must have had the permission for all keys at one of the moments. */
+  private judge(senders: readonly string[], keys: readonly Key[], moments = this.lately): void {
+    const forbidden = senders.flatMap((name) =>
+      moments.map((users) => keys.find((key) => !may(users, name, Right.Write, key))),
+    );
+    const [key] = forbidden;
+    if (key === undefined || forbidden.includes(undefined)) return;
+    const what = `server ${this.server} changed a key for ${senders[0]} without permission`;
+    this.checker.report(what, key);
+  }
+}
+
+function nameOf({ client, clientSequence }: Entry | Operation): string {
+  return `${client} ${clientSequence}`;
+}
+
+/** Returns the stored keys of users among logged rows. */
+function keysIn(writes: readonly EntryWrite[]): Key[] {
+  return writes.flatMap((write) => {
+    const space = namespaceOf(write.key);
+    if (!isTransaction(write)) return isOrdered(write.key) ? [] : [write.key];
+    return changesIn(write).map(({ name }) => keyIn(space, keyOfNewest(name)));
+  });
+}
+
+/** Returns stored keys of which a successful answer shows the value, or that there is none. */
+function revealedBy(operation: Operation, { records, ordered: answer }: Result): Key[] {
+  const { kind, key, reads, ordered: request } = operation;
+  const { Add, ConfirmedGet, Get } = OperationKind;
+  if (kind === Get || kind === ConfirmedGet || kind === Add) return [key];
+  if (reads !== null) return [...reads.keys];
+  if (isScan(kind)) return [operation.prefix, ...records.map((record) => record.key)];
+  if (request === null || answer === null) return [];
+  const changed = answer.changes.flatMap(({ versions, previous = [] }) => [
+    ...versions,
+    ...previous,
+  ]);
+  if (request.type === 'follow')
+    return [key + request.range.start, ...changed.map((one) => one.key)];
+  const read = answer.results.flatMap(({ versions }) => versions);
+  // A writer may learn the revisions of a key that it names.
+  const shown = request.type === 'read' ? read : read.filter(({ value }) => value?.length !== 0);
+  const ranges =
+    request.type === 'transact' ? request.conditions : 'range' in request ? [request] : [];
+  const keys = [...changed, ...shown].map((one) => one.key);
+  return [...keys, ...ranges.map(({ range }) => range.start)].map((one) => key + one);
+}

@@ -1,0 +1,117 @@
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { join, relative } from 'node:path';
+import process from 'node:process';
+import { fileURLToPath } from 'node:url';
+
+import { connect } from '../../client/index.js';
+import { Demo } from './demo.js';
+import { CommandError, Exit, failureLine } from '../../cli/exit-code.js';
+import { LocalCluster } from '../harness/local-cluster.js';
+import { onInterrupt } from '../harness/temporary-clusters.js';
+import { makeProgram } from '../../cli/options.js';
+
+const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
+/** Longer than `--down-after`, but short enough to watch. */
+const REPLACE_AFTER = '3s';
+
+/** Demonstrates a cluster. Resolves to 0 only if every step was verified. */
+async function main(argv: string[]): Promise<number> {
+  const program = makeProgram(
+    'demo',
+    'Starts a small cluster on this machine and shows it at work.',
+  )
+    .option('--keep', 'leave the cluster running')
+    .addHelpText('after', '\nExample:\n  $ make run KEEP=1');
+  try {
+    program.parse(argv, { from: 'user' });
+  } catch (error) {
+    const { exitCode, message } = error as { exitCode: number; message: string };
+    if (exitCode !== 0) process.stderr.write(`demo: ${message}\n`);
+    return exitCode === 0 ? Exit.Done : Exit.Usage;
+  }
+  const keep = program.opts<{ keep?: boolean }>().keep === true;
+  const runs = join(ROOT, '.kvs-run');
+  mkdirSync(runs, { recursive: true });
+  const directory = mkdtempSync(join(runs, 'demo-'));
+  const cluster = new LocalCluster({
+    directory,
+    leaderOptions: ['--replace-after', REPLACE_AFTER],
+    // Long enough for a busy machine.
+    clientEnvironment: { KVS_TIMEOUT: '30s' },
+    detached: keep,
+  });
+  return show(cluster, directory, keep);
+}
+
+async function show(cluster: LocalCluster, directory: string, keep: boolean): Promise<number> {
+  // Kills the daemons on any exit, unless the user wants to keep them.
+  let leave = false;
+  process.once('exit', () => {
+    if (!leave) for (const daemon of cluster.daemons) daemon.signal('SIGKILL');
+  });
+  const interrupted = new Promise<'interrupted'>((resolve) => {
+    onInterrupt(() => resolve('interrupted'));
+  });
+  const demo = new Demo(
+    cluster,
+    (leader) => connect({ leader, timeoutMs: 30_000 }),
+    join(ROOT, 'data', 'navaids.csv'),
+  );
+  const run = async (): Promise<void> => {
+    await demo.run();
+    if (!keep) await stopCleanly(cluster);
+  };
+  try {
+    const end = await Promise.race([run(), interrupted]);
+    if (end === 'interrupted') {
+      // After SIGHUP the terminal is gone, and a failed write must not end the cleanup.
+      for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
+      process.stderr.write('\ninterrupted; stopping the cluster\n');
+      await cluster.killAll();
+      rmSync(directory, { recursive: true, force: true });
+      process.exit(Exit.Interrupted);
+    }
+    if (keep) {
+      leave = true;
+      farewell(cluster, directory);
+      return Exit.Done;
+    }
+    rmSync(directory, { recursive: true, force: true });
+    return Exit.Done;
+  } catch (error) {
+    const tails = cluster.daemons.map((daemon) => daemon.logTail()).join('\n');
+    await cluster.killAll();
+    const what = error instanceof Error ? error.message : String(error);
+    const kept = `everything was stopped; data and logs are in ${directory}`;
+    const failure = new CommandError('NOT_AS_CLAIMED', what, kept, Exit.Refused);
+    process.stderr.write(`\n${tails}\n\n${failureLine('demo', failure)}`);
+    return failure.exitCode;
+  }
+}
+
+async function stopCleanly(cluster: LocalCluster): Promise<void> {
+  const bad = await cluster.stopAll();
+  if (bad.length > 0) throw new Error(`${bad.join(', ')} did not stop cleanly`);
+  process.stdout.write('\nAll processes stopped cleanly.\n');
+}
+
+function farewell(cluster: LocalCluster, directory: string): void {
+  const running = cluster.daemons.filter(({ alive }) => alive);
+  for (const daemon of running) daemon.release();
+  const pids = running.map(({ pid }) => pid).join(' ');
+  const bin = relative(process.cwd(), join(ROOT, 'bin', 'kvs-client.js'));
+  process.stdout.write(
+    [
+      '',
+      'The cluster goes on. Talk to it:',
+      `  export KVS_LEADER=${cluster.leaderAddress}`,
+      `  node ${bin} status`,
+      'Stop it:',
+      `  kill ${pids}; unset KVS_LEADER`,
+      `Data and logs: ${directory}`,
+      '',
+    ].join('\n'),
+  );
+}
+
+process.exitCode = await main(process.argv.slice(2));

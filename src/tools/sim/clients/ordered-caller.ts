@@ -1,0 +1,370 @@
+import { CODES, Code } from '../../../core/common/codes.js';
+import {
+  type ConditionalWrite,
+  ConditionKind,
+  isRead,
+  Operation,
+  OperationKind,
+  type Result,
+} from '../../../core/common/operation.js';
+import type { Key } from '../../../core/common/ids.js';
+import {
+  answerAt,
+  type Comparison,
+  Field,
+  only,
+  type OrderedRequest,
+  Relation,
+  type Revision,
+  type Step,
+} from '../../../core/common/ordered.js';
+import { NO_CONTEXT } from '../../../core/common/session-context.js';
+import type { Transaction } from '../../../core/ordered/evaluate.js';
+import { fixedWritesOf, readsFor } from '../../../core/ordered/fixed-writes.js';
+import { FIRST_ORDERED, isOrdered, keyIn, plainKey } from '../../../core/view/namespace.js';
+import { changesNamespace, kindOf } from '../../../core/view/validate-operation.js';
+import { toBytes } from '../../checkers/history.js';
+import type { OrderedHistory } from '../../checkers/ordered.js';
+import type { OrderedCall } from '../../checkers/ordered-model.js';
+import type { Prng } from '../../checkers/prng.js';
+import { CLIENTS } from '../network.js';
+import { answeredWithinMs } from '../settings.js';
+import type { World } from '../world.js';
+
+const NO_BYTES = new Uint8Array(0);
+/** A hashed key that is only written under the lock. */
+const LOCKED_KEY = 'written under the lock';
+
+export type Put = Extract<Step, { type: 'put' }>;
+
+/** Sends requests to the ordered namespace as the client library does: again until answered. */
+export class OrderedCaller {
+  private readonly node: number;
+  private readonly id: string;
+  private sequence = 0;
+
+  constructor(
+    readonly world: World,
+    readonly history: OrderedHistory,
+    index: number,
+    private readonly random: Prng,
+  ) {
+    this.node = CLIENTS + 400 + index;
+    this.id = `ordered ${index}`.padEnd(16, '.');
+  }
+
+  get name(): string {
+    return this.id.replace(/\.+$/, '');
+  }
+
+  /** Sends a request, and records its outcome in the history. */
+  call(request: OrderedRequest, isCalm: boolean, done: (call: OrderedCall) => void): void {
+    const { world, history } = this;
+    const { clock } = world;
+    const call = history.begin(this.name, request, clock.now);
+    const forMs = this.patienceMs(isCalm);
+    const onMore = ({ ordered }: Result): void => {
+      // Each attempt of a read may see another state.
+      if (ordered !== null && changesNamespace(request)) history.answeredAgain(call, ordered);
+    };
+    this.send(request, forMs, onMore, (result, sends) => {
+      if (result?.code === Code.Ok && result.ordered !== null) {
+        history.answered(call, result.ordered, result.more, clock.now);
+      } else {
+        const { code = Code.OutcomeUnknown } = result ?? {};
+        history.refused(call, code, sends === 1 && CODES[code].noEffect, clock.now);
+        if (isCalm && CODES[code].retryable) {
+          history.violated('liveness', `${this.name}: ${request.type} was not answered in time`);
+        }
+      }
+      done(call);
+    });
+  }
+
+  /** Reads a key as clients of other namespaces do. `done` also gets to know failures. */
+  get(key: Key, isCalm: boolean, done: () => void): void {
+    const { world, history } = this;
+    const { seen: floor } = history;
+    const { attemptMs } = world.settings;
+    const operation = this.operationOn(key, OperationKind.Get, null, attemptMs);
+    this.repeat(operation, this.patienceMs(isCalm), ignore, (result) => {
+      if (result?.code === Code.Ok) {
+        const { found, value, version: modified, lineage } = result;
+        const { created = 0, writes = 0, lease = 0 } = lineage ?? {};
+        const version = found ? { key, value, modified, created, writes, lease } : null;
+        history.got({ client: this.name, key, floor, version }, world.clock.now);
+      }
+      done();
+    });
+  }
+
+  /** Writes a key as clients of other namespaces do. */
+  set(key: Key, value: Uint8Array, isCalm: boolean, done: (call: OrderedCall) => void): void {
+    const { world, history } = this;
+    const { clock, settings } = world;
+    const put: Step = { type: 'put', key, value, lease: 0 };
+    const request: OrderedRequest = {
+      type: 'transact',
+      conditions: [],
+      success: [put],
+      failure: [],
+    };
+    const call = history.begin(this.name, request, clock.now);
+    const operation = this.operationOn(key, OperationKind.Set, value, settings.attemptMs);
+    const forMs = this.patienceMs(isCalm);
+    const onMore = ({ version }: Result): void => history.answeredAgain(call, answerAt(version));
+    this.repeat(operation, forMs, onMore, (result, sends) => {
+      if (result?.code === Code.Ok) history.wrote(call, result.version, result.previous, clock.now);
+      else {
+        const { code = Code.OutcomeUnknown } = result ?? {};
+        history.refused(call, code, sends === 1 && CODES[code].noEffect, clock.now);
+      }
+      done(call);
+    });
+  }
+
+  /**
+   * Writes a hashed key and one of the namespace while the client has the lock. `done` gets the
+   * last answer.
+   */
+  setUnder(
+    lock: Key,
+    token: Revision,
+    { key, value, lease }: Put,
+    isCalm: boolean,
+    done: (code: Code) => void,
+  ): void {
+    const { world, history, name: client } = this;
+    const begunMs = world.clock.now;
+    const { IfHeld, None } = ConditionKind;
+    const writes = [
+      { key: keyIn(FIRST_ORDERED, lock), value: null, condition: IfHeld, ifVersion: token },
+      { key: LOCKED_KEY, value: toBytes(`${client} ${token}`), condition: None, ifVersion: 0 },
+      { key: keyIn(FIRST_ORDERED, key), value, condition: None, ifVersion: 0, lease },
+    ];
+    const onMore = ({ version }: Result): void => {
+      history.locked.wrote({ client, token, version, begunMs });
+    };
+    const { Created } = Field;
+    const held = { field: Created, relation: Relation.Equal, number: token, value: NO_BYTES };
+    this.commit(writes, [{ range: only(lock), ...held }], isCalm, onMore, done);
+  }
+
+  /**
+   * Writes a hashed key and then one of the namespace, so another log decides. `deleted`: a key
+   * that is deleted with that.
+   */
+  setBeside(
+    { key, value, lease }: Put,
+    deleted: Key | null,
+    isCalm: boolean,
+    done: () => void,
+  ): void {
+    const free = { condition: ConditionKind.None, ifVersion: 0 };
+    const writes = [
+      { key: `beside ${key}`, value, ...free },
+      ...(deleted === null ? [] : [{ key: keyIn(FIRST_ORDERED, deleted), value: null, ...free }]),
+      { key: keyIn(FIRST_ORDERED, key), value, ...free, lease },
+    ];
+    this.commit(writes, [], isCalm, ignore, done);
+  }
+
+  /** Writes a hashed key, and nothing in the namespace: the deleted key was never there. */
+  changeNothing(value: Uint8Array, isCalm: boolean, done: () => void): void {
+    const free = { condition: ConditionKind.None, ifVersion: 0 };
+    const writes = [
+      { key: 'beside nothing', value, ...free },
+      { key: keyIn(FIRST_ORDERED, 'never there'), value: null, ...free },
+    ];
+    const { attemptMs } = this.world.settings;
+    const forMs = this.patienceMs(isCalm);
+    this.repeat(this.commitOf(writes, attemptMs), forMs, ignore, done);
+  }
+
+  /**
+   * Makes one attempt of `client/ordered/by-commit.ts`. A hashed key takes the place of the lock,
+   * so another log decides. The transaction must name no lease, because the checker would take a
+   * refusal for the end of that lease.
+   */
+  byCommit(transaction: Transaction, isCalm: boolean, done: () => void): void {
+    this.call(readsFor(transaction), isCalm, ({ answer }) => {
+      const fixed = answer === null ? [] : fixedWritesOf(transaction, answer).writes;
+      const own = fixed.map((write) => ({ ...write, key: keyIn(FIRST_ORDERED, write.key) }));
+      const first = { key: 'beside', value: NO_BYTES, condition: ConditionKind.None, ifVersion: 0 };
+      if (own.length === 0) done();
+      else this.commitAs(transaction, [first, ...own], isCalm, ignore, done);
+    });
+  }
+
+  private commitOf(writes: readonly ConditionalWrite[], attemptMs: number): Operation {
+    const operation = this.operationOn('', OperationKind.SetR, null, attemptMs, null, writes);
+    return Object.assign(operation, { key: writes[0]!.key });
+  }
+
+  /** Writes keys of several namespaces, the last of them in the ordered one. */
+  private commit(
+    writes: readonly ConditionalWrite[],
+    conditions: readonly Comparison[],
+    isCalm: boolean,
+    onMore: (result: Result) => void,
+    done: (code: Code) => void,
+  ): void {
+    const own = writes.filter(({ key, condition }) => {
+      return isOrdered(key) && condition !== ConditionKind.IfHeld;
+    });
+    const success = own.map(({ key: stored, value, lease = 0 }): Step => {
+      const key = plainKey(stored);
+      if (value === null) return { type: 'delete', range: only(key) };
+      return { type: 'put', key, value, lease };
+    });
+    const request = { type: 'transact', conditions, success, failure: [] } as const;
+    this.commitAs(request, writes, isCalm, onMore, done);
+  }
+
+  /** Commits writes that must have the effect of `request` in the ordered namespace. */
+  private commitAs(
+    request: Transaction,
+    writes: readonly ConditionalWrite[],
+    isCalm: boolean,
+    onMore: (result: Result) => void,
+    done: (code: Code) => void,
+  ): void {
+    const { world, history } = this;
+    const { clock, settings } = world;
+    const call = history.begin(this.name, request, clock.now);
+    const operation = this.commitOf(writes, settings.attemptMs);
+    const forMs = this.patienceMs(isCalm);
+    this.repeat(operation, forMs, onMore, (result, sends) => {
+      const { code = Code.OutcomeUnknown } = result ?? {};
+      if (result?.code === Code.Ok) {
+        onMore(result);
+        history.acknowledged(call, clock.now);
+      } else history.refused(call, code, sends === 1 && CODES[code].noEffect, clock.now);
+      done(code);
+    });
+  }
+
+  /** Reads the key that is only written under the lock. */
+  getLocked(isCalm: boolean, done: () => void): void {
+    const { history, name, world } = this;
+    const { attemptMs } = world.settings;
+    const floor = history.locked.newest;
+    const get = this.operationOn('', OperationKind.Get, null, attemptMs);
+    const operation = Object.assign(get, { key: LOCKED_KEY });
+    this.repeat(operation, this.patienceMs(isCalm), ignore, (result) => {
+      if (result?.code === Code.Ok) history.locked.read(name, floor, result.version);
+      done();
+    });
+  }
+
+  /**
+   * Sends a request again until it is answered, refused for good, or the time is over. `onMore`:
+   * gets the answers to further attempts.
+   */
+  send(
+    request: OrderedRequest,
+    forMs: number,
+    onMore: (result: Result) => void,
+    done: (result: Result | null, sends: number) => void,
+  ): void {
+    const waitMs = request.type === 'changes' ? request.waitMs : 0;
+    const attemptMs = this.world.settings.attemptMs + waitMs;
+    this.repeat(
+      this.operationOn('', kindOf(request), null, attemptMs, request),
+      forMs,
+      onMore,
+      done,
+    );
+  }
+
+  private repeat(
+    operation: Operation,
+    forMs: number,
+    onMore: (result: Result) => void,
+    done: (result: Result | null, sends: number) => void,
+  ): void {
+    const { world, random, node } = this;
+    const { clock } = world;
+    const { timeoutMs: attemptMs } = operation;
+    const untilMs = clock.now + forMs;
+    let isOver = false;
+    let sends = 0;
+    let turn = 0;
+    const finish = (result: Result | null): void => {
+      isOver = true;
+      world.trace.note('ordered', clock.now, node, result?.version ?? 0);
+      done(result, sends);
+    };
+    const again = (result: Result | null): void => {
+      if (clock.now < untilMs) attempt();
+      else finish(result);
+    };
+    const attempt = (): void => {
+      sends += 1;
+      turn += 1;
+      const own = turn;
+      const next = (result: Result | null): void => {
+        if (!isOver && turn === own) again(result);
+      };
+      world.operate(node, random.whole(1, world.hosts.length), operation, (result) => {
+        if (isOver && result.code === Code.Ok) onMore(result);
+        if (isOver) return;
+        if (result.code === Code.Ok) finish(result);
+        else if (turn !== own) return;
+        else if (CODES[result.code].retryable)
+          clock.after(random.between(1, 30), () => next(result));
+        else finish(result);
+      });
+      clock.after(attemptMs * 1.2, () => next(null));
+    };
+    attempt();
+  }
+
+  /** Returns the time for which a call is repeated. A call after the last fault must succeed. */
+  private patienceMs(isCalm: boolean): number {
+    const { settings } = this.world;
+    return isCalm ? answeredWithinMs(settings) : settings.attemptMs * 4;
+  }
+
+  private operationOn(
+    key: Key,
+    kind: OperationKind,
+    value: Uint8Array | null,
+    timeoutMs: number,
+    ordered: OrderedRequest | null = null,
+    writes: readonly ConditionalWrite[] | null = null,
+  ): Operation {
+    const { id, random, world } = this;
+    const isWrite = !isRead(kind);
+    if (isWrite) this.sequence += 1;
+    const { sequence } = this;
+    return new Operation(
+      kind,
+      keyIn(FIRST_ORDERED, key),
+      value,
+      ConditionKind.None,
+      0,
+      id,
+      isWrite ? sequence : 0,
+      isWrite ? Math.max(0, sequence - random.whole(0, 2)) : 0,
+      writes,
+      0,
+      0,
+      0,
+      timeoutMs,
+      0,
+      null,
+      { ...NO_CONTEXT, epoch: world.view.epoch },
+      0,
+      null,
+      0,
+      '',
+      '',
+      ordered,
+    );
+  }
+}
+
+function ignore(): void {
+  // The answers to further attempts of a read may differ.
+}

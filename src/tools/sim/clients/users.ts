@@ -1,0 +1,108 @@
+import type { Prng } from '../../checkers/prng.js';
+import { PermissionChecker } from '../../checkers/permissions.js';
+import { Code } from '../../../core/common/codes.js';
+import { Operation, refused, type Result } from '../../../core/common/operation.js';
+import type { StepResult } from '../../../core/common/ordered.js';
+import type { Access } from '../../../core/view-leader/user-commands.js';
+import { CLIENTS, type Node } from '../network.js';
+import type { World } from '../world.js';
+import { INTRUDER, INTRUDER_NODE } from './intruder.js';
+import { LONE_NODE } from './lone-writer.js';
+
+const NAMES = ['ann', 'bob', 'cid'];
+/** Beginnings of the keys of all kinds of clients. */
+const PREFIXES = ['a', 'a\0', 'b', 'c', 'c1', 'key', 'key1', 'l', 'lock', 's', '\0'];
+/** Interval at which the operator repeats commands that the view does not show yet, ms. */
+const REPEAT_MS = 40;
+
+/** What a user may do in each namespace. */
+type Profile = 'admin' | readonly Pick<Access, 'prefix' | 'read' | 'write'>[];
+
+const EVERYTHING: Profile = [{ prefix: '', read: true, write: true }];
+
+/**
+ * Gives the clients of a run users, whose permissions an operator revokes and grants again during
+ * the faults. Clients treat a refusal like an outage and retry, so all other checkers still apply,
+ * and they find a refused write that took effect. After the faults requests have no user, because
+ * the checks of liveness must not depend on the view leader.
+ */
+export class SimulatedUsers {
+  readonly checker = new PermissionChecker();
+  private readonly wanted = new Map<string, Profile>(NAMES.map((name) => [name, EVERYTHING]));
+
+  constructor(
+    private readonly world: World,
+    private readonly random: Prng,
+  ) {
+    this.wanted.set(INTRUDER, [{ prefix: `${INTRUDER}/`, read: true, write: true }]);
+    this.repeat();
+    for (const name of NAMES) this.revokeLater(name);
+  }
+
+  /** Returns the operation as it arrives from a node. */
+  sentBy(node: Node, operation: Operation): Operation {
+    const identity = this.nameOf(node);
+    if (identity === '') return operation;
+    const copy = Object.create(Operation.prototype) as Operation;
+    return Object.assign(copy, operation, { identity });
+  }
+
+  /** Returns the answer as a node sees it. */
+  seenBy(node: Node, { identity, ordered }: Operation, result: Result): Result {
+    if (node < CLIENTS || identity === '') return result;
+    if (result.code === Code.NotAllowed) return refused(Code.Unavailable, result.detail, result);
+    // Other checkers need the replaced values, which a user that may only write does not get.
+    const isPartial = ordered?.type === 'transact' && result.ordered?.results.some(isCut) === true;
+    return isPartial ? refused(Code.OutcomeUnknown, 'values are missing', result) : result;
+  }
+
+  private nameOf(node: Node): string {
+    if (node === INTRUDER_NODE) return INTRUDER;
+    // The lone writer must get an answer in time, also during the faults.
+    if (node < CLIENTS || node === LONE_NODE || this.isOver) return '';
+    return NAMES[node % NAMES.length]!;
+  }
+
+  private get isOver(): boolean {
+    return this.world.clock.now >= this.world.settings.chaosMs;
+  }
+
+  private revokeLater(name: string): void {
+    const { random, world, wanted } = this;
+    world.clock.after(random.between(200, 2500), () => {
+      if (this.isOver) return;
+      wanted.set(name, this.drawProfile());
+      world.clock.after(random.pick([50, 150, 400, 1000]), () => {
+        wanted.set(name, random.chance(0.2) ? 'admin' : EVERYTHING);
+        this.revokeLater(name);
+      });
+    });
+  }
+
+  private drawProfile(): Profile {
+    const { random } = this;
+    const some = PREFIXES.filter(() => random.chance(0.5));
+    const parts = some.map((prefix) => ({ prefix, read: true, write: true }));
+    const reader = { prefix: '', read: true, write: false };
+    const writer = { prefix: '', read: false, write: true };
+    return random.pick([[], parts, [reader, ...parts], [reader, ...parts], [writer, ...parts]]);
+  }
+
+  private repeat(): void {
+    const { clock, leader, view } = this.world;
+    if (this.isOver) return;
+    const spaces = Array.from(view.namespaces.values()).filter(({ deleted }) => !deleted);
+    const names = ['', ...spaces.map(({ name }) => name)];
+    for (const [user, profile] of view.rows.length > 0 ? this.wanted : []) {
+      const parts = profile === 'admin' ? [{ prefix: '', read: false, write: false }] : profile;
+      const admin = profile === 'admin';
+      const all = names.flatMap((namespace) => parts.map((one) => ({ ...one, namespace, admin })));
+      leader.setAccess(user, all);
+    }
+    clock.after(REPEAT_MS, () => this.repeat());
+  }
+}
+
+function isCut({ versions, count }: StepResult): boolean {
+  return versions.length < count || versions.some(({ value }) => value?.length === 0);
+}

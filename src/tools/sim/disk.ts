@@ -1,0 +1,128 @@
+import type { Ordinal } from '../../core/common/ids.js';
+import type { ReplicaMeta } from '../../core/protocol/messages.js';
+import type { Place } from '../../core/protocol/server-context.js';
+import { LogReplay, type Recovered, replacementsIn } from '../../core/server/log-replay.js';
+import type { View } from '../../core/view/view.js';
+import type { Clock } from './clock.js';
+import { type DiskSpeed, type LogCopy, SimulatedLog } from './log.js';
+import type { Prng } from '../checkers/prng.js';
+import { type Records, SimulatedStore } from './store.js';
+
+/** The part of a checkpoint that is not records. */
+interface Checkpoint {
+  readonly metas: ReadonlyMap<Place, ReplicaMeta>;
+  readonly view: View | null;
+  readonly replayFrom: number;
+  /** End of the log when it was made. */
+  readonly logEnd: number;
+}
+
+export interface DiskCopy {
+  readonly log: LogCopy;
+  readonly records: Records;
+  readonly saved: Checkpoint;
+  readonly incarnation: number;
+}
+
+/** The data directory of one server, which outlives the processes that open it. */
+export class Disk {
+  readonly log: SimulatedLog;
+  readonly store: SimulatedStore;
+  /** 0 until the view leader has assigned one. */
+  ordinal: Ordinal = 0;
+  /**
+   * Keeps the log complete, as a real one is for a long time. Otherwise a slow move of a bucket
+   * that is being written to might restart forever.
+   */
+  retains = false;
+  /** True if there is no room for more data. */
+  isFull = false;
+  /** Number of starts that the disk has recorded. An old copy has a lower one. */
+  incarnation = 0;
+  /** Actual number of starts. */
+  starts = 0;
+  private saved: Checkpoint = { metas: new Map(), view: null, replayFrom: 0, logEnd: 0 };
+  private checkpointing = false;
+
+  constructor(
+    private readonly clock: Clock,
+    private readonly random: Prng,
+    private readonly speed: DiskSpeed,
+    /** Random UUID of the directory (V7). */
+    readonly id: string,
+  ) {
+    this.log = new SimulatedLog(clock, random, speed);
+    this.store = new SimulatedStore(random);
+  }
+
+  /** Reads what a former process left, as the real server does. */
+  recover(): Recovered {
+    const { metas, view, replayFrom, logEnd } = this.saved;
+    const recovery = new LogReplay(metas, view, this.store, this.ordinal);
+    this.log.replay(replayFrom, (position, record) => {
+      for (const one of replacementsIn(position, record, logEnd)) recovery.replaced(one);
+    });
+    this.log.replay(replayFrom, (position, record) => recovery.replay(position, record));
+    return recovery.finish();
+  }
+
+  /** Makes the current state durable, then truncates the log before it. */
+  checkpoint(
+    changed: ReadonlyMap<Place, ReplicaMeta | null>,
+    view: View,
+    stillAlive: () => boolean,
+  ): void {
+    const metas = new Map(this.saved.metas);
+    for (const [place, meta] of changed) {
+      if (meta === null) metas.delete(place);
+      else metas.set(place, meta);
+    }
+    const logEnd = this.log.end;
+    const replayFrom = this.log.replayFrom(metas, view.epoch);
+    const { writes } = this.store;
+    const adopted = view.epoch === 0 ? this.saved.view : view;
+    const { minFlushMs, maxFlushMs } = this.speed;
+    this.checkpointing = true;
+    this.log.whenDurable(() => {
+      this.clock.after(this.random.between(minFlushMs, maxFlushMs) * 10, () => {
+        if (!stillAlive()) return;
+        this.checkpointing = false;
+        this.store.flush(writes);
+        this.saved = { metas, view: adopted, replayFrom, logEnd };
+        if (!this.retains) this.log.truncateBefore(replayFrom);
+      });
+    });
+  }
+
+  /** Returns a copy like a file system snapshot that is made while the server runs. */
+  copy(): DiskCopy {
+    const { log, store, saved, incarnation } = this;
+    return { log: log.copy(), records: store.copy(), saved, incarnation };
+  }
+
+  /** Replaces the disk by an older copy. The server must not run. */
+  restore({ log, records, saved, incarnation }: DiskCopy): void {
+    this.saved = saved;
+    // The next start may repeat the number of the last one. A lower one would be refused.
+    this.incarnation = Math.max(incarnation, this.incarnation - 1);
+    this.log.restore(log);
+    this.store.restore(records);
+  }
+
+  /** Loses the engine, but not the log, which is complete. The server must not run. */
+  loseEngine(): void {
+    this.saved = { metas: new Map(), view: null, replayFrom: 0, logEnd: 0 };
+    this.store.restore(new Map());
+  }
+
+  /** True while a checkpoint is under way; there is one at a time. */
+  get busy(): boolean {
+    return this.checkpointing;
+  }
+
+  crash(lostLogRecords: number): void {
+    this.checkpointing = false;
+    this.log.crash(lostLogRecords);
+    this.store.crash();
+  }
+}

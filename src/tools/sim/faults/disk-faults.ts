@@ -1,0 +1,106 @@
+import { hasCausal } from '../../../core/view/namespace.js';
+import type { Injector } from './injector.js';
+import type { Host, World } from '../world.js';
+
+const AGAIN_MS = 50;
+
+/**
+ * Calls `lie`, which loses data of one disk, if another server of each replica set has everything
+ * that this one acknowledged. Then no data may be lost. Only one disk lies at a time. `lost`:
+ * number of records that disappear from the end of its log.
+ */
+function whenOthersHoldAll(world: World, host: Host, lie: () => void, lost = 0): void {
+  const { ordinal } = host.disk;
+  // Includes the replica sets after an imminent hand-over.
+  const sets = world.leader.views.flatMap(({ rows }) =>
+    rows.flatMap(({ replicas, target }) => [replicas, target]),
+  );
+  const others = sets.every((set) => !set.includes(ordinal) || set.length > 1);
+  const { suspect, clock, settings, view } = world;
+  if (clock.now >= settings.chaosMs || suspect !== null || !host.up || !others) return;
+  if (world.hosts.some(({ broken }) => broken)) return;
+  const hasOrdered = Array.from(view.namespaces.values()).some(({ history }) => history);
+  if (hasOrdered || (view.namespaces.size > 0 && !hasCausal(view))) return;
+  if (world.leader.isBehind) return;
+  // The engine has emptied the bucket, but the log would have it complete. No server starts then.
+  if (host.disk.log.last(lost).some(({ type }) => type === 'dropped')) return;
+  world.suspect = host;
+  world.watch.forget(ordinal);
+  lie();
+  const untilSound = (): void => {
+    if (host.isVerified) world.suspect = null;
+    else world.clock.after(AGAIN_MS, untilSound);
+  };
+  world.clock.after(AGAIN_MS, untilSound);
+}
+
+const loseTail: Injector = (world, random) => {
+  const host = random.pick(world.hosts);
+  const lost = random.pick([1, 3, 30]);
+  const backMs = random.pick([1, 300, 3_000]);
+  whenOthersHoldAll(
+    world,
+    host,
+    () => {
+      host.crash(lost);
+      world.clock.after(backMs, () => host.start());
+    },
+    lost,
+  );
+  return `server on host ${host.node} killed, its disk loses ${lost} records, back in ${backMs} ms`;
+};
+
+const restoreCopy: Injector = (world, random) => {
+  const host = random.pick(world.hosts);
+  const copy = host.disk.copy();
+  const { disk } = host;
+  const laterMs = random.pick([50, 500, 3_000]);
+  const backMs = random.pick([1, 300, 3_000]);
+  const all = random.chance(0.3);
+  const losesEngine = random.fork('engine').chance(0.3);
+  world.clock.after(laterMs, () => {
+    if (host.disk !== disk) return;
+    whenOthersHoldAll(world, host, () => {
+      host.kill();
+      // No server starts without its engine if the log is incomplete.
+      if (losesEngine && disk.log.isWhole) disk.loseEngine();
+      else disk.restore(copy);
+      world.clock.after(backMs, () => host.start());
+      if (!all) return;
+      for (const other of world.hosts) {
+        if (other === host || !other.up) continue;
+        other.kill();
+        world.clock.after(random.between(0, backMs), () => other.start());
+      }
+    });
+  });
+  const who = all ? 'all servers killed' : 'killed';
+  const what = losesEngine ? 'state engine lost, or copy restored' : 'copy restored';
+  return `server on host ${host.node}: disk copied, ${who} ${laterMs} ms later, ${what}`;
+};
+
+/** All servers lose power together until the view leader notices; one disk loses its tail. */
+export const cutPower: Injector = (world, random) => {
+  const host = random.pick(world.hosts);
+  const lost = random.pick([1, 3, 30]);
+  const { downAfterMs } = world.settings.leader;
+  // Longer than a server alone waits for entries that other servers may have.
+  const laterMs = random.pick([0, 4_000]);
+  whenOthersHoldAll(
+    world,
+    host,
+    () => {
+      for (const one of world.hosts) {
+        if (!one.up) continue;
+        one.crash(one === host ? lost : 0);
+        const backMs = downAfterMs * random.between(1.5, 3) + (one === host ? 0 : laterMs);
+        world.clock.after(backMs, () => one.start());
+      }
+    },
+    lost,
+  );
+  return `all servers lose power, and host ${host.node} the last ${lost} records of its disk`;
+};
+
+/** Disks that lose their tail, return as an old copy, or lose the state engine. */
+export const DISK_FAULTS: readonly Injector[] = [loseTail, restoreCopy];

@@ -1,0 +1,99 @@
+import type { Prng } from '../../checkers/prng.js';
+import { bucketInPool } from '../../../core/common/hash.js';
+import type { Key, Ordinal } from '../../../core/common/ids.js';
+import type { Host, World } from '../world.js';
+
+/** Largest `replaceAfterMs` for these faults, as writes wait that time for a missing copy. */
+const LONGEST_WAIT_MS = 2_000;
+const LOOK_MS = 20;
+
+/** Number of the lasting faults among the faults of a run. */
+export const LASTING = 0;
+
+/** A fault that continues while clients expect answers. */
+export interface LastingFault {
+  readonly what: string;
+  end(): void;
+}
+
+/**
+ * Begins a fault that does not end by itself, in an otherwise healthy cluster. Other servers have
+ * all data of the victim, so every key must become available again during the fault. Returns null
+ * if no server can be spared.
+ */
+export function beginLastingFault(
+  world: World,
+  random: Prng,
+  keys: readonly Key[],
+): LastingFault | null {
+  const { settings, network, hosts } = world;
+  if (settings.leader.replaceAfterMs > LONGEST_WAIT_MS || settings.disk.stall > 0) return null;
+  const spare = hosts.filter((host) => isSpare(world, host.disk.ordinal, keys));
+  if (spare.length === 0) return null;
+  // Cancels pending crashes of servers at their next log record, which would be a second fault.
+  for (const { process } of hosts) if (process !== null) process.onPersist = null;
+  const victim = random.pick(spare);
+  const who = `until the end: server on host ${victim.node}`;
+  const draw = random.real();
+  if (draw < 0.3) {
+    victim.crash();
+    if (draw < 0.2 && removeWhileOthersRestart(world, random, victim)) {
+      return { what: `${who} removed while the others restart`, end: () => victim.start() };
+    }
+    return { what: `${who} dead`, end: () => victim.start() };
+  }
+  if (draw < 0.6) {
+    network.deafen(victim.node);
+    return { what: `${who} deaf`, end: () => network.undeafen(victim.node) };
+  }
+  const { node } = random.pick(hosts.filter((host) => host !== victim));
+  network.cut(victim.node, node);
+  network.cut(node, victim.node);
+  const calm = makeEpochs(world);
+  const end = (): void => {
+    calm();
+    network.calm();
+  };
+  return { what: `${who} cut off from host ${node}, an epoch in each lease`, end };
+}
+
+/**
+ * Removes a dead server once the others have continued without it. They restart before they have
+ * the view with the removal. Returns false if the server is still needed.
+ */
+function removeWhileOthersRestart(world: World, random: Prng, victim: Host): boolean {
+  const { clock, leader, hosts, settings } = world;
+  const { ordinal, id } = victim.disk;
+  const untilMs = clock.now + 3 * settings.leader.downAfterMs;
+  while (leader.dependsOn(ordinal) && clock.now < untilMs) clock.run(clock.now + LOOK_MS);
+  if (leader.dependsOn(ordinal)) return false;
+  leader.remove(id);
+  for (const host of hosts) {
+    if (host === victim) continue;
+    host.crash();
+    clock.after(random.between(1, settings.leader.downAfterMs / 2), () => host.start());
+  }
+  return true;
+}
+
+/** Changes settings in every lease, so no view lasts until its peers have been silent for long. */
+function makeEpochs({ leader, clock, settings }: World): () => void {
+  let goesOn = true;
+  const next = (rateBytes: number): void => {
+    if (!goesOn) return;
+    leader.steer({ rateBytes });
+    clock.after(settings.view.leaseMs, () => next(rateBytes + 1));
+  };
+  next(1_000_000);
+  return () => {
+    goesOn = false;
+  };
+}
+
+/** True if another in-sync replica has everything that the server has of these keys. */
+function isSpare({ view, settings }: World, server: Ordinal, keys: readonly Key[]): boolean {
+  return keys.every((key) => {
+    const replicas = view.rows[bucketInPool(key, settings.view)]?.replicas ?? [];
+    return !replicas.includes(server) || replicas.length > 1;
+  });
+}

@@ -1,0 +1,89 @@
+import { EntryKind } from '../../../core/protocol/entry.js';
+import type { ReplicaState } from '../../../core/replication/replica-state.js';
+import type { Injector } from './injector.js';
+import type { Host, World } from '../world.js';
+
+const LOOK_MS = 50;
+/** Time that an operator waits for a server to be alone, or for a precondition, ms. */
+const PATIENCE_MS = 4_000;
+/** Entries that change no record and produce no answer. */
+const WITHOUT_EFFECT = new Set<EntryKind>([EntryKind.Begin, EntryKind.Propose, EntryKind.Digest]);
+
+/** Changes settings permanently. A restarted view leader must keep them. */
+const changeSettings: Injector = (world, random) => {
+  const replicas = random.whole(2, 4);
+  const minInSync = random.whole(1, 2);
+  world.leader.changeSettings({ replicas, minInSync });
+  return `settings: replicas=${replicas} min-in-sync=${minInSync}`;
+};
+
+/** Most servers die together, and an operator removes some of them, but they return. */
+const removeMost: Injector = (world, random) => {
+  const { downAfterMs } = world.settings.leader;
+  const victims = world.hosts.filter((host) => host.up && random.chance(0.7));
+  for (const host of victims) {
+    const afterMs = downAfterMs * random.between(0.5, 4);
+    host.crash();
+    if (random.chance(0.7)) world.clock.after(afterMs, () => world.remove(host));
+    world.clock.after(afterMs + random.pick([10, 500, 3_000]), () => host.start());
+  }
+  const names = victims.map(({ node }) => node).join(', ');
+  return `kill -9 servers on hosts ${names} at once, remove some of them, back later`;
+};
+
+/**
+ * One server continues alone, then its disk is lost. The others return, and an operator accepts the
+ * loss of data that only this server had. See `losesNothing`.
+ */
+const loseTheLast: Injector = (world, random) => {
+  const last = random.pick(world.hosts);
+  const others = world.hosts.filter((host) => host !== last);
+  const { clock, settings } = world;
+  const name = `all but the server on host ${last.node} killed, then its disk lost`;
+  if (!last.up || world.hosts.some(({ broken }) => broken)) return `not: ${name}`;
+  for (const host of others) host.crash();
+  const untilMs = clock.now + PATIENCE_MS;
+  const look = (): void => {
+    const { ordinal } = last.disk;
+    const isAlone = world.view.rows.some(({ replicas }) => replicas.join() === String(ordinal));
+    if (!isAlone && last.up && clock.now < untilMs) {
+      clock.after(LOOK_MS, look);
+      return;
+    }
+    for (const host of others) host.start();
+    if (!isAlone || !last.up || clock.now >= settings.chaosMs) return;
+    last.breakDown();
+    world.loseDisk(last, random, clock.now + PATIENCE_MS);
+  };
+  clock.after(LOOK_MS, look);
+  return name;
+};
+
+/**
+ * True if the disk of a dead server can be lost without losing data, provided that the right copy
+ * is chosen among the live servers that the view leader knows. For each log whose only in-sync copy
+ * was on the disk, a live server must have all entries with an effect.
+ */
+export function losesNothing(world: World, { disk }: Host): boolean {
+  const { view, suspect, running, leader } = world;
+  // Causal namespaces are excluded, because this function does not compare their copies.
+  if (suspect !== null || view.namespaces.size > 0) return false;
+  const only = Array.from(view.logs.values()).filter(({ replicas }) => {
+    return replicas.join() === String(disk.ordinal);
+  });
+  return only.every(({ log }) =>
+    running.some(({ machine }) => {
+      if (!leader.hears(machine.self)) return false;
+      const copy = machine.held().get(log)?.state;
+      return copy !== undefined && copy.exact && !copy.empty && hasAll(copy, disk);
+    }),
+  );
+}
+
+function hasAll({ id, last, newestBallot }: ReplicaState, { log }: Host['disk']): boolean {
+  const [same, ...more] = log.entriesFrom(id, last, Infinity) ?? [];
+  return same?.ballot === newestBallot && more.every(({ kind }) => WITHOUT_EFFECT.has(kind));
+}
+
+/** Operators that drain, remove and change settings at the worst moment. */
+export const OPERATOR_FAULTS: readonly Injector[] = [changeSettings, removeMost, loseTheLast];

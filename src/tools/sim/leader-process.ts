@@ -1,0 +1,358 @@
+import type { SettingsChange } from '../../core/view-leader/cluster-settings.js';
+import type { Ordinal } from '../../core/common/ids.js';
+import { Election, type ElectionOutbox } from '../../core/election/election.js';
+import type { Candidate, StoreRecord } from '../../core/election/record.js';
+import type { Probe, ProbeResult } from '../../core/election/succession.js';
+import type { Tenure } from '../../core/election/tenure.js';
+import { type LeaderReply, ViewLeader } from '../../core/view-leader/view-leader.js';
+import { type LeaderMessage, ViewUpdate } from '../../core/protocol/messages.js';
+import type { HistoryLimits, Mode } from '../../core/view/namespace.js';
+import type { Steering } from '../../core/view-leader/operator-commands.js';
+import type { RegisterAnswer, Registrant } from '../../core/view-leader/registration.js';
+import type { Access } from '../../core/view-leader/user-commands.js';
+import { isUp, type View, type ViewDelta } from '../../core/view/view.js';
+import type { ProcessClock } from './clock.js';
+import type { Command } from './leaders.js';
+import type { Node } from './network.js';
+import type { Prng } from '../checkers/prng.js';
+import type { World } from './world.js';
+
+const TICK_MS = 50;
+/** Duration of an attempt to connect, with and without an answer. */
+const CONNECT_MS = { answered: 1, silent: 700 } as const;
+/** A standby takes over after this share of `downAfterMs`, as in production. */
+const TAKEOVER_SHARE = 0.7;
+
+/** One start of a view leader. Drives the state machines as the real drivers do. */
+export class LeaderProcess implements ElectionOutbox {
+  alive = true;
+  /** For faults: called when an epoch is about to be stored. */
+  onPublish: ((view: View) => void) | null = null;
+  readonly node: Node;
+  readonly election: Election;
+  private readonly connected = new Set<Ordinal>();
+  /** The permissions that this tenure has last set for each user. */
+  private readonly access = new Map<string, string>();
+  private written: View | null = null;
+  private pausedUntilMs = 0;
+  private readonly backlog: (() => void)[] = [];
+
+  constructor(
+    private readonly world: World,
+    private readonly self: Candidate,
+    private readonly processClock: ProcessClock,
+    private readonly random: Prng,
+  ) {
+    const { leader, viewLeaders = 1 } = world.settings;
+    const times = { silenceMs: TAKEOVER_SHARE * leader.downAfterMs, storeMs: leader.downAfterMs };
+    this.node = Number(self.address);
+    const settings = { self, isShared: viewLeaders > 1, recovers: false, ...times };
+    this.election = new Election(settings, this);
+    this.tickAfter(0);
+  }
+
+  /** The tenure, as long as its streams are open. */
+  get tenure(): Tenure | null {
+    return this.alive ? this.election.tenure : null;
+  }
+
+  get isPaused(): boolean {
+    return this.world.clock.now < this.pausedUntilMs;
+  }
+
+  crash(): void {
+    this.alive = false;
+  }
+
+  pause(forMs: number): void {
+    const { clock } = this.world;
+    this.pausedUntilMs = Math.max(this.pausedUntilMs, clock.now + forMs);
+    clock.after(forMs, () => this.resume());
+  }
+
+  /** Suspends the machine. */
+  sleep(forMs: number): void {
+    this.processClock.sleep();
+    this.pause(forMs);
+  }
+
+  /** Wakes the machine if it sleeps. */
+  wake(): void {
+    if (!this.processClock.isAsleep) return;
+    this.pausedUntilMs = this.world.clock.now;
+    this.resume();
+  }
+
+  private resume(): void {
+    if (this.world.clock.now < this.pausedUntilMs) return;
+    this.processClock.wake();
+    for (const action of this.backlog.splice(0)) if (this.alive) action();
+  }
+
+  register(
+    request: Registrant,
+    reply: (answer: RegisterAnswer, tenure: Tenure | null) => void,
+  ): void {
+    this.batch((now) => {
+      this.election.register(request, null, now, (answer) => {
+        if (answer === null) return;
+        if (answer.ok) this.connected.add(answer.ordinal);
+        reply(answer, this.tenure);
+      });
+    });
+  }
+
+  /** True if a view leader has received messages whose changes are in none of `views` yet. */
+  get isBehind(): boolean {
+    return this.world.leaders.all.some((one) => {
+      return one.alive && (one.backlog.length > 0 || one.election.isWriting);
+    });
+  }
+
+  /** The views that are stored or may still be. All others may be forgotten. */
+  get views(): readonly View[] {
+    return this.world.leaders.views;
+  }
+
+  /** True if the server counts as up, or is or will be among the replicas of a bucket. */
+  dependsOn(server: Ordinal): boolean {
+    // A view leader that wakes may found the cluster on a server that has registered meanwhile.
+    if (this.isBehind) return true;
+    return this.views.some(
+      (view) => isUp(view, server) || view.rows.some(({ replicas }) => replicas.includes(server)),
+    );
+  }
+
+  /** An operator removes a server, by default only if that loses nothing (D6). */
+  remove(id: string, acceptsLoss: () => boolean = () => false): void {
+    this.command(({ operator }) => operator.remove(id, acceptsLoss()));
+  }
+
+  /** True if the view leader receives the server's heartbeats. */
+  hears(server: Ordinal): boolean {
+    const machine = this.election.tenure?.leader;
+    if (machine === undefined) return false;
+    const { members } = machine.status(this.processClock.monotonicMs());
+    return members.some(({ member, isSilent }) => {
+      return member.ordinal === server && isUp(machine.view, server) && !isSilent;
+    });
+  }
+
+  /** An operator changes settings, if the change is valid. */
+  changeSettings(wanted: SettingsChange): void {
+    const { world } = this;
+    this.command(({ clusterSettings }) => {
+      if (!clusterSettings.change(wanted, false).ok) return;
+      world.wanted = [...world.wanted, wanted];
+      this.election.whenStored((isStored) => {
+        if (isStored) world.wanted = world.wanted.slice(Math.max(0, world.wanted.indexOf(wanted)));
+      });
+    });
+  }
+
+  /** An operator drains a server, or cancels that. */
+  drain(id: string, undo: boolean): void {
+    this.insist(({ operator }) => operator.drain(id, undo));
+  }
+
+  /** An operator changes the number of shards, if that is possible. */
+  reshard(shardCount: number): void {
+    this.command(({ shards }) => shards.reshard(shardCount));
+  }
+
+  /** An operator chooses the servers that hold the data, if that is possible. */
+  changeView(ids: readonly string[]): void {
+    this.command(({ operator }) => operator.change(ids));
+  }
+
+  /** `history`: set for an ordered namespace. */
+  createNamespace(
+    name: string,
+    mode: Mode,
+    ttlMs: number,
+    replicas: number,
+    history: HistoryLimits | null = null,
+    previous = false,
+  ): void {
+    this.insist(({ namespaces }) =>
+      namespaces.create(name, mode, ttlMs, replicas, history, previous),
+    );
+  }
+
+  /** An operator gives a user exactly these permissions, unless it has them. */
+  setAccess(name: string, wanted: readonly Access[]): void {
+    this.command(({ users, view }) => {
+      const text = JSON.stringify(wanted);
+      if (view.rows.length === 0 || this.access.get(name) === text) return;
+      users.remove(name);
+      if (wanted.every((access) => users.grant(name, access).ok)) this.access.set(name, text);
+    });
+  }
+
+  steer(steering: Steering): void {
+    this.insist(({ operator }) => operator.steer(steering));
+  }
+
+  receive(from: Ordinal, message: LeaderMessage): void {
+    this.input((now) => {
+      // A heartbeat stream belongs to a registration in this tenure.
+      if (!this.connected.has(from)) return;
+      this.election.step(from, message, now, (reply) => this.send(from, reply));
+      this.world.clock.after(this.random.between(0, 1), () => this.batch(() => undefined));
+    });
+  }
+
+  onStreamEnded(server: Ordinal): void {
+    this.batch((now) => this.tenure?.leader.onStreamEnded(server, now));
+  }
+
+  // ElectionOutbox
+
+  read(call: number): void {
+    this.world.leaders.store.read(
+      this.node,
+      (found) => this.batch((now) => this.election.onRead(call, found, now)),
+      () => this.onFailed(call),
+    );
+  }
+
+  write(call: number, expected: string | null, record: StoreRecord): void {
+    const { view } = record;
+    this.world.leaders.store.write(
+      this.node,
+      { version: expected, record },
+      (version) => this.batch((now) => this.election.onWritten(call, version, now)),
+      () => this.onFailed(call),
+    );
+    if (view === null || view === this.written || view === this.election.record.view) return;
+    this.written = view;
+    this.world.noteLogs(view);
+    this.onPublish?.(view);
+  }
+
+  probe(probe: Probe): void {
+    const { network, leaders } = this.world;
+    const node = Number(probe.to.address);
+    const answer = (result: ProbeResult): void => {
+      network.sendOnce(node, this.node, 'probed', () => {
+        this.batch((now) => this.election.onProbed(probe, result, now));
+      });
+    };
+    network.sendOnce(this.node, node, 'probe', () => {
+      const other = leaders.on(node);
+      if (!other.alive || other.self.id !== probe.to.id) answer('refused');
+      else {
+        other.input(() => {
+          other.election.onProbe(this.self);
+          answer(other.election.problem === '' ? 'healthy' : 'storeless');
+        });
+      }
+    });
+  }
+
+  begin(view: View | null, isTakeover: boolean): ViewLeader {
+    const { leaders, leaderSettings, clusterId, clock } = this.world;
+    if (view !== null && view.epoch > leaders.view.epoch) leaders.view = view;
+    clock.after(0, () => {
+      for (const command of leaders.commands) this.repeat(command);
+    });
+    const now = this.processClock.monotonicMs();
+    return new ViewLeader(leaderSettings, view, clusterId, now, isTakeover);
+  }
+
+  end(): void {
+    this.connected.clear();
+    this.access.clear();
+  }
+
+  halt(why: string): void {
+    this.world.leaders.report(`a view leader exits: ${why}`);
+  }
+
+  note(): void {}
+
+  publish(delta: ViewDelta, view: View): void {
+    const { leaders } = this.world;
+    if (!leaders.store.has(view))
+      leaders.report(`epoch ${view.epoch} is published, but not stored`);
+    if (view.epoch > leaders.view.epoch) leaders.view = view;
+    for (const server of this.connected) this.send(server, new ViewUpdate(null, delta));
+  }
+
+  /** Uses no random numbers, so that runs do not depend on the number and time of attempts. */
+  tryConnect(to: Ordinal, address: string): void {
+    const { clock, network } = this.world;
+    const { tenure } = this;
+    const host = this.world.host(to);
+    // The server has not received its registration yet.
+    if (host === undefined) return;
+    const canConnect = network.canConnect(this.node, host.node);
+    clock.after(canConnect ? CONNECT_MS.answered : CONNECT_MS.silent, () => {
+      const why = canConnect && host.up ? '' : 'no answer';
+      const failure = canConnect && host.refuses ? 'refused' : 'other';
+      if (this.tenure !== tenure) return;
+      this.input((now) => tenure?.leader.onTriedToConnect(to, address, why, now, failure));
+    });
+  }
+
+  send(to: Ordinal, message: LeaderReply): void {
+    if (message.type === 'refusal' && message.code === 'REGISTER_AGAIN') {
+      this.world.tellToRegister(this.node, to);
+      return;
+    }
+    if (message.type !== 'viewUpdate') return;
+    const arriving = this.world.codec.peer(message);
+    this.world.toServer(this.node, to, message.type, (process) => process.receive(0, arriving));
+  }
+
+  private onFailed(call: number): void {
+    this.input(() => this.election.onFailed(call, 'no answer', false));
+  }
+
+  /** Carries out a command if this process leads. */
+  private command(command: Command): void {
+    this.batch(() => {
+      if (this.tenure?.isStale === false) command(this.tenure.leader);
+    });
+  }
+
+  /** Sends a command to the active view leader, and again until it is acknowledged. */
+  private insist(command: Command): void {
+    const { leaders } = this.world;
+    leaders.commands = [...leaders.commands, command];
+    leaders.active.repeat(command);
+  }
+
+  private repeat(command: Command): void {
+    const { leaders } = this.world;
+    this.command((machine) => {
+      if (!leaders.commands.includes(command)) return;
+      command(machine);
+      this.election.whenStored((isStored) => {
+        if (isStored) leaders.commands = leaders.commands.filter((other) => other !== command);
+      });
+    });
+  }
+
+  /** Handles an input, and flushes. */
+  private batch(action: (now: number) => void): void {
+    this.input((now) => {
+      action(now);
+      this.election.flush(now, this.processClock.wallMs());
+    });
+  }
+
+  private input(action: (now: number) => void): void {
+    if (!this.alive) return;
+    if (this.isPaused) this.backlog.push(() => action(this.processClock.monotonicMs()));
+    else action(this.processClock.monotonicMs());
+  }
+
+  private tickAfter(delayMs: number): void {
+    this.world.clock.after(delayMs, () => {
+      if (!this.alive) return;
+      this.batch((now) => this.election.tick(now, this.processClock.wallMs()));
+      this.tickAfter(this.random.between(TICK_MS / 2, TICK_MS * 1.5));
+    });
+  }
+}

@@ -1,0 +1,540 @@
+import type { Key, Ordinal } from '../../core/common/ids.js';
+import type { StoredRecord } from '../../core/common/operation.js';
+import { bucketInPool } from '../../core/common/hash.js';
+import { CODES } from '../../core/common/codes.js';
+import { isSlow } from '../../core/view/slow-members.js';
+import { ChangePhase, isGivenUp, isUp, primaryOf } from '../../core/view/view.js';
+import { checkChanges } from '../checkers/changes.js';
+import { checkSpread } from '../checkers/spread.js';
+import { checkLists } from '../checkers/lists.js';
+import { checkHistory, checkLastWrites } from '../checkers/register.js';
+import { CausalHistory } from '../checkers/causal.js';
+import {
+  causalRest,
+  checkTombstones,
+  checkCausalReplicas,
+  checkReplicas,
+  type RecordsOf,
+} from '../checkers/replicas.js';
+import { WatchHistory } from '../checkers/watches.js';
+import { checkAtomicity, checkCounters, checkSums, checkTotal } from '../checkers/transactions.js';
+import { keyIn, Mode } from '../../core/view/namespace.js';
+import { bucketOf } from '../../core/view/key-location.js';
+import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
+import { ContextForger } from './clients/context-forger.js';
+import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
+import { KeyWatcher } from './clients/key-watcher.js';
+import { PreviousClients } from './clients/previous-clients.js';
+import { OrderedClients } from './clients/ordered-clients.js';
+import { Client, type Patience, type Script } from './clients/client.js';
+import { SimulatedUsers } from './clients/users.js';
+import { type Fault, Faults } from './faults/faults.js';
+import { writeToFullDisk } from './faults/full-disk.js';
+import { changeLoads } from './faults/loads.js';
+import { History, type Violation } from '../checkers/history.js';
+import { Prng } from '../checkers/prng.js';
+import { HONEST, type Sabotage } from './sabotage/sabotage.js';
+import {
+  answeredWithinMs,
+  drawSettings,
+  type Settings,
+  withSlowAfter,
+  withSlowness,
+} from './settings.js';
+import {
+  BALANCE,
+  byBucket,
+  commitAll,
+  everything,
+  keepWriting,
+  openAccounts,
+  type Playground,
+  readAll,
+  touchAll,
+  Values,
+  work,
+} from './clients/workload.js';
+import { World } from './world.js';
+
+/** Clients continue for this time after the last fault, ms. */
+const HEALING_MS = 3_000;
+/** After the last fault, servers learn each other's clocks within this time, ms. */
+const HEARD_MS = 4_000;
+/** Causal clients continue for this time after the last fault, ms. */
+const CAUSAL_HEALING_MS = 6_000;
+/** Time for remaining work to finish, ms. */
+const REST_MS = 3_000;
+/** A view change ends within this time if no server leaves and returns, ms. */
+const MOVED_WITHIN_MS = 10_000;
+const BRIEF_CLIENTS = 2;
+/** Share of the runs in which clients have users with changing permissions. */
+const WITH_USERS = 0.4;
+/** An ordered namespace has many records in one bucket, which must be copied in time. */
+const LARGE_PAGE = 1000;
+
+/** The result of one seed. */
+export interface Outcome {
+  readonly seed: number;
+  readonly limits: Limits;
+  readonly settings: Settings;
+  readonly faults: readonly Fault[];
+  readonly violations: readonly Violation[];
+  /** Keys whose history took too long to check. */
+  readonly undecided: readonly Key[];
+  readonly history: History;
+  readonly namespaceOperations: number;
+  /** Hash of all events. The same seed has the same hash. */
+  readonly hash: string;
+  readonly events: number;
+  readonly virtualMs: number;
+}
+
+/** Restricts a run, to make it smaller than its seed does. */
+export interface Limits {
+  /** Numbers of the faults that happen; all if absent. */
+  readonly faults?: readonly number[];
+  /** End of the faults, ms. */
+  readonly chaosMs?: number;
+  readonly clients?: number;
+  /** Number of causal clients. If it is set, two clients with a TTL join, too. */
+  readonly causal?: number;
+  /** Number of clients of an ordered namespace. */
+  readonly ordered?: number;
+  /** Number of clients that watch hashed keys. */
+  readonly watchers?: number;
+  /** Keeps links or disks slow for the whole run: see `withSlowness`. */
+  readonly slow?: boolean;
+  /** Runs without lost disks and without replica counts of namespaces, for older recorded seeds. */
+  readonly early?: boolean;
+}
+
+/** Runs one cluster from its seed, with faults, and checks what its clients observed. */
+export function run(seed: number, sabotage: Sabotage = HONEST, limits: Limits = {}): Outcome {
+  const restore = sabotage.install?.();
+  try {
+    return new Run(seed, sabotage, limits).toEnd();
+  } finally {
+    restore?.();
+  }
+}
+
+function named(name: string, count: number): Key[] {
+  return Array.from({ length: count }, (_, at) => `${name}${at}`);
+}
+
+class Run {
+  private readonly settings: Settings;
+  private readonly world: World;
+  private readonly random: Prng;
+  private readonly history = new History();
+  private readonly clients: Client[] = [];
+  private readonly play: Playground;
+  private readonly violations: Violation[] = [];
+  private healing = false;
+  private readonly causal = new CausalHistory();
+  private readonly sessions: CausalClient[] = [];
+  private readonly briefs: BriefClient[] = [];
+  private ordered: OrderedClients | null = null;
+  private readonly watched = new WatchHistory();
+  private readonly watchers: KeyWatcher[] = [];
+  private previous: PreviousClients | null = null;
+
+  constructor(
+    private readonly seed: number,
+    sabotage: Sabotage,
+    private readonly limits: Limits,
+  ) {
+    this.random = new Prng(seed);
+    const any = drawSettings(this.random.fork('settings'), limits.early);
+    const paced = limits.slow === true ? withSlowness(any, this.random.fork('slowness')) : any;
+    const isPlain = sabotage === HONEST && limits.early !== true;
+    const honest = isPlain ? withSlowAfter(paced, this.random.fork('slow after')) : paced;
+    const drawn = sabotage.settings?.(honest) ?? honest;
+    const { chaosMs = drawn.chaosMs, clients = drawn.clients } = limits;
+    this.settings = { ...drawn, chaosMs, clients };
+    this.world = new World(this.settings, this.random.fork('world'), sabotage);
+    const { settings, world } = this;
+    // Seeds that were recorded before clients could add have no sums.
+    const isRecorded = limits.early === true || sabotage.early === true;
+    const hasSums = !isRecorded && this.random.fork('sums').chance(0.5);
+    const loads = this.random.fork('loads');
+    if (!isRecorded && loads.chance(0.3)) changeLoads(world, loads);
+    const users = this.random.fork('users');
+    const hasUsers = sabotage === HONEST ? !isRecorded && users.chance(WITH_USERS) : sabotage.users;
+    if (hasUsers === true) world.users = new SimulatedUsers(world, users);
+    const names = {
+      keys: named('key', settings.keys),
+      accounts: named('account', settings.accounts),
+      lists: named('list', settings.lists),
+      counters: named('counter', 1),
+      sums: named('sum', hasSums ? 2 : 0),
+    };
+    this.play = {
+      ...names,
+      buckets: byBucket(everything(names), settings.view),
+      values: new Values(),
+      over: () => world.clock.now > settings.chaosMs + HEALING_MS,
+    };
+  }
+
+  toEnd(): Outcome {
+    const faults = this.begin();
+    try {
+      this.live(faults);
+      this.judge();
+    } catch (error) {
+      const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
+      this.violations.push({ promise: 'bug', what, keys: [] });
+    }
+    this.violations.push(...(this.world.users?.checker.violations ?? []));
+    this.violations.push(...this.world.watch.violations);
+    const { seed, limits, settings, violations, undecided, history, world } = this;
+    const { hash, events } = world.trace;
+    const virtualMs = world.clock.now;
+    const { injected } = faults;
+    return {
+      seed,
+      limits,
+      settings,
+      faults: injected,
+      violations,
+      undecided,
+      history,
+      namespaceOperations: this.namespaceOperations(),
+      hash,
+      events,
+      virtualMs,
+    };
+  }
+
+  private readonly undecided: Key[] = [];
+
+  private namespaceOperations(): number {
+    const { causal, briefs } = this;
+    const brief = briefs.reduce((sum, { operations }) => sum + operations, 0);
+    const watched = this.watched.changes;
+    return causal.reads + causal.writes.length + brief + watched + (this.ordered?.operations ?? 0);
+  }
+
+  private begin(): Faults {
+    const { world, settings, random, play } = this;
+    const starts = random.fork('starts');
+    for (const [at, host] of world.hosts.entries()) {
+      const joins = at >= settings.servers ? settings.chaosMs / 2 : 0;
+      world.clock.after(joins + starts.between(0, 300), () => host.start());
+    }
+    for (let index = 0; index < settings.clients; index++) {
+      const own = random.fork(`client ${index}`);
+      this.addClient(own, index === 0 ? openAccounts(own, play) : work(own, play));
+    }
+    this.beginCausal();
+    this.beginOrdered();
+    this.beginWatchers();
+    const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
+    return new Faults(world, random.fork('faults'), settings, only, this.limits.early === true);
+  }
+
+  private beginCausal(): void {
+    const { world, random, play, causal, limits, settings } = this;
+    const { causal: clients = 0 } = limits;
+    if (clients === 0) return;
+    // Refused with shards, because all servers of a shard hold its data.
+    const isCounted = settings.view.policy !== 'shards' && limits.early !== true;
+    const replicas = isCounted ? random.fork('replicas').whole(0, 3) : 0;
+    const create = (): void => {
+      const { namespaces } = world.view;
+      if (namespaces.has(BRIEF_NAMESPACE)) return;
+      world.leader.createNamespace('causal', Mode.Causal, 0, replicas);
+      if (namespaces.has(CAUSAL_NAMESPACE)) {
+        world.leader.createNamespace('brief', Mode.Strong, BRIEF_TTL_MS, replicas);
+      }
+      world.clock.after(100, create);
+    };
+    create();
+    const drawn = random.fork('causal');
+    const keys = named('c', drawn.whole(1, 8));
+    const isOver = (): boolean => world.clock.now > settings.chaosMs + CAUSAL_HEALING_MS;
+    causal.isTimeRight = () => !world.clock.wallsWereSet;
+    const forger = new ContextForger(world, drawn.fork('forger'), isOver);
+    world.onCausal = (server, { records }) => {
+      for (const record of records.filter(({ writer }) => writer === server)) {
+        causal.took(record, world.wallMs);
+        forger.took(record);
+      }
+    };
+    world.onOldDisk = (server, kept) => causal.forget(server, kept, world.wallMs);
+    for (let index = 0; index < clients; index++) {
+      const own = drawn.fork(`client ${index}`);
+      this.sessions.push(new CausalClient(world, causal, index, own, keys, isOver));
+    }
+    for (let index = 0; index < BRIEF_CLIENTS; index++) {
+      this.briefs.push(new BriefClient(world, index, drawn.fork(`brief ${index}`), play.over));
+    }
+  }
+
+  private beginOrdered(): void {
+    const { world, random, play, limits, settings } = this;
+    const { ordered: clients = 0 } = limits;
+    if (clients === 0) return;
+    const drawn = random.fork('ordered');
+    const replicas = settings.view.policy === 'shards' ? 0 : drawn.pick([0, 0, 2, 3]);
+    const isCalm = (): boolean => this.healing;
+    const parts = { isCalm, isOver: play.over };
+    this.ordered = new OrderedClients(world, drawn, clients, replicas, parts);
+  }
+
+  private beginWatchers(): void {
+    const { world, random, play, limits, watched } = this;
+    const drawn = random.fork('watchers');
+    for (let index = 1; index <= (limits.watchers ?? 0); index += 1) {
+      const own = drawn.fork(`watcher ${index}`);
+      const start = own.pick(everything(play));
+      const range = own.chance(0.7) ? { start: '', end: '' } : { start, end: `${start}\xff` };
+      const begin = (): void => {
+        const isFounded = world.view.rows.length > 0;
+        if (!isFounded) world.clock.after(50, begin);
+        else this.watchers.push(new KeyWatcher(world, watched, index, own, range, play.over));
+      };
+      begin();
+    }
+    if (!limits.watchers) return;
+    this.previous = new PreviousClients(world, watched, play, () => this.patience());
+    this.previous.begin(limits.causal ? BRIEF_NAMESPACE + 1 : 1, drawn.fork('previous'));
+  }
+
+  private addClient(random: Prng, script: Script): void {
+    const { world, history, clients } = this;
+    const patience = (): Patience => this.patience();
+    clients.push(new Client(world, history, clients.length, random, script, patience));
+  }
+
+  private patience(): Patience {
+    const { attemptMs } = this.settings;
+    if (this.healing) return { attemptMs, deadlineMs: answeredWithinMs(this.settings), once: 0 };
+    return { attemptMs, deadlineMs: attemptMs * 4, once: 0.3 };
+  }
+
+  private live(faults: Faults): void {
+    const { world, settings } = this;
+    world.clock.run(settings.chaosMs);
+    faults.end();
+    this.healing = true;
+    if (this.ordered !== null) {
+      world.leader.steer({ rateBytes: 0 });
+      world.pageRecords = LARGE_PAGE;
+    }
+    world.clock.after(HEARD_MS, () => {
+      this.causal.isCalm = true;
+    });
+    world.clock.run(world.clock.now + HEALING_MS);
+    this.untilIdle();
+    world.clock.run(world.clock.now + REST_MS);
+    this.addClient(this.random.fork('reader'), readAll(everything(this.play)));
+    this.untilIdle();
+    this.untilSpread();
+    this.untilMoved();
+    world.clock.run(world.clock.now + REST_MS);
+    this.withoutOne(faults);
+    this.withoutLeader(faults);
+    this.withFullDisk();
+    this.untilBuried();
+    if (this.ordered === null) return;
+    // A new primary has begun the leases anew.
+    world.clock.run(world.clock.now + REST_MS);
+    this.ordered.readAgain();
+    this.untilIdle();
+  }
+
+  /** Checks that a lasting fault makes no bucket unavailable of which another server has a copy. */
+  private withoutOne(faults: Faults): void {
+    const { world, play, random } = this;
+    const fault = faults.beginLast(everything(play));
+    if (fault === null) return;
+    this.addClient(random.fork('toucher'), touchAll(play));
+    this.untilIdle();
+    fault.end();
+    world.clock.run(world.clock.now + REST_MS);
+    this.untilMoved();
+    world.clock.run(world.clock.now + REST_MS);
+  }
+
+  /** V3: checks that operations complete while the view leader stays dead. */
+  private withoutLeader(faults: Faults): void {
+    const { world, play, settings } = this;
+    const random = this.random.fork('without leader');
+    let untilMs = Infinity;
+    const isOver = (): boolean => world.clock.now > untilMs;
+    const fault = faults.beginLeaderless(() => {
+      this.addClient(random, keepWriting(random, { ...play, over: isOver }));
+    });
+    untilMs = world.clock.now + settings.view.leaseMs * 2;
+    if (fault === null) return;
+    this.untilIdle();
+    const lastMs = world.clock.now + answeredWithinMs(settings);
+    const onLate = (): void => {
+      const what = 'no transaction commits without the view leader';
+      this.violations.push({ promise: 'V3', what, keys: [] });
+    };
+    this.addClient(random, commitAll({ ...play, over: () => world.clock.now > lastMs }, onLate));
+    this.untilIdle();
+    fault.end();
+    world.clock.run(world.clock.now + REST_MS);
+    this.untilMoved();
+    world.clock.run(world.clock.now + REST_MS);
+  }
+
+  /** Checks that a server without room accepts no more data, and that deletes still work. */
+  private withFullDisk(): void {
+    const { world, play, violations, limits, settings } = this;
+    const random = this.random.fork('full disk');
+    // A server with stalls leaves the in-sync set, and cannot be copied back without room.
+    if (limits.early === true || settings.disk.stall > 0) return;
+    if (!random.chance(0.2) || !this.allUp()) return;
+    const host = random.pick(world.hosts);
+    host.fill(true);
+    world.clock.run(world.clock.now + REST_MS);
+    const script = writeToFullDisk(world, play, host.disk.ordinal, violations);
+    this.addClient(random, script);
+    this.untilIdle();
+    host.fill(false);
+    world.clock.run(world.clock.now + REST_MS);
+  }
+
+  /** D5: waits until every tombstone is gone. */
+  private untilBuried(): void {
+    const { world, recordsOf } = this;
+    const untilMs = world.clock.now + answeredWithinMs(this.settings);
+    const isLeft = (): boolean => checkTombstones(world.view, recordsOf).length > 0;
+    while (world.clock.now < untilMs && isLeft()) world.clock.run(world.clock.now + 100);
+  }
+
+  private readonly recordsOf: RecordsOf = (server, bucket) =>
+    this.world.host(server)?.disk.store.records(bucket) ?? [];
+
+  /** V4: waits until the view change ends, which it must without further faults. */
+  private untilMoved(): void {
+    const { world } = this;
+    const untilMs = world.clock.now + answeredWithinMs(this.settings);
+    const runs = (): boolean =>
+      world.view.change.phase === ChangePhase.Prime || world.view.change.phase === ChangePhase.Move;
+    let upSinceMs = -Infinity;
+    while (world.clock.now < untilMs && runs()) {
+      world.clock.run(world.clock.now + 100);
+      if (!this.allUp() || this.isAnySlow()) upSinceMs = world.clock.now;
+    }
+    const hadTime = !runs() || world.clock.now - upSinceMs >= MOVED_WITHIN_MS;
+    if (!this.allUp() || this.isAnySlow() || !hadTime) return;
+    this.violations.push(...checkChanges(world.view));
+  }
+
+  /** H3: waits until copies are spread. The plan for a server that has returned may be due. */
+  private untilSpread(): void {
+    const { world } = this;
+    if (world.wasCancelled) return;
+    const untilMs = world.clock.now + answeredWithinMs(this.settings);
+    const found = (): Violation[] => (this.allUp() ? checkSpread(world.view) : []);
+    while (world.clock.now < untilMs && found().length > 0) world.clock.run(world.clock.now + 100);
+    this.violations.push(...found());
+  }
+
+  /** True if all members are up. A server whose disk stalls may leave, which is no violation. */
+  private allUp(): boolean {
+    const { view } = this.world;
+    const members = Array.from(view.members.keys());
+    return members.every((server) => isUp(view, server) || isGivenUp(view, server));
+  }
+
+  /** True while a server is on probation. A move to it waits, maybe for minutes. */
+  private isAnySlow(): boolean {
+    const { view } = this.world;
+    return Array.from(view.members.keys()).some((server) => isSlow(view, server));
+  }
+
+  private untilIdle(): void {
+    const { clock } = this.world;
+    const untilMs = clock.now + answeredWithinMs(this.settings) * 2;
+    const { ordered } = this;
+    const { clients, sessions, briefs } = this;
+    const watchers = [...this.watchers, ...(this.previous?.all ?? [])];
+    const all = [...clients, ...sessions, ...briefs, ...watchers, ...(ordered ? [ordered] : [])];
+    while (clock.now < untilMs && all.some(({ idle }) => !idle)) clock.run(clock.now + 100);
+  }
+
+  /**
+   * Checks that the cluster has the settings that its operator last requested, after any restarts.
+   */
+  private checkSettings(): Violation[] {
+    const { view, wanted } = this.world;
+    const { replicaCount, minInSync } = view.parameters;
+    const isRight = wanted.some(
+      (one) => one.replicas === replicaCount && one.minInSync === minInSync,
+    );
+    if (isRight) return [];
+    const what = `the cluster has replicas=${replicaCount} min-in-sync=${minInSync}, unasked`;
+    return [{ promise: 'D2', what, keys: [] }];
+  }
+
+  private judge(): void {
+    const { history, violations, play, settings } = this;
+    const { accounts, lists, counters, sums } = play;
+    violations.push(...this.checkAnswered(), ...this.checkSettings());
+    violations.push(...checkLastWrites(history));
+    const { violations: found, undecided } = checkHistory(history, accounts);
+    violations.push(...found);
+    this.undecided.push(...undecided);
+    const rest = this.recordsAtRest();
+    violations.push(...checkAtomicity(history, rest));
+    const open = accounts.some((key) => rest.has(key));
+    const expected = open ? settings.accounts * BALANCE : 0;
+    violations.push(...checkTotal(accounts, rest, expected));
+    violations.push(...checkLists(history, lists), ...checkCounters(history, counters, rest));
+    violations.push(...checkSums(history, sums, rest));
+    const { world, causal, recordsOf } = this;
+    violations.push(...checkCausalReplicas(world.view, recordsOf));
+    if (this.allUp()) violations.push(...checkTombstones(world.view, recordsOf));
+    causal.checkRest(causalRest(world.view, recordsOf));
+    causal.forgive((key, writer, number) => this.isLost(key, writer, number));
+    violations.push(...causal.violations);
+    this.ordered?.history.judge();
+    violations.push(...(this.ordered?.history.violations ?? []));
+    this.watched.judge(history, ...(this.previous ? [this.previous.history] : []));
+    violations.push(...this.watched.violations);
+    for (const brief of this.briefs) violations.push(...brief.violations);
+    violations.push(...checkReplicas(world.view, recordsOf));
+  }
+
+  /** D1, D3: checks that every operation after the last fault was answered in time. */
+  private checkAnswered(): Violation[] {
+    const { settings, history } = this;
+    return history.calls
+      .filter((call) => call.invokedMs > settings.chaosMs)
+      .filter(({ result }) => result === null || CODES[result.code].retryable)
+      .map((call) => {
+        const what = `not answered ${answeredWithinMs(settings)} ms after the last fault`;
+        return { promise: 'liveness', what: `${what}: ${call.describe()}`, keys: call.keys };
+      });
+  }
+
+  /** True for a causal write that only a server with a lost disk had. */
+  private isLost(key: Key, writer: Ordinal, number: number): boolean {
+    const { world } = this;
+    if (!world.lost.has(writer)) return false;
+    const bucket = bucketOf(keyIn(CAUSAL_NAMESPACE, key), world.view);
+    const known = world.running.map(({ machine }) => machine.causal.known(bucket).get(writer) ?? 0);
+    return number > Math.max(0, ...known);
+  }
+
+  /** Returns all records as the primary of each bucket has them. */
+  private recordsAtRest(): Map<Key, StoredRecord> {
+    const { world, settings } = this;
+    const rest = new Map<Key, StoredRecord>();
+    for (const key of everything(this.play)) {
+      const bucket = bucketInPool(key, settings.view);
+      const primary = primaryOf(world.view, bucket);
+      const host = primary === undefined ? undefined : world.host(primary);
+      const record = host?.disk.store.get(bucket, key);
+      if (record !== undefined) rest.set(key, record);
+    }
+    return rest;
+  }
+}

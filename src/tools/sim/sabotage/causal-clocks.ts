@@ -1,0 +1,105 @@
+import { CausalServer } from '../../../core/causal/causal-server.js';
+import { CausalBucket } from '../../../core/causal/bucket.js';
+import { CausalClock } from '../../../core/causal/clock.js';
+import { CausalStamps } from '../../../core/protocol/causal-messages.js';
+import { STEPS } from '../../../core/common/session-context.js';
+import { RecordComparison } from '../../../core/causal/compare-records.js';
+import { CausalWrites } from '../../../core/causal/writes.js';
+import type { ServerContext } from '../../../core/protocol/server-context.js';
+import { type Operation, stamped } from '../../../core/common/operation.js';
+import { ServerClocks } from '../../../core/causal/server-clocks.js';
+import type { LogRow } from '../../../core/view/view.js';
+import { replace, wrap } from './patch.js';
+import type { Sabotage } from './sabotage.js';
+
+const CLIENTS = 4;
+
+interface Timed {
+  readonly host: ServerContext;
+  readonly latest: number;
+  readonly servers: ServerClocks;
+  offsetMs: number;
+}
+
+function latestOf(this: Timed): number {
+  return Math.max(this.latest, Math.floor(this.servers.wallMs * STEPS));
+}
+
+/** Sabotages of the clocks, copies and comparisons of causal namespaces. */
+export const CAUSAL_CLOCKS: readonly Sabotage[] = [
+  {
+    name: 'copies-stamped-anew',
+    breaks: 'D4: a server chooses the clock of a write, so that each copy takes effect',
+    causal: CLIENTS,
+    install: () =>
+      wrap(CausalWrites.prototype, 'take', (original, _, [request, operation, bucket]) =>
+        original(request, stamped(operation as Operation, null), bucket),
+      ),
+  },
+  {
+    name: 'horizon-forgotten',
+    seedFrom: 17,
+    breaks: 'D4: a late copy of a write brings back what was deleted',
+    causal: CLIENTS,
+    install: () =>
+      wrap<CausalBucket>(CausalBucket.prototype, 'apply', (original, bucket, args) => {
+        original(...args);
+        bucket.horizon = 0;
+      }),
+  },
+  {
+    name: 'lone-replica-refuses',
+    breaks: 'D5: a replica that the view leader took out of the in-sync set takes no writes',
+    seedFrom: 271,
+    causal: CLIENTS,
+    install: () =>
+      wrap<Timed>(CausalServer.prototype, 'serves', (original, { host }, [id, row]) => {
+        return (row as LogRow).replicas.includes(host.self) && original(id, row);
+      }),
+  },
+  {
+    name: 'own-clock-believed',
+    breaks: 'TTL: a server whose clock is wrong ends values by it',
+    seedFrom: 34,
+    causal: CLIENTS,
+    install: () =>
+      wrap<Timed>(ServerClocks.prototype, 'settle', (_, clocks) => {
+        clocks.offsetMs = clocks.host.wallMs - clocks.host.now;
+      }),
+  },
+  {
+    name: 'expires-by-order',
+    seedFrom: 17,
+    breaks: 'TTL: what pulls the clock of writes ahead moves the ends of values',
+    causal: CLIENTS,
+    install: () => replace(CausalClock.prototype, { time: { get: latestOf } }),
+  },
+  {
+    name: 'expired-by-own-clock',
+    breaks: 'D5: a replica serves what its reader has already seen to expire',
+    seedFrom: 13,
+    causal: CLIENTS,
+    install: () => wrap<CausalClock>(CausalClock.prototype, 'timeFor', (_, { time }) => time),
+  },
+  {
+    name: 'comparison-ends-early',
+    seedFrom: 14,
+    breaks: 'D5: a comparison stops after the first range of keys, as if there were no other',
+    causal: CLIENTS,
+    install: () =>
+      wrap(RecordComparison.prototype, 'onStamps', (original, _, [from, message, bucket]) => {
+        const {
+          bucket: id,
+          round,
+          after,
+          known,
+          horizon,
+          former,
+          leaves,
+          stamps,
+        } = message as CausalStamps;
+        const all = [id, round, after, '', known, horizon, former, leaves, stamps] as const;
+        return original(from, new CausalStamps(...all), bucket);
+      }),
+  },
+];

@@ -1,0 +1,73 @@
+import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
+import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
+import type { SnapshotAck } from '../../../core/protocol/messages.js';
+import type { Primary } from '../../../core/replication/primary.js';
+import { Replicas } from '../../../core/server/replicas.js';
+import { type LogRow, NO_CHANGE, tableOf, type View } from '../../../core/view/view.js';
+import { LeaderProcess } from '../leader-process.js';
+import { changeView, crashLeader, crashOne } from '../faults/faults.js';
+import { wrap } from './patch.js';
+import { type Sabotage, stormy } from './sabotage.js';
+
+function aimless(row: LogRow): LogRow {
+  return { ...row, target: row.replicas };
+}
+
+/** Sabotages of view changes. */
+export const CHANGES: readonly Sabotage[] = [
+  {
+    name: 'count-ignored',
+    breaks: 'V4: a receiver keeps a snapshot that does not have all its records',
+    settings: stormy(() => ({ shortChunks: 0.3 })),
+    faults: [changeView],
+    install: () => wrap(CatchUpReceiver.prototype, 'isWhole', () => true),
+  },
+  {
+    name: 'donor-deletes-early',
+    breaks: 'V4: a replica that is to leave drops the bucket before the hand-over',
+    install: () =>
+      wrap<{ host: { self: number } }>(
+        Replicas.prototype,
+        'takeRole',
+        (original, { host }, [row, ...rest]) => {
+          const { replicas, target } = row as LogRow;
+          const leaves = replicas[0] !== host.self && !target.includes(host.self);
+          const left = leaves ? replicas.filter((server) => server !== host.self) : replicas;
+          return original({ ...(row as LogRow), replicas: left }, ...rest);
+        },
+      ),
+  },
+  {
+    name: 'handover-without-tail',
+    breaks: 'V4: a bucket is handed over with its snapshot, without what was written since',
+    install: () =>
+      wrap<{ primary: Primary }>(
+        CatchUpSender.prototype,
+        'onChunkAck',
+        (original, { primary }, [from, message]) => {
+          const follower = primary.followers.get(from as number);
+          const chunk = follower?.transfer?.sent.at(-1);
+          original(from, message);
+          if (follower === undefined || !chunk?.last || follower.transfer !== null) return;
+          if ((message as SnapshotAck).index !== chunk.index) return;
+          follower.mode = 'replicate';
+          follower.match = primary.state.last;
+          follower.next = primary.state.last + 1;
+        },
+      ),
+  },
+  {
+    name: 'plan-forgotten',
+    breaks: 'V4: a view leader that starts again has forgotten what was to move',
+    settings: stormy(),
+    faults: [crashOne, crashLeader],
+    install: () =>
+      wrap(LeaderProcess.prototype, 'begin', (original, _, [stored, isTakeover]) => {
+        const view = stored as View | null;
+        if (view === null) return original(view, isTakeover);
+        const change = { ...NO_CHANGE, cancelled: true };
+        const table = tableOf(Array.from(view.logs.values(), aimless));
+        return original({ ...view, change, ...table }, isTakeover);
+      }),
+  },
+];

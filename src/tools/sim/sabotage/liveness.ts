@@ -1,0 +1,65 @@
+import type { Ordinal } from '../../../core/common/ids.js';
+import { LogCheck } from '../../../core/replication/log-check.js';
+import { Replicas } from '../../../core/server/replicas.js';
+import { ViewExchange } from '../../../core/server/view-exchange.js';
+import { learnersOf, type LogRow } from '../../../core/view/view.js';
+import { crashOne } from '../faults/faults.js';
+import { replace, wrap } from './patch.js';
+import type { Sabotage } from './sabotage.js';
+import { type Settings, twoReplicas } from '../settings.js';
+
+/** Four servers, whose logs are divided when one leaves. The phase of random faults is short. */
+function fourServers(drawn: Settings): Settings {
+  const { view, leader, ...rest } = twoReplicas(drawn);
+  const sizes = { servers: 4, joinsLater: 0, keys: 6, clients: 2, chaosMs: 1_000 };
+  return {
+    ...rest,
+    ...sizes,
+    view: { ...view, bucketCount: 16 },
+    leader: { ...leader, replaceAfterMs: 2_000 },
+  };
+}
+
+const SETUP = { settings: fourServers, faults: [crashOne] };
+
+interface Check {
+  readonly row: LogRow;
+  readonly isAlone: boolean;
+  readonly hasBeenAway: boolean;
+}
+
+/** Sabotages that let a wait last for ever. */
+export const LIVENESS: readonly Sabotage[] = [
+  {
+    name: 'end-unanswered',
+    breaks: 'V3: only the view leader tells other replicas that former logs have ended',
+    ...SETUP,
+    install: () => wrap(Replicas.prototype, 'onOtherLog', () => undefined),
+  },
+  {
+    name: 'views-from-leader-only',
+    breaks: 'V3: servers do not send their view to peers that are behind',
+    ...SETUP,
+    install: () => wrap(ViewExchange.prototype, 'onEpoch', () => undefined),
+  },
+  {
+    name: 'learner-awaits-leader',
+    breaks: 'V3: a restarted learner, for which commits wait, waits for the view leader',
+    seedFrom: 24,
+    ...SETUP,
+    install: () => replace(LogCheck.prototype, { mayFollow: { get: () => false } }),
+  },
+  {
+    name: 'await-removed-server',
+    breaks: 'D6: a restarted primary waits for a learner that was removed',
+    seedFrom: 31,
+    ...SETUP,
+    install: () => {
+      const asked = Object.getOwnPropertyDescriptor(LogCheck.prototype, 'asked')!;
+      function get(this: Check): unknown {
+        return this.isAlone && this.hasBeenAway ? learnersOf(this.row) : asked.get!.call(this);
+      }
+      return replace(LogCheck.prototype as object as { asked: Ordinal[] }, { asked: { get } });
+    },
+  },
+];

@@ -1,0 +1,57 @@
+import type { ClusterSettings } from '../../../core/view-leader/cluster-settings.js';
+import { Spread } from '../../../core/placement/spread.js';
+import { ViewLeader } from '../../../core/view-leader/view-leader.js';
+import { ServerRemoval } from '../../../core/view-leader/server-removal.js';
+import type { ViewParameters } from '../../../core/view/view.js';
+import { crashLeader } from '../faults/faults.js';
+import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
+import { wrap } from './patch.js';
+import { type Sabotage, stormy } from './sabotage.js';
+
+/** Fields of `ViewLeader` that a sabotage uses. */
+interface Settings {
+  readonly settings: { readonly parameters: ViewParameters };
+  readonly clusterSettings: ClusterSettings;
+}
+
+/** Sabotages of the checks of operator commands. */
+export const OPERATORS: readonly Sabotage[] = [
+  {
+    name: 'wipe-live-copies',
+    seedFrom: 26,
+    breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
+    settings: stormy(),
+    faults: OPERATOR_FAULTS,
+    install: () =>
+      wrap(ServerRemoval.prototype, 'orphans', (original, _, args) => {
+        const orphans = original(...args) as object[];
+        return orphans.map((orphan) => ({ ...orphan, survivors: null, isEnding: false }));
+      }),
+  },
+  {
+    name: 'copies-share-a-machine',
+    breaks: 'H3: placement takes every set of servers for well spread',
+    settings: (drawn) => ({
+      ...drawn,
+      servers: 4,
+      locations: ['1', '1', '2', '2'].map((machine) => ({ zone: '', machine })),
+      view: { ...drawn.view, policy: 'modulo', shardCount: 0, bucketCount: 8, replicaCount: 2 },
+    }),
+    install: () => wrap(Spread.prototype, 'isBest', () => true),
+  },
+  {
+    name: 'restart-resets-settings',
+    breaks: 'D2: a view leader that starts again replaces the settings of the cluster by its own',
+    settings: stormy(),
+    faults: [...OPERATOR_FAULTS, crashLeader],
+    install: () => {
+      const begun = new WeakSet<object>();
+      return wrap<Settings>(ViewLeader.prototype, 'tick', (original, self, args) => {
+        const { replicaCount: replicas, minInSync } = self.settings.parameters;
+        if (!begun.has(self)) self.clusterSettings.change({ replicas, minInSync }, false);
+        begun.add(self);
+        return original(...args);
+      });
+    },
+  },
+];

@@ -1,0 +1,359 @@
+import {
+  answerAt,
+  type Change,
+  type LeaseGrant,
+  type OrderedAnswer,
+  type Revision,
+} from '../../../core/common/ordered.js';
+import type { Key } from '../../../core/common/ids.js';
+import { type ConditionalWrite, isGuard } from '../../../core/common/operation.js';
+import { Serving } from '../../../core/operations/serving.js';
+import { ChangeFeed } from '../../../core/ordered/watches/change-feed.js';
+import { Cohort } from '../../../core/ordered/watches/cohort.js';
+import { FormerVersions } from '../../../core/ordered/former-versions.js';
+import { HistoryTrimmer } from '../../../core/ordered/history-trimmer.js';
+import type { LeaseTimers } from '../../../core/ordered/lease-timers.js';
+import { Leases } from '../../../core/ordered/leases.js';
+import { OrderedSpaces } from '../../../core/ordered/ordered-spaces.js';
+import { OutsideWrites } from '../../../core/ordered/outside-writes.js';
+import {
+  ENDED_LEASE,
+  leaseRow,
+  packLease,
+  unpackFormer,
+  type SpaceState,
+  type Space,
+} from '../../../core/ordered/rows.js';
+import { SpaceRows } from '../../../core/ordered/space-rows.js';
+import { Transactions } from '../../../core/ordered/transactions.js';
+import { type Watcher, Watchers } from '../../../core/ordered/watches/watchers.js';
+import type { EntryWrite } from '../../../core/protocol/entry.js';
+import { recordsIn } from '../../../core/protocol/history-block.js';
+import type { DedupResult } from '../../../core/protocol/messages.js';
+import { STAMP_BYTES } from '../../../core/protocol/stored-value.js';
+import { KeyLocks } from '../../../core/transactions/key-locks.js';
+import { isOrdered } from '../../../core/view/namespace.js';
+import { LockContender } from '../clients/lock-contender.js';
+import { OrderedCaller } from '../clients/ordered-caller.js';
+import { replace, wrap } from './patch.js';
+import type { Sabotage } from './sabotage.js';
+
+const CLIENTS = 3;
+
+/** Objects with the rows of ordered namespaces. */
+interface HasRows {
+  readonly rows: SpaceRows;
+}
+
+interface HasSpaces {
+  readonly spaces: OrderedSpaces;
+}
+
+interface HasTimers {
+  tableOf(space: Space): { readonly timers: LeaseTimers };
+}
+
+function stateWith(change: (state: SpaceState) => SpaceState): () => void {
+  return wrap(SpaceRows.prototype, 'stateOf', (original, _, args) =>
+    change(original(...args) as SpaceState),
+  );
+}
+
+/** Ends an answer to a watch after the first key of a transaction. The next one has the others. */
+function tearTransactions(): () => void {
+  const torn = new Set<Revision>();
+  return wrap(OrderedSpaces.prototype, 'answer', (original, _, [request, space, whole, more]) => {
+    const [first] = (whole as OrderedAnswer).changes;
+    if (first === undefined || first.versions.length < 2)
+      return original(request, space, whole, more);
+    const { revision, versions } = first;
+    const isRest = torn.delete(revision);
+    if (!isRest) torn.add(revision);
+    const changes = [{ ...first, versions: isRest ? versions.slice(1) : versions.slice(0, 1) }];
+    return original(request, space, answerAt(isRest ? revision : revision - 1, { changes }), more);
+  });
+}
+
+/** Lets each new primary log the leases again that the former one has ended. */
+function reviveLeases(): () => void {
+  const ended: EntryWrite[] = [];
+  const primaries = new WeakSet<HasSpaces>();
+  const undoFinish = wrap<HasSpaces>(Leases.prototype, 'finish', (original, self, args) => {
+    const [space, , lease] = args as [Space, unknown, number];
+    const { ttlMs = 0 } = self.spaces.rows.leaseOf(space, lease) ?? {};
+    ended.push({ key: leaseRow(lease), value: packLease({ ...ENDED_LEASE, ttlMs }) });
+    return original(...args);
+  });
+  const undoTick = wrap<HasSpaces>(Leases.prototype, 'tick', (original, self, [all]) => {
+    const [space] = all as Space[];
+    if (space !== undefined && !primaries.has(self)) {
+      primaries.add(self);
+      const { spaces } = self;
+      const gone = ended.splice(0).filter(({ key }) => spaces.rows.newest(space, key) === null);
+      spaces.logRows(null, space, gone, answerAt(spaces.rows.stateOf(space, false).revision));
+    }
+    return original(all);
+  });
+  return () => {
+    undoTick();
+    undoFinish();
+  };
+}
+
+/** Sabotages of ordered namespaces. */
+export const ORDERED: readonly Sabotage[] = [
+  {
+    name: 'revision-reused',
+    breaks: 'O1: a new primary gives its first transaction the revision of the last one',
+    ordered: CLIENTS,
+    install: () => {
+      const begun = new WeakSet<HasRows>();
+      return wrap<HasRows>(OrderedSpaces.prototype, 'write', (original, self, args) => {
+        if (begun.has(self)) return original(...args);
+        begun.add(self);
+        const undo = stateWith((state) => {
+          return { ...state, revision: Math.max(0, state.revision - 1) };
+        });
+        try {
+          return original(...args);
+        } finally {
+          undo();
+        }
+      });
+    },
+  },
+  {
+    name: 'uncommitted-ignored',
+    breaks: 'O1: a transaction is judged by the committed state, without the logged one',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<SpaceRows>(SpaceRows.prototype, 'newest', (_, rows, [space, name]) =>
+        rows.committed(space as Space, name as string),
+      ),
+  },
+  {
+    name: 'logged-value-read',
+    breaks: 'O1: a read of a key returns a value that is logged and not committed',
+    seedFrom: 38,
+    ordered: CLIENTS,
+    install: () =>
+      wrap<SpaceRows>(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>
+        rows.versionOf(space as Space, key as string, false),
+      ),
+  },
+  {
+    name: 'compacted-served',
+    breaks: 'O1: a read at an old revision is answered from what is left of the history',
+    ordered: CLIENTS,
+    install: () => stateWith((state) => ({ ...state, compacted: 0 })),
+  },
+  {
+    name: 'former-version-late',
+    breaks: 'O1: a read at a revision returns what the next transaction left',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(FormerVersions.prototype, 'at', (original, _, [space, key, revision, row]) =>
+        original(space, key, (revision as Revision) + 1, row),
+      ),
+  },
+  {
+    name: 'visible-version-compacted',
+    breaks: 'O1: compaction also removes the old versions that no transaction has replaced',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<HasSpaces>(HistoryTrimmer.prototype, 'endOf', (original, self, args) => {
+        const [space, block, removed] = args as [Space, Uint8Array, EntryWrite[]];
+        for (const { name, row } of Array.from(recordsIn(block)).flat()) {
+          const { revision } = unpackFormer(row.subarray(STAMP_BYTES));
+          const isVisible = self.spaces.rows.formerOf(space, name)?.revision === revision;
+          if (isVisible) removed.push({ key: name, value: null });
+        }
+        return original(...args);
+      }),
+  },
+  {
+    name: 'transaction-torn',
+    breaks: 'W1: a watcher gets the keys of one transaction in two messages',
+    ordered: CLIENTS,
+    install: tearTransactions,
+  },
+  {
+    name: 'watch-forgets',
+    breaks: 'W1: a change between two requests of a watcher is not noted',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(Watchers.prototype, 'noted', (original, _, args) => original(...args) && []),
+  },
+  {
+    name: 'watch-skips',
+    breaks: 'W1: a new primary takes a watcher to be up to date',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(Watchers.prototype, 'since', (original, _, args) => original(...args) ?? []),
+  },
+  {
+    name: 'cohort-too-far',
+    breaks: 'W1: a watcher that is behind shares a read which begins after its position',
+    seedFrom: 73,
+    ordered: CLIENTS,
+    install: () =>
+      wrap<{ upTo: Revision }>(Cohort.prototype, 'join', (original, self, [watcher]) => {
+        const { upTo } = self;
+        self.upTo = 0;
+        original(watcher);
+        self.upTo = upTo;
+      }),
+  },
+  {
+    name: 'present-as-previous',
+    breaks: 'W1: a watcher gets the present version of a key as the one that was replaced',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<HasSpaces>(ChangeFeed.prototype, 'shownTo', (original, self, [watcher, change]) => {
+        const shown = original(watcher, change) as Change;
+        if (shown.previous === undefined) return shown;
+        const { space } = watcher as Watcher;
+        const { rows } = self.spaces;
+        const previous = shown.previous.flatMap(
+          ({ key }) => rows.versionOf(space, key, true) ?? [],
+        );
+        return { ...shown, previous };
+      }),
+  },
+  {
+    name: 'lease-counted-by-none',
+    seedFrom: 8,
+    breaks: 'L1: a new primary takes the leases of the former one to be over',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<HasSpaces & HasTimers>(
+        Leases.prototype,
+        'start',
+        (original, self, [space, lease, ttlMs]) => {
+          const name = leaseRow(lease as number);
+          const isOwn = self.tableOf(space as Space).timers.has(lease as number);
+          const isOld = !isOwn && self.spaces.rows.committed(space as Space, name) !== null;
+          return original(space, lease, isOld ? 0 : ttlMs);
+        },
+      ),
+  },
+  {
+    name: 'checkpoint-kept',
+    seedFrom: 8,
+    breaks: 'L1: a renewal leaves the checkpoint in the log, and the next primary ends the lease',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(Leases.prototype, 'logLeases', (original, _, [space, leases]) => {
+        const set = (leases as [number, { endMs: number }][]).filter(([, row]) => row.endMs > 0);
+        return original(space, set);
+      }),
+  },
+  {
+    name: 'lease-restarted',
+    breaks: 'L1: a lease that had ended lives again at a new primary',
+    ordered: CLIENTS,
+    install: reviveLeases,
+  },
+  {
+    name: 'queue-jumped',
+    breaks: 'L1: a waiter takes the lock when one key before it is gone, although others are left',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<{ hold(): void }>(LockContender.prototype, 'onGone', (_, self) => self.hold()),
+  },
+  {
+    name: 'lease-not-renewed',
+    breaks: 'L1: a renewal is confirmed, and the time to live goes on as before',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<HasTimers>(Leases.prototype, 'start', (original, self, args) => {
+        const [space, lease] = args;
+        const { timers } = self.tableOf(space as Space);
+        return timers.has(lease as number) ? undefined : original(...args);
+      }),
+  },
+  {
+    name: 'lease-leaves-keys',
+    breaks: 'L1: only one key of an ended lease is deleted',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(Leases.prototype, 'finish', (original, _, [space, table, lease, keys]) =>
+        original(space, table, lease, (keys as string[]).slice(0, 1)),
+      ),
+  },
+  {
+    name: 'lost-lease-accepted',
+    breaks: 'L1: a key is written under a lease that has ended',
+    ordered: CLIENTS,
+    install: () => replace(Leases.prototype, { isThere: { value: () => true } }),
+  },
+  {
+    name: 'lost-lock-accepted',
+    breaks: 'L1: a transaction takes effect although its client has lost the lock',
+    ordered: CLIENTS,
+    install: () => replace(Serving.prototype, { hasLost: { value: () => false } }),
+  },
+  {
+    name: 'retry-judged-anew',
+    breaks: 'D4: a retried transaction gets an answer from the present state',
+    ordered: CLIENTS,
+    install: () =>
+      wrap<HasSpaces>(Transactions.prototype, 'answerAgain', (original, self, args) => {
+        const [request, operation, space, transaction, known] = args;
+        const previous: Revision = self.spaces.rows.stateOf(space as Space, true).revision;
+        const anew = { ...(known as DedupResult), previous, committed: false };
+        return original(request, operation, space, transaction, anew);
+      }),
+  },
+  {
+    name: 'refusal-unrecorded',
+    breaks: 'D4: a late copy takes effect after the client was told that the conditions fail',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(OrderedSpaces.prototype, 'logRows', (original, _, args) => {
+        const [operation, space, rows, answer, change] = args;
+        const isRecord = (rows as unknown[]).length === 0;
+        return original(isRecord ? null : operation, space, rows, answer as OrderedAnswer, change);
+      }),
+  },
+  {
+    name: 'namespace-unlocked',
+    breaks: 'O1: an ordered namespace is written while a commit on its keys is under way',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(KeyLocks.prototype, 'holder', (original, _, [key]) =>
+        isOrdered(key as Key) ? undefined : original(key),
+      ),
+  },
+  {
+    name: 'transaction-ignores-lock',
+    breaks: 'L1: a transaction under a lost lock is carried out',
+    ordered: CLIENTS,
+    install: () => wrap(Transactions.prototype, 'isLost', () => false),
+  },
+  {
+    name: 'counter-ends-early',
+    breaks: 'L1: the key that an add creates ends before its time to live',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(Leases.prototype, 'provide', (original, _, [space, grant, owner]) =>
+        original(space, { ...(grant as LeaseGrant), ttlMs: 1 }, owner),
+      ),
+  },
+  {
+    name: 'commit-without-guards',
+    breaks: 'O1: fixed writes take effect although what their transaction read has changed',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(OrderedCaller.prototype, 'commitOf', (original, _, [writes, attemptMs]) => {
+        const unguarded = (writes as ConditionalWrite[]).filter((write) => !isGuard(write));
+        return original(unguarded, attemptMs);
+      }),
+  },
+  {
+    name: 'commit-unannounced',
+    breaks: 'W1: watchers miss what commits with other keys wrote',
+    ordered: CLIENTS,
+    install: () => replace(OutsideWrites.prototype, { onCommitted: { value: () => undefined } }),
+  },
+];

@@ -1,0 +1,93 @@
+import type { Operation } from '../../../core/common/operation.js';
+import { LeaseAccess } from '../../../core/ordered/lease-access.js';
+import { Leases } from '../../../core/ordered/leases.js';
+import { OperationRouter } from '../../../core/server/operation-router.js';
+import { Revocations } from '../../../core/server/revocations.js';
+import { Coordinator } from '../../../core/transactions/coordinator.js';
+import { twoReplicas } from '../settings.js';
+import { wrap } from './patch.js';
+import type { Sabotage } from './sabotage.js';
+
+/** Skips both checks of a revocation: when it arrives, and when the keys are deleted. */
+function revokeUnchecked(): () => void {
+  const undoArrival = wrap(LeaseAccess.prototype, 'allowed', (original, _, args) =>
+    (args[1] as Operation).ordered?.type === 'revoke' ? args[3] : original(...args),
+  );
+  const undoEnd = wrap<{ access: object }>(Leases.prototype, 'finish', (original, self, args) => {
+    const { access } = self;
+    self.access = { mayDelete: () => true };
+    try {
+      return original(...args);
+    } finally {
+      self.access = access;
+    }
+  });
+  return () => {
+    undoEnd();
+    undoArrival();
+  };
+}
+
+/** Routes a request without its user from the second time on. */
+function checkOnArrival(): () => void {
+  const routed = new WeakSet<Operation>();
+  return wrap(OperationRouter.prototype, 'route', (original, _, [request, sent]) => {
+    const operation = sent as Operation;
+    if (routed.has(operation)) return original(request, { ...operation, identity: '' });
+    routed.add(operation);
+    return original(request, operation);
+  });
+}
+
+/** Sabotages of the moment at which permissions are checked, and of the keys that count. */
+export const PERMISSIONS: readonly Sabotage[] = [
+  {
+    name: 'permission-on-arrival',
+    breaks: 'S2: a write that waited takes effect without a permission',
+    users: true,
+    seedFrom: 2,
+    install: checkOnArrival,
+  },
+  {
+    name: 'watch-keeps-permission',
+    breaks: 'S2: a watch that waits gets changes after its permission was revoked',
+    users: true,
+    watchers: 2,
+    install: () =>
+      wrap(Revocations.prototype, 'refusalOf', (original, _, args) =>
+        (args[0] as Operation).ordered?.type === 'follow' ? null : original(...args),
+      ),
+  },
+  {
+    name: 'commit-keeps-permission',
+    breaks: 'S2: a transaction commits although its permission was revoked during the vote',
+    users: true,
+    seedFrom: 2,
+    settings: (drawn) => ({
+      ...twoReplicas(drawn),
+      clients: 6,
+      thinkMs: 4,
+      faultEveryMs: 100_000,
+      view: { ...twoReplicas(drawn).view, bucketCount: 16 },
+      weather: { ...drawn.weather, maxDelayMs: 10 },
+    }),
+    install: () => wrap(Coordinator.prototype, 'revocationOf', () => null),
+  },
+  {
+    name: 'lease-revoked-by-any-writer',
+    breaks: 'S2: a user deletes keys that it may not write, by revoking their lease',
+    users: true,
+    ordered: 3,
+    install: revokeUnchecked,
+  },
+  {
+    name: 'replaced-values-shown',
+    breaks: 'S2: a transaction shows the values that it replaced to a user that may only write',
+    users: true,
+    ordered: 3,
+    install: () =>
+      wrap<Revocations>(Revocations.prototype, 'delivered', (original, self, args) =>
+        self.revocationOf(args[0] as number) === null ? args[1] : original(...args),
+      ),
+  },
+];

@@ -1,0 +1,50 @@
+import type { ServerContext } from '../../../core/protocol/server-context.js';
+import type { Epoch, Ordinal } from '../../../core/common/ids.js';
+import { Reachability } from '../../../core/view-leader/reachability.js';
+import { HeartbeatSender } from '../../../core/server/heartbeat.js';
+import { WriteFloors } from '../../../core/view-leader/write-floors.js';
+import { wrap } from './patch.js';
+import type { Sabotage } from './sabotage.js';
+
+/** Fields of `HeartbeatSender` that a sabotage uses. */
+interface Peers {
+  readonly host: ServerContext;
+  readonly peers: Map<Ordinal, number>;
+}
+
+function forgetPeersWithEachView(): () => void {
+  const epochs = new WeakMap<Peers, Epoch>();
+  return wrap<Peers>(HeartbeatSender.prototype, 'unheard', (original, self, args) => {
+    const { epoch } = self.host.view;
+    if (epochs.get(self) !== epoch) {
+      epochs.set(self, epoch);
+      for (const peer of self.peers.keys()) self.peers.set(peer, self.host.now);
+    }
+    return original(...args);
+  });
+}
+
+/** Sabotages of the rules for unreachable servers and cut links. */
+export const REACH: readonly Sabotage[] = [
+  {
+    name: 'trust-heartbeats',
+    breaks: 'V5: a server that only the view leader hears keeps the buckets that it leads',
+    seedFrom: 115,
+    install: () =>
+      wrap(Reachability.prototype, 'tried', (original, _, [server, , now]) =>
+        original(server, '', now),
+      ),
+  },
+  {
+    name: 'silence-since-the-view',
+    breaks: 'D1: the silence of a peer counts from the last epoch on, however many there are',
+    seedFrom: 100,
+    install: forgetPeersWithEachView,
+  },
+  {
+    name: 'wait-for-the-dead',
+    breaks: 'D2: writes wait for ever for a copy that no server can make',
+    seedFrom: 43,
+    install: () => wrap(WriteFloors.prototype, 'settle', () => undefined),
+  },
+];

@@ -1,0 +1,54 @@
+import type { Outbox } from '../../../core/protocol/outbox.js';
+import type { Injector } from '../faults/injector.js';
+import type { ServerProcess } from '../server-process.js';
+import type { Settings } from '../settings.js';
+
+/**
+ * A deliberate violation of one promise, installed from outside, so the production code does not
+ * contain it. The simulator must catch each one; otherwise its checks prove nothing.
+ */
+export interface Sabotage {
+  readonly name: string;
+  /** The promise that is broken, and how. */
+  readonly breaks: string;
+  /** Returns an outbox that replaces the one of the process. */
+  outbox?(process: ServerProcess): Outbox;
+  /** For rare violations: first seed of the search. If it fails to catch, the search goes on. */
+  readonly seedFrom?: number;
+  /** Like `Limits.early`. */
+  readonly early?: boolean;
+  /** Changes the settings if the violation is rare with others. */
+  settings?(drawn: Settings): Settings;
+  /** The faults that reveal the violation; drawn at random if absent. */
+  readonly faults?: readonly Injector[];
+  /** Number of clients of a causal namespace that are needed. */
+  readonly causal?: number;
+  /** Number of clients of an ordered namespace that are needed. */
+  readonly ordered?: number;
+  /** Number of clients that are needed to watch hashed keys. */
+  readonly watchers?: number;
+  /** True if clients need users with changing permissions. Other sabotages run without users. */
+  readonly users?: boolean;
+  /** Number of durable log records that a crash loses, as on a disk that lies. */
+  readonly lostLogRecords?: number;
+  /** Replaces methods for one run. The returned function restores them. */
+  install?(): () => void;
+}
+
+/** No sabotage. */
+export const HONEST: Sabotage = { name: '', breaks: '' };
+
+/**
+ * Returns the `settings` of a sabotage that shows only under frequent faults, with `more` changes.
+ * A sabotage that is caught in a few seeds needs no `seedFrom`, which any change of a trace spoils.
+ */
+export function stormy(
+  more: (drawn: Settings) => Partial<Settings> = () => ({}),
+): (drawn: Settings) => Settings {
+  return (drawn) => ({
+    ...drawn,
+    servers: Math.max(3, drawn.servers),
+    faultEveryMs: 400,
+    ...more(drawn),
+  });
+}

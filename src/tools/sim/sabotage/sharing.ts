@@ -1,0 +1,75 @@
+import { LogReplay } from '../../../core/server/log-replay.js';
+import { Primary } from '../../../core/replication/primary.js';
+import { ReplicaState } from '../../../core/replication/replica-state.js';
+import { Replicas } from '../../../core/server/replicas.js';
+import { replace, wrap } from './patch.js';
+import { restartPrimary } from '../faults/clock-faults.js';
+import { DISK_FAULTS } from '../faults/disk-faults.js';
+import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
+import type { Sabotage } from './sabotage.js';
+
+/** Sabotages of the logs that buckets share, and of their division and joining. */
+export const SHARING: readonly Sabotage[] = [
+  {
+    name: 'regroup-uncommitted',
+    seedFrom: 8,
+    breaks: 'D2: what a replica has not applied when a log ends is forgotten',
+    install: () =>
+      replace(ReplicaState.prototype, {
+        commitAll: {
+          value(this: ReplicaState) {
+            this.cutAfter(this.commitPoint);
+          },
+        },
+      }),
+  },
+  {
+    name: 'regroup-forgetful',
+    breaks: 'D4: new logs do not know the requests that were answered in the former ones',
+    // Many requests are open when the log is divided, and answers are lost.
+    settings: (drawn) => ({
+      ...drawn,
+      servers: 3,
+      joinsLater: 1,
+      clients: 6,
+      attemptMs: 100,
+      weather: { ...drawn.weather, loss: 0.1 },
+      view: { ...drawn.view, replicaCount: 3, bucketCount: 8, policy: 'ring', shardCount: 0 },
+    }),
+    install: () =>
+      wrap<Replicas>(Replicas.prototype, 'regroup', (original, self, args) => {
+        const before = new Set(self.all.keys());
+        original(...args);
+        for (const [log, { state }] of self.all) if (!before.has(log)) state.dedup.load([]);
+      }),
+  },
+  {
+    name: 'write-past-the-end',
+    breaks: 'D2: a primary takes writes while its log is about to end',
+    install: () =>
+      replace(Primary.prototype, {
+        writable: {
+          get: () => true,
+        },
+      }),
+  },
+  {
+    name: 'replay-over-copies',
+    seedFrom: 14,
+    breaks: 'D2: after a crash, old entries of a former log overwrite what was copied since',
+    // A log is divided, buckets move, and the crash comes before a checkpoint.
+    settings: (drawn) => ({
+      ...drawn,
+      servers: 3,
+      joinsLater: 1,
+      view: { ...drawn.view, replicaCount: 2, bucketCount: 8, policy: 'ring', shardCount: 0 },
+      leader: { ...drawn.leader, replaceAfterMs: 500 },
+      checkpointEveryMs: 60_000,
+    }),
+    faults: [...OPERATOR_FAULTS, ...DISK_FAULTS, restartPrimary],
+    install: () =>
+      wrap(LogReplay.prototype, 'replaced', (original, _, [one]) =>
+        original({ ...(one as object), buckets: [] }),
+      ),
+  },
+];

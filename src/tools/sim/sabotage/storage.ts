@@ -1,0 +1,82 @@
+import { toBytes } from '../../checkers/history.js';
+import { BeaconSender } from '../../../core/replication/beacon-sender.js';
+import type { ServerContext } from '../../../core/protocol/server-context.js';
+import type { BucketId, Key } from '../../../core/common/ids.js';
+import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
+import { type Beacon, BeaconAnswer, SnapshotChunk } from '../../../core/protocol/messages.js';
+import { DamagedBucket } from '../../../core/protocol/outbox.js';
+import { Scrub } from '../../../core/server/scrub.js';
+import { SimulatedStore } from '../store.js';
+import { changeView } from '../faults/faults.js';
+import { wrap } from './patch.js';
+import { type Sabotage, stormy } from './sabotage.js';
+
+/** Sabotages of the protection of stored data. */
+export const STORAGE: readonly Sabotage[] = [
+  {
+    name: 'serve-damaged',
+    seedFrom: 8,
+    breaks: 'D7: a record is served although its checksum is wrong',
+    install: () =>
+      wrap<SimulatedStore>(SimulatedStore.prototype, 'get', (original, self, args) => {
+        try {
+          return original(...args);
+        } catch (error) {
+          if (!(error instanceof DamagedBucket)) throw error;
+          const [bucket, name] = args as [BucketId, Key];
+          const record = self.records(bucket).find(({ key }) => key === name);
+          return record && { ...record, value: toBytes('rotten') };
+        }
+      }),
+  },
+  {
+    name: 'lose-pieces',
+    breaks: 'D4: of the state beside the records only the first piece reaches a new replica',
+    settings: stormy(({ weather }) => ({ weather: { ...weather, loss: 0.1 }, attemptMs: 400 })),
+    faults: [changeView],
+    install: () =>
+      wrap(CatchUpReceiver.prototype, 'onChunk', (original, _, [message, host]) => {
+        const {
+          log: bucket,
+          ballot,
+          transfer,
+          index,
+          last,
+          records,
+          meta,
+          total,
+        } = message as SnapshotChunk;
+        const kept = index === 0 ? meta : null;
+        const short = new SnapshotChunk(
+          bucket,
+          ballot,
+          transfer,
+          index,
+          last,
+          records,
+          kept,
+          total,
+        );
+        return original(short, host);
+      }),
+  },
+  {
+    name: 'full-disk-unsaid',
+    seedFrom: 8,
+    breaks: 'D2: a server whose disk has no room does not say so to its primaries',
+    install: () =>
+      wrap<{ readonly host: ServerContext }>(
+        BeaconSender.prototype,
+        'answerTo',
+        (_, { host }, [beacon]) => {
+          return new BeaconAnswer(host.view.epoch, (beacon as Beacon).sentMs, false);
+        },
+      ),
+  },
+  {
+    name: 'keep-damaged',
+    seedFrom: 8,
+    breaks: 'D7: damage is not reported, so that no other replica takes over',
+    install: () => wrap(Scrub.prototype, 'onDamage', () => undefined),
+  },
+];

@@ -1,0 +1,68 @@
+import { LogCheck } from '../../../core/replication/log-check.js';
+import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
+import { NextView } from '../../../core/view-leader/next-view.js';
+import { FailureDetector } from '../../../core/view-leader/failure-detector.js';
+import { Primary } from '../../../core/replication/primary.js';
+import { StorageServer } from '../../../core/server/storage-server.js';
+import { cutPower } from '../faults/disk-faults.js';
+import { changeView } from '../faults/faults.js';
+import { restartBeforeAnswer } from '../faults/late-proposals.js';
+import { replace, wrap } from './patch.js';
+import { twoReplicas } from '../settings.js';
+import type { Sabotage } from './sabotage.js';
+
+/** Sabotages of what a replica must prove before other servers rely on it. */
+export const TRUST: readonly Sabotage[] = [
+  {
+    name: 'trust-disk',
+    breaks: 'D2: a server that started again leads and acknowledges with whatever its disk has',
+    install: () => wrap(LogCheck.prototype, 'tick', () => true),
+  },
+  {
+    name: 'trust-own-commit-point',
+    breaks: 'D2: a new primary gives a replica only what it knows to be committed',
+    seedFrom: 440,
+    settings: twoReplicas,
+    faults: [cutPower],
+    install: () =>
+      wrap<{ inherited: object }>(Primary.prototype, 'onTailRequest', (original, self, args) => {
+        self.inherited = { last: 0, lastBallot: 0 };
+        return original(...args);
+      }),
+  },
+  {
+    name: 'trust-old-view',
+    breaks: 'D2: a server with an old view takes itself for a new learner',
+    seedFrom: 405,
+    install: () => replace(StorageServer.prototype, { isKnown: { get: () => true } }),
+  },
+  {
+    name: 'take-out-one-by-one',
+    seedFrom: 37,
+    breaks: 'D2: of servers that lose power together, the last one stays alone in its sets',
+    settings: twoReplicas,
+    faults: [cutPower],
+    install: () => {
+      const undo = [
+        wrap(FailureDetector.prototype, 'awaitsOthers', () => false),
+        wrap(NextView.prototype, 'epochWithout', () => 0),
+      ];
+      return () => {
+        for (const step of undo) step();
+      };
+    },
+  },
+  {
+    name: 'forget-proposals',
+    breaks: 'D2: a primary that starts again does not know that it had proposed a learner',
+    settings: twoReplicas,
+    faults: [restartBeforeAnswer, changeView],
+    install: () => wrap(CatchUpSender.prototype, 'mayPropose', () => true),
+  },
+  {
+    name: 'answer-below-floor',
+    seedFrom: 10,
+    breaks: 'D2: a write is acknowledged by fewer replicas than --min-in-sync',
+    install: () => replace(Primary.prototype, { hasEnough: { get: () => true } }),
+  },
+];

@@ -1,0 +1,385 @@
+import type { Entry } from '../../core/protocol/entry.js';
+import type { BucketId, LogId, Key, Ordinal, Sequence } from '../../core/common/ids.js';
+import {
+  type LeaderMessage,
+  type PeerMessage,
+  SnapshotChunk,
+  ViewUpdate,
+} from '../../core/protocol/messages.js';
+import { type Operation, readdressed, type Result } from '../../core/common/operation.js';
+import type { StoredRecord } from '../../core/common/operation.js';
+import { DamagedBucket } from '../../core/protocol/outbox.js';
+import type { View } from '../../core/view/view.js';
+import type {
+  Alarm,
+  Completion,
+  IndirectDeletion,
+  LogRecord,
+  Outbox,
+  SelfMessage,
+} from '../../core/protocol/outbox.js';
+import { StorageServer } from '../../core/server/storage-server.js';
+import type { ProcessClock } from './clock.js';
+import type { Disk } from './disk.js';
+import type { Node } from './network.js';
+import { ServerPermissions } from '../checkers/permissions.js';
+import type { Prng } from '../checkers/prng.js';
+import type { World } from './world.js';
+
+const TICK_MS = 20;
+const MOST_ENTRIES = 20;
+/** Extra time for a forward in a slow cluster. A late answer alone breaks no real stream. */
+const SLOW_ANSWER_MS = 2000;
+
+/**
+ * One incarnation of one storage server. Drives the state machine as the real driver does, on the
+ * simulated network, disk and clock. It ends with a crash; the disk outlives it.
+ */
+export class ServerProcess implements Outbox {
+  readonly machine: StorageServer;
+  alive = true;
+  /** For faults: called when a record is logged. */
+  onPersist: ((record: LogRecord) => void) | null = null;
+  private pausedUntilMs = 0;
+  private readonly backlog: (() => void)[] = [];
+  private readonly requests = new Map<number, (result: Result) => void>();
+  private nextRequest = 1;
+  private readonly forwards = new Map<number, (result: Result | null) => void>();
+  private nextForward = 1;
+  private flushing = false;
+  /** Number of starts of the server on this host. */
+  private readonly start: number;
+  /** Start number of each peer, as of its last message. */
+  private readonly starts = new Map<Ordinal, number>();
+  /** The outbox of the state machine, which a sabotage may replace. */
+  private readonly effects: Outbox;
+  private readonly permissions: ServerPermissions | null;
+
+  constructor(
+    private readonly world: World,
+    readonly node: Node,
+    private readonly disk: Disk,
+    readonly processClock: ProcessClock,
+    private readonly random: Prng,
+  ) {
+    this.effects = world.sabotage.outbox?.(this) ?? this;
+    const { ordinal, incarnation } = disk;
+    this.start = disk.starts;
+    const users = (): View['users'] => this.machine.view.users;
+    this.permissions = world.users && new ServerPermissions(world.users.checker, ordinal, users);
+    const recovered = disk.recover();
+    if (world.suspect?.disk === disk) world.onOldDisk(ordinal, recovered.causal.number);
+    const now = processClock.monotonicMs();
+    this.machine = new StorageServer(
+      { ordinal, incarnation, secret: [disk.starts, ordinal] },
+      world.settings.server,
+      disk.store,
+      recovered,
+      now,
+      processClock.wallMs() - now,
+    );
+    this.noteRoom();
+    this.input((at) => this.machine.start(at, this.effects));
+    this.tickAgain();
+    this.checkpointAgain();
+  }
+
+  get nowMs(): number {
+    return this.processClock.monotonicMs();
+  }
+
+  get isPaused(): boolean {
+    return this.world.clock.now < this.pausedUntilMs;
+  }
+
+  /** Kills the process, like kill -9. */
+  crash(lost = 0): void {
+    this.alive = false;
+    this.disk.crash(Math.max(lost, this.world.sabotage.lostLogRecords ?? 0));
+  }
+
+  /** Suspends the process. Messages that arrive meanwhile are handled afterwards. */
+  pause(forMs: number): void {
+    const { clock } = this.world;
+    this.pausedUntilMs = Math.max(this.pausedUntilMs, clock.now + forMs);
+    clock.after(forMs, () => this.resume());
+  }
+
+  /** Suspends the machine. */
+  sleep(forMs: number): void {
+    if (!this.alive) return;
+    this.readWall();
+    this.processClock.sleep();
+    this.pause(forMs);
+  }
+
+  /** Wakes the machine if it sleeps. */
+  wake(): void {
+    if (!this.processClock.isAsleep) return;
+    this.pausedUntilMs = this.world.clock.now;
+    this.resume();
+  }
+
+  noteRoom(): void {
+    const { machine, disk } = this;
+    machine.room.note(machine.self, disk.isFull);
+  }
+
+  /** Changes the wall clock, as soon as the machine is awake. */
+  stepWall(byMs: number): void {
+    this.whenRunning(() => {
+      this.processClock.stepWall(byMs);
+      this.readWall();
+    });
+  }
+
+  /** Sets the wall clock so that it is wrong by `errorMs`. */
+  setWall(errorMs: number): void {
+    this.whenRunning(() => this.stepWall(errorMs - this.processClock.wallErrorMs));
+  }
+
+  /** Called when the view leader has accepted the registration. */
+  registered(view: View): void {
+    this.machine.registered(view.epoch);
+    this.receive(0, new ViewUpdate(view, null));
+  }
+
+  /** `start`: start number of the sender. A stream of a newer start ends the older one. */
+  receive(from: Ordinal, message: PeerMessage, start = 0): void {
+    if (start < (this.starts.get(from) ?? 0)) return;
+    this.starts.set(from, start);
+    this.input((now) => this.machine.peer(from, message, now, this.effects));
+  }
+
+  /** `answer` is called once, unless the process dies. */
+  submit(operation: Operation, answer: (result: Result) => void): void {
+    this.input((now) => {
+      const request = this.nextRequest++;
+      this.requests.set(request, (result) => {
+        this.world.watch.answered(this.machine, operation, result);
+        this.permissions?.answered(request, operation, result);
+        answer(result);
+      });
+      this.permissions?.submitted(request, operation);
+      this.machine.submit(request, operation, now, this.effects);
+    });
+  }
+
+  // Outbox
+
+  send(to: Ordinal, message: PeerMessage): void {
+    const arriving = this.shortened(this.world.codec.peer(message));
+    this.world.toServer(this.node, to, message.type, (process) => {
+      process.receive(this.machine.self, arriving, this.start);
+    });
+  }
+
+  /** Removes a record from some chunks between two servers. The counts must reveal it (V4). */
+  private shortened(message: PeerMessage): PeerMessage {
+    const { shortChunks } = this.world;
+    if (shortChunks === 0 || message.type !== 'snapshotChunk') return message;
+    const { log, ballot, transfer, index, last, records, meta, total } = message;
+    if (records.length === 0 || !this.random.chance(shortChunks)) return message;
+    const short = records.slice(0, -1);
+    return new SnapshotChunk(log, ballot, transfer, index, last, short, meta, total);
+  }
+
+  persist(record: LogRecord): void {
+    this.onPersist?.(record);
+    this.permissions?.logged(record);
+    if (record.type === 'causal') this.world.onCausal(this.machine.self, record.change);
+    this.disk.log.append(record);
+  }
+
+  sendAfter(to: Ordinal, message: PeerMessage | SelfMessage): void {
+    // Never within the same step, even if the disk has nothing to do.
+    this.disk.log.whenDurable(() => this.leaveAtOnce(to, message));
+  }
+
+  /** Sends a message without waiting for the disk. A sabotage calls it, too. */
+  leaveAtOnce(to: Ordinal, message: PeerMessage | SelfMessage): void {
+    this.world.clock.after(0, () => this.leave(to, message));
+  }
+
+  /** Delivers a message that had to wait for the disk. */
+  private leave(to: Ordinal, message: PeerMessage | SelfMessage): void {
+    if (to === this.machine.self) {
+      this.input((now) => this.machine.durable(message, now, this.effects));
+      return;
+    }
+    // A suspended process sends nothing.
+    this.whenRunning(() => this.send(to, message as PeerMessage));
+  }
+
+  toLeader(message: LeaderMessage): void {
+    const { world, node, machine } = this;
+    const arriving = world.codec.leader(message);
+    const { leaderNode } = world.hosts[node - 1]!;
+    world.network.send(node, leaderNode, message.type, () => {
+      world.leaders.on(leaderNode).receive(machine.self, arriving);
+    });
+  }
+
+  answer(request: number, result: Result): void {
+    const tell = this.requests.get(request);
+    this.requests.delete(request);
+    tell?.({ ...result, value: result.value && new Uint8Array(result.value) });
+  }
+
+  forward(to: Ordinal, request: number, operation: Operation): void {
+    const deadlineMs = this.nowMs + operation.timeoutMs;
+    const forward = this.nextForward++;
+    this.forwards.set(forward, (result) => {
+      this.forwards.delete(forward);
+      if (result === null) this.routeAgain(request, operation, deadlineMs);
+      else this.machine.onForwarded(request, result, this.nowMs, this.effects);
+    });
+    this.world.operate(this.node, to, operation, (result) => {
+      this.input(() => this.forwards.get(forward)?.(result));
+    });
+    // A stream that lost a message is eventually found to be broken.
+    const slowMs = this.world.settings.slowness === undefined ? 0 : SLOW_ANSWER_MS;
+    this.world.clock.after(slowMs + this.random.between(100, 1000), () => {
+      this.input(() => this.forwards.get(forward)?.(null));
+    });
+  }
+
+  keep(): void {
+    throw new Error('bug: simulated clients keep no snapshots');
+  }
+
+  scan(
+    token: number,
+    bucket: BucketId,
+    after: Key,
+    records: number,
+    _bytes: number,
+    _snapshot = 0,
+    isReverse = false,
+  ): void {
+    const limit = Math.min(records, this.random.whole(1, this.world.pageRecords));
+    const read = (): Completion => {
+      return { type: 'scanned', token, ...this.disk.store.scan(bucket, after, limit, isReverse) };
+    };
+    // The records are as at the call, or as at a later moment before the completion.
+    const early = this.random.chance(0.5) ? completionOf(token, read) : null;
+    this.completes(token, () => early ?? read());
+  }
+
+  ingest(token: number, bucket: BucketId, records: readonly StoredRecord[], first: boolean): void {
+    const { store } = this.disk;
+    store.ingest(bucket, records, first);
+    const { writes } = store;
+    this.completes(token, () => {
+      store.flush(writes);
+      return { type: 'ingested', token };
+    });
+  }
+
+  readLog(token: number, log: LogId, from: Sequence, _limitBytes: number, isFormer = false): void {
+    this.completes(token, () => {
+      const limit = this.random.whole(1, MOST_ENTRIES);
+      const { log: disk } = this.disk;
+      const entries: readonly Entry[] | null = disk.entriesFrom(log, from, limit, isFormer);
+      return { type: 'logRead', token, entries };
+    });
+  }
+
+  digest(token: number, bucket: BucketId): void {
+    const digest = this.disk.store.digest(bucket);
+    this.completes(token, () => ({ type: 'digested', token, digest: digest() }));
+  }
+
+  alarm(alarm: Alarm): void {
+    this.world.onAlarm(alarm);
+  }
+
+  deleted(deletion: IndirectDeletion): void {
+    this.permissions?.deleted(deletion);
+  }
+
+  flushIn(ms: number): void {
+    this.world.clock.after(ms, () => this.input(() => undefined));
+  }
+
+  private completes(token: number, work: () => Completion): void {
+    this.world.clock.after(this.random.between(0.1, 5), () => {
+      if (!this.alive) return;
+      const completion = completionOf(token, work);
+      this.input((now) => this.machine.complete(completion, now, this.effects));
+    });
+  }
+
+  private routeAgain(request: number, operation: Operation, deadlineMs: number): void {
+    if (request > 0 && !this.requests.has(request)) return;
+    const left = Math.max(0, Math.round(deadlineMs - this.nowMs));
+    const again = readdressed(operation, operation.bucketEpoch, left, operation.hops);
+    this.machine.submitAgain(request, again, this.nowMs, this.effects);
+  }
+
+  private whenRunning(action: () => void): void {
+    if (!this.alive) return;
+    if (this.isPaused) this.backlog.push(action);
+    else action();
+  }
+
+  private resume(): void {
+    if (!this.alive || this.isPaused) return;
+    this.processClock.wake();
+    this.readWall();
+    for (const action of this.backlog.splice(0)) if (this.alive) action();
+  }
+
+  /** Passes an input to the state machine. Inputs that come close together form one batch. */
+  private input(action: (now: number) => void): void {
+    this.whenRunning(() => {
+      this.readWall();
+      this.permissions?.look();
+      action(this.nowMs);
+      if (this.flushing) return;
+      this.flushing = true;
+      this.world.clock.after(this.random.between(0, 0.3), () => {
+        this.whenRunning(() => {
+          this.flushing = false;
+          this.machine.flush(this.nowMs, this.effects);
+          this.permissions?.endBatch();
+        });
+      });
+    });
+  }
+
+  private readWall(): void {
+    this.machine.readWall(this.processClock.wallMs(), this.nowMs);
+  }
+
+  private tickAgain(): void {
+    this.world.clock.after(this.random.between(TICK_MS / 2, TICK_MS * 1.5), () => {
+      this.input((now) => {
+        this.machine.tick(now, this.effects);
+      });
+      this.whenRunning(() => this.tickAgain());
+    });
+  }
+
+  private checkpointAgain(): void {
+    const { clock, settings } = this.world;
+    clock.after(this.random.between(0.2, 1.8) * settings.checkpointEveryMs, () => {
+      this.whenRunning(() => {
+        if (!this.disk.busy) {
+          this.disk.checkpoint(this.machine.takeDirty(), this.machine.view, () => this.alive);
+        }
+        this.checkpointAgain();
+      });
+    });
+  }
+}
+
+/** Returns the result of the work, or that it found a damaged record. */
+function completionOf(token: number, work: () => Completion): Completion {
+  try {
+    return work();
+  } catch (error) {
+    if (!(error instanceof DamagedBucket)) throw error;
+    return { type: 'damaged', token, error };
+  }
+}

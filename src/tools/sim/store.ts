@@ -1,0 +1,255 @@
+import { Buffer } from 'node:buffer';
+import { createHash } from 'node:crypto';
+
+import type { BucketId, Key, Version } from '../../core/common/ids.js';
+import type { StoredRecord } from '../../core/common/operation.js';
+import { DamagedBucket, type RecordCounts, type StateStore } from '../../core/protocol/outbox.js';
+import type { Prng } from '../checkers/prng.js';
+
+/** Longer digests do not fit into a report. */
+const DIGEST_CHARACTERS = 10_000;
+
+function sha256(text: string): string {
+  return createHash('sha256').update(text, 'latin1').digest('hex');
+}
+
+const NO_BYTES = new Uint8Array(0);
+
+export type Records = Map<BucketId, Map<Key, StoredRecord>>;
+
+/** One write. `record` null removes the key, `key` null clears the bucket. */
+interface Write {
+  readonly bucket: BucketId;
+  readonly key: Key | null;
+  readonly record: StoredRecord | null;
+}
+
+function apply(records: Records, { bucket, key, record }: Write): void {
+  if (key === null) {
+    records.delete(bucket);
+    return;
+  }
+  let held = records.get(bucket);
+  if (held === undefined) {
+    held = new Map();
+    records.set(bucket, held);
+  }
+  if (record === null) held.delete(key);
+  else held.set(key, record);
+}
+
+function inOrder(left: Key, right: Key): number {
+  return left < right ? -1 : 1;
+}
+
+/** Returns the index of the first key that is not before `key`. */
+function placeOf(keys: readonly Key[], key: Key): number {
+  let low = 0;
+  let high = keys.length;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (keys[middle]! < key) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+function copyAll(records: Records): Records {
+  return new Map(Array.from(records, ([bucket, held]) => [bucket, new Map(held)]));
+}
+
+/**
+ * The state store of one server. Reads return every write at once; the disk lags behind and applies
+ * writes in order. A crash keeps flushed writes and any number of the oldest later ones.
+ */
+export class SimulatedStore implements StateStore {
+  private live: Records = new Map();
+  private disk: Records = new Map();
+  /** Writes that are not flushed yet. */
+  private pending: Write[] = [];
+  private flushed = 0;
+  private readonly damaged = new Set<string>();
+  private peeked: Uint8Array[] = [];
+  /** Keys of `live` in order, for the buckets that were read in order. */
+  private readonly sorted = new Map<BucketId, Key[]>();
+
+  constructor(private readonly random: Prng) {}
+
+  get(bucket: BucketId, key: Key): StoredRecord | undefined {
+    this.verify(bucket, key);
+    return this.live.get(bucket)?.get(key);
+  }
+
+  /** The next write wipes the value, so that every use after it is noticed. */
+  peek(bucket: BucketId, key: Key): StoredRecord | undefined {
+    const record = this.get(bucket, key);
+    if (record === undefined) return undefined;
+    const value = new Uint8Array(record.value);
+    this.peeked.push(value);
+    return { ...record, value };
+  }
+
+  /** Makes the record fail its checksum until it is written again. */
+  damage(bucket: BucketId, key: Key): void {
+    this.damaged.add(`${bucket}/${key}`);
+  }
+
+  /** Captures the state of a bucket for its digest. The result throws if a record was damaged. */
+  digest(bucket: BucketId): () => string {
+    const records = this.records(bucket);
+    const hurt = records.find(({ key }) => this.damaged.has(`${bucket}/${key}`));
+    const text = records.map(({ key, value, version }) => `${key}@${version}=${value.join()}`);
+    return () => {
+      if (hurt !== undefined) throw new DamagedBucket(bucket, `${hurt.key} is damaged`, hurt.key);
+      const whole = text.join(';');
+      return whole.length <= DIGEST_CHARACTERS ? whole : sha256(whole);
+    };
+  }
+
+  /** Throws DamagedBucket. */
+  private verify(bucket: BucketId, key: Key): void {
+    if (!this.damaged.has(`${bucket}/${key}`)) return;
+    throw new DamagedBucket(bucket, `${key} is damaged`, key);
+  }
+
+  put(bucket: BucketId, record: StoredRecord): Version {
+    const { version = 0 } = this.live.get(bucket)?.get(record.key) ?? {};
+    this.write({ bucket, key: record.key, record });
+    return version;
+  }
+
+  append(bucket: BucketId, record: StoredRecord): void {
+    const { key, value, version } = record;
+    const before = this.get(bucket, key);
+    if ((before?.version ?? 0) >= version) return;
+    const whole = Buffer.concat([before?.value ?? NO_BYTES, value]);
+    this.write({ bucket, key, record: { key, value: whole, version } });
+  }
+
+  remove(bucket: BucketId, key: Key): void {
+    this.write({ bucket, key, record: null });
+  }
+
+  clear(bucket: BucketId): void {
+    this.write({ bucket, key: null, record: null });
+  }
+
+  counts(bucket: BucketId): RecordCounts {
+    let bytes = 0;
+    const held = this.live.get(bucket);
+    if (held === undefined) return { records: 0, bytes: 0 };
+    for (const { key, value } of held.values()) bytes += key.length + value.length;
+    return { records: held.size, bytes };
+  }
+
+  prefetch(): void {
+    // There is nothing to prefetch.
+  }
+
+  /** Returns at most `limit` records of a bucket in key order after `after`: see `Outbox.scan`. */
+  scan(
+    bucket: BucketId,
+    after: Key,
+    limit: number,
+    isReverse = false,
+  ): { records: StoredRecord[]; more: boolean } {
+    const keys = this.keysOf(bucket);
+    if (isReverse) {
+      const end = after === '' ? keys.length : placeOf(keys, after);
+      const first = Math.max(0, end - limit);
+      return {
+        records: this.checked(bucket, keys.slice(first, end).toReversed()),
+        more: first > 0,
+      };
+    }
+    const first = placeOf(keys, after) + Number(keys[placeOf(keys, after)] === after);
+    const page = keys.slice(first, first + limit);
+    return { records: this.checked(bucket, page), more: keys.length > first + limit };
+  }
+
+  /** Returns the records with these keys. Throws DamagedBucket. */
+  private checked(bucket: BucketId, page: readonly Key[]): StoredRecord[] {
+    for (const key of page) this.verify(bucket, key);
+    const held = this.live.get(bucket);
+    return page.map((key) => held!.get(key)!);
+  }
+
+  /** Returns all records of a bucket in key order. */
+  records(bucket: BucketId): StoredRecord[] {
+    const held = this.live.get(bucket);
+    return this.keysOf(bucket).map((key) => held!.get(key)!);
+  }
+
+  ingest(bucket: BucketId, records: readonly StoredRecord[], first: boolean): void {
+    if (first) this.clear(bucket);
+    for (const record of records) this.put(bucket, record);
+  }
+
+  /** Returns a copy of the disk. */
+  copy(): Records {
+    return copyAll(this.disk);
+  }
+
+  /** Replaces the disk by an older copy. */
+  restore(records: Records): void {
+    this.disk = copyAll(records);
+    this.pending = [];
+    this.crash();
+  }
+
+  /** Total number of writes, for `flush`. */
+  get writes(): number {
+    return this.flushed + this.pending.length;
+  }
+
+  /** Makes the first `writes` writes durable. */
+  flush(writes: number): void {
+    for (const write of this.pending.splice(0, writes - this.flushed)) {
+      apply(this.disk, write);
+      this.flushed += 1;
+    }
+  }
+
+  crash(): void {
+    this.flush(this.flushed + this.random.whole(0, this.pending.length));
+    this.pending = [];
+    this.live = copyAll(this.disk);
+    this.sorted.clear();
+  }
+
+  private keysOf(bucket: BucketId): readonly Key[] {
+    const known = this.sorted.get(bucket);
+    if (known !== undefined) return known;
+    const keys = Array.from(this.live.get(bucket)?.keys() ?? []).toSorted(inOrder);
+    this.sorted.set(bucket, keys);
+    return keys;
+  }
+
+  /** Call before the write is applied. */
+  private sort({ bucket, key, record }: Write): void {
+    const keys = this.sorted.get(bucket);
+    if (keys === undefined) return;
+    if (key === null) {
+      this.sorted.delete(bucket);
+      return;
+    }
+    const place = placeOf(keys, key);
+    const isThere = keys[place] === key;
+    if (record === null && isThere) keys.splice(place, 1);
+    else if (record !== null && !isThere) keys.splice(place, 0, key);
+  }
+
+  private write(write: Write): void {
+    for (const value of this.peeked) value.fill(0);
+    this.peeked = [];
+    const { bucket, key } = write;
+    this.sort(write);
+    apply(this.live, write);
+    for (const name of this.damaged) {
+      if (key === null ? name.startsWith(`${bucket}/`) : name === `${bucket}/${key}`) {
+        this.damaged.delete(name);
+      }
+    }
+    this.pending.push(write);
+  }
+}

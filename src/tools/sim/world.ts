@@ -1,0 +1,398 @@
+import type { CausalChange } from '../../core/protocol/causal-change.js';
+import type { SettingsChange } from '../../core/view-leader/cluster-settings.js';
+import type { BucketId, LogId, Ordinal } from '../../core/common/ids.js';
+import type { LeaderSettings } from '../../core/view-leader/view-leader.js';
+import type { RegisterAnswer } from '../../core/view-leader/registration.js';
+import type { Operation, Result } from '../../core/common/operation.js';
+import type { Tenure } from '../../core/election/tenure.js';
+import type { Alarm } from '../../core/protocol/outbox.js';
+import type { View } from '../../core/view/view.js';
+import { Watch } from './watch.js';
+import type { SimulatedUsers } from './clients/users.js';
+import { Clock, ProcessClock } from './clock.js';
+import { type Codec, codecOf } from './codec.js';
+import { Disk } from './disk.js';
+import type { LeaderProcess } from './leader-process.js';
+import { Leaders } from './leaders.js';
+import { LEADER_NODE, Network, type Node } from './network.js';
+import { losesNothing } from './faults/operator-faults.js';
+import type { Prng } from '../checkers/prng.js';
+import type { Sabotage } from './sabotage/sabotage.js';
+import { ServerProcess } from './server-process.js';
+import { leaderSettingsOf, type Settings } from './settings.js';
+import { Trace } from './trace.js';
+
+const REGISTER_AGAIN_MS = 150;
+const GIVE_UP_AGAIN_MS = 200;
+const LOOK_MS = 5;
+/** Time until the view leader notices that a connection was closed. */
+const CLOSE_MS = 0.5;
+/** Wall-clock time at which a run begins. */
+const START_MS = 1_700_000_000_000;
+/** Error of wall clocks without a fault. */
+const WALL_ERROR_MS = 1000;
+
+/** A machine with a data directory, and its server process, if one is running. */
+export class Host {
+  process: ServerProcess | null = null;
+  /** Weight with which the server registers. */
+  weight = 1;
+  broken = false;
+  /** Error of the wall clock until it is corrected. */
+  wallErrorMs = 0;
+  /** True if the wall clock of the machine was ever ahead. */
+  wasAhead = false;
+  /** Number of starts and crashes, so that a pending start can be cancelled. */
+  private life = 0;
+  private killedLife = -1;
+  /** The machine of the view leader to which the server sends its heartbeats. */
+  leaderNode = LEADER_NODE;
+  private registeredWith: Tenure | null = null;
+
+  constructor(
+    private readonly world: World,
+    readonly node: Node,
+    public disk: Disk,
+    private readonly random: Prng,
+  ) {}
+
+  get up(): boolean {
+    return this.life % 2 === 1;
+  }
+
+  start(): void {
+    if (this.up || this.broken) return;
+    this.life += 1;
+    this.disk.incarnation += 1;
+    this.disk.starts += 1;
+    if (this.disk.ordinal > 0) this.run();
+    this.registeredWith = null;
+    this.keepRegistered(this.life);
+  }
+
+  /** `lost`: number of records at the end of the log that are lost although they were durable. */
+  crash(lost = 0): void {
+    if (!this.up) return;
+    this.life += 1;
+    if (this.process !== null) this.process.crash(lost);
+    else this.disk.crash(lost);
+    this.process = null;
+  }
+
+  /** Ends the process only. Unlike after `crash`, the machine closes and refuses connections. */
+  kill(): void {
+    if (!this.up) return;
+    this.crash();
+    this.killedLife = this.life;
+    const { world, disk, node } = this;
+    const leader = world.leaders.on(this.leaderNode);
+    if (this.registeredWith !== leader.tenure || !world.network.canConnect(node, leader.node))
+      return;
+    world.clock.after(CLOSE_MS, () => leader.onStreamEnded(disk.ordinal));
+  }
+
+  /** True while the machine runs without a server process. */
+  get refuses(): boolean {
+    return this.killedLife === this.life;
+  }
+
+  /** True if every log was compared with other replicas since the start. */
+  get isVerified(): boolean {
+    if (this.process?.machine.isKnown !== true) return false;
+    const held = Array.from(this.process.machine.held().values());
+    return held.every(({ state }) => state.verified);
+  }
+
+  /** Kills the server. It cannot start before it has a disk again. */
+  breakDown(): void {
+    this.crash();
+    this.broken = true;
+  }
+
+  mend(disk: Disk): void {
+    disk.retains = this.disk.retains;
+    this.disk = disk;
+    this.broken = false;
+    this.start();
+  }
+
+  /** Sets whether the disk is full. */
+  fill(isFull: boolean): void {
+    this.disk.isFull = isFull;
+    this.process?.noteRoom();
+  }
+
+  /** Sets the wall clock, also for later starts of the server. */
+  setWall(errorMs: number): void {
+    this.wallErrorMs = errorMs;
+    this.wasAhead ||= errorMs > 0;
+    if (this.process !== null) this.process.processClock.wallErrorMs = errorMs;
+  }
+
+  /** The view leader no longer counts this start of the server. */
+  forgotten(): void {
+    this.registeredWith = null;
+  }
+
+  private run(): void {
+    const { world, random } = this;
+    const clock = world.newClock(random, this.wallErrorMs);
+    this.process = new ServerProcess(world, this.node, this.disk, clock, random);
+  }
+
+  /**
+   * Registers in every new tenure of a view leader until it answers. A known server serves
+   * meanwhile (V3).
+   */
+  private keepRegistered(life: number): void {
+    if (this.life !== life) return;
+    const leader = this.nextLeader();
+    if (leader !== null) this.register(life, leader.node);
+    const delayMs = REGISTER_AGAIN_MS * this.random.between(0.5, 1.5);
+    this.world.clock.after(delayMs, () => this.keepRegistered(life));
+  }
+
+  /** Returns the view leader to register with. A server stays with one as long as it answers. */
+  private nextLeader(): LeaderProcess | null {
+    const { leaders, network } = this.world;
+    const own = leaders.on(this.leaderNode);
+    const answering = leaders.all.filter(({ tenure, isPaused, node }) => {
+      return tenure !== null && !isPaused && network.canConnect(this.node, node);
+    });
+    if (this.registeredWith !== null && this.registeredWith === own.tenure) {
+      if (answering.length === 0 || answering.includes(own)) return null;
+    }
+    return answering.length > 0 ? this.random.pick(answering) : leaders.active;
+  }
+
+  private register(life: number, to: Node): void {
+    const { world, disk, node } = this;
+    const { clusterId = '', epoch = 0, atMs } = this.process?.machine.view ?? {};
+    const { locations } = world.settings;
+    const request = {
+      id: disk.id,
+      address: `host${node}:7000`,
+      ...locations[node % locations.length]!,
+      weight: this.weight,
+      incarnation: disk.incarnation,
+      start: disk.starts,
+      clusterId,
+      epoch,
+      viewAtMs: atMs,
+    };
+    world.network.send(node, to, 'register', () => {
+      world.leaders.on(to).register(request, (answer, tenure) => {
+        world.network.send(to, node, 'registered', () => {
+          if (this.life !== life) return;
+          if (answer.ok) [this.registeredWith, this.leaderNode] = [tenure, to];
+          this.onRegistered(answer);
+        });
+      });
+    });
+  }
+
+  private onRegistered(answer: RegisterAnswer): void {
+    if (!answer.ok) {
+      this.world.refusedRegistrations += 1;
+      return;
+    }
+    this.disk.ordinal = answer.ordinal;
+    this.world.nodes.set(answer.ordinal, this.node);
+    if (this.process === null) this.run();
+    this.process?.registered(answer.view);
+  }
+}
+
+/** A whole cluster: its machines, network, disks and clocks, on one virtual time. */
+export class World {
+  readonly clock = new Clock();
+  readonly trace = new Trace();
+  readonly network: Network;
+  readonly codec: Codec;
+  readonly watch = new Watch();
+  readonly hosts: Host[] = [];
+  readonly nodes = new Map<Ordinal, Node>();
+  readonly clusterId = 'simulated';
+  readonly leaderSettings: LeaderSettings;
+  readonly leaders: Leaders;
+  /** Null: requests have no users, as in a cluster without certificates. */
+  users: SimulatedUsers | null = null;
+  refusedRegistrations = 0;
+  /** True once an operator has cancelled a move, which may leave copies in one domain. */
+  wasCancelled = false;
+  shortChunks: number;
+  /** Most records that a scan of a store returns at once. */
+  pageRecords = 5;
+  /** True if no fault of this run lets a value outlive its time to live by much. */
+  isPunctual = false;
+  /** The server whose disk lost data, until it has fetched that again. */
+  suspect: Host | null = null;
+  /** Settings that the operator wants: the last durable ones and all that were requested later. */
+  wanted: readonly SettingsChange[];
+  /** Servers whose disks are lost, with all data that only they had. */
+  readonly lost = new Set<Ordinal>();
+  /** For checkers: called when a server has logged a change of a causal bucket. */
+  onCausal: (server: Ordinal, change: CausalChange) => void = () => undefined;
+  /** For checkers: called when a server starts that has lost its causal writes above `kept`. */
+  onOldDisk: (server: Ordinal, kept: number) => void = () => undefined;
+  /** Buckets with a damaged record. */
+  readonly damaged = new Set<BucketId>();
+  /** The buckets of all logs that there ever were. */
+  readonly bucketsOf = new Map<LogId, readonly BucketId[]>();
+
+  constructor(
+    readonly settings: Settings,
+    random: Prng,
+    readonly sabotage: Sabotage,
+  ) {
+    const { replicaCount: replicas, minInSync } = settings.view;
+    this.wanted = [{ replicas, minInSync }];
+    this.leaderSettings = leaderSettingsOf(settings);
+    this.shortChunks = settings.shortChunks;
+    const { orderedLinks } = settings;
+    this.codec = codecOf(settings);
+    this.network = new Network(this.clock, random.fork('network'), this.trace, orderedLinks);
+    this.network.weather = settings.weather;
+    if (settings.slowness !== undefined) {
+      const { nodes, linkMs } = settings.slowness;
+      this.network.lastingMs = (...ends) => (ends.some((end) => nodes.includes(end)) ? linkMs : 0);
+    }
+    this.leaders = new Leaders(this, random.fork('leader'), random.fork('clocks'));
+    for (let node = 1; node <= settings.servers + settings.joinsLater; node++) {
+      const own = random.fork(`server ${node}`);
+      this.hosts.push(new Host(this, node, this.newDisk(node, own), own));
+    }
+    this.lookAgain();
+  }
+
+  /** `wallErrorMs`: error of the machine's wall clock. */
+  newClock(random: Prng, wallErrorMs = 0): ProcessClock {
+    const { drift } = this.settings;
+    const wallOffsetMs = START_MS + random.between(-WALL_ERROR_MS, WALL_ERROR_MS);
+    return new ProcessClock(this.clock, random.between(1, drift), wallOffsetMs, wallErrorMs);
+  }
+
+  /** The correct wall-clock time. */
+  get wallMs(): number {
+    return START_MS + this.clock.now;
+  }
+
+  /**
+   * Loses the disk of a dead server after the cluster has continued without it. From then on, only
+   * two failures could lose data that other servers need, apart from causal writes. The operator
+   * removes the server and starts a new one in its place.
+   */
+  loseDisk(host: Host, random: Prng, untilMs: number): void {
+    const { id } = host.disk;
+    // The server may not have received its ordinal from the view leader.
+    const known = Array.from(this.view.members.values()).find((member) => member.id === id);
+    const ordinal = known?.ordinal ?? host.disk.ordinal;
+    const isNeeded = ordinal === 0 || this.leader.dependsOn(ordinal);
+    if (!isNeeded) {
+      this.lost.add(ordinal);
+      this.giveUp(id, ordinal);
+      host.mend(this.newDisk(host.node, random.fork('new disk')));
+    } else if (this.clock.now >= untilMs) host.mend(host.disk);
+    else {
+      if (losesNothing(this, host)) this.leader.remove(id, () => losesNothing(this, host));
+      this.clock.after(GIVE_UP_AGAIN_MS, () => this.loseDisk(host, random, untilMs));
+    }
+  }
+
+  /** Removes a server, unless another disk lies, as this one may have the only copy of data. */
+  remove({ disk }: Host): void {
+    if (this.suspect === null) this.leader.remove(disk.id);
+  }
+
+  /** The view leader that the store names. It may be dead. */
+  get leader(): LeaderProcess {
+    return this.leaders.active;
+  }
+
+  /** Restarts every view leader that is dead. */
+  restartLeader(): void {
+    for (const process of this.leaders.all.slice()) this.leaders.restart(process);
+  }
+
+  host(ordinal: Ordinal): Host | undefined {
+    const node = this.nodes.get(ordinal);
+    return node === undefined ? undefined : this.hosts[node - 1];
+  }
+
+  /** Delivers a message to the process that serves as `to` when it arrives. */
+  toServer(from: Node, to: Ordinal, kind: string, deliver: (process: ServerProcess) => void): void {
+    const host = this.host(to);
+    if (host === undefined) return;
+    this.network.send(from, host.node, kind, () => {
+      // Another server may have taken its place.
+      if (host.process?.machine.self === to) deliver(host.process);
+    });
+  }
+
+  /** Called when the view leader has refused a heartbeat. */
+  tellToRegister(from: Node, server: Ordinal): void {
+    const host = this.host(server);
+    if (host === undefined) return;
+    this.network.send(from, host.node, 'refusal', () => host.forgotten());
+  }
+
+  /** Sends an operation to a server, which answers over the network. Both messages may be lost. */
+  operate(from: Node, to: Ordinal, operation: Operation, onAnswer: (result: Result) => void): void {
+    const host = this.host(to);
+    if (host === undefined) return;
+    const { network, codec, users } = this;
+    const arriving = codec.operation(users?.sentBy(from, operation) ?? operation);
+    network.sendOnce(from, host.node, 'operation', () => {
+      host.process?.submit(arriving, (result) => {
+        const answer = codec.result(users?.seenBy(from, arriving, result) ?? result);
+        network.sendOnce(host.node, from, 'answer', () => onAnswer(answer));
+      });
+    });
+  }
+
+  /** Reports an alarm as a violation, because nothing in the simulation makes replicas differ. */
+  onAlarm({ kind, bucket, sequence, detail }: Alarm): void {
+    if (kind !== 'differs') return;
+    const what = `a false alarm: bucket ${bucket} at entry ${sequence}: ${detail}`;
+    this.watch.violations.push({ promise: 'D7', what, keys: [] });
+  }
+
+  get running(): ServerProcess[] {
+    return this.hosts.flatMap(({ process }) => (process === null ? [] : [process]));
+  }
+
+  noteLogs({ logs }: View): void {
+    for (const row of logs.values()) {
+      for (const { log, buckets } of [row, ...(row.ending ?? [])]) this.bucketsOf.set(log, buckets);
+    }
+  }
+
+  get view(): View {
+    return this.leaders.view;
+  }
+
+  /** Repeats the removal until the view contains it. */
+  private giveUp(id: string, ordinal: Ordinal): void {
+    if ((this.view.members.get(ordinal)?.givenUp ?? 0) > 0) return;
+    const isNotNeeded = (): boolean => !this.leader.dependsOn(ordinal);
+    if (isNotNeeded()) this.leader.remove(id, isNotNeeded);
+    this.clock.after(GIVE_UP_AGAIN_MS, () => this.giveUp(id, ordinal));
+  }
+
+  private newDisk(node: Node, random: Prng): Disk {
+    const life = String(this.lost.size).padStart(3, '0');
+    const id = `00000000-0000-4000-8${life}-${String(node).padStart(12, '0')}`;
+    const { disk, slowness } = this.settings;
+    const speed = slowness?.nodes.includes(node) === true ? slowness.disk : disk;
+    return new Disk(this.clock, random.fork('disk'), speed, id);
+  }
+
+  private lookAgain(): void {
+    this.clock.after(LOOK_MS, () => {
+      const awake = this.running.filter(({ processClock }) => !processClock.isAsleep);
+      const running = awake.map(({ machine, nowMs }) => ({ machine, nowMs }));
+      this.watch.look(running, this.clock.now);
+      this.lookAgain();
+    });
+  }
+}

@@ -1,0 +1,154 @@
+// H1 in virtual time, with the default settings. Each machine has a server and a view leader.
+import { describe, expect, test } from '@jest/globals';
+
+import { NO_RECORD } from '../../../src/core/election/record.js';
+import { isUp } from '../../../src/core/view/view.js';
+import { CLIENTS } from '../../../src/tools/sim/network.js';
+import { Weather } from './weather.js';
+
+function threeMachines(viewLeaders = 3): Weather {
+  const weather = new Weather({}, 3, 1, viewLeaders);
+  weather.writeEveryMs = 100;
+  weather.readEveryMs = 100;
+  weather.pass(1000);
+  return weather;
+}
+
+function cut({ world }: Weather, one: readonly number[], other: readonly number[]): void {
+  for (const from of one) {
+    for (const to of other.filter((node) => !one.includes(node))) {
+      world.network.cut(from, to);
+      world.network.cut(to, from);
+    }
+  }
+}
+
+function claimOf({ world }: Weather): number {
+  return world.leaders.store.found.record.claim;
+}
+
+describe('the machine with the active view leader', () => {
+  test.each([
+    ['is killed', 0, 0, 3000],
+    ['is cut off', 0, 0, 3000],
+    ['is cut off', 1, 0, 3000],
+    ['is cut off', 0, 2000, 4000],
+  ])(
+    '%s with replica %i, the store away for %i ms: none waits %i ms',
+    (how, at, awayMs, mostMs) => {
+      const weather = threeMachines();
+      const { world } = weather;
+      const { leaders, hosts, clock } = world;
+      for (let round = 0; round < 2; round += 1) {
+        const { leader } = world;
+        const host = weather.host(weather.row.replicas[at]!);
+        const all = [...leaders.all, ...hosts].map(({ node }) => node);
+        if (how === 'is killed') {
+          host.kill();
+          leader.crash();
+        } else cut(weather, [leader.node, host.node], [...all, CLIENTS]);
+        for (const node of all) leaders.store.cutOff.add(node);
+        clock.after(awayMs, () => {
+          for (const node of all) if (node !== leader.node) leaders.store.cutOff.delete(node);
+        });
+        const { longest, longestRead } = weather.pass(5000);
+        expect(Math.max(longest, longestRead)).toBeLessThan(mostMs);
+        const successor = world.leader;
+        weather.heal();
+        leaders.heal();
+        weather.pass(3000);
+        expect(world.leader).toBe(successor);
+        // A server that was cut off may be on probation.
+        for (let left = 60; left > 0 && weather.row.replicas.length < 3; left -= 1)
+          weather.pass(1000);
+        expect(weather.row.replicas).toHaveLength(3);
+      }
+      expect(world.watch.violations).toEqual([]);
+    },
+  );
+});
+
+test('a takeover needs no epoch, and a calm cluster does not write to its store', () => {
+  const weather = threeMachines();
+  const { world, epoch } = weather;
+  const { leader } = world;
+  leader.crash();
+  weather.pass(3000);
+  const { version } = world.leaders.store.found;
+  weather.pass(10_000);
+  expect(world.leader).not.toBe(leader);
+  expect([weather.epoch, world.leaders.store.found.version]).toEqual([epoch, version]);
+});
+
+test('a standby takes over from a view leader that has lost only its store', () => {
+  const weather = threeMachines();
+  const { leader, leaders } = weather.world;
+  leaders.store.cutOff.add(leader.node);
+  weather.pass(8000);
+  expect(leaders.all.filter(({ tenure }) => tenure !== null)).toEqual([weather.world.leader]);
+  expect(weather.world.leader).not.toBe(leader);
+});
+
+test('a standby that stands still takes nothing over', () => {
+  const weather = threeMachines();
+  const { leader, leaders } = weather.world;
+  const claim = claimOf(weather);
+  for (const one of leaders.all) if (one !== leader) one.pause(3000);
+  weather.pass(5000);
+  expect(claimOf(weather)).toBe(claim);
+});
+
+test('two view leaders that do not reach each other take turns less and less often', () => {
+  const weather = threeMachines(2);
+  weather.writeEveryMs = 1000;
+  weather.readEveryMs = 1000;
+  cut(weather, [0], [-1]);
+  const claims = new Set<number>();
+  for (let second = 0; second < 60; second += 1) {
+    weather.pass(1000);
+    claims.add(claimOf(weather));
+  }
+  expect(claims.size).toBeLessThanOrEqual(10);
+  expect(weather.world.watch.violations).toEqual([]);
+});
+
+test('a store that is away for 60 s delays nothing, and old verdicts are not published', () => {
+  const weather = threeMachines();
+  weather.writeEveryMs = 200;
+  weather.readEveryMs = 200;
+  const { world, epoch } = weather;
+  const { leader, leaders } = world;
+  for (const { node } of leaders.all) leaders.store.cutOff.add(node);
+  cut(weather, [leader.node], [1]);
+  expect(weather.pass(60_000).longest).toBeLessThan(100);
+  expect(leader.election.problem).not.toBe('');
+  weather.heal();
+  leaders.heal();
+  weather.pass(5000);
+  expect([world.leader, weather.epoch]).toEqual([leader, epoch]);
+  expect([1, 2, 3].every((server) => isUp(world.view, server))).toBe(true);
+});
+
+describe('a store that has lost epochs', () => {
+  test.each(['restored', 'emptied', 'restored while all view leaders are dead'])(
+    'is marked, and nothing is published: %s',
+    (how) => {
+      const weather = threeMachines();
+      const { world } = weather;
+      const { leaders } = world;
+      const old = leaders.store.found;
+      world.leader.steer({ rateBytes: 1000 });
+      weather.pass(1000);
+      const { view } = world;
+      if (how.endsWith('dead')) for (const one of leaders.all) one.crash();
+      leaders.store.restore(how === 'emptied' ? { version: null, record: NO_RECORD } : old);
+      world.restartLeader();
+      world.leader.steer({ rateBytes: 2000 });
+      expect(weather.pass(5000).longest).toBeLessThan(100);
+      expect(leaders.store.found.record.loss).not.toBe('');
+      expect(leaders.all.map(({ tenure }) => tenure)).toEqual([null, null, null]);
+      expect(world.view).toBe(view);
+      expect(world.watch.violations).toEqual([]);
+    },
+  );
+});

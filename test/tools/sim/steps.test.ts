@@ -1,0 +1,46 @@
+// V4: a process dies at every step of a view change; enumerated, not sampled.
+import { expect, test } from '@jest/globals';
+
+import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
+import { HONEST } from '../../../src/tools/sim/sabotage/sabotage.js';
+import {
+  crashAtEveryStep,
+  loseAtEveryStep,
+  REGROUPINGS,
+  type StepOutcome,
+} from '../../../src/tools/sim/steps.js';
+
+function told({ step, what: fault, violations }: StepOutcome): string[] {
+  const when = `step ${step.number} (${step.kind} ${step.from} → ${step.to})`;
+  return violations.map(({ promise, what }) => {
+    return `${when}, ${fault}: ${promise}: ${what}`;
+  });
+}
+
+// `make sim-steps` takes every step, also in the other placement policies.
+test('a crash at a step changes nothing', () => {
+  const outcomes = Array.from(crashAtEveryStep('ring', HONEST, 8));
+  expect(outcomes.flatMap(told)).toEqual([]);
+  expect(outcomes.length).toBeGreaterThan(40);
+  const kinds = new Set(outcomes.map(({ step }) => step.kind));
+  for (const kind of ['heartbeat', 'viewUpdate', 'snapshotChunk', 'snapshotAck', 'reconfigure']) {
+    expect(kinds).toContain(kind);
+  }
+});
+
+test.each(REGROUPINGS)('a %s needs neither the view leader nor a removed server (V3)', (scene) => {
+  const outcomes = Array.from(loseAtEveryStep(scene, HONEST, 32));
+  expect(outcomes.flatMap(told)).toEqual([]);
+  expect(outcomes.length).toBeGreaterThan(10);
+});
+
+test.each(['plan-forgotten', 'donor-deletes-early', 'handover-without-tail'])(
+  'the sabotage %s is caught at some step',
+  (name) => {
+    const sabotage = SABOTAGES.find((known) => known.name === name);
+    for (const { violations } of crashAtEveryStep('ring', sabotage)) {
+      if (violations.length > 0) return;
+    }
+    throw new Error('the sabotage was missed');
+  },
+);
