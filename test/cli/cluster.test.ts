@@ -346,7 +346,7 @@ describe('view leaders', () => {
   const leaders = [
     { id: 'x', address: 'a:7400', role: 'active', silentMs: 9000, sinceMs: 1000 },
     { id: 'y', address: 'b:7400', role: 'standby', silentMs: 0, sinceMs: 0 },
-  ];
+  ].map((leader) => Object.assign(leader, { zone: '', machine: '' }));
   const list = {
     id: 'y',
     role: 'standby',

@@ -19,7 +19,7 @@ const PROBE_MS = 5000;
  * may be lost, or a load balancer may have chosen a dead machine. It doubles with each open probe.
  */
 export const PATIENCE_MS = 300;
-/** The same for one of several addresses. Needless handshakes would slow a busy machine further. */
+/** Applies to one of several addresses. Needless handshakes would slow a busy machine further. */
 const LISTED_PATIENCE_MS = 1500;
 
 export interface ProberOptions {
