@@ -150,9 +150,7 @@ describe('imports', () => {
   });
 
   test('make no circle, types included', () => {
-    // The processes of the simulator and its world know each other.
-    const files = src.filter(({ path }) => roomOf(path) !== 'sim');
-    const targets = new Map(files.map(({ path, text }) => [path, targetsOf(path, text)]));
+    const targets = new Map(src.map(({ path, text }) => [path, targetsOf(path, text)]));
     // Files that import nothing that is left are removed until only circles remain.
     for (let before = -1; before !== targets.size;) {
       before = targets.size;

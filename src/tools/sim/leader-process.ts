@@ -4,24 +4,53 @@ import { Election, type ElectionOutbox } from '../../core/election/election.js';
 import type { Candidate, StoreRecord } from '../../core/election/record.js';
 import type { Probe, ProbeResult } from '../../core/election/succession.js';
 import type { Tenure } from '../../core/election/tenure.js';
-import { type LeaderReply, ViewLeader } from '../../core/view-leader/view-leader.js';
+import {
+  type LeaderReply,
+  type LeaderSettings,
+  ViewLeader,
+} from '../../core/view-leader/view-leader.js';
 import { type LeaderMessage, ViewUpdate } from '../../core/protocol/messages.js';
 import type { HistoryLimits, Mode } from '../../core/view/namespace.js';
 import type { Steering } from '../../core/view-leader/operator-commands.js';
 import type { RegisterAnswer, Registrant } from '../../core/view-leader/registration.js';
 import type { Access } from '../../core/view-leader/user-commands.js';
-import { isUp, type View, type ViewDelta } from '../../core/view/view.js';
-import type { ProcessClock } from './clock.js';
-import type { Command } from './leaders.js';
-import type { Node } from './network.js';
+import { isUp, NO_VIEW, type View, type ViewDelta } from '../../core/view/view.js';
+import type { Clock, ProcessClock } from './clock.js';
+import type { Codec } from './codec.js';
+import { LEADER_NODE, type Network, type Node } from './network.js';
 import type { Prng } from '../checkers/prng.js';
-import type { World } from './world.js';
+import type { ServerProcess } from './server-process.js';
+import type { Settings } from './settings.js';
+import { HEALTHY, SimulatedViewStore } from './view-store.js';
+import type { Watch } from './watch.js';
 
 const TICK_MS = 50;
 /** Duration of an attempt to connect, with and without an answer. */
 const CONNECT_MS = { answered: 1, silent: 700 } as const;
 /** A standby takes over after this share of `downAfterMs`, as in production. */
 const TAKEOVER_SHARE = 0.7;
+/** A call to the store ends after this many times `downAfterMs`. */
+const CALL_TIMEOUT = 4;
+
+type Command = (machine: ViewLeader) => void;
+
+/** The part of `World` that the view leaders use. */
+export interface LeaderWorld {
+  readonly clock: Clock;
+  readonly network: Network;
+  readonly codec: Codec;
+  readonly watch: Watch;
+  readonly settings: Settings;
+  readonly leaderSettings: LeaderSettings;
+  readonly clusterId: string;
+  readonly leaders: Leaders;
+  wanted: readonly SettingsChange[];
+  newClock(random: Prng): ProcessClock;
+  noteLogs(view: View): void;
+  host(ordinal: Ordinal): { node: Node; up: boolean; refuses: boolean } | undefined;
+  toServer(from: Node, to: Ordinal, kind: string, deliver: (process: ServerProcess) => void): void;
+  tellToRegister(from: Node, server: Ordinal): void;
+}
 
 /** One start of a view leader. Drives the state machines as the real drivers do. */
 export class LeaderProcess implements ElectionOutbox {
@@ -38,7 +67,7 @@ export class LeaderProcess implements ElectionOutbox {
   private readonly backlog: (() => void)[] = [];
 
   constructor(
-    private readonly world: World,
+    private readonly world: LeaderWorld,
     private readonly self: Candidate,
     private readonly processClock: ProcessClock,
     private readonly random: Prng,
@@ -354,5 +383,78 @@ export class LeaderProcess implements ElectionOutbox {
       this.batch((now) => this.election.tick(now, this.processClock.wallMs()));
       this.tickAfter(this.random.between(TICK_MS / 2, TICK_MS * 1.5));
     });
+  }
+}
+
+/** The machines of the view leaders, and their store. */
+export class Leaders {
+  readonly store: SimulatedViewStore;
+  /** The last process of each machine, by the negative of its node. */
+  readonly all: LeaderProcess[] = [];
+  /** The newest view that any view leader has published or begun with. */
+  view: View;
+  /** Commands that the operator repeats with each new tenure, until they are acknowledged. */
+  commands: readonly Command[] = [];
+  private starts = 0;
+
+  constructor(
+    private readonly world: LeaderWorld,
+    private readonly random: Prng,
+    private readonly clockRandom: Prng,
+  ) {
+    const { clock, settings, clusterId } = world;
+    const timeoutMs = CALL_TIMEOUT * settings.leader.downAfterMs;
+    this.view = { ...NO_VIEW, clusterId, parameters: settings.view };
+    this.store = new SimulatedViewStore(clock, random.fork('store'), timeoutMs, (what) => {
+      this.report(what);
+    });
+    for (let at = 0; at < (settings.viewLeaders ?? 1); at += 1) this.start(LEADER_NODE - at);
+  }
+
+  /** The last process of the machine that the store names. It may be dead. */
+  get active(): LeaderProcess {
+    return this.on(Number(this.store.found.record.active?.address ?? LEADER_NODE));
+  }
+
+  /** Every view that is stored, or may still be. */
+  get views(): View[] {
+    const { found, underWay } = this.store;
+    const made = this.all.map((one) => (one.alive ? one.election.tenure?.leader.view : null));
+    const stored = [found.record, ...underWay].map(({ view }) => view);
+    return [this.view, ...stored, ...made].flatMap((view) => view ?? []);
+  }
+
+  on(node: Node): LeaderProcess {
+    return this.all[LEADER_NODE - node]!;
+  }
+
+  /** Starts another process in the place of a dead one, unless that has happened. */
+  restart(dead: LeaderProcess): void {
+    if (!dead.alive && this.on(dead.node) === dead) this.start(dead.node);
+  }
+
+  /** Ends all faults of the view leaders and their store. */
+  heal(): void {
+    this.store.weather = HEALTHY;
+    this.store.cutOff.clear();
+    for (const process of this.all.slice()) {
+      process.onPublish = null;
+      process.wake();
+      this.restart(process);
+    }
+  }
+
+  /** Reports a violation of V1, once for each run. */
+  report(what: string): void {
+    const { violations } = this.world.watch;
+    if (violations.length === 0) violations.push({ promise: 'V1', what, keys: [] });
+  }
+
+  private start(node: Node): void {
+    const { world, random } = this;
+    this.starts += 1;
+    const self = { id: `start ${this.starts}`, address: String(node) };
+    const clock = world.newClock(this.clockRandom);
+    this.all[LEADER_NODE - node] = new LeaderProcess(world, self, clock, random);
   }
 }

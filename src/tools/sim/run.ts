@@ -141,7 +141,7 @@ class Run {
 
   constructor(
     private readonly seed: number,
-    sabotage: Sabotage,
+    private readonly sabotage: Sabotage,
     private readonly limits: Limits,
   ) {
     this.random = new Prng(seed);
@@ -231,7 +231,8 @@ class Run {
     this.beginOrdered();
     this.beginWatchers();
     const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
-    return new Faults(world, random.fork('faults'), settings, only, this.limits.early === true);
+    const early = this.limits.early === true;
+    return new Faults(world, random.fork('faults'), settings, only, early, this.sabotage.faults);
   }
 
   private beginCausal(): void {

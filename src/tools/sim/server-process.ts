@@ -1,3 +1,4 @@
+import type { CausalChange } from '../../core/protocol/causal-change.js';
 import type { Entry } from '../../core/protocol/entry.js';
 import type { BucketId, LogId, Key, Ordinal, Sequence } from '../../core/common/ids.js';
 import {
@@ -19,17 +20,46 @@ import type {
   SelfMessage,
 } from '../../core/protocol/outbox.js';
 import { StorageServer } from '../../core/server/storage-server.js';
-import type { ProcessClock } from './clock.js';
+import type { Clock, ProcessClock } from './clock.js';
+import type { Codec } from './codec.js';
 import type { Disk } from './disk.js';
 import type { Node } from './network.js';
-import { ServerPermissions } from '../checkers/permissions.js';
+import { type PermissionChecker, ServerPermissions } from '../checkers/permissions.js';
 import type { Prng } from '../checkers/prng.js';
-import type { World } from './world.js';
+import type { Settings } from './settings.js';
+import type { Watch } from './watch.js';
 
 const TICK_MS = 20;
 const MOST_ENTRIES = 20;
 /** Extra time for a forward in a slow cluster. A late answer alone breaks no real stream. */
 const SLOW_ANSWER_MS = 2000;
+
+/** The part of a sabotage that acts on the processes of servers. */
+export interface ProcessSabotage {
+  /** Returns an outbox that replaces the one of the process. */
+  outbox?(process: ServerProcess): Outbox;
+  /** Number of durable log records that a crash loses, as on a disk that lies. */
+  readonly lostLogRecords?: number;
+}
+
+/** The part of `World` that a server uses. */
+export interface ServerWorld {
+  readonly clock: Clock;
+  readonly codec: Codec;
+  readonly watch: Watch;
+  readonly settings: Settings;
+  readonly sabotage: ProcessSabotage;
+  readonly users: { readonly checker: PermissionChecker } | null;
+  readonly suspect: { readonly disk: Disk } | null;
+  readonly shortChunks: number;
+  readonly pageRecords: number;
+  toServer(from: Node, to: Ordinal, kind: string, deliver: (process: ServerProcess) => void): void;
+  toLeader(from: Node, server: Ordinal, message: LeaderMessage): void;
+  operate(from: Node, to: Ordinal, operation: Operation, onAnswer: (result: Result) => void): void;
+  onCausal(server: Ordinal, change: CausalChange): void;
+  onOldDisk(server: Ordinal, kept: number): void;
+  onAlarm(alarm: Alarm): void;
+}
 
 /**
  * One incarnation of one storage server. Drives the state machine as the real driver does, on the
@@ -56,7 +86,7 @@ export class ServerProcess implements Outbox {
   private readonly permissions: ServerPermissions | null;
 
   constructor(
-    private readonly world: World,
+    private readonly world: ServerWorld,
     readonly node: Node,
     private readonly disk: Disk,
     readonly processClock: ProcessClock,
@@ -212,12 +242,7 @@ export class ServerProcess implements Outbox {
   }
 
   toLeader(message: LeaderMessage): void {
-    const { world, node, machine } = this;
-    const arriving = world.codec.leader(message);
-    const { leaderNode } = world.hosts[node - 1]!;
-    world.network.send(node, leaderNode, message.type, () => {
-      world.leaders.on(leaderNode).receive(machine.self, arriving);
-    });
+    this.world.toLeader(this.node, this.machine.self, message);
   }
 
   answer(request: number, result: Result): void {

@@ -5,25 +5,22 @@ import type { LeaderSettings } from '../../core/view-leader/view-leader.js';
 import type { RegisterAnswer } from '../../core/view-leader/registration.js';
 import type { Operation, Result } from '../../core/common/operation.js';
 import type { Tenure } from '../../core/election/tenure.js';
+import type { PermissionChecker } from '../checkers/permissions.js';
+import type { LeaderMessage } from '../../core/protocol/messages.js';
 import type { Alarm } from '../../core/protocol/outbox.js';
 import type { View } from '../../core/view/view.js';
 import { Watch } from './watch.js';
-import type { SimulatedUsers } from './clients/users.js';
 import { Clock, ProcessClock } from './clock.js';
 import { type Codec, codecOf } from './codec.js';
 import { Disk } from './disk.js';
-import type { LeaderProcess } from './leader-process.js';
-import { Leaders } from './leaders.js';
+import { type LeaderProcess, Leaders, type LeaderWorld } from './leader-process.js';
 import { LEADER_NODE, Network, type Node } from './network.js';
-import { losesNothing } from './faults/operator-faults.js';
 import type { Prng } from '../checkers/prng.js';
-import type { Sabotage } from './sabotage/sabotage.js';
-import { ServerProcess } from './server-process.js';
+import { type ProcessSabotage, ServerProcess, type ServerWorld } from './server-process.js';
 import { leaderSettingsOf, type Settings } from './settings.js';
 import { Trace } from './trace.js';
 
 const REGISTER_AGAIN_MS = 150;
-const GIVE_UP_AGAIN_MS = 200;
 const LOOK_MS = 5;
 /** Time until the view leader notices that a connection was closed. */
 const CLOSE_MS = 0.5;
@@ -31,6 +28,15 @@ const CLOSE_MS = 0.5;
 const START_MS = 1_700_000_000_000;
 /** Error of wall clocks without a fault. */
 const WALL_ERROR_MS = 1000;
+
+/** Gives requests their users, and checks the permissions of those. */
+export interface Users {
+  readonly checker: PermissionChecker;
+  /** Returns the operation as it arrives from a node. */
+  sentBy(node: Node, operation: Operation): Operation;
+  /** Returns the answer as a node sees it. */
+  seenBy(node: Node, operation: Operation, result: Result): Result;
+}
 
 /** A machine with a data directory, and its server process, if one is running. */
 export class Host {
@@ -204,7 +210,7 @@ export class Host {
 }
 
 /** A whole cluster: its machines, network, disks and clocks, on one virtual time. */
-export class World {
+export class World implements ServerWorld, LeaderWorld {
   readonly clock = new Clock();
   readonly trace = new Trace();
   readonly network: Network;
@@ -216,7 +222,7 @@ export class World {
   readonly leaderSettings: LeaderSettings;
   readonly leaders: Leaders;
   /** Null: requests have no users, as in a cluster without certificates. */
-  users: SimulatedUsers | null = null;
+  users: Users | null = null;
   refusedRegistrations = 0;
   /** True once an operator has cancelled a move, which may leave copies in one domain. */
   wasCancelled = false;
@@ -243,7 +249,7 @@ export class World {
   constructor(
     readonly settings: Settings,
     random: Prng,
-    readonly sabotage: Sabotage,
+    readonly sabotage: ProcessSabotage,
   ) {
     const { replicaCount: replicas, minInSync } = settings.view;
     this.wanted = [{ replicas, minInSync }];
@@ -277,28 +283,6 @@ export class World {
     return START_MS + this.clock.now;
   }
 
-  /**
-   * Loses the disk of a dead server after the cluster has continued without it. From then on, only
-   * two failures could lose data that other servers need, apart from causal writes. The operator
-   * removes the server and starts a new one in its place.
-   */
-  loseDisk(host: Host, random: Prng, untilMs: number): void {
-    const { id } = host.disk;
-    // The server may not have received its ordinal from the view leader.
-    const known = Array.from(this.view.members.values()).find((member) => member.id === id);
-    const ordinal = known?.ordinal ?? host.disk.ordinal;
-    const isNeeded = ordinal === 0 || this.leader.dependsOn(ordinal);
-    if (!isNeeded) {
-      this.lost.add(ordinal);
-      this.giveUp(id, ordinal);
-      host.mend(this.newDisk(host.node, random.fork('new disk')));
-    } else if (this.clock.now >= untilMs) host.mend(host.disk);
-    else {
-      if (losesNothing(this, host)) this.leader.remove(id, () => losesNothing(this, host));
-      this.clock.after(GIVE_UP_AGAIN_MS, () => this.loseDisk(host, random, untilMs));
-    }
-  }
-
   /** Removes a server, unless another disk lies, as this one may have the only copy of data. */
   remove({ disk }: Host): void {
     if (this.suspect === null) this.leader.remove(disk.id);
@@ -326,6 +310,15 @@ export class World {
     this.network.send(from, host.node, kind, () => {
       // Another server may have taken its place.
       if (host.process?.machine.self === to) deliver(host.process);
+    });
+  }
+
+  /** Delivers a message to the view leader with which the server has registered. */
+  toLeader(from: Node, server: Ordinal, message: LeaderMessage): void {
+    const arriving = this.codec.leader(message);
+    const { leaderNode } = this.hosts[from - 1]!;
+    this.network.send(from, leaderNode, message.type, () => {
+      this.leaders.on(leaderNode).receive(server, arriving);
     });
   }
 
@@ -371,15 +364,7 @@ export class World {
     return this.leaders.view;
   }
 
-  /** Repeats the removal until the view contains it. */
-  private giveUp(id: string, ordinal: Ordinal): void {
-    if ((this.view.members.get(ordinal)?.givenUp ?? 0) > 0) return;
-    const isNotNeeded = (): boolean => !this.leader.dependsOn(ordinal);
-    if (isNotNeeded()) this.leader.remove(id, isNotNeeded);
-    this.clock.after(GIVE_UP_AGAIN_MS, () => this.giveUp(id, ordinal));
-  }
-
-  private newDisk(node: Node, random: Prng): Disk {
+  newDisk(node: Node, random: Prng): Disk {
     const life = String(this.lost.size).padStart(3, '0');
     const id = `00000000-0000-4000-8${life}-${String(node).padStart(12, '0')}`;
     const { disk, slowness } = this.settings;

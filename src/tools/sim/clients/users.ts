@@ -5,7 +5,7 @@ import { Operation, refused, type Result } from '../../../core/common/operation.
 import type { StepResult } from '../../../core/common/ordered.js';
 import type { Access } from '../../../core/view-leader/user-commands.js';
 import { CLIENTS, type Node } from '../network.js';
-import type { World } from '../world.js';
+import type { Users, World } from '../world.js';
 import { INTRUDER, INTRUDER_NODE } from './intruder.js';
 import { LONE_NODE } from './lone-writer.js';
 
@@ -26,7 +26,7 @@ const EVERYTHING: Profile = [{ prefix: '', read: true, write: true }];
  * and they find a refused write that took effect. After the faults requests have no user, because
  * the checks of liveness must not depend on the view leader.
  */
-export class SimulatedUsers {
+export class SimulatedUsers implements Users {
   readonly checker = new PermissionChecker();
   private readonly wanted = new Map<string, Profile>(NAMES.map((name) => [name, EVERYTHING]));
 
@@ -39,7 +39,6 @@ export class SimulatedUsers {
     for (const name of NAMES) this.revokeLater(name);
   }
 
-  /** Returns the operation as it arrives from a node. */
   sentBy(node: Node, operation: Operation): Operation {
     const identity = this.nameOf(node);
     if (identity === '') return operation;
@@ -47,7 +46,6 @@ export class SimulatedUsers {
     return Object.assign(copy, operation, { identity });
   }
 
-  /** Returns the answer as a node sees it. */
   seenBy(node: Node, { identity, ordered }: Operation, result: Result): Result {
     if (node < CLIENTS || identity === '') return result;
     if (result.code === Code.NotAllowed) return refused(Code.Unavailable, result.detail, result);

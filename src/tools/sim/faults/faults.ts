@@ -10,7 +10,7 @@ import { beginLastingFault, LASTING, type LastingFault } from './lasting-faults.
 import { beginLeaderless } from './leaderless.js';
 import { fillDisk } from './full-disk.js';
 import { LINK_FAULTS } from './link-faults.js';
-import { OPERATOR_FAULTS } from './operator-faults.js';
+import { OPERATOR_FAULTS, replaceDisk } from './operator-faults.js';
 import { disturbRegrouping } from './regrouping-faults.js';
 import type { Settings } from '../settings.js';
 import { SLOW_FAULTS } from './slow-faults.js';
@@ -191,7 +191,7 @@ export const loseDisk: Injector = (world, random) => {
     if (world.suspect !== null || world.hosts.some(({ broken }) => broken)) return;
     host.breakDown();
     const untilMs = world.clock.now + afterMs + MISSED_MS;
-    world.clock.after(afterMs, () => world.loseDisk(host, random, untilMs));
+    world.clock.after(afterMs, () => replaceDisk(world, host, random, untilMs));
   });
   return `server on host ${host.node} alone for ${aloneMs} ms, killed, its disk lost`;
 };
@@ -331,11 +331,13 @@ export class Faults {
     private readonly only: ReadonlySet<number> | null,
     /** See `Limits`. */
     private readonly early: boolean,
+    /** The kinds of faults; drawn at random if undefined. */
+    chosen: readonly Injector[] | undefined,
   ) {
     this.draws = random.fork('each fault');
     const others = rots(settings, random) ? ROT : INJECTORS;
     const isDrawn = !early && random.fork('restarts').chance(0.1);
-    world.isPunctual = isDrawn || world.sabotage.faults === RESTARTS;
+    world.isPunctual = isDrawn || chosen === RESTARTS;
     if (world.isPunctual) world.network.weather = { ...settings.weather, tail: 0, loss: 0 };
     const known = world.isPunctual ? RESTARTS : others;
     const kinds = known.filter(() => random.chance(0.5));
@@ -346,7 +348,7 @@ export class Faults {
     const more = isMixed ? COMBINED.filter(() => combined.chance(0.25)) : [];
     const slow = isMixed && settings.view.slowAfterMs > 0 ? SLOW_FAULTS : [];
     const all = [...drawn, ...(loses ? [loseDisk, loseDisk] : []), ...more, ...slow];
-    this.kinds = world.sabotage.faults ?? all;
+    this.kinds = chosen ?? all;
     this.next();
   }
 

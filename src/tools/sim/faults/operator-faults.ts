@@ -1,9 +1,12 @@
+import type { Ordinal } from '../../../core/common/ids.js';
 import { EntryKind } from '../../../core/protocol/entry.js';
 import type { ReplicaState } from '../../../core/replication/replica-state.js';
+import type { Prng } from '../../checkers/prng.js';
 import type { Injector } from './injector.js';
 import type { Host, World } from '../world.js';
 
 const LOOK_MS = 50;
+const GIVE_UP_AGAIN_MS = 200;
 /** Time that an operator waits for a server to be alone, or for a precondition, ms. */
 const PATIENCE_MS = 4_000;
 /** Entries that change no record and produce no answer. */
@@ -53,18 +56,48 @@ const loseTheLast: Injector = (world, random) => {
     for (const host of others) host.start();
     if (!isAlone || !last.up || clock.now >= settings.chaosMs) return;
     last.breakDown();
-    world.loseDisk(last, random, clock.now + PATIENCE_MS);
+    replaceDisk(world, last, random, clock.now + PATIENCE_MS);
   };
   clock.after(LOOK_MS, look);
   return name;
 };
 
 /**
+ * Loses the disk of a dead server after the cluster has continued without it. From then on, only
+ * two failures could lose data that other servers need, apart from causal writes. The operator
+ * removes the server and starts a new one in its place.
+ */
+export function replaceDisk(world: World, host: Host, random: Prng, untilMs: number): void {
+  const { id } = host.disk;
+  // The server may not have received its ordinal from the view leader.
+  const known = Array.from(world.view.members.values()).find((member) => member.id === id);
+  const ordinal = known?.ordinal ?? host.disk.ordinal;
+  const isNeeded = ordinal === 0 || world.leader.dependsOn(ordinal);
+  if (!isNeeded) {
+    world.lost.add(ordinal);
+    giveUp(world, id, ordinal);
+    host.mend(world.newDisk(host.node, random.fork('new disk')));
+  } else if (world.clock.now >= untilMs) host.mend(host.disk);
+  else {
+    if (losesNothing(world, host)) world.leader.remove(id, () => losesNothing(world, host));
+    world.clock.after(GIVE_UP_AGAIN_MS, () => replaceDisk(world, host, random, untilMs));
+  }
+}
+
+/** Repeats the removal until the view contains it. */
+function giveUp(world: World, id: string, ordinal: Ordinal): void {
+  if ((world.view.members.get(ordinal)?.givenUp ?? 0) > 0) return;
+  const isNotNeeded = (): boolean => !world.leader.dependsOn(ordinal);
+  if (isNotNeeded()) world.leader.remove(id, isNotNeeded);
+  world.clock.after(GIVE_UP_AGAIN_MS, () => giveUp(world, id, ordinal));
+}
+
+/**
  * True if the disk of a dead server can be lost without losing data, provided that the right copy
  * is chosen among the live servers that the view leader knows. For each log whose only in-sync copy
  * was on the disk, a live server must have all entries with an effect.
  */
-export function losesNothing(world: World, { disk }: Host): boolean {
+function losesNothing(world: World, { disk }: Host): boolean {
   const { view, suspect, running, leader } = world;
   // Causal namespaces are excluded, because this function does not compare their copies.
   if (suspect !== null || view.namespaces.size > 0) return false;

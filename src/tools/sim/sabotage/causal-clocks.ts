@@ -5,24 +5,15 @@ import { CausalStamps } from '../../../core/protocol/causal-messages.js';
 import { STEPS } from '../../../core/common/session-context.js';
 import { RecordComparison } from '../../../core/causal/compare-records.js';
 import { CausalWrites } from '../../../core/causal/writes.js';
-import type { ServerContext } from '../../../core/protocol/server-context.js';
-import { type Operation, stamped } from '../../../core/common/operation.js';
+import { stamped } from '../../../core/common/operation.js';
 import { ServerClocks } from '../../../core/causal/server-clocks.js';
-import type { LogRow } from '../../../core/view/view.js';
-import { replace, wrap } from './patch.js';
+import { wrap, wrapGetter } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
 const CLIENTS = 4;
 
-interface Timed {
-  readonly host: ServerContext;
-  readonly latest: number;
-  readonly servers: ServerClocks;
-  offsetMs: number;
-}
-
-function latestOf(this: Timed): number {
-  return Math.max(this.latest, Math.floor(this.servers.wallMs * STEPS));
+function latestOf(clock: CausalClock): number {
+  return Math.max(clock['latest'], Math.floor(clock['servers'].wallMs * STEPS));
 }
 
 /** Sabotages of the clocks, copies and comparisons of causal namespaces. */
@@ -33,7 +24,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     causal: CLIENTS,
     install: () =>
       wrap(CausalWrites.prototype, 'take', (original, _, [request, operation, bucket]) =>
-        original(request, stamped(operation as Operation, null), bucket),
+        original(request, stamped(operation, null), bucket),
       ),
   },
   {
@@ -42,7 +33,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     breaks: 'D4: a late copy of a write brings back what was deleted',
     causal: CLIENTS,
     install: () =>
-      wrap<CausalBucket>(CausalBucket.prototype, 'apply', (original, bucket, args) => {
+      wrap(CausalBucket.prototype, 'apply', (original, bucket, args) => {
         original(...args);
         bucket.horizon = 0;
       }),
@@ -53,8 +44,8 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     seedFrom: 271,
     causal: CLIENTS,
     install: () =>
-      wrap<Timed>(CausalServer.prototype, 'serves', (original, { host }, [id, row]) => {
-        return (row as LogRow).replicas.includes(host.self) && original(id, row);
+      wrap(CausalServer.prototype, 'serves', (original, self, [id, row]) => {
+        return row.replicas.includes(self['host'].self) && original(id, row);
       }),
   },
   {
@@ -63,8 +54,8 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     seedFrom: 34,
     causal: CLIENTS,
     install: () =>
-      wrap<Timed>(ServerClocks.prototype, 'settle', (_, clocks) => {
-        clocks.offsetMs = clocks.host.wallMs - clocks.host.now;
+      wrap(ServerClocks.prototype, 'settle', (_, clocks) => {
+        clocks['offsetMs'] = clocks['host'].wallMs - clocks['host'].now;
       }),
   },
   {
@@ -72,14 +63,14 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     seedFrom: 17,
     breaks: 'TTL: what pulls the clock of writes ahead moves the ends of values',
     causal: CLIENTS,
-    install: () => replace(CausalClock.prototype, { time: { get: latestOf } }),
+    install: () => wrapGetter(CausalClock.prototype, 'time', (_, clock) => latestOf(clock)),
   },
   {
     name: 'expired-by-own-clock',
     breaks: 'D5: a replica serves what its reader has already seen to expire',
     seedFrom: 13,
     causal: CLIENTS,
-    install: () => wrap<CausalClock>(CausalClock.prototype, 'timeFor', (_, { time }) => time),
+    install: () => wrap(CausalClock.prototype, 'timeFor', (_, { time }) => time),
   },
   {
     name: 'comparison-ends-early',
@@ -88,16 +79,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     causal: CLIENTS,
     install: () =>
       wrap(RecordComparison.prototype, 'onStamps', (original, _, [from, message, bucket]) => {
-        const {
-          bucket: id,
-          round,
-          after,
-          known,
-          horizon,
-          former,
-          leaves,
-          stamps,
-        } = message as CausalStamps;
+        const { bucket: id, round, after, known, horizon, former, leaves, stamps } = message;
         const all = [id, round, after, '', known, horizon, former, leaves, stamps] as const;
         return original(from, new CausalStamps(...all), bucket);
       }),

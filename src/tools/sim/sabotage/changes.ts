@@ -1,9 +1,7 @@
 import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
 import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
-import type { SnapshotAck } from '../../../core/protocol/messages.js';
-import type { Primary } from '../../../core/replication/primary.js';
 import { Replicas } from '../../../core/server/replicas.js';
-import { type LogRow, NO_CHANGE, tableOf, type View } from '../../../core/view/view.js';
+import { type LogRow, NO_CHANGE, tableOf } from '../../../core/view/view.js';
 import { LeaderProcess } from '../leader-process.js';
 import { changeView, crashLeader, crashOne } from '../faults/faults.js';
 import { wrap } from './patch.js';
@@ -26,35 +24,29 @@ export const CHANGES: readonly Sabotage[] = [
     name: 'donor-deletes-early',
     breaks: 'V4: a replica that is to leave drops the bucket before the hand-over',
     install: () =>
-      wrap<{ host: { self: number } }>(
-        Replicas.prototype,
-        'takeRole',
-        (original, { host }, [row, ...rest]) => {
-          const { replicas, target } = row as LogRow;
-          const leaves = replicas[0] !== host.self && !target.includes(host.self);
-          const left = leaves ? replicas.filter((server) => server !== host.self) : replicas;
-          return original({ ...(row as LogRow), replicas: left }, ...rest);
-        },
-      ),
+      wrap(Replicas.prototype, 'takeRole', (original, self, [row, ...rest]) => {
+        const host = self['host'];
+        const { replicas, target } = row;
+        const leaves = replicas[0] !== host.self && !target.includes(host.self);
+        const left = leaves ? replicas.filter((server) => server !== host.self) : replicas;
+        return original({ ...row, replicas: left }, ...rest);
+      }),
   },
   {
     name: 'handover-without-tail',
     breaks: 'V4: a bucket is handed over with its snapshot, without what was written since',
     install: () =>
-      wrap<{ primary: Primary }>(
-        CatchUpSender.prototype,
-        'onChunkAck',
-        (original, { primary }, [from, message]) => {
-          const follower = primary.followers.get(from as number);
-          const chunk = follower?.transfer?.sent.at(-1);
-          original(from, message);
-          if (follower === undefined || !chunk?.last || follower.transfer !== null) return;
-          if ((message as SnapshotAck).index !== chunk.index) return;
-          follower.mode = 'replicate';
-          follower.match = primary.state.last;
-          follower.next = primary.state.last + 1;
-        },
-      ),
+      wrap(CatchUpSender.prototype, 'onChunkAck', (original, self, [from, message]) => {
+        const primary = self['primary'];
+        const follower = primary.followers.get(from);
+        const chunk = follower?.transfer?.sent.at(-1);
+        original(from, message);
+        if (follower === undefined || !chunk?.last || follower.transfer !== null) return;
+        if (message.index !== chunk.index) return;
+        follower.mode = 'replicate';
+        follower.match = primary.state.last;
+        follower.next = primary.state.last + 1;
+      }),
   },
   {
     name: 'plan-forgotten',
@@ -62,8 +54,7 @@ export const CHANGES: readonly Sabotage[] = [
     settings: stormy(),
     faults: [crashOne, crashLeader],
     install: () =>
-      wrap(LeaderProcess.prototype, 'begin', (original, _, [stored, isTakeover]) => {
-        const view = stored as View | null;
+      wrap(LeaderProcess.prototype, 'begin', (original, _, [view, isTakeover]) => {
         if (view === null) return original(view, isTakeover);
         const change = { ...NO_CHANGE, cancelled: true };
         const table = tableOf(Array.from(view.logs.values(), aimless));

@@ -1,22 +1,17 @@
 import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
-import type { Entry } from '../../../core/protocol/entry.js';
-import type { BucketId, Key } from '../../../core/common/ids.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
-import { type ReplicaMeta, Decide, type DecisionQuery } from '../../../core/protocol/messages.js';
-import type { ServerContext } from '../../../core/protocol/server-context.js';
+import { Decide } from '../../../core/protocol/messages.js';
 import { SnapshotReads } from '../../../core/operations/snapshot-read.js';
 import { unmetIn } from '../../../core/common/condition.js';
-import { changesOf, type Operation, OperationKind } from '../../../core/common/operation.js';
+import { changesOf, OperationKind } from '../../../core/common/operation.js';
 import { Participant } from '../../../core/transactions/participant.js';
 import { Code } from '../../../core/common/codes.js';
 import { Scans } from '../../../core/operations/scans.js';
 import { Adds } from '../../../core/operations/adds.js';
-import type { Primary } from '../../../core/replication/primary.js';
 import { Commits } from '../../../core/operations/commits.js';
 import { Serving } from '../../../core/operations/serving.js';
-import type { StateStore } from '../../../core/protocol/outbox.js';
-import { type Method, replace, wrap } from './patch.js';
+import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of conditions and of the distributed commit. */
@@ -24,7 +19,7 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'forget-locks',
     breaks: 'D3: a distributed commit does not hold its keys',
-    install: () => replace(KeyLocks.prototype, { holder: { value: () => undefined } }),
+    install: () => wrap(KeyLocks.prototype, 'holder', () => undefined),
   },
   {
     name: 'forget-intents',
@@ -32,7 +27,7 @@ export const COMMIT: readonly Sabotage[] = [
     seedFrom: 37,
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => {
-        return { ...(original() as ReplicaMeta), intents: [] };
+        return { ...original(), intents: [] };
       }),
   },
   {
@@ -40,31 +35,21 @@ export const COMMIT: readonly Sabotage[] = [
     breaks: 'D3: a participant votes yes before its intent is on every replica',
     seedFrom: 77,
     install: () =>
-      wrap<{ voteYes(intent: Entry): void }>(
-        Participant.prototype,
-        'logIntent',
-        (original, self, args) => {
-          const intent = original(...args) as Entry;
-          self.voteYes(intent);
-          return intent;
-        },
-      ),
+      wrap(Participant.prototype, 'logIntent', (original, self, args) => {
+        const intent = original(...args);
+        self['voteYes'](intent);
+        return intent;
+      }),
   },
   {
     name: 'answer-before-decision',
     breaks: 'D3: the client hears of a commit before the decision is on every replica',
     seedFrom: 308,
     install: () =>
-      wrap<{
-        host: ServerContext;
-        outcome(transaction: unknown, key: Key): Parameters<ServerContext['answer']>[1];
-      }>(Coordinator.prototype, 'decide', (original, self, [transaction, commit]) => {
+      wrap(Coordinator.prototype, 'decide', (original, self, [transaction, commit]) => {
         original(transaction, commit);
-        const { requests } = transaction as {
-          requests: { request: number; operation: Operation }[];
-        };
-        for (const { request, operation } of requests) {
-          self.host.answer(request, self.outcome(transaction, operation.key));
+        for (const { request, operation } of transaction.requests) {
+          self['host'].answer(request, self['outcome'](transaction, operation.key));
         }
       }),
   },
@@ -77,20 +62,15 @@ export const COMMIT: readonly Sabotage[] = [
       weather: { ...weather, tail: 0.02 },
     })),
     install: () =>
-      wrap<{ host: ServerContext; find(query: DecisionQuery): unknown }>(
-        Coordinator.prototype,
-        'onQuery',
-        (original, self, [message]) => {
-          const query = message as DecisionQuery;
-          if (self.find(query) !== undefined) {
-            original(message);
-            return;
-          }
-          const { client, clientSequence, bucket, coordinatorBucket } = query;
-          const abort = new Decide(client, clientSequence, coordinatorBucket, bucket, false, 0);
-          self.host.sendToPrimary(bucket, abort);
-        },
-      ),
+      wrap(Coordinator.prototype, 'onQuery', (original, self, [query]) => {
+        if (self['find'](query) !== undefined) {
+          original(query);
+          return;
+        }
+        const { client, clientSequence, bucket, coordinatorBucket } = query;
+        const abort = new Decide(client, clientSequence, coordinatorBucket, bucket, false, 0);
+        self['host'].sendToPrimary(bucket, abort);
+      }),
   },
   {
     name: 'collect-once',
@@ -102,7 +82,7 @@ export const COMMIT: readonly Sabotage[] = [
     breaks: 'D3: a getr does not wait for a commit that holds one of its keys',
     install: () =>
       wrap(Serving.prototype, 'blocked', (original, _self, args) => {
-        return (args[1] as Operation).kind === OperationKind.GetR ? false : original(...args);
+        return args[1].kind === OperationKind.GetR ? false : original(...args);
       }),
   },
   {
@@ -110,8 +90,7 @@ export const COMMIT: readonly Sabotage[] = [
     breaks: 'D3: a commit is carried out in part',
     install: () =>
       wrap(ReplicaState.prototype, 'applyWrites', (original, _self, [writes, ...rest]) => {
-        const all = writes as readonly unknown[];
-        return original(all.slice(0, Math.ceil(all.length / 2)), ...rest);
+        return original(writes.slice(0, Math.ceil(writes.length / 2)), ...rest);
       }),
   },
   {
@@ -120,7 +99,7 @@ export const COMMIT: readonly Sabotage[] = [
     breaks: 'D3: a commit of one bucket does not wait for another that holds one of its keys',
     install: () =>
       wrap(Serving.prototype, 'blocked', (original, _self, args) => {
-        return (args[1] as Operation).kind === OperationKind.SetR ? false : original(...args);
+        return args[1].kind === OperationKind.SetR ? false : original(...args);
       }),
   },
   {
@@ -128,16 +107,12 @@ export const COMMIT: readonly Sabotage[] = [
     breaks:
       'D3: a commit of one bucket is refused by what may never be committed, and leaves no trace',
     install: () =>
-      wrap<{ host: ServerContext; serving: Serving }>(
-        Commits.prototype,
-        'commit',
-        (original, { host, serving }, args) => {
-          const [request, operation] = args as [number, Operation];
-          const why = unmetIn(changesOf(operation), (key) => serving.current(key));
-          if (why === '') original(...args);
-          else host.refuse(request, 0, Code.ConditionNotMet, why);
-        },
-      ),
+      wrap(Commits.prototype, 'commit', (original, self, args) => {
+        const [request, operation] = args;
+        const why = unmetIn(changesOf(operation), (key) => self['serving'].current(key));
+        if (why === '') original(...args);
+        else self['host'].refuse(request, 0, Code.ConditionNotMet, why);
+      }),
   },
   {
     name: 'scan-past-commits',
@@ -154,24 +129,18 @@ export const COMMIT: readonly Sabotage[] = [
     name: 'add-to-committed',
     breaks: 'D1: an add counts on from the committed value, without the adds that are under way',
     install: () =>
-      wrap<{ primary: Primary; host: ServerContext }>(
-        Adds.prototype,
-        'newest',
-        (_original, { primary, host }, [key]) => primary.state.recordOf(key as Key, host.store),
+      wrap(Adds.prototype, 'newest', (_original, self, [key]) =>
+        self['primary'].state.recordOf(key, self['host'].store),
       ),
   },
   {
     name: 'forget-sums',
     breaks: 'D4: a retry of an add does not get the sum that the first attempt made',
     install: () =>
-      wrap<{ recordResult: Method }>(
-        ReplicaState.prototype,
-        'applyAdd',
-        (_original, self, [entry, bucket, store]) => {
-          const { key, value, version } = entry as Entry;
-          (store as StateStore).put(bucket as BucketId, { key, value: value!, version });
-          self.recordResult(entry, bucket, true, 0);
-        },
-      ),
+      wrap(ReplicaState.prototype, 'applyAdd', (_original, self, [entry, bucket, store]) => {
+        const { key, value, version } = entry;
+        store.put(bucket, { key, value: value!, version });
+        self['recordResult'](entry, bucket, true, 0);
+      }),
   },
 ];

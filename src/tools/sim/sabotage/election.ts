@@ -1,9 +1,8 @@
 import { Election } from '../../../core/election/election.js';
 import type { StoreRecord } from '../../../core/election/record.js';
-import type { Found } from '../../../core/election/store-link.js';
 import { splitLeaders, troubleStore } from '../faults/election-faults.js';
 import type { Injector } from '../faults/injector.js';
-import { wrap } from './patch.js';
+import { together, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
 /** Adds an epoch every 20 ms to a fault, for 2 s. */
@@ -17,11 +16,6 @@ function withEpochs(fault: Injector): Injector {
   };
 }
 
-/** Fields of `Election` that a sabotage uses. */
-interface Inside extends Pick<Election, 'tenure' | 'record'> {
-  resign(why: string): void;
-}
-
 /** Sabotages of the election, and of the storing of views. */
 export const ELECTION: readonly Sabotage[] = [
   {
@@ -30,7 +24,7 @@ export const ELECTION: readonly Sabotage[] = [
     settings: stormy(() => ({ viewLeaders: 2 })),
     faults: [withEpochs(splitLeaders)],
     install: () =>
-      wrap<Inside>(Election.prototype, 'onWritten', (original, self, [call, version, now]) => {
+      wrap(Election.prototype, 'onWritten', (original, self, [call, version, now]) => {
         return original(call, self.tenure === null ? version : (version ?? 'stale'), now);
       }),
   },
@@ -41,21 +35,20 @@ export const ELECTION: readonly Sabotage[] = [
     faults: [withEpochs(troubleStore)],
     install: () => {
       const believed = new WeakMap<object, StoreRecord>();
-      const undo = [
-        wrap<Inside>(Election.prototype, 'onFailed', (original, self, args) => {
+      return together(
+        wrap(Election.prototype, 'onFailed', (original, self, args) => {
           original(...args);
           if (!self.tenure?.next) return;
           believed.set(self, self.record);
-          self.resign('its write has failed');
+          self['resign']('its write has failed');
         }),
-        wrap<Inside>(Election.prototype, 'onRead', (original, self, [call, found, now]) => {
-          const { version, record } = found as Found;
+        wrap(Election.prototype, 'onRead', (original, self, [call, found, now]) => {
+          const { version, record } = found;
           const former = self.tenure === null ? believed.get(self) : undefined;
           const isOwn = former !== undefined && former.active?.id === record.active?.id;
           return original(call, isOwn ? { version, record: former } : found, now);
         }),
-      ];
-      return () => undo.forEach((restore) => restore());
+      );
     },
   },
 ];

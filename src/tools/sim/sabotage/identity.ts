@@ -10,7 +10,7 @@ export const IDENTITY: readonly Sabotage[] = [
     breaks: 'I1: a view leader without a view ignores the servers of an existing cluster',
     faults: [crashLeader],
     install: () =>
-      wrap<FoundingGuard>(FoundingGuard.prototype, 'refusalOf', (original, self, args) => {
+      wrap(FoundingGuard.prototype, 'refusalOf', (original, self, args) => {
         const refusal = original(...args);
         self.objection = '';
         return refusal;

@@ -1,10 +1,9 @@
-import type { Ordinal } from '../../../core/common/ids.js';
 import { LogCheck } from '../../../core/replication/log-check.js';
 import { Replicas } from '../../../core/server/replicas.js';
 import { ViewExchange } from '../../../core/server/view-exchange.js';
-import { learnersOf, type LogRow } from '../../../core/view/view.js';
+import { learnersOf } from '../../../core/view/view.js';
 import { crashOne } from '../faults/faults.js';
-import { replace, wrap } from './patch.js';
+import { wrap, wrapGetter } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 import { type Settings, twoReplicas } from '../settings.js';
 
@@ -21,12 +20,6 @@ function fourServers(drawn: Settings): Settings {
 }
 
 const SETUP = { settings: fourServers, faults: [crashOne] };
-
-interface Check {
-  readonly row: LogRow;
-  readonly isAlone: boolean;
-  readonly hasBeenAway: boolean;
-}
 
 /** Sabotages that let a wait last for ever. */
 export const LIVENESS: readonly Sabotage[] = [
@@ -47,19 +40,16 @@ export const LIVENESS: readonly Sabotage[] = [
     breaks: 'V3: a restarted learner, for which commits wait, waits for the view leader',
     seedFrom: 24,
     ...SETUP,
-    install: () => replace(LogCheck.prototype, { mayFollow: { get: () => false } }),
+    install: () => wrapGetter(LogCheck.prototype, 'mayFollow', () => false),
   },
   {
     name: 'await-removed-server',
     breaks: 'D6: a restarted primary waits for a learner that was removed',
     seedFrom: 31,
     ...SETUP,
-    install: () => {
-      const asked = Object.getOwnPropertyDescriptor(LogCheck.prototype, 'asked')!;
-      function get(this: Check): unknown {
-        return this.isAlone && this.hasBeenAway ? learnersOf(this.row) : asked.get!.call(this);
-      }
-      return replace(LogCheck.prototype as object as { asked: Ordinal[] }, { asked: { get } });
-    },
+    install: () =>
+      wrapGetter(LogCheck.prototype, 'asked', (original, self) =>
+        self['isAlone'] && self['hasBeenAway'] ? learnersOf(self['row']) : original(),
+      ),
   },
 ];

@@ -1,18 +1,10 @@
-import type { ClusterSettings } from '../../../core/view-leader/cluster-settings.js';
 import { Spread } from '../../../core/placement/spread.js';
 import { ViewLeader } from '../../../core/view-leader/view-leader.js';
 import { ServerRemoval } from '../../../core/view-leader/server-removal.js';
-import type { ViewParameters } from '../../../core/view/view.js';
 import { crashLeader } from '../faults/faults.js';
 import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
 import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
-
-/** Fields of `ViewLeader` that a sabotage uses. */
-interface Settings {
-  readonly settings: { readonly parameters: ViewParameters };
-  readonly clusterSettings: ClusterSettings;
-}
 
 /** Sabotages of the checks of operator commands. */
 export const OPERATORS: readonly Sabotage[] = [
@@ -24,7 +16,7 @@ export const OPERATORS: readonly Sabotage[] = [
     faults: OPERATOR_FAULTS,
     install: () =>
       wrap(ServerRemoval.prototype, 'orphans', (original, _, args) => {
-        const orphans = original(...args) as object[];
+        const orphans = original(...args);
         return orphans.map((orphan) => ({ ...orphan, survivors: null, isEnding: false }));
       }),
   },
@@ -46,8 +38,8 @@ export const OPERATORS: readonly Sabotage[] = [
     faults: [...OPERATOR_FAULTS, crashLeader],
     install: () => {
       const begun = new WeakSet<object>();
-      return wrap<Settings>(ViewLeader.prototype, 'tick', (original, self, args) => {
-        const { replicaCount: replicas, minInSync } = self.settings.parameters;
+      return wrap(ViewLeader.prototype, 'tick', (original, self, args) => {
+        const { replicaCount: replicas, minInSync } = self['settings'].parameters;
         if (!begun.has(self)) self.clusterSettings.change({ replicas, minInSync }, false);
         begun.add(self);
         return original(...args);

@@ -1,18 +1,10 @@
-import {
-  answerAt,
-  type Change,
-  type LeaseGrant,
-  type OrderedAnswer,
-  type Revision,
-} from '../../../core/common/ordered.js';
-import type { Key } from '../../../core/common/ids.js';
-import { type ConditionalWrite, isGuard } from '../../../core/common/operation.js';
+import { answerAt, type Revision } from '../../../core/common/ordered.js';
+import { isGuard } from '../../../core/common/operation.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { ChangeFeed } from '../../../core/ordered/watches/change-feed.js';
 import { Cohort } from '../../../core/ordered/watches/cohort.js';
 import { FormerVersions } from '../../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../../core/ordered/history-trimmer.js';
-import type { LeaseTimers } from '../../../core/ordered/lease-timers.js';
 import { Leases } from '../../../core/ordered/leases.js';
 import { OrderedSpaces } from '../../../core/ordered/ordered-spaces.js';
 import { OutsideWrites } from '../../../core/ordered/outside-writes.js';
@@ -22,48 +14,31 @@ import {
   packLease,
   unpackFormer,
   type SpaceState,
-  type Space,
 } from '../../../core/ordered/rows.js';
 import { SpaceRows } from '../../../core/ordered/space-rows.js';
 import { Transactions } from '../../../core/ordered/transactions.js';
-import { type Watcher, Watchers } from '../../../core/ordered/watches/watchers.js';
+import { Watchers } from '../../../core/ordered/watches/watchers.js';
 import type { EntryWrite } from '../../../core/protocol/entry.js';
 import { recordsIn } from '../../../core/protocol/history-block.js';
-import type { DedupResult } from '../../../core/protocol/messages.js';
 import { STAMP_BYTES } from '../../../core/protocol/stored-value.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
 import { isOrdered } from '../../../core/view/namespace.js';
 import { LockContender } from '../clients/lock-contender.js';
 import { OrderedCaller } from '../clients/ordered-caller.js';
-import { replace, wrap } from './patch.js';
+import { during, together, type Undo, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
 const CLIENTS = 3;
 
-/** Objects with the rows of ordered namespaces. */
-interface HasRows {
-  readonly rows: SpaceRows;
-}
-
-interface HasSpaces {
-  readonly spaces: OrderedSpaces;
-}
-
-interface HasTimers {
-  tableOf(space: Space): { readonly timers: LeaseTimers };
-}
-
-function stateWith(change: (state: SpaceState) => SpaceState): () => void {
-  return wrap(SpaceRows.prototype, 'stateOf', (original, _, args) =>
-    change(original(...args) as SpaceState),
-  );
+function stateWith(change: (state: SpaceState) => SpaceState): Undo {
+  return wrap(SpaceRows.prototype, 'stateOf', (original, _, args) => change(original(...args)));
 }
 
 /** Ends an answer to a watch after the first key of a transaction. The next one has the others. */
-function tearTransactions(): () => void {
+function tearTransactions(): Undo {
   const torn = new Set<Revision>();
   return wrap(OrderedSpaces.prototype, 'answer', (original, _, [request, space, whole, more]) => {
-    const [first] = (whole as OrderedAnswer).changes;
+    const [first] = whole.changes;
     if (first === undefined || first.versions.length < 2)
       return original(request, space, whole, more);
     const { revision, versions } = first;
@@ -75,29 +50,26 @@ function tearTransactions(): () => void {
 }
 
 /** Lets each new primary log the leases again that the former one has ended. */
-function reviveLeases(): () => void {
+function reviveLeases(): Undo {
   const ended: EntryWrite[] = [];
-  const primaries = new WeakSet<HasSpaces>();
-  const undoFinish = wrap<HasSpaces>(Leases.prototype, 'finish', (original, self, args) => {
-    const [space, , lease] = args as [Space, unknown, number];
-    const { ttlMs = 0 } = self.spaces.rows.leaseOf(space, lease) ?? {};
+  const primaries = new WeakSet<Leases>();
+  const undoFinish = wrap(Leases.prototype, 'finish', (original, self, args) => {
+    const [space, , lease] = args;
+    const { ttlMs = 0 } = self['spaces'].rows.leaseOf(space, lease) ?? {};
     ended.push({ key: leaseRow(lease), value: packLease({ ...ENDED_LEASE, ttlMs }) });
     return original(...args);
   });
-  const undoTick = wrap<HasSpaces>(Leases.prototype, 'tick', (original, self, [all]) => {
-    const [space] = all as Space[];
+  const undoTick = wrap(Leases.prototype, 'tick', (original, self, [all]) => {
+    const [space] = all;
     if (space !== undefined && !primaries.has(self)) {
       primaries.add(self);
-      const { spaces } = self;
+      const spaces = self['spaces'];
       const gone = ended.splice(0).filter(({ key }) => spaces.rows.newest(space, key) === null);
       spaces.logRows(null, space, gone, answerAt(spaces.rows.stateOf(space, false).revision));
     }
     return original(all);
   });
-  return () => {
-    undoTick();
-    undoFinish();
-  };
+  return together(undoFinish, undoTick);
 }
 
 /** Sabotages of ordered namespaces. */
@@ -107,18 +79,14 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'O1: a new primary gives its first transaction the revision of the last one',
     ordered: CLIENTS,
     install: () => {
-      const begun = new WeakSet<HasRows>();
-      return wrap<HasRows>(OrderedSpaces.prototype, 'write', (original, self, args) => {
+      const begun = new WeakSet<OrderedSpaces>();
+      return wrap(OrderedSpaces.prototype, 'write', (original, self, args) => {
         if (begun.has(self)) return original(...args);
         begun.add(self);
         const undo = stateWith((state) => {
           return { ...state, revision: Math.max(0, state.revision - 1) };
         });
-        try {
-          return original(...args);
-        } finally {
-          undo();
-        }
+        return during(undo, () => original(...args));
       });
     },
   },
@@ -127,9 +95,7 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'O1: a transaction is judged by the committed state, without the logged one',
     ordered: CLIENTS,
     install: () =>
-      wrap<SpaceRows>(SpaceRows.prototype, 'newest', (_, rows, [space, name]) =>
-        rows.committed(space as Space, name as string),
-      ),
+      wrap(SpaceRows.prototype, 'newest', (_, rows, [space, name]) => rows.committed(space, name)),
   },
   {
     name: 'logged-value-read',
@@ -137,8 +103,8 @@ export const ORDERED: readonly Sabotage[] = [
     seedFrom: 38,
     ordered: CLIENTS,
     install: () =>
-      wrap<SpaceRows>(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>
-        rows.versionOf(space as Space, key as string, false),
+      wrap(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>
+        rows.versionOf(space, key, false),
       ),
   },
   {
@@ -153,7 +119,7 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(FormerVersions.prototype, 'at', (original, _, [space, key, revision, row]) =>
-        original(space, key, (revision as Revision) + 1, row),
+        original(space, key, revision + 1, row),
       ),
   },
   {
@@ -161,11 +127,11 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'O1: compaction also removes the old versions that no transaction has replaced',
     ordered: CLIENTS,
     install: () =>
-      wrap<HasSpaces>(HistoryTrimmer.prototype, 'endOf', (original, self, args) => {
-        const [space, block, removed] = args as [Space, Uint8Array, EntryWrite[]];
+      wrap(HistoryTrimmer.prototype, 'endOf', (original, self, args) => {
+        const [space, block, removed] = args;
         for (const { name, row } of Array.from(recordsIn(block)).flat()) {
           const { revision } = unpackFormer(row.subarray(STAMP_BYTES));
-          const isVisible = self.spaces.rows.formerOf(space, name)?.revision === revision;
+          const isVisible = self['spaces'].rows.formerOf(space, name)?.revision === revision;
           if (isVisible) removed.push({ key: name, value: null });
         }
         return original(...args);
@@ -197,7 +163,7 @@ export const ORDERED: readonly Sabotage[] = [
     seedFrom: 73,
     ordered: CLIENTS,
     install: () =>
-      wrap<{ upTo: Revision }>(Cohort.prototype, 'join', (original, self, [watcher]) => {
+      wrap(Cohort.prototype, 'join', (original, self, [watcher]) => {
         const { upTo } = self;
         self.upTo = 0;
         original(watcher);
@@ -209,11 +175,11 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'W1: a watcher gets the present version of a key as the one that was replaced',
     ordered: CLIENTS,
     install: () =>
-      wrap<HasSpaces>(ChangeFeed.prototype, 'shownTo', (original, self, [watcher, change]) => {
-        const shown = original(watcher, change) as Change;
+      wrap(ChangeFeed.prototype, 'shownTo', (original, self, [watcher, change]) => {
+        const shown = original(watcher, change);
         if (shown.previous === undefined) return shown;
-        const { space } = watcher as Watcher;
-        const { rows } = self.spaces;
+        const { space } = watcher;
+        const { rows } = self['spaces'];
         const previous = shown.previous.flatMap(
           ({ key }) => rows.versionOf(space, key, true) ?? [],
         );
@@ -226,16 +192,12 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'L1: a new primary takes the leases of the former one to be over',
     ordered: CLIENTS,
     install: () =>
-      wrap<HasSpaces & HasTimers>(
-        Leases.prototype,
-        'start',
-        (original, self, [space, lease, ttlMs]) => {
-          const name = leaseRow(lease as number);
-          const isOwn = self.tableOf(space as Space).timers.has(lease as number);
-          const isOld = !isOwn && self.spaces.rows.committed(space as Space, name) !== null;
-          return original(space, lease, isOld ? 0 : ttlMs);
-        },
-      ),
+      wrap(Leases.prototype, 'start', (original, self, [space, lease, ttlMs]) => {
+        const name = leaseRow(lease);
+        const isOwn = self['tableOf'](space).timers.has(lease);
+        const isOld = !isOwn && self['spaces'].rows.committed(space, name) !== null;
+        return original(space, lease, isOld ? 0 : ttlMs);
+      }),
   },
   {
     name: 'checkpoint-kept',
@@ -244,7 +206,7 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(Leases.prototype, 'logLeases', (original, _, [space, leases]) => {
-        const set = (leases as [number, { endMs: number }][]).filter(([, row]) => row.endMs > 0);
+        const set = leases.filter(([, row]) => row.endMs > 0);
         return original(space, set);
       }),
   },
@@ -258,18 +220,17 @@ export const ORDERED: readonly Sabotage[] = [
     name: 'queue-jumped',
     breaks: 'L1: a waiter takes the lock when one key before it is gone, although others are left',
     ordered: CLIENTS,
-    install: () =>
-      wrap<{ hold(): void }>(LockContender.prototype, 'onGone', (_, self) => self.hold()),
+    install: () => wrap(LockContender.prototype, 'onGone', (_, self) => self['hold']()),
   },
   {
     name: 'lease-not-renewed',
     breaks: 'L1: a renewal is confirmed, and the time to live goes on as before',
     ordered: CLIENTS,
     install: () =>
-      wrap<HasTimers>(Leases.prototype, 'start', (original, self, args) => {
+      wrap(Leases.prototype, 'start', (original, self, args) => {
         const [space, lease] = args;
-        const { timers } = self.tableOf(space as Space);
-        return timers.has(lease as number) ? undefined : original(...args);
+        const { timers } = self['tableOf'](space);
+        return timers.has(lease) ? undefined : original(...args);
       }),
   },
   {
@@ -278,30 +239,30 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(Leases.prototype, 'finish', (original, _, [space, table, lease, keys]) =>
-        original(space, table, lease, (keys as string[]).slice(0, 1)),
+        original(space, table, lease, keys.slice(0, 1)),
       ),
   },
   {
     name: 'lost-lease-accepted',
     breaks: 'L1: a key is written under a lease that has ended',
     ordered: CLIENTS,
-    install: () => replace(Leases.prototype, { isThere: { value: () => true } }),
+    install: () => wrap(Leases.prototype, 'isThere', () => true),
   },
   {
     name: 'lost-lock-accepted',
     breaks: 'L1: a transaction takes effect although its client has lost the lock',
     ordered: CLIENTS,
-    install: () => replace(Serving.prototype, { hasLost: { value: () => false } }),
+    install: () => wrap(Serving.prototype, 'hasLost', () => false),
   },
   {
     name: 'retry-judged-anew',
     breaks: 'D4: a retried transaction gets an answer from the present state',
     ordered: CLIENTS,
     install: () =>
-      wrap<HasSpaces>(Transactions.prototype, 'answerAgain', (original, self, args) => {
+      wrap(Transactions.prototype, 'answerAgain', (original, self, args) => {
         const [request, operation, space, transaction, known] = args;
-        const previous: Revision = self.spaces.rows.stateOf(space as Space, true).revision;
-        const anew = { ...(known as DedupResult), previous, committed: false };
+        const previous: Revision = self['spaces'].rows.stateOf(space, true).revision;
+        const anew = { ...known, previous, committed: false };
         return original(request, operation, space, transaction, anew);
       }),
   },
@@ -311,9 +272,9 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(OrderedSpaces.prototype, 'logRows', (original, _, args) => {
-        const [operation, space, rows, answer, change] = args;
-        const isRecord = (rows as unknown[]).length === 0;
-        return original(isRecord ? null : operation, space, rows, answer as OrderedAnswer, change);
+        const [operation, space, rows, answer] = args;
+        const isRecord = rows.length === 0;
+        return original(isRecord ? null : operation, space, rows, answer);
       }),
   },
   {
@@ -322,7 +283,7 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(KeyLocks.prototype, 'holder', (original, _, [key]) =>
-        isOrdered(key as Key) ? undefined : original(key),
+        isOrdered(key) ? undefined : original(key),
       ),
   },
   {
@@ -337,7 +298,7 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(Leases.prototype, 'provide', (original, _, [space, grant, owner]) =>
-        original(space, { ...(grant as LeaseGrant), ttlMs: 1 }, owner),
+        original(space, { ...grant, ttlMs: 1 }, owner),
       ),
   },
   {
@@ -346,7 +307,7 @@ export const ORDERED: readonly Sabotage[] = [
     ordered: CLIENTS,
     install: () =>
       wrap(OrderedCaller.prototype, 'commitOf', (original, _, [writes, attemptMs]) => {
-        const unguarded = (writes as ConditionalWrite[]).filter((write) => !isGuard(write));
+        const unguarded = writes.filter((write) => !isGuard(write));
         return original(unguarded, attemptMs);
       }),
   },
@@ -354,6 +315,6 @@ export const ORDERED: readonly Sabotage[] = [
     name: 'commit-unannounced',
     breaks: 'W1: watchers miss what commits with other keys wrote',
     ordered: CLIENTS,
-    install: () => replace(OutsideWrites.prototype, { onCommitted: { value: () => undefined } }),
+    install: () => wrap(OutsideWrites.prototype, 'onCommitted', () => undefined),
   },
 ];

@@ -1,39 +1,67 @@
-/** A method as seen from outside its class. */
-export type Method = (...args: readonly unknown[]) => unknown;
-
-/** Replaces properties of a prototype. The returned function restores them. */
-export function replace<T extends object>(
-  prototype: T,
-  properties: { [K in keyof T]?: PropertyDescriptor },
-): () => void {
-  const names = Object.keys(properties) as (keyof T & string)[];
-  const old = names.map(
-    (name) => [name, Object.getOwnPropertyDescriptor(prototype, name)] as const,
-  );
-  for (const name of names) {
-    Object.defineProperty(prototype, name, { configurable: true, ...properties[name] });
-  }
-  return () => {
-    for (const [name, descriptor] of old) {
-      if (descriptor === undefined) Reflect.deleteProperty(prototype, name);
-      else Object.defineProperty(prototype, name, descriptor);
-    }
-  };
-}
+/** Restores what a sabotage has replaced. */
+export type Undo = () => void;
 
 /**
- * Replaces a method, also a private one, by `make(original, self)`. `Self` declares the fields of
- * the object that the sabotage uses.
+ * The type of a member, also of a private one; `unknown` if there is none. Declaration files omit
+ * the types of private members, which is why src/tsconfig.json includes the sources of the core.
  */
-export function wrap<Self extends object>(
+type Member<T, Name extends string> = (T & Record<string, unknown>)[Name];
+
+type Method<T, Name extends string> = Extract<Member<T, Name>, (...args: never[]) => unknown>;
+
+/** Rejects a name that `T` does not have. */
+type Existing<T, Name extends string> = unknown extends Member<T, Name> ? never : Name;
+
+/** Replaces a method, also a private one. `self['field']` reads a private field with its type. */
+export function wrap<T extends object, Name extends string>(
+  prototype: T,
+  name: Name & Existing<T, Name>,
+  replacement: (
+    original: Method<T, Name>,
+    self: T,
+    args: Parameters<Method<T, Name>>,
+  ) => ReturnType<Method<T, Name>>,
+): Undo {
+  return redefine(prototype, name, 'value', replacement);
+}
+
+/** Replaces a getter, also a private one. */
+export function wrapGetter<T extends object, Name extends string>(
+  prototype: T,
+  name: Name & Existing<T, Name>,
+  replacement: (original: () => Member<T, Name>, self: T) => Member<T, Name>,
+): Undo {
+  return redefine(prototype, name, 'get', replacement);
+}
+
+/** Joins several replacements. They are undone in reverse order. */
+export function together(...undos: readonly Undo[]): Undo {
+  return () => undos.toReversed().forEach((undo) => undo());
+}
+
+/** Runs `action` with a replacement, and undoes that afterwards. */
+export function during<Result>(undo: Undo, action: () => Result): Result {
+  try {
+    return action();
+  } finally {
+    undo();
+  }
+}
+
+function redefine(
   prototype: object,
   name: string,
-  make: (original: Method, self: Self, args: readonly unknown[]) => unknown,
-): () => void {
-  const original = (prototype as Record<string, Method | undefined>)[name];
-  if (original === undefined) throw new Error(`bug: there is no method ${name} to break`);
-  const value = function (this: Self, ...args: readonly unknown[]): unknown {
-    return make(original.bind(this), this, args);
-  };
-  return replace(prototype as Record<string, Method>, { [name]: { value } });
+  kind: 'value' | 'get',
+  replacement: (original: never, self: never, args: never) => unknown,
+): Undo {
+  const old = Object.getOwnPropertyDescriptor(prototype, name);
+  const original: unknown = old?.[kind];
+  if (old === undefined || typeof original !== 'function') {
+    throw new Error(`bug: ${name} is not a ${kind === 'get' ? 'getter' : 'method'} of this class`);
+  }
+  function replaced(this: never, ...args: never): unknown {
+    return replacement((original as () => unknown).bind(this) as never, this, args);
+  }
+  Object.defineProperty(prototype, name, { ...old, [kind]: replaced });
+  return () => Object.defineProperty(prototype, name, old);
 }

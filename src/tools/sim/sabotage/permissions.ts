@@ -5,34 +5,27 @@ import { OperationRouter } from '../../../core/server/operation-router.js';
 import { Revocations } from '../../../core/server/revocations.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
 import { twoReplicas } from '../settings.js';
-import { wrap } from './patch.js';
+import { during, together, type Undo, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
 /** Skips both checks of a revocation: when it arrives, and when the keys are deleted. */
-function revokeUnchecked(): () => void {
+function revokeUnchecked(): Undo {
   const undoArrival = wrap(LeaseAccess.prototype, 'allowed', (original, _, args) =>
-    (args[1] as Operation).ordered?.type === 'revoke' ? args[3] : original(...args),
+    args[1].ordered?.type === 'revoke' ? args[3] : original(...args),
   );
-  const undoEnd = wrap<{ access: object }>(Leases.prototype, 'finish', (original, self, args) => {
-    const { access } = self;
-    self.access = { mayDelete: () => true };
-    try {
-      return original(...args);
-    } finally {
-      self.access = access;
-    }
-  });
-  return () => {
-    undoEnd();
-    undoArrival();
-  };
+  const undoEnd = wrap(Leases.prototype, 'finish', (original, _, args) =>
+    during(
+      wrap(LeaseAccess.prototype, 'mayDelete', () => true),
+      () => original(...args),
+    ),
+  );
+  return together(undoArrival, undoEnd);
 }
 
 /** Routes a request without its user from the second time on. */
-function checkOnArrival(): () => void {
+function checkOnArrival(): Undo {
   const routed = new WeakSet<Operation>();
-  return wrap(OperationRouter.prototype, 'route', (original, _, [request, sent]) => {
-    const operation = sent as Operation;
+  return wrap(OperationRouter.prototype, 'route', (original, _, [request, operation]) => {
     if (routed.has(operation)) return original(request, { ...operation, identity: '' });
     routed.add(operation);
     return original(request, operation);
@@ -55,7 +48,7 @@ export const PERMISSIONS: readonly Sabotage[] = [
     watchers: 2,
     install: () =>
       wrap(Revocations.prototype, 'refusalOf', (original, _, args) =>
-        (args[0] as Operation).ordered?.type === 'follow' ? null : original(...args),
+        args[0].ordered?.type === 'follow' ? null : original(...args),
       ),
   },
   {
@@ -86,8 +79,8 @@ export const PERMISSIONS: readonly Sabotage[] = [
     users: true,
     ordered: 3,
     install: () =>
-      wrap<Revocations>(Revocations.prototype, 'delivered', (original, self, args) =>
-        self.revocationOf(args[0] as number) === null ? args[1] : original(...args),
+      wrap(Revocations.prototype, 'delivered', (original, self, args) =>
+        self.revocationOf(args[0]) === null ? args[1] : original(...args),
       ),
   },
 ];

@@ -1,24 +1,17 @@
-import type { ServerContext } from '../../../core/protocol/server-context.js';
-import type { Epoch, Ordinal } from '../../../core/common/ids.js';
+import type { Epoch } from '../../../core/common/ids.js';
 import { Reachability } from '../../../core/view-leader/reachability.js';
 import { HeartbeatSender } from '../../../core/server/heartbeat.js';
 import { WriteFloors } from '../../../core/view-leader/write-floors.js';
-import { wrap } from './patch.js';
+import { type Undo, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
-/** Fields of `HeartbeatSender` that a sabotage uses. */
-interface Peers {
-  readonly host: ServerContext;
-  readonly peers: Map<Ordinal, number>;
-}
-
-function forgetPeersWithEachView(): () => void {
-  const epochs = new WeakMap<Peers, Epoch>();
-  return wrap<Peers>(HeartbeatSender.prototype, 'unheard', (original, self, args) => {
-    const { epoch } = self.host.view;
+function forgetPeersWithEachView(): Undo {
+  const epochs = new WeakMap<HeartbeatSender, Epoch>();
+  return wrap(HeartbeatSender.prototype, 'unheard', (original, self, args) => {
+    const { epoch } = self['host'].view;
     if (epochs.get(self) !== epoch) {
       epochs.set(self, epoch);
-      for (const peer of self.peers.keys()) self.peers.set(peer, self.host.now);
+      for (const peer of self['peers'].keys()) self['peers'].set(peer, self['host'].now);
     }
     return original(...args);
   });

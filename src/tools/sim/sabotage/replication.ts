@@ -1,23 +1,14 @@
 import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
 import { RequestResults } from '../../../core/protocol/request-results.js';
-import type { Entry } from '../../../core/protocol/entry.js';
-import type { FollowerProgress } from '../../../core/replication/follower-progress.js';
-import type { ReplicationContext } from '../../../core/replication/replication-context.js';
 import { ballotEpoch } from '../../../core/common/ids.js';
-import type { ReplicaMeta, Prepare } from '../../../core/protocol/messages.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { LogReplay } from '../../../core/server/log-replay.js';
 import { Replicas } from '../../../core/server/replicas.js';
 import { onPrepare } from '../../../core/replication/secondary.js';
 import type { ServerProcess } from '../server-process.js';
-import { replace, wrap } from './patch.js';
+import { wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
-
-/** Fields of `Replicas` that a sabotage uses. */
-interface RolesWithHost extends Pick<Replicas, 'get'> {
-  readonly host: ReplicationContext;
-}
 
 /** Sabotages of the log, the flush and the catch-up. */
 export const REPLICATION: readonly Sabotage[] = [
@@ -39,22 +30,18 @@ export const REPLICATION: readonly Sabotage[] = [
     name: 'count-unlogged',
     breaks: 'D2: a primary counts entries as durable that its log has not got yet',
     install: () =>
-      wrap<{ readonly state: ReplicaState; persisted: number }>(
-        Primary.prototype,
-        'confirmDurable',
-        (original, self) => {
-          const { persisted, state } = self;
-          self.persisted = state.last;
-          original();
-          self.persisted = persisted;
-        },
-      ),
+      wrap(Primary.prototype, 'confirmDurable', (original, self) => {
+        const persisted = self['persisted'];
+        self['persisted'] = self.state.last;
+        original();
+        self['persisted'] = persisted;
+      }),
   },
   {
     name: 'skip-secondary-ack',
     breaks: 'D2: a write is committed before the secondaries have it',
     install: () =>
-      wrap<Primary>(Primary.prototype, 'tryCommit', (original, self) => {
+      wrap(Primary.prototype, 'tryCommit', (original, self) => {
         for (const follower of self.followers.values()) follower.counted = false;
         original();
         for (const follower of self.followers.values()) follower.counted = !follower.learner;
@@ -65,9 +52,8 @@ export const REPLICATION: readonly Sabotage[] = [
     breaks: 'V1: a replica follows whoever sends a prepare, under whatever bucket epoch',
     seedFrom: 54,
     install: () =>
-      wrap<RolesWithHost>(Replicas.prototype, 'onPrepare', (_, self, args) => {
-        const [from, prepare] = args as [number, Prepare];
-        const { host } = self;
+      wrap(Replicas.prototype, 'onPrepare', (_, self, [from, prepare]) => {
+        const host = self['host'];
         const held = self.get(prepare.log);
         if (held === undefined || from === host.self) return;
         const stale = ballotEpoch(prepare.ballot) < (host.view.logs.get(prepare.log)?.epoch ?? 0);
@@ -79,7 +65,7 @@ export const REPLICATION: readonly Sabotage[] = [
     name: 'skip-reconciliation',
     breaks: 'D1: a new primary takes the logs of the others to be like its own',
     install: () =>
-      wrap<Primary>(Primary.prototype, 'follow', (original, self, args) => {
+      wrap(Primary.prototype, 'follow', (original, self, args) => {
         original(...args);
         for (const follower of self.followers.values()) {
           if (!follower.learner) follower.match = self.state.last;
@@ -90,8 +76,8 @@ export const REPLICATION: readonly Sabotage[] = [
     name: 'serve-uncommitted',
     breaks: 'D1: a new primary serves before what it had prepared is committed',
     install: () =>
-      wrap<{ settleThrough: number }>(Primary.prototype, 'beginWhenReady', (original, self) => {
-        self.settleThrough = 0;
+      wrap(Primary.prototype, 'beginWhenReady', (original, self) => {
+        self['settleThrough'] = 0;
         return original();
       }),
   },
@@ -100,8 +86,8 @@ export const REPLICATION: readonly Sabotage[] = [
     seedFrom: 16,
     breaks: 'D2: a learner is proposed before it has caught up',
     install: () =>
-      wrap<{ primary: Primary }>(CatchUpSender.prototype, 'propose', (original, { primary }) => {
-        for (const follower of primary.followers.values()) {
+      wrap(CatchUpSender.prototype, 'propose', (original, self) => {
+        for (const follower of self['primary'].followers.values()) {
           if (!follower.learner) continue;
           follower.mode = 'replicate';
           follower.counted = true;
@@ -115,16 +101,16 @@ export const REPLICATION: readonly Sabotage[] = [
     seedFrom: 29,
     breaks: 'D2: commits do not wait for a learner that the view leader may already count on',
     install: () =>
-      wrap<{ primary: Primary }>(CatchUpSender.prototype, 'propose', (original, { primary }) => {
+      wrap(CatchUpSender.prototype, 'propose', (original, self) => {
         original();
-        const learners = [...primary.followers.values()].filter(({ learner }) => learner);
-        for (const follower of learners as FollowerProgress[]) follower.counted = false;
+        const learners = [...self['primary'].followers.values()].filter(({ learner }) => learner);
+        for (const follower of learners) follower.counted = false;
       }),
   },
   {
     name: 'lose-dedup',
     breaks: 'D4: a retried request is not recognised',
-    install: () => replace(RequestResults.prototype, { lookup: { value: () => 'new' } }),
+    install: () => wrap(RequestResults.prototype, 'lookup', () => 'new' as const),
   },
   {
     name: 'revive-resolved',
@@ -142,7 +128,7 @@ export const REPLICATION: readonly Sabotage[] = [
     seedFrom: 105,
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => ({
-        ...(original() as ReplicaMeta),
+        ...original(),
         dedup: [],
       })),
   },
@@ -152,7 +138,7 @@ export const REPLICATION: readonly Sabotage[] = [
     breaks: 'D1: a restart applies what was only prepared',
     install: () =>
       wrap(LogReplay.prototype, 'replayEntry', (original, _, [bucket, entry]) =>
-        original(bucket, entry, (entry as Entry).sequence),
+        original(bucket, entry, entry.sequence),
       ),
   },
 ];

@@ -1,18 +1,15 @@
-import type { Outbox } from '../../../core/protocol/outbox.js';
 import type { Injector } from '../faults/injector.js';
-import type { ServerProcess } from '../server-process.js';
+import type { ProcessSabotage } from '../server-process.js';
 import type { Settings } from '../settings.js';
 
 /**
  * A deliberate violation of one promise, installed from outside, so the production code does not
  * contain it. The simulator must catch each one; otherwise its checks prove nothing.
  */
-export interface Sabotage {
+export interface Sabotage extends ProcessSabotage {
   readonly name: string;
   /** The promise that is broken, and how. */
   readonly breaks: string;
-  /** Returns an outbox that replaces the one of the process. */
-  outbox?(process: ServerProcess): Outbox;
   /** For rare violations: first seed of the search. If it fails to catch, the search goes on. */
   readonly seedFrom?: number;
   /** Like `Limits.early`. */
@@ -29,8 +26,6 @@ export interface Sabotage {
   readonly watchers?: number;
   /** True if clients need users with changing permissions. Other sabotages run without users. */
   readonly users?: boolean;
-  /** Number of durable log records that a crash loses, as on a disk that lies. */
-  readonly lostLogRecords?: number;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }

@@ -2,7 +2,7 @@ import { LogReplay } from '../../../core/server/log-replay.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Replicas } from '../../../core/server/replicas.js';
-import { replace, wrap } from './patch.js';
+import { wrap, wrapGetter } from './patch.js';
 import { restartPrimary } from '../faults/clock-faults.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { OPERATOR_FAULTS } from '../faults/operator-faults.js';
@@ -15,13 +15,7 @@ export const SHARING: readonly Sabotage[] = [
     seedFrom: 8,
     breaks: 'D2: what a replica has not applied when a log ends is forgotten',
     install: () =>
-      replace(ReplicaState.prototype, {
-        commitAll: {
-          value(this: ReplicaState) {
-            this.cutAfter(this.commitPoint);
-          },
-        },
-      }),
+      wrap(ReplicaState.prototype, 'commitAll', (_, self) => self.cutAfter(self.commitPoint)),
   },
   {
     name: 'regroup-forgetful',
@@ -37,7 +31,7 @@ export const SHARING: readonly Sabotage[] = [
       view: { ...drawn.view, replicaCount: 3, bucketCount: 8, policy: 'ring', shardCount: 0 },
     }),
     install: () =>
-      wrap<Replicas>(Replicas.prototype, 'regroup', (original, self, args) => {
+      wrap(Replicas.prototype, 'regroup', (original, self, args) => {
         const before = new Set(self.all.keys());
         original(...args);
         for (const [log, { state }] of self.all) if (!before.has(log)) state.dedup.load([]);
@@ -46,12 +40,7 @@ export const SHARING: readonly Sabotage[] = [
   {
     name: 'write-past-the-end',
     breaks: 'D2: a primary takes writes while its log is about to end',
-    install: () =>
-      replace(Primary.prototype, {
-        writable: {
-          get: () => true,
-        },
-      }),
+    install: () => wrapGetter(Primary.prototype, 'writable', () => true),
   },
   {
     name: 'replay-over-copies',
@@ -69,7 +58,7 @@ export const SHARING: readonly Sabotage[] = [
     faults: [...OPERATOR_FAULTS, ...DISK_FAULTS, restartPrimary],
     install: () =>
       wrap(LogReplay.prototype, 'replaced', (original, _, [one]) =>
-        original({ ...(one as object), buckets: [] }),
+        original({ ...one, buckets: [] }),
       ),
   },
 ];

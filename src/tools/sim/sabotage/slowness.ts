@@ -1,6 +1,4 @@
-import type { Ordinal } from '../../../core/common/ids.js';
 import { PaceMonitor } from '../../../core/replication/pace-monitor.js';
-import type { Primary } from '../../../core/replication/primary.js';
 import { SlowServers } from '../../../core/view-leader/slow-servers.js';
 import { partition } from '../faults/faults.js';
 import { stutter } from '../faults/slow-faults.js';
@@ -23,9 +21,9 @@ export const SLOWNESS: readonly Sabotage[] = [
     settings: pairs(1),
     faults: [partition],
     install: () =>
-      wrap<{ primaries(): Set<Primary> }>(PaceMonitor.prototype, 'report', (report, self, args) => {
-        const { ordinal } = args[0] as { ordinal: Ordinal };
-        for (const primary of self.primaries()) {
+      wrap(PaceMonitor.prototype, 'report', (report, self, args) => {
+        const { ordinal } = args[0];
+        for (const primary of self['primaries']()) {
           const follower = primary.followers.get(ordinal);
           if (follower !== undefined) follower.counted = false;
           primary.tryCommit();

@@ -1,9 +1,7 @@
 import { toBytes } from '../../checkers/history.js';
 import { BeaconSender } from '../../../core/replication/beacon-sender.js';
-import type { ServerContext } from '../../../core/protocol/server-context.js';
-import type { BucketId, Key } from '../../../core/common/ids.js';
 import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
-import { type Beacon, BeaconAnswer, SnapshotChunk } from '../../../core/protocol/messages.js';
+import { BeaconAnswer, SnapshotChunk } from '../../../core/protocol/messages.js';
 import { DamagedBucket } from '../../../core/protocol/outbox.js';
 import { Scrub } from '../../../core/server/scrub.js';
 import { SimulatedStore } from '../store.js';
@@ -18,12 +16,12 @@ export const STORAGE: readonly Sabotage[] = [
     seedFrom: 8,
     breaks: 'D7: a record is served although its checksum is wrong',
     install: () =>
-      wrap<SimulatedStore>(SimulatedStore.prototype, 'get', (original, self, args) => {
+      wrap(SimulatedStore.prototype, 'get', (original, self, args) => {
         try {
           return original(...args);
         } catch (error) {
           if (!(error instanceof DamagedBucket)) throw error;
-          const [bucket, name] = args as [BucketId, Key];
+          const [bucket, name] = args;
           const record = self.records(bucket).find(({ key }) => key === name);
           return record && { ...record, value: toBytes('rotten') };
         }
@@ -36,16 +34,7 @@ export const STORAGE: readonly Sabotage[] = [
     faults: [changeView],
     install: () =>
       wrap(CatchUpReceiver.prototype, 'onChunk', (original, _, [message, host]) => {
-        const {
-          log: bucket,
-          ballot,
-          transfer,
-          index,
-          last,
-          records,
-          meta,
-          total,
-        } = message as SnapshotChunk;
+        const { log: bucket, ballot, transfer, index, last, records, meta, total } = message;
         const kept = index === 0 ? meta : null;
         const short = new SnapshotChunk(
           bucket,
@@ -65,13 +54,9 @@ export const STORAGE: readonly Sabotage[] = [
     seedFrom: 8,
     breaks: 'D2: a server whose disk has no room does not say so to its primaries',
     install: () =>
-      wrap<{ readonly host: ServerContext }>(
-        BeaconSender.prototype,
-        'answerTo',
-        (_, { host }, [beacon]) => {
-          return new BeaconAnswer(host.view.epoch, (beacon as Beacon).sentMs, false);
-        },
-      ),
+      wrap(BeaconSender.prototype, 'answerTo', (_, self, [beacon]) => {
+        return new BeaconAnswer(self['host'].view.epoch, beacon.sentMs, false);
+      }),
   },
   {
     name: 'keep-damaged',

@@ -7,7 +7,7 @@ import { StorageServer } from '../../../core/server/storage-server.js';
 import { cutPower } from '../faults/disk-faults.js';
 import { changeView } from '../faults/faults.js';
 import { restartBeforeAnswer } from '../faults/late-proposals.js';
-import { replace, wrap } from './patch.js';
+import { together, wrap, wrapGetter } from './patch.js';
 import { twoReplicas } from '../settings.js';
 import type { Sabotage } from './sabotage.js';
 
@@ -25,8 +25,8 @@ export const TRUST: readonly Sabotage[] = [
     settings: twoReplicas,
     faults: [cutPower],
     install: () =>
-      wrap<{ inherited: object }>(Primary.prototype, 'onTailRequest', (original, self, args) => {
-        self.inherited = { last: 0, lastBallot: 0 };
+      wrap(Primary.prototype, 'onTailRequest', (original, self, args) => {
+        self['inherited'] = { last: 0, lastBallot: 0 };
         return original(...args);
       }),
   },
@@ -34,7 +34,7 @@ export const TRUST: readonly Sabotage[] = [
     name: 'trust-old-view',
     breaks: 'D2: a server with an old view takes itself for a new learner',
     seedFrom: 405,
-    install: () => replace(StorageServer.prototype, { isKnown: { get: () => true } }),
+    install: () => wrapGetter(StorageServer.prototype, 'isKnown', () => true),
   },
   {
     name: 'take-out-one-by-one',
@@ -42,15 +42,11 @@ export const TRUST: readonly Sabotage[] = [
     breaks: 'D2: of servers that lose power together, the last one stays alone in its sets',
     settings: twoReplicas,
     faults: [cutPower],
-    install: () => {
-      const undo = [
+    install: () =>
+      together(
         wrap(FailureDetector.prototype, 'awaitsOthers', () => false),
         wrap(NextView.prototype, 'epochWithout', () => 0),
-      ];
-      return () => {
-        for (const step of undo) step();
-      };
-    },
+      ),
   },
   {
     name: 'forget-proposals',
@@ -63,6 +59,6 @@ export const TRUST: readonly Sabotage[] = [
     name: 'answer-below-floor',
     seedFrom: 10,
     breaks: 'D2: a write is acknowledged by fewer replicas than --min-in-sync',
-    install: () => replace(Primary.prototype, { hasEnough: { get: () => true } }),
+    install: () => wrapGetter(Primary.prototype, 'hasEnough', () => true),
   },
 ];

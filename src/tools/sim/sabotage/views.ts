@@ -1,14 +1,11 @@
-import type { BeaconAnswer, PeerMessage } from '../../../core/protocol/messages.js';
 import { Lease, TakeoverWait } from '../../../core/replication/lease.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
 import { Tenure } from '../../../core/election/tenure.js';
-import type { LeaderOutbox } from '../../../core/view-leader/outbox.js';
 import { NextView } from '../../../core/view-leader/next-view.js';
-import type { LogRow } from '../../../core/view/view.js';
 import type { ServerProcess } from '../server-process.js';
 import { partition } from '../faults/faults.js';
-import { replace, wrap } from './patch.js';
+import { wrap, wrapGetter } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of leases, takeovers and epochs. */
@@ -17,20 +14,12 @@ export const VIEWS: readonly Sabotage[] = [
     name: 'serve-without-lease',
     seedFrom: 10,
     breaks: 'V2: a primary answers reads although its lease is over',
-    install: () =>
-      replace(Primary.prototype, {
-        holdsLease: {
-          get(this: Primary) {
-            return this.ready;
-          },
-        },
-      }),
+    install: () => wrapGetter(Primary.prototype, 'holdsLease', (_, self) => self.ready),
   },
   {
     name: 'skip-grace',
     breaks: 'V2: a new primary does not wait for the lease of the former one',
-    install: () =>
-      replace(Lease.prototype, { waits: { value: () => new TakeoverWait(0, new Map()) } }),
+    install: () => wrap(Lease.prototype, 'waits', () => new TakeoverWait(0, new Map())),
   },
   {
     name: 'lease-from-receipt',
@@ -42,19 +31,13 @@ export const VIEWS: readonly Sabotage[] = [
     })),
     faults: [partition],
     install: () =>
-      wrap<StorageServer>(
-        StorageServer.prototype,
-        'dispatch',
-        (original, self, [from, message]) => {
-          original(from, message);
-          const { type } = message as PeerMessage;
-          if (type !== 'beaconAnswer') return;
-          const { epoch } = message as BeaconAnswer;
-          const later = self.now + self.view.parameters.leaseMs / 4;
-          self.lease.sent(later);
-          self.lease.answer(from as number, epoch, later, self.view.epoch);
-        },
-      ),
+      wrap(StorageServer.prototype, 'dispatch', (original, self, [from, message]) => {
+        original(from, message);
+        if (message.type !== 'beaconAnswer') return;
+        const later = self.now + self.view.parameters.leaseMs / 4;
+        self.lease.sent(later);
+        self.lease.answer(from, message.epoch, later, self.view.epoch);
+      }),
   },
   {
     name: 'count-newer-answers',
@@ -82,23 +65,19 @@ export const VIEWS: readonly Sabotage[] = [
     name: 'tell-before-durable',
     breaks: 'V1: the view leader tells an epoch before it is durable, and may give it out again',
     install: () =>
-      wrap<Pick<Tenure, 'next'> & { outbox: LeaderOutbox }>(
-        Tenure.prototype,
-        'flush',
-        (original, self, args) => {
-          const needsCall = original(...args);
-          if (self.next !== null) self.outbox.publish(self.next.delta, self.next.view);
-          return needsCall;
-        },
-      ),
+      wrap(Tenure.prototype, 'flush', (original, self, args) => {
+        const needsCall = original(...args);
+        if (self.next !== null) self['outbox'].publish(self.next.delta, self.next.view);
+        return needsCall;
+      }),
   },
   {
     name: 'give-up-last-copy',
     seedFrom: 9,
     breaks: 'D6: a bucket whose replicas are all down is founded anew elsewhere',
     install: () =>
-      wrap(NextView.prototype, 'rows', (original) => {
-        return (original() as LogRow[]).map((row) => {
+      wrap(NextView.prototype, 'rows', (original, _, args) => {
+        return original(...args).map((row) => {
           const target = row.target.filter((server) => !row.replicas.includes(server));
           return target.length > 0 ? { ...row, replicas: target } : row;
         });

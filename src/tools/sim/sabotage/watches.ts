@@ -4,18 +4,12 @@ import { LogFeed } from '../../../core/operations/log-feed.js';
 import { LogPages } from '../../../core/operations/log-pages.js';
 import { ReplacedValues } from '../../../core/operations/replaced-values.js';
 import { Serving } from '../../../core/operations/serving.js';
-import type { LogPlace } from '../../../core/replication/lineage.js';
-import type { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Participant } from '../../../core/transactions/participant.js';
 import { LogPositions } from '../../../core/view/log-positions.js';
-import { replace, wrap } from './patch.js';
+import { during, together, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
 const WATCHERS = 2;
-
-interface HasLog {
-  readonly primary: { readonly state: ReplicaState };
-}
 
 /** Copies an operation with another position to continue from. */
 function fromPosition(operation: Operation, after: number): Operation {
@@ -29,17 +23,16 @@ export const WATCHES: readonly Sabotage[] = [
   {
     name: 'log-scan-misses-changes',
     breaks: 'L1: a scan of a log returns the values that it read for an earlier scan',
-    install: () => replace(LogPages.prototype, { onCommitted: { value: () => {} } }),
+    install: () => wrap(LogPages.prototype, 'onCommitted', () => undefined),
   },
   {
     name: 'watch-gap-at-regrouping',
     breaks: 'W1: what a watch has not seen of a log is skipped when its buckets get another one',
     watchers: WATCHERS,
     install: () =>
-      wrap<HasLog>(LogFeed.prototype, 'submit', (original, { primary }, [request, asked]) => {
-        const operation = asked as Operation;
+      wrap(LogFeed.prototype, 'submit', (original, self, [request, operation]) => {
         const { ordered } = operation;
-        const end = Math.max(0, ...primary.state.origins.map(({ last }) => last));
+        const end = Math.max(0, ...self['primary'].state.origins.map(({ last }) => last));
         const isFormer = ordered?.type === 'follow' && ordered.epoch > 0 && ordered.after < end;
         original(request, isFormer ? fromPosition(operation, end) : operation);
       }),
@@ -49,19 +42,11 @@ export const WATCHES: readonly Sabotage[] = [
     breaks: 'W1: a watch continues with what is left of the history, without an error',
     watchers: WATCHERS,
     install: () =>
-      wrap<{ answer(request: number, place: LogPlace, found: object): void }>(
-        ChangeHistory.prototype,
-        'askNext',
-        (original, self, [search]) => {
-          const { left, request, place } = search as {
-            left: number[];
-            request: number;
-            place: LogPlace;
-          };
-          if (left.length > 0) original(search);
-          else self.answer(request, place, { changes: [], upTo: place.after + 1 });
-        },
-      ),
+      wrap(ChangeHistory.prototype, 'askNext', (original, self, [search]) => {
+        const { left, request, place } = search;
+        if (left.length > 0) original(search);
+        else self['answer'](request, place, { changes: [], upTo: place.after + 1 });
+      }),
   },
   {
     name: 'watch-repeats',
@@ -69,11 +54,12 @@ export const WATCHES: readonly Sabotage[] = [
     watchers: WATCHERS,
     install: () =>
       wrap(LogPositions, 'read', (original, _, args) => {
-        const positions = original(...args) as { all: { sequence: number; epoch: number }[] };
-        positions.all = positions.all.map(({ sequence, epoch }) => {
-          return { sequence: sequence - 1, epoch };
-        });
-        return positions;
+        const positions = original(...args);
+        const all = positions?.['all'].map(({ sequence, epoch }) => ({
+          sequence: sequence - 1,
+          epoch,
+        }));
+        return positions && Object.assign(positions, { all });
       }),
   },
   {
@@ -85,33 +71,21 @@ export const WATCHES: readonly Sabotage[] = [
       const undoFeed = wrap(LogFeed.prototype, 'onCommitted', (original, _, args) => {
         if (isLogged) original(...args);
       });
-      const undoLog = wrap<{ feed: LogFeed }>(
-        Serving.prototype,
-        'log',
-        (original, { feed }, args) => {
-          const entry = original(...args) as Parameters<LogFeed['onCommitted']>[0];
-          isLogged = true;
-          feed.onCommitted(entry);
-          isLogged = false;
-          return entry;
-        },
-      );
+      const undoLog = wrap(Serving.prototype, 'log', (original, self, args) => {
+        const entry = original(...args);
+        isLogged = true;
+        self['feed'].onCommitted(entry);
+        isLogged = false;
+        return entry;
+      });
       // The next request comes before the entry is committed.
-      const undoSubmit = wrap<HasLog>(
-        LogFeed.prototype,
-        'submit',
-        (original, { primary }, [request, asked]) => {
-          const { ordered } = asked as Operation;
-          const after = ordered?.type === 'follow' ? ordered.after : 0;
-          const position = Math.min(after, primary.state.commitPoint);
-          original(request, fromPosition(asked as Operation, position));
-        },
-      );
-      return () => {
-        undoSubmit();
-        undoLog();
-        undoFeed();
-      };
+      const undoSubmit = wrap(LogFeed.prototype, 'submit', (original, self, [request, asked]) => {
+        const { ordered } = asked;
+        const after = ordered?.type === 'follow' ? ordered.after : 0;
+        const position = Math.min(after, self['primary'].state.commitPoint);
+        original(request, fromPosition(asked, position));
+      });
+      return together(undoFeed, undoLog, undoSubmit);
     },
   },
   {
@@ -120,18 +94,14 @@ export const WATCHES: readonly Sabotage[] = [
     watchers: WATCHERS,
     install: () =>
       wrap(ReplacedValues.prototype, 'copies', (original, _, args) => {
-        const undo = replace(Serving.prototype, { preparedOf: { value: () => undefined } });
-        try {
-          return original(...args);
-        } finally {
-          undo();
-        }
+        const undo = wrap(Serving.prototype, 'preparedOf', () => undefined);
+        return during(undo, () => original(...args));
       }),
   },
   {
     name: 'watch-without-intents',
     breaks: 'W1: the writes of a transaction are lost if its intent was logged earlier',
     watchers: WATCHERS,
-    install: () => replace(Participant.prototype, { intentOf: { value: () => null } }),
+    install: () => wrap(Participant.prototype, 'intentOf', () => null),
   },
 ];
