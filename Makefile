@@ -49,12 +49,12 @@ chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=
 	set -e; for name in $(or $(CHAOS),pause stall kill disk gone deaf peers setr move watch lock cut fuzz); do node dist/tools/chaos/main.js $$name; done
 
 .PHONY: bench
-bench: build ## Measurements of real clusters (BENCH=commits, failover, growth, leaderless, modes, load, caches, memory, ordered, rest, restart, scale, placement, profile or weather; ARGS: its options)
-	set -e; for name in $(or $(BENCH),failover leaderless); do node dist/tools/bench/main.js $$name $(ARGS); done
+bench: build ## Measure real clusters (BENCH=peers, failover, weather, …; BENCH=help lists all; ARGS: options)
+	node dist/tools/bench/main.js $(or $(BENCH),failover) $(ARGS)
 
 .PHONY: bench-peers
-bench-peers: build ## Beside etcd, Redis and bare parts: writes docs/benchmarks.md (PEERS='--rounds 1': options)
-	node dist/tools/bench/compare/main.js $(PEERS)
+bench-peers: build ## Measure kvs beside etcd and Redis, and write docs/benchmarks.md (ARGS: options)
+	node dist/tools/bench/main.js peers --save $(ARGS)
 
 .PHONY: check
 check: $(INSTALLED) ## Format, lint, types, generated code up to date

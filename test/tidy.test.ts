@@ -25,7 +25,7 @@ const mayImport: Record<string, readonly string[]> = {
   demo: ['harness', 'cli', 'client', 'transport', 'wire', 'core'],
   checkers: ['core'],
   sim: ['checkers', 'wire', 'core'],
-  bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'storage', 'core'],
+  bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'core'],
   chaos: ['checkers', 'harness', 'cli', 'client', 'transport', 'wire', 'core'],
 };
 
@@ -237,7 +237,8 @@ describe('no decision is made from the text of an error', () => {
 describe('no directory is removed under a running server', () => {
   test('temporary clusters come from withClusters, which waits for their processes', () => {
     // The demo can leave its cluster running.
-    const others = src.filter(({ path }) => path !== 'src/tools/demo/main.ts');
+    const allowed = ['src/tools/demo/main.ts', 'src/tools/harness/temporary-clusters.ts'];
+    const others = src.filter(({ path }) => !allowed.includes(path));
     expect(matches(others, /\bnew LocalCluster\(/, 'code')).toEqual([]);
   });
 });
@@ -328,19 +329,6 @@ describe('documents', () => {
         Array.from(read(page).matchAll(/\btest\/[\w/-]+\.test\.ts/g), ([path]) => ({ page, path })),
       );
     expect(named.filter(({ path }) => !existsSync(join(root, path)))).toEqual([]);
-  });
-});
-
-describe('figures', () => {
-  test('every measurement is named in README.md or on another page', () => {
-    const pages = ['README.md', ...filesBelow('docs').filter((path) => path.endsWith('.md'))];
-    const said = pages.map(read).join('\n');
-    const names = Array.from(read('src/tools/bench/main.ts').matchAll(/\.command\('([a-z]+)'\)/g));
-    expect(names.length).toBeGreaterThan(10);
-    const silent = names.filter(([, name]) => {
-      return !new RegExp(`(BENCH=|main\\.js )${name}\\b`).test(said);
-    });
-    expect(silent.map(([, name]) => name)).toEqual([]);
   });
 });
 

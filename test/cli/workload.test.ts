@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 
 import { describe, expect, test } from '@jest/globals';
@@ -120,7 +121,7 @@ describe('latencies', () => {
     const [one, two, both] = [new Latencies(), new Latencies(), new Latencies()];
     for (let at = 0; at < 1000; at += 1) {
       one.add(at ** 2 / 1000);
-      two.add(at / 1000, 3);
+      for (let times = 0; times < 3; times += 1) two.add(at / 1000);
     }
     for (const part of [one, two]) both.merge(JSON.parse(JSON.stringify(part.toCounts())));
     expect(both.count).toBe(4000);
@@ -232,23 +233,30 @@ describe('a run', () => {
     expect(state.values.size).toBe(100);
   });
 
-  test('batches begin together', async () => {
+  test('a transaction is one setr of different keys', async () => {
     const { state, store } = memory();
-    const workload = new Workload({ mix: UPDATES, records: 100 });
-    const outcome = await run([store], workload, { concurrency: 2, batch: 64, forMs: 50 });
-    expect(state.most).toBe(128);
-    expect(outcome.writes.count % 64).toBe(0);
+    const mix = { ...UPDATES, shares: [[Kind.Transaction, 1]], transactionKeys: 64 } as const;
+    const workload = new Workload({ mix, records: 64, random: random(3) });
+    await workload.begin(workload.draw(), store);
+    expect(state.calls).toEqual(['setr']);
+    expect(state.values.size).toBe(64);
   });
 
-  test('a batch can be one setr, of as many different keys', async () => {
-    const { state, store } = memory();
-    const workload = new Workload({ mix: UPDATES, records: 64, random: random(3) });
-    const options = { concurrency: 2, batch: 64, commits: true, forMs: 50 };
-    const outcome = await run([store], workload, options);
-    expect(new Set(state.calls)).toEqual(new Set(['setr']));
-    expect(state.values.size).toBe(64);
-    expect(outcome.writes.count % 64).toBe(0);
-    expect(outcome.errors).toBe(0);
+  test('an open loop begins operations before earlier ones end, and waits for all', async () => {
+    const answers: (() => void)[] = [];
+    const full = new AbortController();
+    const begin = () =>
+      new Promise<void>((resolve) => {
+        if (answers.push(resolve) === 5) full.abort();
+      });
+    const options = { concurrency: 5, rate: 1000, forMs: 600_000, interrupted: full.signal };
+    const running = run([null], { draw: () => Kind.Read, begin }, options);
+    await once(full.signal, 'abort');
+    const later = new Promise((resolve) => setImmediate(resolve, 'waits'));
+    expect(await Promise.race([running, later])).toBe('waits');
+    for (const answer of answers) answer();
+    await running;
+    expect(answers).toHaveLength(5);
   });
 
   test('f: a read-modify-write loses no other', async () => {

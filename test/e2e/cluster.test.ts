@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../src/tools/bench/lib/load.js';
+import { Writers } from './writers.js';
 import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { MemberState } from '../../src/client/index.js';
 import { clientOf, isRefused, newCluster, startCluster, temporaryDirectory } from './support.js';
@@ -15,7 +15,7 @@ const RECORDS = 2000;
 const VALUE_BYTES = 128;
 const HANDS = 32;
 
-let load: Load | null = null;
+let load: Writers | null = null;
 
 function tails(cluster: LocalCluster): string {
   return cluster.servers.map((server) => server.logTail()).join('\n');
@@ -62,7 +62,7 @@ describe('kill -9', () => {
   test('of one server under load: no request fails, every acknowledged write is there', async () => {
     const cluster = await startCluster(4);
     const client = await clientOf(cluster);
-    load = new Load(client, 64, RECORDS, VALUE_BYTES);
+    load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     load.start(HANDS);
     await cluster.servers[1]?.kill();
@@ -70,8 +70,8 @@ describe('kill -9', () => {
       return members.some(({ member }) => member?.state === MemberState.Down);
     });
     // Written after the kill, on every bucket: everything answers again.
-    const before = load.samples.length;
-    await waitFor('writes to go on', 30_000, () => (load?.samples.length ?? 0) > before + RECORDS);
+    const before = load.ended;
+    await waitFor('writes to go on', 30_000, () => (load?.ended ?? 0) > before + RECORDS);
     await load.stop();
     expect(load.failures).toEqual([]);
     expect(await load.verify()).toEqual([]);
@@ -81,12 +81,12 @@ describe('kill -9', () => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
     const before = await cluster.status();
-    load = new Load(client, 64, RECORDS, VALUE_BYTES);
+    load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     load.start(HANDS);
     await cluster.leader.kill();
-    const seen = load.samples.length;
-    await waitFor('writes without it', 30_000, () => (load?.samples.length ?? 0) > seen + RECORDS);
+    const seen = load.ended;
+    await waitFor('writes without it', 30_000, () => (load?.ended ?? 0) > seen + RECORDS);
     // A newcomer without the view leader goes through any server (V3).
     const server = cluster.servers[0]?.listen ?? '';
     const set = await cluster.client(['--server', server, 'set', 'k', 'v']);
@@ -110,7 +110,7 @@ describe('a view leader that lost its disk', () => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
     const before = await cluster.status();
-    load = new Load(client, 64, RECORDS, VALUE_BYTES);
+    load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     load.start(HANDS);
     const { leader } = cluster;
@@ -132,8 +132,8 @@ describe('a view leader that lost its disk', () => {
     expect(status.stdout.toString()).toMatch(/last known view[^]*3 up[^]*--recover/);
     const refused = await cluster.client(['--timeout', '2s', 'set', 'k', 'v']);
     expect(refused.stderr).toContain('--recover');
-    const seen = load.samples.length;
-    await waitFor('writes to go on', 30_000, () => (load?.samples.length ?? 0) > seen + RECORDS);
+    const seen = load.ended;
+    await waitFor('writes to go on', 30_000, () => (load?.ended ?? 0) > seen + RECORDS);
     await leader.kill();
     leader.spawn(['--listen', listen, '--recover']);
     await leader.ready();
@@ -154,7 +154,7 @@ describe('a fourth server', () => {
   test('joins under load: no request fails, and only its share moves (V4)', async () => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
-    load = new Load(client, 64, RECORDS, VALUE_BYTES);
+    load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     load.start(HANDS);
     await cluster.addServer();
@@ -170,7 +170,7 @@ describe('a fourth server', () => {
   test('that stops gracefully leaves the write path first: no request fails', async () => {
     const cluster = await startCluster(4);
     const client = await clientOf(cluster);
-    load = new Load(client, 64, RECORDS, VALUE_BYTES);
+    load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     load.start(HANDS);
     const code = await cluster.servers[3]?.stop();
@@ -187,7 +187,7 @@ describe('a server whose disk was wiped', () => {
     await cluster.start(3);
     await cluster.settled(3);
     const client = await clientOf(cluster);
-    load = new Load(client, 64, RECORDS, VALUE_BYTES);
+    load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     const [first] = cluster.servers;
     if (first?.ports === null || first === undefined) throw new Error('there is no server');
@@ -212,7 +212,7 @@ describe('three servers with default settings', () => {
     await cluster.start(3);
     await cluster.settled(3);
     const client = await clientOf(cluster);
-    load = new Load(client, 64, RECORDS, VALUE_BYTES);
+    load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     const primary = async (): Promise<string[]> => {
       const { rows, members } = await client.view();
@@ -237,7 +237,7 @@ describe('server remove', () => {
   test('gives a dead server up at once, and a live one not', async () => {
     const cluster = await startCluster(4);
     const client = await clientOf(cluster);
-    load = new Load(client, 64, RECORDS, VALUE_BYTES);
+    load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     const id = cluster.servers[0]?.ports?.id ?? '';
     const early = await cluster.client(['server', 'remove', id]);
@@ -274,7 +274,7 @@ describe('server remove', () => {
     expect(accepted.stdout.toString()).toMatch(/2\d buckets are lost entirely/);
     await cluster.settled(2);
     const client = await clientOf(cluster);
-    load = new Load(client, 64, 200, VALUE_BYTES);
+    load = new Writers(client, 200, VALUE_BYTES);
     await load.fill();
     // The one that was given up keeps what it has, and is not let in again.
     await isRefused(first, /SERVER_IS_GIVEN_UP.*another data directory/);

@@ -16,9 +16,9 @@ export class Latencies {
   count = 0;
   private readonly counts = new Float64Array(BUCKETS);
 
-  add(ms: number, times = 1): void {
-    this.count += times;
-    this.counts[bucketFor(ms * 1000)]! += times;
+  add(ms: number): void {
+    this.count += 1;
+    this.counts[bucketFor(ms * 1000)]! += 1;
   }
 
   merge(counts: Counts): void {

@@ -10,7 +10,15 @@ import {
 } from './distribution.js';
 
 /** Kinds of operations. */
-export const Kind = { Read: 0, Update: 1, Insert: 2, Delete: 3, Scan: 4, Modify: 5 } as const;
+export const Kind = {
+  Read: 0,
+  Update: 1,
+  Insert: 2,
+  Delete: 3,
+  Scan: 4,
+  Modify: 5,
+  Transaction: 6,
+} as const;
 export type Kind = (typeof Kind)[keyof typeof Kind];
 
 /** How operations choose their records. `zipf`: exponent of Zipf's law, 0 for no skew. */
@@ -29,6 +37,8 @@ export interface Mix {
   readonly skew: Skew;
   readonly keyBytes: number;
   readonly valueBytes: number;
+  /** Number of keys that a transaction writes. Default 2. */
+  readonly transactionKeys?: number;
 }
 
 export const KEY_BYTES = 16;
@@ -36,7 +46,7 @@ export const VALUE_BYTES = 128;
 
 const SCRAMBLED: Skew = { by: 'scrambled' };
 const SIZES = { keyBytes: KEY_BYTES, valueBytes: VALUE_BYTES };
-const { Read, Update, Insert, Delete, Scan, Modify } = Kind;
+const { Read, Update, Insert, Delete, Scan, Modify, Transaction } = Kind;
 
 function ycsb(name: string, about: string, shares: Mix['shares'], skew = SCRAMBLED): Mix {
   return { name, about, shares, skew, ...SIZES };
@@ -136,6 +146,7 @@ const NAMES: Readonly<Record<Kind, string>> = {
   [Delete]: 'deletions',
   [Scan]: 'scans',
   [Modify]: 'read-modify-writes',
+  [Transaction]: 'transactions',
 };
 
 function sharesOf(operations: string, where: string): [Kind, number][] {

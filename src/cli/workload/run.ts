@@ -1,22 +1,26 @@
 import { Latencies } from './latencies.js';
 import { Kind } from './mix.js';
-import type { Store, Workload } from './workload.js';
+
+/** The source of a run's operations, such as a `Workload`. */
+export interface Operations<Store> {
+  draw(): Kind;
+  /** `startMs`: the monotonic time from which the latency counts. */
+  begin(kind: Kind, store: Store, startMs: number): Promise<unknown>;
+}
 
 export interface RunOptions {
-  /** Number of workers. Each begins its next operation when its last one is answered. */
+  /** Number of operations in flight; with a `rate`, at most this number. */
   readonly concurrency: number;
   readonly forMs: number;
   /** Time before counting starts. */
   readonly warmMs?: number;
   /**
-   * Operations that begin per second, in all workers together. Latencies count from the scheduled
-   * start, so that delays of a slow store are included.
+   * Open loop: operations that begin per second, whether or not earlier ones have ended. Latencies
+   * count from the scheduled start, so that delays of a slow store are included.
    */
   readonly rate?: number;
-  /** Operations that a worker begins together in one turn of the event loop. Default 1. */
-  readonly batch?: number;
-  /** True if each batch is one transaction. */
-  readonly commits?: boolean;
+  /** Waits for the schedule that are shorter than this poll, because timers are late. Default 2. */
+  readonly pollMs?: number;
   readonly interrupted?: AbortSignal;
   /** Called when counting begins and ends. */
   readonly onEdge?: (edge: 'begin' | 'end') => void;
@@ -34,44 +38,40 @@ export interface Outcome {
 }
 
 const PROGRESS_MS = 100;
-/** Timers may be this late, so shorter waits poll. */
-const TIMER_MS = 2;
+const POLL_MS = 2;
 
-/** Runs a workload. Worker `n` uses store `n` modulo their number. */
-export async function run(
+/** Runs a workload. The operations in flight are spread evenly over the stores. */
+export async function run<Store>(
   stores: readonly Store[],
-  workload: Workload,
+  workload: Operations<Store>,
   options: RunOptions,
 ): Promise<Outcome> {
   const { concurrency, rate } = options;
   const runner = new Runner(workload, options);
-  const hands = Array.from({ length: concurrency }, (_, hand) => {
-    const store = stores[hand % stores.length]!;
-    return rate === undefined ? runner.closed(store) : runner.open(store, rate);
+  if (rate !== undefined) return runner.finish(runner.open(stores, rate));
+  const workers = Array.from({ length: concurrency }, (_, worker) => {
+    return runner.closed(stores[worker % stores.length]!);
   });
-  return runner.finish(Promise.all(hands));
+  return runner.finish(Promise.all(workers));
 }
 
-class Runner {
+class Runner<Store> {
   private readonly reads = new Latencies();
   private readonly writes = new Latencies();
-  private readonly batch: number;
   private counting = false;
   private stopping = false;
   private errors = 0;
   private firstError = '';
   private beganMs = 0;
-  private readonly startMs = performance.now();
-  private begun = 0;
+  private inFlight = 0;
+  private onAnswer: (() => void) | null = null;
 
   constructor(
-    private readonly workload: Workload,
+    private readonly workload: Operations<Store>,
     private readonly options: RunOptions,
-  ) {
-    this.batch = options.batch ?? 1;
-  }
+  ) {}
 
-  async finish(hands: Promise<unknown>): Promise<Outcome> {
+  async finish(workers: Promise<unknown>): Promise<Outcome> {
     const { warmMs = 0, forMs, interrupted, onEdge, onProgress } = this.options;
     const ticker = setInterval(() => {
       onProgress?.(this.reads.count + this.writes.count);
@@ -90,19 +90,19 @@ class Runner {
       this.stopping = true;
       clearInterval(ticker);
     }
-    await hands;
+    await workers;
     const { reads, writes, errors, firstError } = this;
     return { seconds: (endMs - this.beganMs) / 1000, reads, writes, errors, firstError };
   }
 
   /** Closed loop. Awaits the store's promise directly, without another one in between. */
   async closed(store: Store): Promise<void> {
-    const { workload, batch } = this;
+    const { workload } = this;
     let startMs = performance.now();
     while (!this.stopping) {
       const kind = workload.draw();
       try {
-        await (batch === 1 ? workload.begin(kind, store) : this.many(kind, store));
+        await workload.begin(kind, store, startMs);
         const endMs = performance.now();
         if (this.counting) this.count(kind, endMs - startMs);
         startMs = endMs;
@@ -113,37 +113,42 @@ class Runner {
     }
   }
 
-  /** Takes the next operation of the schedule; waits until it is due, or begins it late. */
-  async open(store: Store, rate: number): Promise<void> {
-    while (!this.stopping) {
-      const dueMs = this.startMs + (this.begun++ * 1000) / rate;
-      for (;;) {
-        const leftMs = dueMs - performance.now();
-        if (leftMs <= 0 || this.stopping) break;
-        if (leftMs > TIMER_MS) await pause(Math.min(PROGRESS_MS, leftMs - TIMER_MS));
-        else await turn();
-      }
-      if (this.stopping) return;
-      const kind = this.workload.draw();
-      try {
-        await this.workload.begin(kind, store);
-        if (this.counting) this.count(kind, performance.now() - dueMs);
-      } catch (error) {
-        await this.fail(error);
-      }
+  /** Open loop. Begins each operation when it is due, or late if too many are in flight. */
+  async open(stores: readonly Store[], rate: number): Promise<void> {
+    const { concurrency, pollMs = POLL_MS } = this.options;
+    const startMs = performance.now();
+    for (let begun = 0; !this.stopping;) {
+      const dueMs = startMs + (begun * 1000) / rate;
+      const leftMs = dueMs - performance.now();
+      if (this.inFlight >= concurrency) await this.nextAnswer();
+      else if (leftMs > pollMs) await pause(Math.min(PROGRESS_MS, leftMs - pollMs));
+      else if (leftMs > 0) await turn();
+      else void this.operate(stores[begun++ % stores.length]!, dueMs);
     }
+    while (this.inFlight > 0) await this.nextAnswer();
   }
 
-  /** Begins a batch of one kind, so that its latency belongs to that kind. */
-  private many(kind: Kind, store: Store): Promise<unknown> {
-    if (this.options.commits === true) return this.workload.commit(store, this.batch);
-    const begun = Array.from({ length: this.batch }, () => this.workload.begin(kind, store));
-    return Promise.all(begun);
+  private async operate(store: Store, dueMs: number): Promise<void> {
+    const kind = this.workload.draw();
+    this.inFlight += 1;
+    try {
+      await this.workload.begin(kind, store, dueMs);
+      if (this.counting) this.count(kind, performance.now() - dueMs);
+    } catch (error) {
+      await this.fail(error);
+    }
+    this.inFlight -= 1;
+    this.onAnswer?.();
+    this.onAnswer = null;
+  }
+
+  private nextAnswer(): Promise<void> {
+    return new Promise((resolve) => (this.onAnswer = resolve));
   }
 
   private count(kind: Kind, ms: number): void {
     const read = kind === Kind.Read || kind === Kind.Scan;
-    (read ? this.reads : this.writes).add(ms, this.batch);
+    (read ? this.reads : this.writes).add(ms);
   }
 
   /** Yields to the event loop, because immediate failures would starve the timers. */

@@ -106,11 +106,13 @@ export class Workload {
         return this.modify(store, this.nextKey());
       case Kind.Scan:
         return this.scan(store, this.nextKey());
+      case Kind.Transaction:
+        return this.transact(store, this.mix.transactionKeys ?? 2);
     }
   }
 
   /** Begins one transaction with `count` different keys. Throws if there are fewer. */
-  commit(store: Store, count: number): Promise<unknown> {
+  private transact(store: Store, count: number): Promise<unknown> {
     if (count > this.records) throw new RangeError(`${count} keys of ${this.records}`);
     const keys = new Set<string>();
     while (keys.size < count) keys.add(this.nextKey());

@@ -1,211 +1,84 @@
 import { availableParallelism } from 'node:os';
+import { join } from 'node:path';
 import process from 'node:process';
-import { fileURLToPath } from 'node:url';
 
-import { Command } from 'commander';
+import { Command, Option } from 'commander';
 
-import { MemoryCell } from '../harness/memory-cell.js';
-import type { LocalCluster, LocalClusterOptions, Place } from '../harness/local-cluster.js';
-import { parseSize, wholeNumber } from '../../cli/options.js';
-import { connect, type KvsClient } from '../../client/index.js';
-import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
-import { DOCS } from './lib/docs.js';
-import { measureCommits } from './scenarios/commits.js';
-import { measureFailover } from './scenarios/failover.js';
-import { measureGrowth, PART_NAMES, partsOf } from './scenarios/growth.js';
-import { measureLeaderless } from './scenarios/leaderless.js';
-import { measureMemory, measureRest } from './scenarios/memory.js';
-import { measureCaches, measureYcsb } from './scenarios/mixes.js';
-import { measureModes } from './scenarios/modes.js';
-import {
-  measureOrdered,
-  ORDERED_PARTS,
-  type OrderedOptions,
-  orderedPartsOf,
-} from './scenarios/ordered.js';
-import { tellPlacement } from './scenarios/placement.js';
-import { type Build, writeProfile } from './profile/profile.js';
-import { measureRestart } from './scenarios/restart.js';
-import { measureScale } from './scenarios/scale.js';
-import { measureWeather, rowsOf } from './scenarios/weather.js';
+import { wholeNumber } from '../../cli/options.js';
+import { exitOnInterrupt } from '../harness/temporary-clusters.js';
+import { threeDigits } from './figures.js';
+import { ROOT } from './machine.js';
+import { save, tableOf, writePage } from './page.js';
+import { measure, type Sample, type Settings } from './runner.js';
+import type { Scenario } from './scenario.js';
+import { SCENARIOS } from './scenarios.js';
 import { ROW_NAMES } from './weather/goals.js';
+import { measureWeather, rowsOf } from './weather/measure.js';
 import type { WeatherOptions } from './weather/trial.js';
-import { measureInTurns, type Turns } from './turns.js';
+
+const DOCS = join(ROOT, 'docs');
+
+interface Options extends Settings {
+  readonly only?: RegExp;
+  readonly before?: string;
+  readonly save?: boolean;
+}
 
 function say(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
-function note(line: string): void {
-  process.stderr.write(`${line}\n`);
+function report({ round, row, side, figures }: Sample, error: string): void {
+  const all = Object.entries(figures).map(([name, value]) => `${name} ${threeDigits(value)}`);
+  process.stderr.write(`${row}; ${side}, round ${round}: ${all.join(', ')}\n`);
+  if (error === '') return;
+  process.stderr.write(`FAILED: ${error}\n`);
+  process.exitCode = 1;
+}
+
+/** Returns the scenario with the loads and the sides that the options select. */
+function selected(scenario: Scenario, { only, before }: Options): Scenario {
+  const loads = scenario.loads?.filter(({ name }) => only?.test(name) ?? true) ?? [];
+  if (only !== undefined && loads.length === 0) throw new Error(`no load matches ${only}`);
+  if (before === undefined) return { ...scenario, loads };
+  const now = { ...scenario.sides[0]!, name: 'now' };
+  return { ...scenario, loads, sides: [now, { ...now, name: 'before', checkout: before }] };
+}
+
+async function runScenario(name: string, options: Options): Promise<void> {
+  try {
+    const measured = await measure(selected(SCENARIOS[name]!, options), options, report);
+    say(`${tableOf(measured.samples)}\n\n${measured.occasion}`);
+    if (options.save === true) save(DOCS, name, measured);
+  } catch (error) {
+    process.stderr.write(`FAILED: ${(error as Error).message}\n`);
+    process.exitCode = 1;
+  }
 }
 
 exitOnInterrupt();
 
-/** Runs one measurement on a new cluster and removes it afterwards. */
-function onCluster(
-  measure: (cluster: LocalCluster) => Promise<void>,
-  leaderOptions: readonly string[] = [],
-  more: Omit<LocalClusterOptions, 'directory'> = {},
-): Promise<void> {
-  return withClusters((create) => measure(create({ leaderOptions, ...more })));
-}
-
-/** Returns this build and the one in `before`. */
-function buildsWith(before: string | undefined): Build[] {
-  const now = { name: 'now', directory: fileURLToPath(new URL('../../..', import.meta.url)) };
-  return before === undefined ? [now] : [{ name: 'before', directory: before }, now];
-}
-
-const open = (leader: string): Promise<KvsClient> => connect({ leader, timeoutMs: 30_000 });
-
-interface TurnsOptions extends Omit<Turns, 'work'> {
-  readonly before?: string;
-  readonly reads: boolean;
-  readonly tls: boolean;
-}
-
 const program = new Command('bench')
   .description('Measures real clusters on this machine.')
   .showHelpAfterError();
+for (const [name, { title }] of Object.entries(SCENARIOS)) {
+  const saving = new Option('--save', 'put the results into docs/benchmarks.md');
+  program
+    .command(name)
+    .description(title)
+    .option('--rounds <n>', 'turns of each side; the table shows medians', wholeNumber(1, 1000), 3)
+    .option('--seconds <n>', 'of a turn, or of load before an event', Number, 2)
+    .option('--warm-up <seconds>', 'of each load, before its first round', Number, 8)
+    .option('--records <n>', 'use at most this number of records', wholeNumber(100, 2 ** 31))
+    .option('--only <pattern>', 'only loads whose names match', (text) => new RegExp(text))
+    .option('--before <directory>', 'compare the first side with that of another built checkout')
+    .addOption(saving.conflicts(['records', 'only', 'before']))
+    .action((options: Options) => runScenario(name, options));
+}
 program
-  .command('failover')
-  .description('how long writes wait when a server is killed, at default settings')
-  .option('--rounds <n>', 'kills', Number, 20)
-  .action(({ rounds }: { rounds: number }) =>
-    onCluster((cluster) => measureFailover(cluster, open, rounds, say)),
-  );
-program
-  .command('commits')
-  .description('commits of two keys that want the same keys seldom, often, and always')
-  .option('--seconds <n>', 'for each point', Number, 4)
-  .action(({ seconds }: { seconds: number }) =>
-    onCluster((cluster) => measureCommits(cluster, open, seconds, say)),
-  );
-program
-  .command('growth')
-  .description('what more servers, more records and a fourth server cost; prints a table')
-  .option('--only <parts>', 'separated by commas', partsOf, PART_NAMES)
-  .option('--seconds <n>', 'for each point', Number, 2)
-  .option('--keep', 'put the rows into the table of the documentation', false)
-  .action(async (asked: { only: readonly string[]; seconds: number; keep: boolean }) => {
-    const { only, seconds, keep } = asked;
-    if (!(await measureGrowth(only, seconds, say, note, keep ? DOCS : null))) process.exitCode = 1;
-  });
-program
-  .command('leaderless')
-  .description('what the absence of the view leader costs writes')
-  .action(() => onCluster((cluster) => measureLeaderless(cluster, open, say)));
-program
-  .command('memory')
-  .description('more data than one server may use memory: load, reads, kill -9, restart, reads')
-  .option('--records <n>', 'records', Number, 4_000_000)
-  .option('--value <size>', 'bytes of a value', parseSize, 1024)
-  .option('--limit <size>', 'memory of the server', parseSize, 512 * 2 ** 20)
-  .action(async (asked: { records: number; value: number; limit: number }) => {
-    const cell = MemoryCell.make(asked.limit);
-    const { records, value: valueBytes } = asked;
-    const place = (name: string): Place => ({
-      prefix: name.startsWith('server') ? (cell?.prefix ?? []) : [],
-      host: '127.0.0.1',
-    });
-    try {
-      await onCluster(
-        (cluster) => measureMemory(cluster, open, cell, { records, valueBytes }, say),
-        ['--replicas', '1'],
-        { place },
-      );
-    } finally {
-      cell?.remove();
-    }
-  });
-program
-  .command('rest')
-  .description('what records cost at rest, on the disk and in memory, at several sizes')
-  .action(() =>
-    onCluster(
-      (cluster) => measureRest(cluster, open, [250_000, 500_000, 1_000_000], say),
-      ['--replicas', '1'],
-    ),
-  );
-program
-  .command('restart')
-  .description('how long a restarted server takes to serve, alone and in a cluster')
-  .option('--records <n>', 'records of 128 bytes', Number, 1_000_000)
-  .option('--rounds <n>', 'of each way to restart', Number, 5)
-  .option('--servers <n>', 'servers, and replicas', Number, 3)
-  .action((asked: { records: number; rounds: number; servers: number }) =>
-    onCluster(
-      (cluster) => measureRestart(cluster, asked, say),
-      ['--replicas', String(asked.servers)],
-    ),
-  );
-program
-  .command('modes')
-  .description('writes in a causal namespace beside strong ones: latency alone, rate of 64')
-  .action(() => onCluster((cluster) => measureModes(cluster, open, say)));
-program
-  .command('ordered')
-  .description('an ordered namespace: beside a hashed one, scans, watchers, leases; a large one')
-  .option('--only <parts>', 'separated by commas', orderedPartsOf, ORDERED_PARTS)
-  .option('--seconds <n>', 'for each point', Number, 2)
-  .option('--watchers <n>', 'watchers of separate prefixes', Number, 1000)
-  .option('--changes <n>', 'changes a second for the watchers', Number, 10_000)
-  .option('--leases <n>', 'leases that are kept alive', Number, 10_000)
-  .option('--records <n>', 'of a large namespace: memory, restarts, catch-up', Number, 0)
-  .action((options: OrderedOptions) =>
-    // The servers and the load share the cores, so heartbeats may be late.
-    onCluster((cluster) => measureOrdered(cluster, options, say, note), ['--down-after', '10s']),
-  );
-program
-  .command('scale')
-  .description('placement and view changes of a large cluster: time, memory, sizes, CPU')
-  .option('--servers <n>', 'servers, of which the view leader sees heartbeats', Number, 1000)
-  .action(({ servers }: { servers: number }) =>
-    onCluster((cluster) => measureScale(cluster, servers, say), ['--buckets', '16384']),
-  );
-program
-  .command('placement')
-  .description('balance and movement of the placement policies, as a table')
-  .action(() => tellPlacement(say));
-program
-  .command('load')
-  .description('the mixes of YCSB, from one client process and from sixteen')
-  .option('--seconds <n>', 'for each point', Number, 3)
-  .action(({ seconds }: { seconds: number }) =>
-    onCluster((cluster) => measureYcsb(cluster, seconds, say)),
-  );
-program
-  .command('caches')
-  .description('mixes of production caches')
-  .option('--seconds <n>', 'for each mix', Number, 5)
-  .action(({ seconds }: { seconds: number }) =>
-    onCluster((cluster) => measureCaches(cluster, seconds, say)),
-  );
-program
-  .command('profile')
-  .description('where a microsecond goes, for a read and a write; writes a page')
-  .option('--seconds <n>', 'for each point', Number, 5)
-  .option('--before <directory>', 'of another build, to be measured beside this one')
-  .option('--page <file>', 'what to write', 'docs/internals/profile.md')
-  .action((asked: { seconds: number; before?: string; page: string }) => {
-    const { before, seconds, page } = asked;
-    return writeProfile(buildsWith(before), seconds, page, say);
-  });
-program
-  .command('turns')
-  .description('this build beside another one: both loaded in turns, medians')
-  .option('--before <directory>', 'of the other build')
-  .option('--buckets <n>', 'of each cluster', Number, 64)
-  .option('--rounds <n>', 'turns of each', Number, 7)
-  .option('--seconds <n>', 'for each point', Number, 2)
-  .option('--reads', 'reads, not writes', false)
-  .option('--tls', 'this build with certificates beside itself without', false)
-  .action(({ before, reads, tls, ...asked }: TurnsOptions) => {
-    const builds = buildsWith(before);
-    if (tls) builds.push({ ...builds.at(-1)!, name: 'tls', hasTls: true });
-    return measureInTurns(builds, { ...asked, work: reads ? 'read' : 'write' }, say);
-  });
+  .command('page')
+  .description('measure nothing; write docs/benchmarks.md from the saved results')
+  .action(() => writePage(DOCS));
 program
   .command('weather')
   .description('a steady load while one machine is slow or gone, beside etcd; writes a table')

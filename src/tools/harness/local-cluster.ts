@@ -45,6 +45,7 @@ export class Daemon {
     private readonly detached: boolean,
     private readonly nodeOptions: readonly string[],
     private readonly prefix: readonly string[],
+    private readonly bin = BIN,
   ) {
     mkdirSync(directory, { recursive: true });
   }
@@ -71,7 +72,7 @@ export class Daemon {
     rmSync(portsFile, { force: true });
     const log = openSync(join(this.directory, 'log'), 'a');
     const fixed = ['--data-dir', join(this.directory, 'data'), '--ports-file', portsFile];
-    const program = [process.execPath, ...this.nodeOptions, join(BIN, `${this.program}.js`)];
+    const program = [process.execPath, ...this.nodeOptions, join(this.bin, `${this.program}.js`)];
     const [command = '', ...args] = [
       ...this.prefix,
       ...program,
@@ -148,6 +149,8 @@ export interface LocalClusterOptions {
   readonly clientEnvironment?: Readonly<Record<string, string>>;
   /** Directory with the certificates of the daemons and of one client. */
   readonly certsDir?: string;
+  /** Directory with the daemons' programs, to run another build. Default: that of this one. */
+  readonly bin?: string;
   /** True if processes outlive this one and do not receive its Ctrl-C. */
   readonly detached?: boolean;
   /** Returns where a process runs. Default: the loopback interface. */
@@ -350,7 +353,16 @@ export class LocalCluster {
     const free = listens ? ['--listen', `${host}:0`, '--http', `${host}:0`] : [];
     const security = certsDir === undefined ? ['--insecure'] : ['--certs-dir', certsDir];
     const all = [...free, ...security, ...options];
-    return new Daemon(name, program, directory, all, detached, nodeOptions, prefix);
+    return new Daemon(
+      name,
+      program,
+      directory,
+      all,
+      detached,
+      nodeOptions,
+      prefix,
+      this.options.bin,
+    );
   }
 }
 

@@ -10,7 +10,6 @@ interface Layout {
   readonly limit: string;
   /** Limit of memory and swap together, or of swap alone. Missing in some kernels. */
   readonly swap: { readonly file: string; readonly value: (bytes: number) => string };
-  readonly peak: string;
 }
 
 /**
@@ -18,14 +17,10 @@ interface Layout {
  * which the kernel shrinks near the limit.
  */
 export class MemoryCell {
-  private constructor(
-    private readonly path: string,
-    private readonly layout: Layout,
-    readonly limitBytes: number,
-  ) {}
+  private constructor(private readonly path: string) {}
 
   /** `name` must be unique in this process. Returns null without permission to make a group. */
-  static make(limitBytes: number, name = 'server'): MemoryCell | null {
+  static make(limitBytes: number, name: string): MemoryCell | null {
     const layout = layoutHere();
     if (layout === null) return null;
     const path = join(layout.parent, `kvs-${process.pid}-${name}`);
@@ -34,7 +29,7 @@ export class MemoryCell {
     } catch {
       return null;
     }
-    const cell = new MemoryCell(path, layout, limitBytes);
+    const cell = new MemoryCell(path);
     try {
       writeFileSync(join(path, layout.limit), String(limitBytes));
       const { file, value } = layout.swap;
@@ -49,12 +44,6 @@ export class MemoryCell {
   /** The command that runs another command inside of the group. */
   get prefix(): readonly string[] {
     return ['sh', '-c', 'echo $$ > "$0" && exec "$@"', join(this.path, 'cgroup.procs')];
-  }
-
-  /** Peak memory use, including the cache; 0 if the kernel does not report it. */
-  get peakBytes(): number {
-    const file = join(this.path, this.layout.peak);
-    return existsSync(file) ? Number(readFileSync(file, 'utf8')) : 0;
   }
 
   /** Removes the group. Call it after its processes have ended. */
@@ -77,7 +66,6 @@ function layoutHere(): Layout | null {
         parent: join(ROOT, 'memory', own),
         limit: 'memory.limit_in_bytes',
         swap: { file: 'memory.memsw.limit_in_bytes', value: String },
-        peak: 'memory.max_usage_in_bytes',
       };
     }
     const parent = join(ROOT, own);
@@ -85,7 +73,7 @@ function layoutHere(): Layout | null {
     if (controllers !== '' || !existsSync(offered)) continue;
     if (!readFileSync(offered, 'utf8').includes('memory')) continue;
     const swap = { file: 'memory.swap.max', value: () => '0' };
-    return { parent, limit: 'memory.max', swap, peak: 'memory.peak' };
+    return { parent, limit: 'memory.max', swap };
   }
   return null;
 }

@@ -5,11 +5,8 @@ import process from 'node:process';
 
 import { LocalCluster, type LocalClusterOptions } from './local-cluster.js';
 
-/** Returns a new cluster that is not started yet. `Cluster` may be the class of another build. */
-export type NewCluster = (
-  options?: Omit<LocalClusterOptions, 'directory'>,
-  Cluster?: typeof LocalCluster,
-) => LocalCluster;
+/** Returns a new cluster that is not started yet. */
+export type NewCluster = (options?: Omit<LocalClusterOptions, 'directory'>) => LocalCluster;
 
 const REMOVALS = 10;
 const EXIT_INTERRUPTED = 130;
@@ -57,9 +54,9 @@ export async function withClusters<T>(
 ): Promise<T> {
   const directory = mkdtempSync(join(tmpdir(), 'kvs-clusters-'));
   const clusters: LocalCluster[] = [];
-  const create: NewCluster = (options, Cluster = LocalCluster) => {
+  const create: NewCluster = (options) => {
     const own = join(directory, String(clusters.length + 1));
-    const cluster = new Cluster({ ...options, directory: own });
+    const cluster = new LocalCluster({ ...options, directory: own });
     clusters.push(cluster);
     return cluster;
   };

@@ -1,7 +1,7 @@
 // Three servers hold everything in one log. Then the cluster grows, and shrinks again.
 import { expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../../src/tools/bench/lib/load.js';
+import { Writers } from '../writers.js';
 import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
@@ -23,7 +23,7 @@ test('a fourth server joins under load, all are killed, and one is drained: noth
   await cluster.settled(3);
   await untilLogs(cluster, 1);
   const client = await clientOf(cluster);
-  const load = new Load(client, 64, RECORDS, 128);
+  const load = new Writers(client, RECORDS, 128);
   await load.fill();
   load.start(16);
   await cluster.addServer();

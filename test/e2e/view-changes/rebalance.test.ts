@@ -1,13 +1,13 @@
 // An operator moves things, and changes his mind.
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../../src/tools/bench/lib/load.js';
+import { Writers } from '../writers.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);
 
 const RECORDS = 4000;
-let load: Load | null = null;
+let load: Writers | null = null;
 
 afterEach(async () => {
   await load?.stop();
@@ -23,7 +23,7 @@ describe('kvs-client', () => {
     await cluster.start(3);
     await cluster.settled(3);
     const client = await clientOf(cluster);
-    load = new Load(client, 64, RECORDS, 512);
+    load = new Writers(client, RECORDS, 512);
     await load.fill();
     await cluster.waitForStatus('all to be counted', 20_000, ({ records }) => records === RECORDS);
     const told = async (...args: string[]): Promise<Record<string, unknown>> => {

@@ -1,13 +1,13 @@
 // The membership is set in one step, through any server, and taken back.
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../../src/tools/bench/lib/load.js';
+import { Writers } from '../writers.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);
 
 const RECORDS = 4000;
-let load: Load | null = null;
+let load: Writers | null = null;
 
 afterEach(async () => {
   await load?.stop();
@@ -20,7 +20,7 @@ describe('kvs-client view change', () => {
     const cluster = newCluster(directory, ['--replicas', '2']);
     await cluster.start(4);
     await cluster.settled(4);
-    load = new Load(await clientOf(cluster), 64, RECORDS, 512);
+    load = new Writers(await clientOf(cluster), RECORDS, 512);
     await load.fill();
     await cluster.waitForStatus('all to be counted', 20_000, ({ records }) => records === RECORDS);
     load.start(16);

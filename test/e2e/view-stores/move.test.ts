@@ -3,7 +3,7 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { Load } from '../../../src/tools/bench/lib/load.js';
+import { Writers } from '../writers.js';
 import { connect } from '../../../src/client/index.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
@@ -42,7 +42,7 @@ describeWith('etcd')('the view of a cluster under load', () => {
     const { clusterId } = await cluster.settled(2);
     const client = await connect({ ...cluster.clientOptions, timeoutMs: WAIT_MS });
     afterTest(() => client.close());
-    const load = new Load(client, 64, 20, 16);
+    const load = new Writers(client, 20, 16);
     await load.fill();
     load.start(1);
     afterTest(() => load.stop());

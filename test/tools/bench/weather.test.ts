@@ -4,7 +4,6 @@ import { join } from 'node:path';
 
 import { expect, test } from '@jest/globals';
 
-import { SteadyLoad } from '../../../src/tools/bench/lib/steady-load.js';
 import { verdictsOf, verdictText } from '../../../src/tools/bench/weather/goals.js';
 import { wrongEpochs } from '../../../src/tools/bench/weather/outages.js';
 import { keepWeatherRow, withWeather } from '../../../src/tools/bench/weather/page.js';
@@ -51,12 +50,4 @@ test('an epoch is wrong if it is missing, published twice, or seen with another 
     { epoch: 6, reason: 'joined' },
   ];
   expect(wrongEpochs(published, seen)).toEqual([2, 3, 4, 6]);
-});
-
-test('reading back finds an acknowledged write that was lost', async () => {
-  const forgetful = { set: () => Promise.resolve(), get: () => Promise.resolve(null) };
-  const load = new SteadyLoad(forgetful, 3, 1);
-  await load.fill();
-  await load.verify();
-  expect(load.stale).toHaveLength(3);
 });

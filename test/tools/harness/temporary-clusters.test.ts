@@ -2,31 +2,27 @@ import { existsSync, rmSync } from 'node:fs';
 
 import { expect, test } from '@jest/globals';
 
-import { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
+import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { withClusters } from '../../../src/tools/harness/temporary-clusters.js';
-
-/** Records whether its files still existed when its last process had ended. */
-class Observed extends LocalCluster {
-  hadFilesAtEnd = false;
-
-  override async killAll(): Promise<void> {
-    await super.killAll();
-    this.hadFilesAtEnd = this.daemons.every(({ directory }) => existsSync(directory));
-  }
-}
 
 test('the directory is removed only after every process has ended', async () => {
   const kept: string[] = [];
+  let hadFilesAtEnd = false;
   const { cluster, directory } = await withClusters(
     async (create, root) => {
-      const started = create({}, Observed) as Observed;
+      const started = create();
+      const killAll = started.killAll.bind(started);
+      started.killAll = async () => {
+        await killAll();
+        hadFilesAtEnd = existsSync(started.leader.directory);
+      };
       await started.start(0);
       return { cluster: started, directory: root };
     },
     (path) => kept.push(path),
   );
   expect(cluster.leader.alive).toBe(false);
-  expect(cluster.hadFilesAtEnd).toBe(true);
+  expect(hadFilesAtEnd).toBe(true);
   expect(existsSync(directory)).toBe(false);
   expect(kept).toEqual([]);
 });

@@ -1,5 +1,5 @@
 import { count } from '../../../cli/output.js';
-import { threeDigits } from '../compare/page.js';
+import { threeDigits } from '../figures.js';
 import type { Figures } from './trial.js';
 
 /** The figures of one row. */

@@ -14,7 +14,7 @@ import { insecure, leaderChannelOptions } from '../../../transport/channel.js';
 import { viewFromWire } from '../../../wire/convert-view.js';
 import { KeyValueServiceService } from '../../../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../../wire/gen/kvs/v1/leader.js';
-import type { SteadyLoad } from '../lib/steady-load.js';
+import type { SteadyLoad } from '../steady-load.js';
 import { callEtcd } from './etcd-client.js';
 import { need, noteEpochs, type Trial, warmLoad } from './trial.js';
 import { isWhole, primaryAddress, START_MS } from './trios.js';

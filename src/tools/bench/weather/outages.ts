@@ -2,7 +2,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import type { View } from '../../../core/view/view.js';
 import { waitFor } from '../../harness/local-cluster.js';
-import type { SteadyLoad } from '../lib/steady-load.js';
+import type { SteadyLoad } from '../steady-load.js';
 import { moveLeader } from './etcd-client.js';
 import { type Machine, Machines, type Roles, type StoreKind, viewAt } from './machines.js';
 import { clock, type Figures, finish, loggedEpochs, longestOf, type Trial } from './trial.js';

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import type { Daemon } from '../../harness/local-cluster.js';
 import type { NewCluster } from '../../harness/temporary-clusters.js';
 import { programPath } from '../../harness/spawned.js';
-import { quantile } from '../lib/load.js';
-import { type LoadClient, type Sample, SteadyLoad } from '../lib/steady-load.js';
+import { quantile } from '../figures.js';
+import { type LoadClient, type Sample, SteadyLoad } from '../steady-load.js';
 
 /** Writes and reads together. */
 const PER_SECOND = 400;

@@ -3,7 +3,7 @@ import type { Forwarder } from '../../chaos/forwarder.js';
 import { EtcdCluster } from '../../harness/etcd-cluster.js';
 import { waitFor } from '../../harness/local-cluster.js';
 import { MemberState, type View } from '../../../core/view/view.js';
-import type { LoadClient } from '../lib/steady-load.js';
+import type { LoadClient } from '../steady-load.js';
 import { EtcdClient, moveLeader } from './etcd-client.js';
 import { noteEpochs, type Trial } from './trial.js';
 

@@ -1,0 +1,57 @@
+import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
+import type { ClusterEvent } from './scenario.js';
+
+const KEY = 'key';
+const MOVE_MS = 1_800_000;
+
+export const KILL_PRIMARY: ClusterEvent = {
+  name: '`kill -9` of a primary, until its key is written',
+  async happen(cluster, client) {
+    const { primary } = await client.locate(KEY);
+    await running(cluster)
+      .find(({ listen }) => listen === primary)!
+      .kill();
+    await client.set(KEY, '');
+  },
+};
+
+export const RESTART_SERVER: ClusterEvent = {
+  name: 'it restarts and catches up',
+  async happen(cluster) {
+    const server = cluster.servers.find(({ alive }) => !alive)!;
+    server.spawn();
+    await server.ready();
+    await settled(cluster);
+  },
+};
+
+export const ADD_SERVER: ClusterEvent = {
+  name: 'a server joins and receives its buckets',
+  async happen(cluster) {
+    await cluster.addServer();
+    await settled(cluster);
+  },
+};
+
+export const DRAIN_SERVER: ClusterEvent = {
+  name: 'it is drained and stopped',
+  async happen(cluster, client) {
+    const server = cluster.servers.at(-1)!;
+    const { id } = server.ports!;
+    await client.admin.drainServer(id);
+    await cluster.waitForStatus('the drained server to be empty', MOVE_MS, (status) => {
+      const holds = status.members.some(({ member, buckets }) => member?.id === id && buckets > 0);
+      return !holds && status.viewChange?.phase === 'idle';
+    });
+    await server.stop();
+    await settled(cluster);
+  },
+};
+
+function running(cluster: LocalCluster): Daemon[] {
+  return cluster.servers.filter(({ alive }) => alive);
+}
+
+function settled(cluster: LocalCluster): Promise<unknown> {
+  return cluster.settled(running(cluster).length, MOVE_MS);
+}

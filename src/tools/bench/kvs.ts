@@ -1,0 +1,61 @@
+import { join, resolve } from 'node:path';
+
+import { type KvsClient, Mode } from '../../client/index.js';
+import { makeCertificates } from '../harness/certificates.js';
+import { ClientProcess } from '../harness/client-process.js';
+import type { LocalCluster } from '../harness/local-cluster.js';
+import type { Report } from './figures.js';
+import { unary, UNARY_KEY } from './h2load.js';
+import { connectWith } from './library.js';
+import type { Target, Task } from './load-process.js';
+import { ROOT } from './machine.js';
+import type { Side, Surroundings, System } from './scenario.js';
+
+const LOAD_PROCESS = new URL('load-process.js', import.meta.url);
+const HISTORY = { ms: 3_600_000, bytes: 2 ** 30 };
+
+export interface KvsSystem extends System {
+  readonly cluster: LocalCluster;
+  /** A client in this process. */
+  readonly client: KvsClient;
+}
+
+/** Starts a view leader and servers with default settings. */
+export async function startKvs(side: Side, surroundings: Surroundings): Promise<KvsSystem> {
+  const { servers = 3, checkout = ROOT, namespace, hasTls } = side;
+  const { create, directory, defer } = surroundings;
+  const identity = hasTls === true && { certsDir: makeCertificates(join(directory, 'certs')) };
+  const cluster = create({ bin: resolve(checkout, 'bin'), ...identity });
+  await cluster.start(servers);
+  await cluster.settled(servers);
+  const options = cluster.clientOptions;
+  const client = await connectWith(checkout, options);
+  defer(() => client.close());
+  if (namespace === 'causal') await client.admin.createNamespace(namespace, Mode.Causal);
+  if (namespace === 'ordered') {
+    await client.admin.createNamespace(namespace, Mode.Strong, { history: HISTORY });
+  }
+  const pids = cluster.daemons.map(({ pid }) => pid);
+  const target: Target = { checkout, options, namespace, servers: pids };
+  // The processes stay from turn to turn, because a new one has to compile its JavaScript again.
+  const processes: ClientProcess<Task>[] = [];
+  const processAt = (index: number) => (processes[index] ??= new ClientProcess(LOAD_PROCESS));
+  defer(() => Promise.all(processes.map((one) => one.kill())));
+  return {
+    cluster,
+    client,
+    versions: [],
+    serves: () => true,
+    fill: (mix, records) => processAt(0).ask({ type: 'fill', target, mix, records }),
+    async load(turn) {
+      if (turn.isUnary === true) {
+        const { primary: address } = await client.locate(UNARY_KEY);
+        return [await unary({ system: 'kvs', address, servers: pids, directory }, turn)];
+      }
+      const reports = Array.from({ length: turn.processes ?? 1 }, (_, index) => {
+        return processAt(index).ask<Report>({ type: 'load', target, turn, index });
+      });
+      return Promise.all(reports);
+    },
+  };
+}

@@ -1,4 +1,0 @@
-import { fileURLToPath } from 'node:url';
-
-/** Directory of the documentation. */
-export const DOCS = fileURLToPath(new URL('../../../../docs', import.meta.url));

@@ -1,0 +1,69 @@
+// The load generator of `kvs-client bench` in a process of its own, with its own CPU time.
+import process from 'node:process';
+
+import type { Mix } from '../../cli/workload/mix.js';
+import { run } from '../../cli/workload/run.js';
+import { type Store, Workload } from '../../cli/workload/workload.js';
+import type { ClientOptions } from '../../client/index.js';
+import { serveTasks } from '../harness/client-process.js';
+import { cpuMs, type Report } from './figures.js';
+import { connectWith } from './library.js';
+import type { Side, Turn } from './scenario.js';
+
+/** The cluster under load. It is the same in all tasks of a process. */
+export interface Target {
+  readonly checkout: string;
+  readonly options: ClientOptions;
+  /** The kind of the namespace, which is its name, too. */
+  readonly namespace: Side['namespace'];
+  /** Process ids of the daemons. */
+  readonly servers: readonly number[];
+}
+
+export type Task =
+  | { readonly type: 'fill'; readonly target: Target; readonly mix: Mix; readonly records: number }
+  /** `index`: the number of this process among those of the turn. */
+  | { readonly type: 'load'; readonly target: Target; readonly turn: Turn; readonly index: number };
+
+const stores: Store[] = [];
+
+async function storesOf(target: Target, clients: number): Promise<Store[]> {
+  while (stores.length < clients) stores.push(await open(target));
+  return stores.slice(0, clients);
+}
+
+async function open({ checkout, options, namespace }: Target): Promise<Store> {
+  const client = await connectWith(checkout, options);
+  if (namespace === undefined) return client;
+  // These handles lack some methods of a store, so a scenario gives them only the mixes they serve.
+  const handle = namespace === 'ordered' ? client.ordered(namespace) : client.session(namespace);
+  return (await handle) as unknown as Store;
+}
+
+async function load(target: Target, turn: Turn, index: number): Promise<Report> {
+  const { mix, records, inFlight, clients = 1, processes = 1 } = turn;
+  const workload = new Workload({ mix, records, process: [index, processes] });
+  let [serverCpuMs, clientCpuMs] = [0, 0];
+  const onEdge = (edge: 'begin' | 'end'): void => {
+    const sign = edge === 'begin' ? -1 : 1;
+    const { user, system } = process.cpuUsage();
+    clientCpuMs += (sign * (user + system)) / 1000;
+    serverCpuMs += sign * cpuMs(target.servers);
+  };
+  const own = await storesOf(target, Math.ceil(clients / processes));
+  const { seconds, reads, writes, errors, firstError } = await run(own, workload, {
+    concurrency: Math.ceil(inFlight / processes),
+    warmMs: turn.leadSeconds * 1000,
+    forMs: turn.seconds * 1000,
+    onEdge,
+  });
+  const latencies = [...reads.toCounts(), ...writes.toCounts()];
+  return { seconds, latencies, errors, firstError, clientCpuMs, serverCpuMs };
+}
+
+serveTasks(async (task: Task) => {
+  if (task.type === 'load') return load(task.target, task.turn, task.index);
+  const [store] = await storesOf(task.target, 1);
+  await new Workload(task).load(store!);
+  return null;
+});

@@ -1,0 +1,114 @@
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+
+import { count, plural } from '../../cli/output.js';
+import { KEY_BYTES, VALUE_BYTES } from '../../cli/workload/mix.js';
+import { type Figure, FIGURES, quantile, threeDigits } from './figures.js';
+import { EVENT_RATE, type Measured, RECORDS, type Sample } from './runner.js';
+import { SCENARIOS } from './scenarios.js';
+import { withWeather } from './weather/page.js';
+
+/** The last saved measurement of each scenario. */
+type Results = Readonly<Record<string, Measured>>;
+
+const INTRODUCTION = `# Benchmarks
+
+A program writes this page from [its results](benchmarks/results.json). Servers and load share one
+machine, so compare figures only within a table. \`kvs-client bench\` measures your own cluster.
+
+Unless a table says otherwise, kvs has three servers with default settings. The
+${count(RECORDS)} keys have ${KEY_BYTES} bytes and are drawn uniformly; values have
+${VALUE_BYTES} bytes. One client process keeps a fixed number of operations in flight. The clusters
+of a table are warmed up and then loaded in turns. Figures are medians of the rounds, and a ratio of
+throughputs has its range in brackets. CPU time is per operation.
+`;
+const EVENTS = `Latencies are those of ${count(EVENT_RATE)} ops/s during the event, half of them
+writes. Every read is checked, and at the end all records are read back.`;
+
+/** Replaces the results of one scenario, and writes the page. */
+export function save(docs: string, name: string, measured: Measured): void {
+  const file = fileIn(docs);
+  mkdirSync(dirname(file), { recursive: true });
+  writeFileSync(file, `${JSON.stringify({ ...resultsIn(docs), [name]: measured }, rounded)}\n`);
+  writePage(docs);
+}
+
+export function writePage(docs: string): void {
+  writeFileSync(join(docs, 'benchmarks.md'), pageOf(docs));
+}
+
+/** Returns the page for the results that are saved in `docs`. */
+export function pageOf(docs: string): string {
+  const results = resultsIn(docs);
+  const sections = Object.entries(SCENARIOS).flatMap(([name, { title, notes, events }]) => {
+    const measured = results[name];
+    if (measured === undefined) return [];
+    const { samples, rounds, seconds, occasion } = measured;
+    const extent = plural(rounds, 'round') + (events === undefined ? ` of ${seconds} s` : '');
+    const source = `\`make bench BENCH=${name}\`, ${extent}: ${occasion}.\n`;
+    const parts = [`## ${title}`, notes, events && EVENTS, tableOf(samples), source];
+    return [parts.filter((part) => part !== undefined).join('\n\n')];
+  });
+  const others = Object.entries(SCENARIOS)
+    .filter(([name]) => results[name] === undefined)
+    .map(([name, { title }]) => `- ${title}: \`make bench BENCH=${name}\`\n`);
+  if (others.length > 0) sections.push(`## Scenarios without saved results\n\n${others.join('')}`);
+  return withWeather([INTRODUCTION, ...sections].join('\n'), docs);
+}
+
+/** Returns a table in Markdown, with a line for each row and side in the order of the samples. */
+export function tableOf(samples: readonly Sample[]): string {
+  const first = samples[0]!;
+  const figures = (Object.keys(FIGURES) as Figure[]).filter((name) => name in first.figures);
+  const hasRatio = figures.includes('perSecond') && samples.some(({ side }) => side !== first.side);
+  const head = [
+    '',
+    '',
+    ...(hasRatio ? [`${first.side} ÷ this`] : []),
+    ...figures.map((name) => FIGURES[name]),
+  ];
+  const lines = groupsOf(samples, 'row').flatMap((row) => {
+    return groupsOf(row, 'side').map((turns, index, [subject]) => [
+      index === 0 ? turns[0]!.row : '',
+      turns[0]!.side,
+      ...(hasRatio ? [index === 0 ? '' : ratioText(subject!, turns)] : []),
+      ...figures.map((name) => figureText(turns, name)),
+    ]);
+  });
+  const rule = head.map((_, column) => (column < 2 ? '---' : '--:'));
+  return [head, rule, ...lines].map((cells) => `| ${cells.join(' | ')} |`).join('\n');
+}
+
+function groupsOf(samples: readonly Sample[], by: 'row' | 'side'): Sample[][] {
+  const names = new Set(samples.map((sample) => sample[by]));
+  return Array.from(names, (name) => samples.filter((sample) => sample[by] === name));
+}
+
+/** Returns the median. Failures are summed, because a median would hide them. */
+function figureText(turns: readonly Sample[], name: Figure): string {
+  const values = turns.map(({ figures }) => figures[name] ?? Number.NaN);
+  if (name === 'failed') return count(values.reduce((sum, value) => sum + value));
+  return threeDigits(quantile(values, 0.5));
+}
+
+/** Compares the throughputs round by round. */
+function ratioText(over: readonly Sample[], under: readonly Sample[]): string {
+  const ratios = over.map(({ figures }, at) => figures.perSecond! / under[at]!.figures.perSecond!);
+  const [least, median, most] = [0, 0.5, 1].map((share) => threeDigits(quantile(ratios, share)));
+  return `**${median}×**${ratios.length > 1 ? ` (${least}–${most})` : ''}`;
+}
+
+function rounded(_: string, value: unknown): unknown {
+  return typeof value === 'number' && !Number.isInteger(value)
+    ? Number(value.toPrecision(5))
+    : value;
+}
+
+function resultsIn(docs: string): Results {
+  const file = fileIn(docs);
+  return existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as Results) : {};
+}
+
+function fileIn(docs: string): string {
+  return join(docs, 'benchmarks', 'results.json');
+}

@@ -1,0 +1,200 @@
+import { mkdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+
+import { withClusters } from '../harness/temporary-clusters.js';
+import { type Figures, figuresOf, quantile } from './figures.js';
+import { type KvsSystem, startKvs } from './kvs.js';
+import { occasionOf, versionOf } from './machine.js';
+import { startEtcd, startRedis } from './peers.js';
+import type { ClusterEvent, Load, Scenario, Side, Surroundings, System } from './scenario.js';
+import { SteadyLoad } from './steady-load.js';
+
+export const RECORDS = 10_000;
+/** Operations per second during events. */
+export const EVENT_RATE = 1000;
+/** Many client processes need more warm-up, at a high rate, because each compiles its own code. */
+const MANY_PROCESSES = { inFlight: 1024, warmUps: 3 } as const;
+const PEERS = { etcd: startEtcd, redis: startRedis } as const;
+
+export interface Settings {
+  readonly rounds: number;
+  /** Measured time of a turn. */
+  readonly seconds: number;
+  /** Seconds of load before the first round, because JavaScript is compiled while it runs. */
+  readonly warmUp: number;
+  /** Upper bound for the number of records. */
+  readonly records?: number;
+}
+
+/** One turn of one side. `row`: the name of the load or the event. */
+export interface Sample {
+  readonly row: string;
+  readonly side: string;
+  readonly round: number;
+  readonly figures: Figures;
+}
+
+/** The results of one scenario. */
+export interface Measured {
+  /** Date, commit, versions and machine. */
+  readonly occasion: string;
+  readonly rounds: number;
+  readonly seconds: number;
+  readonly samples: readonly Sample[];
+}
+
+/** A side whose system runs. */
+export interface Started<Running = System> {
+  readonly side: Side;
+  readonly system: Running;
+}
+
+/** Receives each sample, with the first error of its turn, or ''. */
+type OnSample = (sample: Sample, error: string) => void;
+
+/**
+ * Starts all sides of a scenario and measures them in turns, because the speed of a machine changes
+ * from minute to minute. Throws if a program is missing, or if a value is lost or stale.
+ */
+export function measure(
+  scenario: Scenario,
+  settings: Settings,
+  onSample: OnSample,
+): Promise<Measured> {
+  const { sides, loads = [], events = [] } = scenario;
+  const versions = loads.some(({ isUnary }) => isUnary) ? [`h2load ${versionOf('h2load')}`] : [];
+  const samples: Sample[] = [];
+  const keep: OnSample = (sample, error) => {
+    samples.push(sample);
+    onSample(sample, error);
+  };
+  return withClusters(async (create, parent) => {
+    const cleanups: (() => unknown)[] = [];
+    const defer: Surroundings['defer'] = (cleanup) => void cleanups.unshift(cleanup);
+    const all: Started[] = [];
+    try {
+      for (const side of sides) {
+        const directory = join(parent, `side-${all.length}`);
+        mkdirSync(directory);
+        const around = { create, directory, defer };
+        const system = await (side.peer ? PEERS[side.peer](around) : startKvs(side, around));
+        all.push({ side, system });
+      }
+      const peers = new Set(all.flatMap(({ system }) => system.versions));
+      const occasion = occasionOf([...peers, ...versions]);
+      await measureLoads(all, loads, settings, keep);
+      const ofKvs = all.filter((one): one is Started<KvsSystem> => one.side.peer === undefined);
+      if (events.length > 0) await measureEvents(ofKvs, events, settings, keep);
+      return { occasion, rounds: settings.rounds, seconds: settings.seconds, samples };
+    } finally {
+      for (const cleanup of cleanups) await cleanup();
+    }
+  });
+}
+
+export async function measureLoads(
+  all: readonly Started[],
+  loads: readonly Load[],
+  settings: Settings,
+  onSample: OnSample,
+): Promise<void> {
+  const { rounds, seconds, warmUp } = settings;
+  const valueSizes = new Map<Side, number>();
+  for (const load of loads) {
+    const serving = all.filter(({ system }) => system.serves(load));
+    const turnOf = (side: Side) => {
+      const records = load.records ?? recordsOf(side, settings);
+      // The lead absorbs the work that the previous side has left, such as compaction.
+      return { ...load, records, seconds, leadSeconds: seconds / 2 };
+    };
+    for (const { side, system } of serving) {
+      if (valueSizes.get(side) !== load.mix.valueBytes) {
+        await system.fill(load.mix, recordsOf(side, settings));
+        valueSizes.set(side, load.mix.valueBytes);
+      }
+      if (side.peer !== undefined || warmUp === 0) continue;
+      const turn = { ...turnOf(side), seconds: warmUp, leadSeconds: 0 };
+      if (load.processes !== undefined) {
+        const { inFlight, warmUps } = MANY_PROCESSES;
+        await system.load({ ...turn, inFlight, seconds: warmUps * warmUp });
+      }
+      await system.load(turn);
+    }
+    for (const [round, { side, system }] of inTurns(serving, rounds)) {
+      const reports = await system.load(turnOf(side));
+      const error = reports.find(({ errors }) => errors > 0)?.firstError ?? '';
+      onSample({ row: load.name, side: side.name, round, figures: figuresOf(reports) }, error);
+    }
+  }
+}
+
+async function measureEvents(
+  all: readonly Started<KvsSystem>[],
+  events: readonly ClusterEvent[],
+  settings: Settings,
+  onSample: OnSample,
+): Promise<void> {
+  const loaded = all.map(({ side, system }) => {
+    const load = new SteadyLoad(system.client, recordsOf(side, settings), EVENT_RATE);
+    return { side, system, load };
+  });
+  for (const { load } of loaded) {
+    await load.fill();
+    load.start();
+    await pause(settings.warmUp * 1000);
+    await load.stop();
+  }
+  for (const [round, { side, system, load }] of inTurns(loaded, settings.rounds)) {
+    for (const { name, happen } of events) {
+      const figures = await during(load, settings, () => happen(system.cluster, system.client));
+      onSample({ row: name, side: side.name, round, figures }, load.failures[0] ?? '');
+    }
+  }
+  for (const { load } of loaded) {
+    await load.verify();
+    const { stale } = load;
+    if (stale.length > 0) throw new Error(`${stale.length} lost or stale values: ${stale[0]}`);
+  }
+}
+
+/** Measures the operations that are in flight during an event. */
+async function during(
+  load: SteadyLoad,
+  settings: Settings,
+  happen: () => Promise<unknown>,
+): Promise<Figures> {
+  load.samples.length = 0;
+  load.failures.length = 0;
+  load.start();
+  await pause(settings.seconds * 1000);
+  const beganMs = performance.now();
+  let endedMs = beganMs;
+  try {
+    await happen();
+    endedMs = performance.now();
+  } finally {
+    await load.stop();
+  }
+  const times = load.samples
+    .filter(({ startMs, ms }) => startMs + ms >= beganMs)
+    .map(({ ms }) => ms);
+  return {
+    seconds: (endedMs - beganMs) / 1000,
+    p50Ms: quantile(times, 0.5),
+    p99Ms: quantile(times, 0.99),
+    longestMs: quantile(times, 1),
+    failed: load.failures.length,
+  };
+}
+
+/** Yields each round with each side. The order alternates, so that no side is always the first. */
+function* inTurns<T>(sides: readonly T[], rounds: number): Generator<[number, T]> {
+  for (let round = 1; round <= rounds; round += 1) {
+    for (const side of round % 2 === 1 ? sides : sides.toReversed()) yield [round, side];
+  }
+}
+
+function recordsOf({ records = RECORDS }: Side, settings: Settings): number {
+  return Math.min(records, settings.records ?? records);
+}

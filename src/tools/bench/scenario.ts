@@ -1,0 +1,87 @@
+// What the table in scenarios.ts consists of, and what the runner needs of a system.
+import type { Mix } from '../../cli/workload/mix.js';
+import type { KvsClient } from '../../client/index.js';
+import type { LocalCluster } from '../harness/local-cluster.js';
+import type { NewCluster } from '../harness/temporary-clusters.js';
+import type { Report } from './figures.js';
+
+/** One table of the page: each load or event is measured on each side. */
+export interface Scenario {
+  readonly title: string;
+  /** What a reader must know to judge the table, in Markdown. */
+  readonly notes?: string;
+  /** The first side is compared with the others. */
+  readonly sides: readonly Side[];
+  /** Measured in this order, each with all of its rounds before the next one. */
+  readonly loads?: readonly Load[];
+  /** Happen in this order in each round, and leave the cluster with the servers that it had. */
+  readonly events?: readonly ClusterEvent[];
+}
+
+/** A cluster that is measured. */
+export interface Side {
+  readonly name: string;
+  /** Default: kvs. */
+  readonly peer?: 'etcd' | 'redis';
+  /** Number of records. Default 10,000. */
+  readonly records?: number;
+  /** Number of kvs servers. Default 3. */
+  readonly servers?: number;
+  /** Default: keys without a namespace. */
+  readonly namespace?: 'ordered' | 'causal';
+  readonly hasTls?: boolean;
+  /** Directory of the built checkout whose daemons and library run. Default: this one. */
+  readonly checkout?: string;
+}
+
+/** A closed loop: each caller begins its next operation when its last one is answered. */
+export interface Load {
+  readonly name: string;
+  readonly mix: Mix;
+  /** Number of callers, in all processes together. */
+  readonly inFlight: number;
+  /** Number of client processes. Default 1. */
+  readonly processes?: number;
+  /** Number of clients or causal sessions of the kvs library, in all processes. Default 1. */
+  readonly clients?: number;
+  /** Number of records that the load uses. Default: all of the side. */
+  readonly records?: number;
+  /** True if h2load makes one gRPC call for each operation, always with the same key. */
+  readonly isUnary?: boolean;
+}
+
+/** Something that happens to a kvs cluster under a steady, checked load. */
+export interface ClusterEvent {
+  readonly name: string;
+  /** Resolves when the event is over. */
+  readonly happen: (cluster: LocalCluster, client: KvsClient) => Promise<unknown>;
+}
+
+/** A load on one side, for a limited time. */
+export interface Turn extends Load {
+  readonly records: number;
+  readonly seconds: number;
+  /** Time before `seconds` that does not count. */
+  readonly leadSeconds: number;
+}
+
+/** A side that runs. */
+export interface System {
+  /** Versions of the programs that are no part of kvs. */
+  readonly versions: readonly string[];
+  /** True if the system has the operations of the load. */
+  serves(load: Load): boolean;
+  /** Writes every record once. */
+  fill(mix: Mix, records: number): Promise<void>;
+  /** Returns the report of each client process. */
+  load(turn: Turn): Promise<Report[]>;
+}
+
+/** Where the systems of a scenario run. */
+export interface Surroundings {
+  readonly create: NewCluster;
+  /** A temporary directory for this system alone. */
+  readonly directory: string;
+  /** Registers work for the end of the scenario, whatever its outcome. */
+  readonly defer: (cleanup: () => unknown) => void;
+}

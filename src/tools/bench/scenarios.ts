@@ -1,0 +1,104 @@
+// Everything that `make bench` measures, except `weather`. To measure more, add a row.
+import { count } from '../../cli/output.js';
+import { Kind, type Mix, READS, UPDATES, YCSB } from '../../cli/workload/mix.js';
+import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
+import type { Load, Scenario } from './scenario.js';
+
+const UNIFORM = { by: 'zipf', exponent: 0 } as const;
+const READ: Mix = { ...READS, about: 'reads', skew: UNIFORM };
+const WRITE: Mix = { ...UPDATES, about: 'writes', skew: UNIFORM };
+const MIXED: Mix = { ...YCSB[0]!, about: 'half reads, half writes', skew: UNIFORM };
+const SCAN: Mix = { ...READ, about: 'scans of 100 records', shares: [[Kind.Scan, 1]] };
+
+function transactions(keys: number): Mix {
+  const about = `transactions of ${keys} writes`;
+  return { ...WRITE, about, shares: [[Kind.Transaction, 1]], transactionKeys: keys };
+}
+
+/** Returns one load for each number of operations in flight. */
+function at(mix: Mix, ...inFlight: number[]): Load[] {
+  return inFlight.map((n) => ({ name: `${mix.about}, ${count(n)} in flight`, mix, inFlight: n }));
+}
+
+export const SCENARIOS: Readonly<Record<string, Scenario>> = {
+  peers: {
+    title: 'Beside etcd and Redis',
+    notes: `Reads are linearizable and writes are durable. Each system has three members.
+
+- **kvs** flushes a write on all three replicas before it answers. Its library sends concurrent
+  operations together in one frame. Clients in other languages make one call for each operation:
+  see the unary rows, where the same client (h2load, one key) calls kvs and etcd.
+- **etcd** has default settings, and flushes on a majority. Its own client in Go calls the leader.
+- **Redis** has \`appendfsync always\`, and neither snapshots nor rewrites. A client in Go sends
+  \`SET\` and \`WAIT 2\` together. \`WAIT\` confirms that the replicas have received the write, not
+  that they have flushed it.`,
+    sides: [{ name: 'kvs' }, { name: 'etcd', peer: 'etcd' }, { name: 'Redis', peer: 'redis' }],
+    // Reads come first, because after many writes etcd's reads cost more until it is restarted.
+    loads: [
+      ...at(READ, 1000, 64, 1),
+      { name: 'unary reads, 64 in flight', mix: READ, inFlight: 64, isUnary: true },
+      ...at(WRITE, 1000, 64, 1),
+      {
+        name: 'writes, 64 clients in 16 processes',
+        mix: WRITE,
+        inFlight: 64,
+        clients: 64,
+        processes: 16,
+      },
+      { name: 'unary writes, 64 in flight', mix: WRITE, inFlight: 64, isUnary: true },
+      ...at(transactions(64), 16),
+    ],
+  },
+  failover: {
+    title: 'A server is killed',
+    notes: 'The cluster has 100,000 records.',
+    sides: [{ name: '4 servers', servers: 4, records: 100_000 }],
+    events: [KILL_PRIMARY, RESTART_SERVER],
+  },
+  join: {
+    title: 'A server joins a million records',
+    sides: [{ name: '3 servers', records: 1_000_000 }],
+    events: [ADD_SERVER, DRAIN_SERVER],
+  },
+  servers: {
+    title: 'More servers',
+    notes: 'All servers share the cores of one machine, so compare CPU time, not throughput.',
+    sides: [3, 6, 9].map((servers) => ({ name: `${servers} servers`, servers })),
+    loads: at(MIXED, 1000, 64),
+  },
+  records: {
+    title: 'More records',
+    sides: [{ name: '1,000,000 records', records: 1_000_000 }, { name: '10,000 records' }],
+    loads: [...at(READ, 1000), ...at(WRITE, 1000)],
+  },
+  transactions: {
+    title: 'Conflicting transactions',
+    notes: 'Three servers share one log. With six, a transaction may need two-phase commit.',
+    sides: [3, 6].map((servers) => ({ name: `${servers} servers`, servers })),
+    loads: [
+      ...at(transactions(2), 64, 1),
+      { name: 'the same on 4 keys, 64 in flight', mix: transactions(2), inFlight: 64, records: 4 },
+    ],
+  },
+  ordered: {
+    title: 'Ordered namespaces',
+    sides: [{ name: 'ordered', namespace: 'ordered' }, { name: 'hashed' }],
+    loads: [...at(READ, 64), ...at(SCAN, 64), ...at(WRITE, 1000, 64)],
+  },
+  causal: {
+    title: 'Causal namespaces',
+    sides: [{ name: 'causal', namespace: 'causal' }, { name: 'strong' }],
+    loads: [{ name: 'writes, 64 clients', mix: WRITE, inFlight: 64, clients: 64 }, ...at(WRITE, 1)],
+  },
+  tls: {
+    title: 'TLS',
+    sides: [{ name: 'TLS', hasTls: true }, { name: 'plain' }],
+    loads: [...at(READ, 64), ...at(WRITE, 64)],
+  },
+  ycsb: {
+    title: 'The workloads of YCSB',
+    notes: 'Keys are drawn with the skew that YCSB defines. 64 operations are in flight.',
+    sides: [{ name: 'kvs' }],
+    loads: YCSB.map((mix) => ({ name: `${mix.name}: ${mix.about}`, mix, inFlight: 64 })),
+  },
+};
