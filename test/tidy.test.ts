@@ -13,20 +13,21 @@ const root = fileURLToPath(new URL('..', import.meta.url));
 /** Room → the rooms it may import. `sim` also reaches the ports: files named port.ts. */
 const mayImport: Record<string, readonly string[]> = {
   core: [],
+  runtime: ['core'],
   wire: ['core'],
   storage: ['wire', 'core'],
-  viewstore: ['transport', 'wire', 'core'],
-  transport: ['wire', 'core'],
-  client: ['transport', 'wire', 'core'],
-  leader: ['transport', 'viewstore', 'wire', 'core'],
-  server: ['transport', 'storage', 'wire', 'core'],
-  harness: ['client', 'transport', 'wire', 'core'],
-  cli: ['client', 'leader', 'server', 'transport', 'storage', 'wire', 'core'],
-  demo: ['harness', 'cli', 'client', 'transport', 'wire', 'core'],
+  viewstore: ['transport', 'wire', 'runtime', 'core'],
+  transport: ['wire', 'runtime', 'core'],
+  client: ['transport', 'wire', 'runtime', 'core'],
+  leader: ['transport', 'viewstore', 'wire', 'runtime', 'core'],
+  server: ['transport', 'storage', 'wire', 'runtime', 'core'],
+  harness: ['client', 'transport', 'wire', 'runtime', 'core'],
+  cli: ['client', 'leader', 'server', 'transport', 'storage', 'wire', 'runtime', 'core'],
+  demo: ['harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
   checkers: ['core'],
   sim: ['checkers', 'wire', 'core'],
-  bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'core'],
-  chaos: ['checkers', 'harness', 'cli', 'client', 'transport', 'wire', 'core'],
+  bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
+  chaos: ['checkers', 'harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
 };
 
 /** Rooms of the core, from the lowest on → the rooms that each may import. */
@@ -35,13 +36,24 @@ const mayImportInCore: Record<string, readonly string[]> = {
   view: ['common'],
   placement: ['common', 'view'],
   protocol: ['common', 'view'],
+  records: ['common', 'view', 'protocol'],
+  watches: ['common', 'protocol'],
   'view-leader': ['common', 'view', 'placement', 'protocol'],
   election: ['common', 'view', 'protocol', 'view-leader'],
-  replication: ['common', 'view', 'protocol'],
-  ordered: ['common', 'view', 'protocol', 'replication'],
+  replication: ['common', 'view', 'protocol', 'records'],
+  ordered: ['common', 'view', 'protocol', 'records', 'watches', 'replication'],
   transactions: ['common', 'view', 'protocol', 'replication'],
-  operations: ['common', 'view', 'protocol', 'replication', 'transactions', 'ordered'],
-  causal: ['common', 'view', 'protocol'],
+  operations: [
+    'common',
+    'view',
+    'protocol',
+    'records',
+    'watches',
+    'replication',
+    'transactions',
+    'ordered',
+  ],
+  causal: ['common', 'view', 'protocol', 'records'],
   server: ['common', 'view', 'protocol', 'replication', 'transactions', 'operations', 'causal'],
 };
 
@@ -213,7 +225,7 @@ describe('no decision is made from the text of an error', () => {
     'src/cli/options.ts', // Commander
     'src/client/causes.ts', // grpc-js
     'src/storage/storage-error.ts', // LevelDB
-    'src/transport/kvs-error.ts', // grpc-js
+    'src/transport/grpc-errors.ts', // grpc-js
     'src/viewstore/etcd-member.ts', // etcd
     'src/viewstore/local.ts', // LevelDB
   ];

@@ -3,7 +3,7 @@ import process from 'node:process';
 import { type Command, CommanderError, InvalidArgumentError } from 'commander';
 
 import type { ClientOptions } from '../client/index.js';
-import type { ViewSource } from '../client/views.js';
+import type { ViewSource } from '../client/view-source.js';
 import { LIMITS } from '../core/common/limits.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
@@ -37,7 +37,7 @@ import {
 import { Output } from './output.js';
 import { runProgram } from './run-program.js';
 import { misplacedFlag, refuseChangedProgram, refuseIgnoredOptions } from './usage.js';
-import { Session, type Surroundings } from './command-context.js';
+import { Session, type Surroundings } from './session.js';
 
 /** After Ctrl-C a command has this time to report what it has done. */
 const FAREWELL_MS = 500;
@@ -264,7 +264,7 @@ async function withViews<T>(
   use: (source: ViewSource) => Promise<T>,
 ): Promise<T> {
   const { leader = '', server = '', timeoutMs = 0 } = options;
-  const views = await import('../client/views.js');
+  const views = await import('../client/view-source.js');
   const { credentialsOf } = await import('../transport/security/credentials.js');
   const source = new views.ViewSource(leader, server, timeoutMs, credentialsOf(options));
   try {

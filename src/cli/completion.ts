@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { CommandError } from './exit-code.js';
 
 export const SHELLS = ['bash', 'zsh', 'fish'] as const;
-export type Shell = (typeof SHELLS)[number];
+export type ShellName = (typeof SHELLS)[number];
 
 /** The words that may follow a command: subcommands and options. */
 interface Place {
@@ -20,7 +20,7 @@ function placesOf(command: Command, path = ''): Place[] {
 }
 
 /** Returns a script with which the shell completes commands and options. */
-export function completionScript(program: Command, shell: Shell): string {
+export function completionScript(program: Command, shell: ShellName): string {
   const places = placesOf(program);
   const name = program.name();
   const global = places[0]?.words.filter((word) => word.startsWith('--')).join(' ') ?? '';
@@ -60,7 +60,7 @@ function fishScript(name: string, places: readonly Place[]): string {
   return `${lines.join('\n')}\n`;
 }
 
-export function shellOf(text: string): Shell {
+export function shellOf(text: string): ShellName {
   const shell = SHELLS.find((one) => one === text);
   if (shell !== undefined) return shell;
   throw CommandError.usage('the shell is unknown', `accepted: ${SHELLS.join(', ')}`);

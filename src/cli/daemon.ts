@@ -5,7 +5,7 @@ import { type Command, CommanderError, InvalidArgumentError, type OptionValues }
 
 import type { AuditOptions } from '../transport/security/audit-log.js';
 import type { GuardOptions } from '../transport/security/guard.js';
-import { LOG_LEVELS, type Logger, type LogLevel, makeLogger } from '../transport/logger.js';
+import { LOG_LEVELS, type Logger, type LogLevel, makeLogger } from '../runtime/logger.js';
 import { Exit, failureJson, failureLine, failureOf } from './exit-code.js';
 import {
   applyConfig,

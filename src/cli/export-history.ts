@@ -1,5 +1,5 @@
 import type { Bytes, KvsError, OrderedNamespace, WatchedChange } from '../client/index.js';
-import type { Session } from './command-context.js';
+import type { Session } from './session.js';
 import { refuseUnlessOrdered } from './ordered-keys.js';
 import { bytesField, printable } from './output.js';
 

@@ -1,5 +1,5 @@
 import type { Bytes } from '../client/index.js';
-import type { Session } from './command-context.js';
+import type { Session } from './session.js';
 import { CommandError } from './exit-code.js';
 
 /** The options of `scan` and `watch` that replace the prefix. */

@@ -3,7 +3,7 @@ import { hostname } from 'node:os';
 
 import { type Command, InvalidArgumentError, type OptionValues } from 'commander';
 
-import { BOOT_PREFIX, type Location } from '../core/view/failure-domains.js';
+import { BOOT_PREFIX, type FailureDomains } from '../core/view/failure-domains.js';
 import { setting } from './options.js';
 
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
@@ -28,7 +28,7 @@ export function addLocationOptions(program: Command): void {
     );
 }
 
-export function locationOptions({ zone, machine }: OptionValues): Location {
+export function locationOptions({ zone, machine }: OptionValues): FailureDomains {
   return { zone, machine: machine || thisMachine() };
 }
 

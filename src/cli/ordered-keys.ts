@@ -17,7 +17,7 @@ import type {
 } from '../client/index.js';
 import type { Action, Condition, LeaseId, Revision, Selection } from '../client/index.js';
 import { Code } from '../core/common/codes.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { CommandError } from './exit-code.js';
 
 type Records = AsyncGenerator<{

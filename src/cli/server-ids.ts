@@ -1,4 +1,4 @@
-import type { Session } from './command-context.js';
+import type { Session } from './session.js';
 
 /**
  * Returns the ids of servers that the user names by number, id or address, as `members` shows them.

@@ -2,7 +2,7 @@ import type { GetStatusResponse, ViewChangeStatus } from '../wire/gen/kvs/v1/lea
 import { CommandError, Exit, failureOf } from './exit-code.js';
 import { count, plural, size } from './output.js';
 import { Progress } from './progress.js';
-import type { Session } from './command-context.js';
+import type { Session } from './session.js';
 
 const LOOK_EVERY_MS = 200;
 /** A view leader that is silent for this time is reported. */

@@ -44,7 +44,7 @@ import {
   STEERING,
   TOKEN_OPTIONS,
 } from './arguments.js';
-import type { Start, ViewSource } from './views.js';
+import type { Start, ViewSource } from './view-source.js';
 
 const SERVERS = '`kvs-client members` lists the servers';
 const NAMESPACES = '`kvs-client namespace list` shows the namespaces and their settings';

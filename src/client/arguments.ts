@@ -5,7 +5,7 @@ import { LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
 import type { Key } from '../core/common/ids.js';
 import { type HistoryLimits, Mode } from '../core/view/namespace.js';
 import { Code, CODES } from '../core/common/codes.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import type {
   Bytes,
   ClientOptions,
@@ -35,10 +35,10 @@ interface Problem {
 }
 
 /** Checks a kind of argument. Returns null for a valid value. */
-export type Kind = (value: unknown) => Problem | null;
+export type ArgumentCheck = (value: unknown) => Problem | null;
 
 /** Throws INVALID unless `kind` accepts the argument `name`. */
-export function check(name: string, value: unknown, kind: Kind): void {
+export function check(name: string, value: unknown, kind: ArgumentCheck): void {
   const problem = kind(value);
   if (problem === null) return;
   const { name: code, exitCode, hint: usual } = CODES[Code.Invalid];
@@ -65,7 +65,7 @@ function typeOf(value: unknown): string {
   return Object.prototype.toString.call(value).slice('[object '.length, -1);
 }
 
-export const BYTES: Kind = (value) => {
+export const BYTES: ArgumentCheck = (value) => {
   if (typeof value !== 'string') {
     return types.isUint8Array(value) ? null : refused(value, 'a string or a Uint8Array');
   }
@@ -74,28 +74,28 @@ export const BYTES: Kind = (value) => {
   return { path: '', is, accepted: 'well-formed text or a Uint8Array' };
 };
 
-export const FLAG: Kind = (value) =>
+export const FLAG: ArgumentCheck = (value) =>
   typeof value === 'boolean' ? null : refused(value, 'true or false');
 
-export const TEXT: Kind = (value) =>
+export const TEXT: ArgumentCheck = (value) =>
   typeof value === 'string' ? null : refused(value, 'a string');
 
 /** Name of a server or a namespace. */
-export const NAME: Kind = (value) => {
+export const NAME: ArgumentCheck = (value) => {
   if (value === '') return { path: '', is: 'is an empty string', accepted: 'a name' };
   return TEXT(value);
 };
 
-export const LISTENER: Kind = (value) =>
+export const LISTENER: ArgumentCheck = (value) =>
   typeof value === 'function' ? null : refused(value, 'a function');
 
-export const MODE: Kind = (value) =>
+export const MODE: ArgumentCheck = (value) =>
   value === Mode.Strong || value === Mode.Causal
     ? null
     : refused(value, 'Mode.Strong or Mode.Causal');
 
 /** `unit`: the counted unit, such as ` of ms`. */
-export function whole(least: number, most: number, unit = ''): Kind {
+export function whole(least: number, most: number, unit = ''): ArgumentCheck {
   return (value) => {
     if (Number.isInteger(value) && Number(value) >= least && Number(value) <= most) return null;
     const accepted = `a whole number${unit} from ${least} to ${most}`;
@@ -104,7 +104,7 @@ export function whole(least: number, most: number, unit = ''): Kind {
   };
 }
 
-export function listOf(kind: Kind): Kind {
+export function listOf(kind: ArgumentCheck): ArgumentCheck {
   return (value) => {
     if (!Array.isArray(value)) return refused(value, 'an array');
     for (let at = 0; at < value.length; at += 1) {
@@ -116,13 +116,15 @@ export function listOf(kind: Kind): Kind {
 }
 
 /** Also accepts undefined, which means that the option is absent. */
-export function optional(kind: Kind): Kind {
+export function optional(kind: ArgumentCheck): ArgumentCheck {
   return (value) => (value === undefined ? null : kind(value));
 }
 
 /** Accepts an object with only these fields, because an unknown name is a misspelt one. */
-export function fields<T extends object>(kinds: { readonly [F in keyof Required<T>]: Kind }): Kind {
-  const known = Object.entries<Kind>(kinds);
+export function fields<T extends object>(kinds: {
+  readonly [F in keyof Required<T>]: ArgumentCheck;
+}): ArgumentCheck {
+  const known = Object.entries<ArgumentCheck>(kinds);
   const names = known.map(([name]) => name).join(', ') || 'no options';
   return (value) => {
     if (typeOf(value) !== 'Object') return refused(value, `an object with ${names}`);
@@ -153,7 +155,7 @@ export const CONDITIONS = { ifAbsent: IS_SET, ifVersion: COUNT };
  * Refuses a write whose condition is undefined, because it would overwrite any value. `{ ifVersion:
  * old?.version }` has an undefined version if the key did not exist.
  */
-export function withCondition(kind: Kind): Kind {
+export function withCondition(kind: ArgumentCheck): ArgumentCheck {
   return (value) => {
     const problem = kind(value);
     if (problem !== null) return problem;
@@ -171,7 +173,7 @@ export function withCondition(kind: Kind): Kind {
 }
 
 /** Refuses fields that are present but undefined, for options whose absence means "unlimited". */
-function defined(kind: Kind): Kind {
+function defined(kind: ArgumentCheck): ArgumentCheck {
   return (value) => {
     const problem = kind(value);
     if (problem !== null) return problem;
@@ -271,7 +273,7 @@ export const SERVER_COUNT = whole(0, LIMITS.servers);
 export const SHARD = whole(1, LIMITS.servers);
 
 const BUCKET = whole(0, MOST_BUCKETS);
-export const BUCKETS: Kind = (value) => {
+export const BUCKETS: ArgumentCheck = (value) => {
   if (!Array.isArray(value) || value.length === 0) return refused(value, 'an array of buckets');
   for (const [index, bucket] of value.entries()) {
     const problem = BUCKET(bucket);

@@ -2,10 +2,10 @@ import { randomInt } from 'node:crypto';
 
 import type { BucketId, Key, Version } from '../core/common/ids.js';
 import { isNamed, keyIn, plainKey } from '../core/view/namespace.js';
-import { OperationKind, type RecordRead, type Result } from '../core/common/operation.js';
+import { OperationKind, type AnsweredRecord, type Result } from '../core/common/operation.js';
 import { bucketOf } from '../core/view/key-location.js';
 import type { OrderedRequest } from '../core/common/ordered.js';
-import { justBefore } from '../core/protocol/scan-pages.js';
+import { justBefore } from '../core/records/scan-pages.js';
 import type { View } from '../core/view/view.js';
 import { asBuffer } from '../wire/binary.js';
 import { LogSnapshot } from './log-snapshot.js';
@@ -145,7 +145,7 @@ export class BucketReads {
 }
 
 export function exported(
-  { key, value, version, ttlMs = 0 }: RecordRead,
+  { key, value, version, ttlMs = 0 }: AnsweredRecord,
   server: string,
 ): ExportedRecord {
   return {

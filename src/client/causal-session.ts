@@ -5,7 +5,7 @@ import type { View } from '../core/view/view.js';
 import { OperationKind, type Result } from '../core/common/operation.js';
 import { covers, joined } from '../core/common/version-vector.js';
 import { Code } from '../core/common/codes.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer, WireError } from '../wire/binary.js';
 import { checkRanges } from '../wire/check.js';
 import { contextFromWire, contextToWire } from '../wire/convert-causal.js';
@@ -18,7 +18,7 @@ import {
   SESSION_SET_OPTIONS,
   valueFrom,
 } from './arguments.js';
-import { Origin } from './origin.js';
+import { TokenScope } from './token-scope.js';
 import type { Bytes, Deleted, ValueOptions, Value, Written } from './types.js';
 
 const HINT = 'begin a new session';
@@ -47,7 +47,7 @@ type NoOptions = Readonly<Record<string, never>>;
 export class CausalSession {
   constructor(
     readonly namespace: string,
-    private readonly origin: Origin,
+    private readonly origin: TokenScope,
     private readonly ask: AskCausal,
     private readonly written: (result: Result) => Written,
     private context: Context,
@@ -124,7 +124,7 @@ function includes(context: Context, other: Context): boolean {
  */
 export function contextOf(token: string, { clusterId, namespaces }: View): Context {
   if (token === '') return NO_CONTEXT;
-  const parts = Origin.split(token);
+  const parts = TokenScope.split(token);
   if (parts === null || !/^[\w+/]*=*$/.test(parts.position)) throw unusable('cannot be read');
   parts.origin.assertCluster(clusterId, 'the token of the session', HINT);
   const space = namespaces.get(parts.origin.namespace);

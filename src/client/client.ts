@@ -31,12 +31,12 @@ import {
   type WriteUnder,
 } from './ordered/ordered-namespace.js';
 import { untilAnswered } from './ordered/until.js';
-import { type AskSpace, OrderedSpaces } from './ordered/ordered-spaces.js';
+import { type AskSpace, NamespaceHandles } from './ordered/namespace-handles.js';
 import { rangeOf } from './ordered/requests.js';
 import type { ReadRangeOptions, Selection, WatchSelection } from './ordered/ordered-types.js';
 import { NO_VIEW, type View } from '../core/view/view.js';
 import { credentialsOf } from '../transport/security/credentials.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
 import { asBuffer } from '../wire/binary.js';
 import { Admin } from './admin.js';
@@ -57,22 +57,22 @@ import {
   valueFrom,
 } from './arguments.js';
 import { CausalSession, contextOf } from './causal-session.js';
-import { Completion } from './completion.js';
+import { PendingResult } from './pending-result.js';
 import { conditionalWrite } from './conditions.js';
 import { BucketReads, type ExportedRecord } from './bucket-reads.js';
-import type { Space } from './ordered/lock.js';
+import type { LockSpace } from './ordered/lock.js';
 import { Locks } from './ordered/locks.js';
 import { locationOf } from './location.js';
 import { LockedWrites } from './locked-writes.js';
 import type { LogSnapshot } from './log-snapshot.js';
 import type { Numbering } from './numbering.js';
 import { OperationFactory } from './operation-factory.js';
-import { Origin } from './origin.js';
+import { TokenScope } from './token-scope.js';
 import { Paged } from './scan/paged.js';
-import { type Outcome, Router } from './router.js';
+import { type ResultReceiver, Router } from './router.js';
 import { pagesOf, scanOptionsOf } from './scan/open-scan.js';
 import { Transactions } from './transactions.js';
-import { ViewSource } from './views.js';
+import { ViewSource } from './view-source.js';
 import {
   ADD_OPTIONS,
   type AddOptions,
@@ -102,7 +102,7 @@ export class KvsClient extends Locks {
   private readonly reads: BucketReads;
   private readonly transactions: Transactions;
   private readonly locked: LockedWrites;
-  private readonly orderedSpaces: OrderedSpaces;
+  private readonly orderedSpaces: NamespaceHandles;
 
   constructor(
     private readonly views: ViewSource,
@@ -110,7 +110,7 @@ export class KvsClient extends Locks {
     private readonly timeoutMs: number,
     /** Namespace of the keys; null: keys without a namespace. */
     private readonly space: Namespace | null = null,
-    orderedSpaces: OrderedSpaces | null = null,
+    orderedSpaces: NamespaceHandles | null = null,
   ) {
     super();
     this.admin = new Admin(views);
@@ -134,7 +134,8 @@ export class KvsClient extends Locks {
     const writeUnder: WriteUnder = async (writes, lock) =>
       this.transactions.commit(writes, await this.locked.partOf(lock));
     this.orderedSpaces =
-      orderedSpaces ?? new OrderedSpaces({ ask, askKey, writeUnder }, timeoutMs, views, this.admin);
+      orderedSpaces ??
+      new NamespaceHandles({ ask, askKey, writeUnder }, timeoutMs, views, this.admin);
   }
 
   /**
@@ -274,7 +275,7 @@ export class KvsClient extends Locks {
     }
     return new CausalSession(
       namespace,
-      new Origin(view.clusterId, number),
+      new TokenScope(view.clusterId, number),
       (kind, key, value, parts) => this.ask(this.operation(kind, key, value, parts), asItIs),
       this.toWritten,
       context,
@@ -448,14 +449,14 @@ export class KvsClient extends Locks {
   }
 
   /** Locks are in this namespace if it is ordered, and otherwise in `locks`. */
-  protected async lockSpace(): Promise<Space> {
+  protected async lockSpace(): Promise<LockSpace> {
     return OrderedNamespace.forLocks(await this.orderedSpaces.forLocks(this.space));
   }
 
   /** Sends an operation with a single promise. Rejects unless the code is Ok. */
   private ask<T>(operation: Operation, read: (result: Result) => T): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.begin(operation, new Completion(this.numbering, operation, read, resolve, reject));
+      this.begin(operation, new PendingResult(this.numbering, operation, read, resolve, reject));
     });
   }
 
@@ -470,7 +471,7 @@ export class KvsClient extends Locks {
     });
   }
 
-  private begin(operation: Operation, outcome: Outcome): void {
+  private begin(operation: Operation, outcome: ResultReceiver): void {
     const problem = objection(operation, NO_VIEW);
     if (problem === null) this.router.submit(operation, outcome);
     else outcome.done(refused(problem.code, problem.detail));

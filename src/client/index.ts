@@ -47,5 +47,5 @@ export type { LeaseId, Revision } from '../core/common/ordered.js';
 export { type HistoryLimits, Mode, type Namespace } from '../core/view/namespace.js';
 export { Admin } from './admin.js';
 export { type Permission, type RebalanceSteering, type RevokedPermission } from './types.js';
-export { KvsError } from '../transport/kvs-error.js';
+export { KvsError } from '../runtime/kvs-error.js';
 export { type LogRow, type Member, MemberState, type View } from '../core/view/view.js';

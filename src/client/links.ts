@@ -1,9 +1,9 @@
 import { CLIENT_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
-import { FrameClient } from '../transport/streams/exchange.js';
+import { ExchangeClient } from '../transport/streams/exchange.js';
 
 interface Shared {
-  readonly link: FrameClient;
+  readonly link: ExchangeClient;
   users: number;
 }
 
@@ -15,13 +15,13 @@ const shared = new Map<string, Shared>();
  * connections, so operations of several clients leave together.
  */
 export class Links {
-  private readonly own = new Map<string, FrameClient>();
+  private readonly own = new Map<string, ExchangeClient>();
   private clusterId = '';
 
   constructor(private readonly credentials: Credentials) {}
 
   /** `clusterId` must be the same in all calls. */
-  to(address: string, clusterId = ''): FrameClient {
+  to(address: string, clusterId = ''): ExchangeClient {
     let link = this.own.get(address);
     if (link === undefined) {
       this.clusterId = clusterId;
@@ -48,7 +48,10 @@ function take(address: string, credentials: Credentials, clusterId: string): Sha
   const key = keyOf(address, credentials, clusterId);
   let entry = shared.get(key);
   if (entry === undefined) {
-    entry = { link: new FrameClient(address, CLIENT_PATIENCE, credentials, clusterId), users: 0 };
+    entry = {
+      link: new ExchangeClient(address, CLIENT_PATIENCE, credentials, clusterId),
+      users: 0,
+    };
     shared.set(key, entry);
   }
   entry.users += 1;

@@ -3,11 +3,11 @@ import { sumOf, toDecimal } from '../core/common/decimal.js';
 import type { Key } from '../core/common/ids.js';
 import { type ConditionalWrite, ConditionKind, KEPT_TTL } from '../core/common/operation.js';
 import type { Namespace } from '../core/view/namespace.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import type { Lock } from './ordered/lock.js';
 import { lockIn, type Transactions } from './transactions.js';
 import type { Bytes, Deleted, Location, Sum, Value } from './types.js';
-import type { ViewSource } from './views.js';
+import type { ViewSource } from './view-source.js';
 
 /** The client whose keys are written. */
 interface Keys {

@@ -1,6 +1,6 @@
 import type { BucketId, Key } from '../core/common/ids.js';
 import { namespaceOf, plainKey, RESERVED } from '../core/view/namespace.js';
-import type { KvsError } from '../transport/kvs-error.js';
+import type { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer } from '../wire/binary.js';
 import { OperationKind, type Result } from '../core/common/operation.js';
 
@@ -22,7 +22,7 @@ export interface SnapshotRecord {
 }
 
 /** A position in the records of a log. Everything before it has been read. */
-export interface LogPlace {
+export interface LogCursor {
   readonly bucket: BucketId;
   /** The key in its stored form, one character per byte. */
   readonly after: Key;
@@ -31,7 +31,7 @@ export interface LogPlace {
 export interface SnapshotPage {
   readonly records: readonly SnapshotRecord[];
   /** Start of the next page; null after the last one. */
-  readonly next: LogPlace | null;
+  readonly next: LogCursor | null;
   /** True if the rest of the bucket is unreadable, because the only copy of a record is damaged. */
   readonly isDamaged: boolean;
 }
@@ -61,10 +61,10 @@ export class LogSnapshot {
 
   /** Throws SnapshotGone. */
   async *pages(
-    from: LogPlace = { bucket: this.buckets[0]!, after: '' },
+    from: LogCursor = { bucket: this.buckets[0]!, after: '' },
   ): AsyncGenerator<SnapshotPage> {
     const pages: Promise<SnapshotPage>[] = [];
-    let ahead: LogPlace | null = from;
+    let ahead: LogCursor | null = from;
     const readAhead = (): void => {
       for (; ahead !== null && pages.length < PAGES_AT_ONCE; ahead = this.sectionAfter(ahead)) {
         const page = this.page(ahead);
@@ -87,7 +87,7 @@ export class LogSnapshot {
     }
   }
 
-  private async page(place: LogPlace): Promise<SnapshotPage> {
+  private async page(place: LogCursor): Promise<SnapshotPage> {
     const { bucket, after } = place;
     let result: Result;
     try {
@@ -109,7 +109,7 @@ export class LogSnapshot {
   }
 
   /** Returns the next section. A bucket has two: records without a namespace, then the others. */
-  private sectionAfter({ bucket, after }: LogPlace): LogPlace | null {
+  private sectionAfter({ bucket, after }: LogCursor): LogCursor | null {
     if (!after.startsWith(RESERVED)) return { bucket, after: RESERVED };
     const next = this.following.get(bucket);
     return next === undefined ? null : { bucket: next, after: '' };

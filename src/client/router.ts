@@ -21,7 +21,7 @@ import type { Asker, LinkBroken } from '../transport/streams/exchange.js';
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
 import { Numbering } from './numbering.js';
-import { closedError } from './views.js';
+import { closedError } from './view-source.js';
 
 /** Time for the answer of a server, before others are tried. */
 const ATTEMPT_MS = 1000;
@@ -41,7 +41,7 @@ const BACKOFF_MS = { least: 25, most: 400 } as const;
 const CLOCKS_TRIED = 3;
 
 /** Receives the outcome of an operation, once. */
-export interface Outcome {
+export interface ResultReceiver {
   done(result: Result): void;
 }
 
@@ -74,7 +74,7 @@ class Call implements Asker {
     readonly number: number,
     /** The operation as the next attempt sends it. */
     public operation: Operation,
-    readonly outcome: Outcome,
+    readonly outcome: ResultReceiver,
     readonly deadlineMs: number,
     public attemptMs: number,
     private readonly router: CallKeeper,
@@ -148,7 +148,7 @@ export class Router implements CallKeeper {
   }
 
   /** Throws if the router is closed. */
-  submit(operation: Operation, outcome: Outcome): void {
+  submit(operation: Operation, outcome: ResultReceiver): void {
     if (this.closed) throw closedError();
     const now = performance.now();
     const number = ++this.lastCall;

@@ -7,7 +7,7 @@ import {
   type Result,
 } from '../core/common/operation.js';
 import { keyIn } from '../core/view/namespace.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { keyFrom } from './arguments.js';
 import type { OperationFactory } from './operation-factory.js';
 import type { Lock } from './ordered/lock.js';

@@ -1,7 +1,7 @@
 import { NO_SUCH_VERSION } from '../core/common/operation.js';
 import { bucketOf } from '../core/view/key-location.js';
 import type { View } from '../core/view/view.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import type { KvsClient } from './client.js';
 
 /** Most replica sets that are tried. All buckets of one set are served alike. */

@@ -4,7 +4,7 @@ import type { Ordinal } from '../core/common/ids.js';
 import type { Registrant } from '../core/view-leader/registration.js';
 import type { Member, View } from '../core/view/view.js';
 import { isLoopback, parseAddress } from '../transport/address.js';
-import { DirectCall } from '../transport/grpc/client-call.js';
+import { ClientCall } from '../transport/grpc/client-call.js';
 import type { Ended } from '../transport/grpc/method.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
@@ -111,7 +111,7 @@ async function identify(
   credentials: Credentials,
 ): Promise<IdentifyResponse | string> {
   const { path, responseDeserialize } = PeerServiceService.identify;
-  const call = new DirectCall(address, path, PEER_PATIENCE, credentials);
+  const call = new ClientCall(address, path, PEER_PATIENCE, credentials);
   return new Promise((resolve) => {
     const end = (found: IdentifyResponse | string): void => {
       clearTimeout(timer);

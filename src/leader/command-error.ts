@@ -2,7 +2,7 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { Code, CODES } from '../core/common/codes.js';
 import { cannot, type OperatorRefusal } from '../core/view-leader/operator-refusal.js';
-import { preconditionError, refusalError, standbyError } from '../transport/kvs-error.js';
+import { preconditionError, refusalError, standbyError } from '../transport/grpc-errors.js';
 
 /** The answer to a command whose epoch may have been stored, or may still be. */
 export const UNKNOWN_OUTCOME = cannot(

@@ -4,9 +4,9 @@ import { status } from '@grpc/grpc-js';
 
 import type { Ordinal } from '../core/common/ids.js';
 import type { ConnectFailure } from '../core/view-leader/outbox.js';
-import { DirectCall } from '../transport/grpc/client-call.js';
+import { ClientCall } from '../transport/grpc/client-call.js';
 import type { Ended } from '../transport/grpc/method.js';
-import { reasonOf } from '../transport/kvs-error.js';
+import { reasonOf } from '../transport/grpc-errors.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import { SEND } from '../transport/methods.js';
 import type { Credentials } from '../transport/security/credentials.js';
@@ -27,7 +27,7 @@ type OnResult = (server: Ordinal, address: string, why: string, failure: Connect
  * at once. The server must confirm its identity, because another one may listen at the address.
  */
 export class Connector {
-  private readonly calls = new Map<Ordinal, DirectCall>();
+  private readonly calls = new Map<Ordinal, ClientCall>();
   /** When the certificate of each server ends, ms since 1970. */
   readonly certificateEnds = new Map<Ordinal, number>();
 
@@ -40,7 +40,7 @@ export class Connector {
   connect(server: Ordinal, address: string, clusterId: string): void {
     const { calls } = this;
     if (calls.has(server) || calls.size >= MOST_ATTEMPTS) return;
-    const call = new DirectCall(address, SEND.path, PATIENCE, this.credentials);
+    const call = new ClientCall(address, SEND.path, PATIENCE, this.credentials);
     calls.set(server, call);
     const end = (why: string | null): void => {
       clearTimeout(timer);
@@ -72,7 +72,7 @@ export class Connector {
   }
 }
 
-function failureOf({ isRefused, hasBadCertificate }: DirectCall): ConnectFailure {
+function failureOf({ isRefused, hasBadCertificate }: ClientCall): ConnectFailure {
   if (isRefused) return 'refused';
   return hasBadCertificate ? 'certificate' : 'other';
 }

@@ -22,7 +22,7 @@ import type { Removal } from '../core/view-leader/server-removal.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-commands.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import type { View, ViewDelta } from '../core/view/view.js';
-import type { KvsError } from '../transport/kvs-error.js';
+import type { KvsError } from '../runtime/kvs-error.js';
 import { type Guard, OpenGuard } from '../transport/security/guard.js';
 import { certificateWarnings } from './certificate-ends.js';
 import { DEPOSED, UNKNOWN_OUTCOME } from './command-error.js';

@@ -11,17 +11,17 @@ import {
 import type { StoreRecord } from '../core/election/record.js';
 import type { Found } from '../core/election/store-link.js';
 import type { Probe } from '../core/election/succession.js';
-import { type Location, NO_LOCATION } from '../core/view/failure-domains.js';
+import { type FailureDomains, NO_LOCATION } from '../core/view/failure-domains.js';
 import type { View, ViewDelta } from '../core/view/view.js';
 import type { LeaderReply, ViewLeader } from '../core/view-leader/view-leader.js';
-import { KvsError } from '../transport/kvs-error.js';
-import type { Logger } from '../transport/logger.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import type { Logger } from '../runtime/logger.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import type { ViewStore } from '../viewstore/port.js';
 import { decodeRecord, encodeRecord, FULL_RECORD_BYTES } from '../viewstore/record-codec.js';
 import type { ListLeadersRequest, ViewLeaderStatus } from '../wire/gen/kvs/v1/leader.js';
 import type { LeaderDriver, TenureHost } from './driver.js';
-import { Prober } from './prober.js';
+import { StandbyProber } from './standby-prober.js';
 import type { LeaderList, Roles } from './roles.js';
 
 const TICK_MS = 50;
@@ -44,7 +44,7 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   driver: LeaderDriver | null = null;
   /** The error of the last call to the store that failed. */
   failure: KvsError | null = null;
-  private readonly prober: Prober;
+  private readonly prober: StandbyProber;
   private readonly ticker: NodeJS.Timeout;
   private readonly calls = new Set<AbortController>();
   /** The last result of a read, so that an unchanged value is not decoded again. */
@@ -58,14 +58,14 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   private roleSinceMs = Date.now();
 
   constructor(
-    private readonly settings: ElectionSettings & { readonly location: Location },
+    private readonly settings: ElectionSettings & { readonly location: FailureDomains },
     private readonly store: ViewStore,
     credentials: Credentials,
     private readonly log: Logger,
     private readonly callbacks: ElectionCallbacks,
   ) {
     this.election = new Election(settings, this);
-    this.prober = new Prober({ ...settings.self, ...settings.location }, credentials);
+    this.prober = new StandbyProber({ ...settings.self, ...settings.location }, credentials);
     this.ticker = setInterval(() => this.tick(), TICK_MS);
     this.election.tick(performance.now(), Date.now());
   }

@@ -5,16 +5,16 @@ import { performance } from 'node:perf_hooks';
 import { Gauge, Registry } from 'prom-client';
 
 import { Shares } from '../core/common/shares.js';
-import type { Location } from '../core/view/failure-domains.js';
+import type { FailureDomains } from '../core/view/failure-domains.js';
 import { MemberState, type View } from '../core/view/view.js';
 import { ViewLeader } from '../core/view-leader/view-leader.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
-import { deferred } from '../transport/deferred.js';
+import { deferred } from '../runtime/deferred.js';
 import { isLive } from '../transport/discovery/liveness.js';
-import { DiskWatch, type RoomLevel } from '../transport/disk-watch.js';
-import { HttpListener } from '../transport/http.js';
-import type { Logger } from '../transport/logger.js';
+import { DiskWatch, type RoomLevel } from '../runtime/disk-watch.js';
+import { HttpListener } from '../transport/http-listener.js';
+import type { Logger } from '../runtime/logger.js';
 import { Listener } from '../transport/listener.js';
 import { type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import {
@@ -38,7 +38,7 @@ import { isShared, openStore, type StoreOptions } from './stores.js';
 import { VIEW_WATCHES } from './watches.js';
 
 export interface ViewLeaderOptions
-  extends FoundingOptions, GuardOptions, AuditOptions, StoreOptions, Location {
+  extends FoundingOptions, GuardOptions, AuditOptions, StoreOptions, FailureDomains {
   readonly listen: string;
   readonly http: string;
   /** Address for other processes. Default: the actual listen address. */

@@ -3,7 +3,7 @@ import { VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import type { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { NO_VIEW, type View } from '../core/view/view.js';
 import type { OwnCluster } from '../transport/cluster-id.js';
-import type { Logger } from '../transport/logger.js';
+import type { Logger } from '../runtime/logger.js';
 import { viewFromWire } from '../wire/convert-view.js';
 import { PLAIN } from '../transport/security/credentials.js';
 import type { RegisterRequest } from '../wire/gen/kvs/v1/leader.js';

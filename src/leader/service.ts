@@ -1,23 +1,23 @@
 import type { EventEmitter } from 'node:events';
 
-import type {
-  sendUnaryData,
-  ServerDuplexStream,
-  ServerUnaryCall,
-  ServiceError,
+import {
+  type sendUnaryData,
+  type ServerDuplexStream,
+  type ServerUnaryCall,
+  type ServiceError,
+  status,
 } from '@grpc/grpc-js';
-import { status } from '@grpc/grpc-js';
 
 import { checkAdvertised } from '../transport/address.js';
 import { refusalOf } from '../transport/checked.js';
 import {
-  KvsError,
   preconditionError,
   refusalError,
   serviceError,
   standbyError,
   unavailableError,
-} from '../transport/kvs-error.js';
+} from '../transport/grpc-errors.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { IS_OVER } from '../transport/security/guard.js';
 import { isOf, ownerOf, Role } from '../transport/security/identity.js';
@@ -32,27 +32,27 @@ import { Code } from '../core/common/codes.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
 import { Shares } from '../core/common/shares.js';
 import { ADDRESS_REFUSED } from '../core/view-leader/registration.js';
-import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
-import type {
-  ChangeSettingsRequest,
-  ChangeSettingsResponse,
-  ChangeViewRequest,
-  ChangeViewResponse,
-  CreateNamespaceRequest,
-  CreateNamespaceResponse,
-  DeleteNamespaceRequest,
-  DeleteNamespaceResponse,
-  DrainServerRequest,
-  DrainServerResponse,
-  HeartbeatRequest,
-  HeartbeatResponse,
-  LeaderServiceServer,
-  RegisterRequest,
-  RegisterResponse,
-  RemoveServerRequest,
-  RemoveServerResponse,
-  SteerRebalanceRequest,
-  SteerRebalanceResponse,
+import {
+  LeaderServiceService,
+  type ChangeSettingsRequest,
+  type ChangeSettingsResponse,
+  type ChangeViewRequest,
+  type ChangeViewResponse,
+  type CreateNamespaceRequest,
+  type CreateNamespaceResponse,
+  type DeleteNamespaceRequest,
+  type DeleteNamespaceResponse,
+  type DrainServerRequest,
+  type DrainServerResponse,
+  type HeartbeatRequest,
+  type HeartbeatResponse,
+  type LeaderServiceServer,
+  type RegisterRequest,
+  type RegisterResponse,
+  type RemoveServerRequest,
+  type RemoveServerResponse,
+  type SteerRebalanceRequest,
+  type SteerRebalanceResponse,
 } from '../wire/gen/kvs/v1/leader.js';
 import { commandError } from './command-error.js';
 import type { LeaderDriver } from './driver.js';

@@ -2,7 +2,7 @@ import type { sendUnaryData, ServiceError } from '@grpc/grpc-js';
 
 import type { PreviewAnswer } from '../core/view-leader/preview.js';
 import { type ShardAnswer, shardMembers } from '../core/view-leader/shard-commands.js';
-import { preconditionError } from '../transport/kvs-error.js';
+import { preconditionError } from '../transport/grpc-errors.js';
 import { memberToWire } from '../wire/convert-view.js';
 import type {
   LeaderServiceServer,

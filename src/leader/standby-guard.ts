@@ -1,5 +1,5 @@
 import { valueOf } from '../transport/http2/hpack.js';
-import { standbyError } from '../transport/kvs-error.js';
+import { standbyError } from '../transport/grpc-errors.js';
 import { type Guard, TOKEN_FIELD } from '../transport/security/guard.js';
 import { type Identity, Role } from '../transport/security/identity.js';
 import { Rule } from '../transport/security/rules.js';

@@ -1,8 +1,8 @@
 import { mkdir, readdir } from 'node:fs/promises';
 import { resolve } from 'node:path';
 
-import { KvsError } from '../transport/kvs-error.js';
-import type { Logger } from '../transport/logger.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import type { Logger } from '../runtime/logger.js';
 import { moveView } from '../viewstore/move.js';
 import { openViewStore, type ViewStoreOptions } from '../viewstore/open.js';
 import type { ViewStore } from '../viewstore/port.js';

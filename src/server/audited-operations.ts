@@ -22,7 +22,7 @@ import { onlyKeyOf, type OrderedRequest, versionsOf } from '../core/common/order
 import type { IndirectDeletion } from '../core/protocol/outbox.js';
 import { namespaceOf, plainKey } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
-import { refusalError } from '../transport/kvs-error.js';
+import { refusalError } from '../transport/grpc-errors.js';
 import { type AuditLog, originOf } from '../transport/security/audit-log.js';
 import { type Identity, isForwarded, userCalled } from '../transport/security/identity.js';
 import type { Answers, OperationSink } from '../transport/streams/operation-sink.js';

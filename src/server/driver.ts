@@ -21,7 +21,7 @@ import { ChangePhase, type View } from '../core/view/view.js';
 import type { ScanPage } from '../storage/engine/scan.js';
 import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
-import type { RoomLevel } from '../transport/disk-watch.js';
+import type { RoomLevel } from '../runtime/disk-watch.js';
 import { ProcessorLoad } from './processor-load.js';
 
 /** Interval of ticks while data moves. Late ticks show that the move must slow down. */

@@ -1,15 +1,14 @@
 import { type ClientDuplexStream, type ServiceError, status } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
-import type { ViewUpdate } from '../core/protocol/messages.js';
-import { type LeaderMessage } from '../core/protocol/messages.js';
+import type { ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
 import { leaderChannelOptions } from '../transport/channel.js';
 import { metadataFor } from '../transport/cluster-id.js';
 import { LeaderFinder, type Monitor } from '../transport/discovery/leader-finder.js';
-import { reasonOf, STANDBY, unavailableError } from '../transport/kvs-error.js';
+import { reasonOf, STANDBY, unavailableError } from '../transport/grpc-errors.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
 import { required, WireError } from '../wire/binary.js';

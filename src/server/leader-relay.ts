@@ -18,7 +18,7 @@ import {
   reasonOf,
   refusalError,
   unavailableError,
-} from '../transport/kvs-error.js';
+} from '../transport/grpc-errors.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { ADDRESS_FIELD, TOKEN_FIELD, USER_FIELD } from '../transport/security/guard.js';
 import { ownerOf, Role } from '../transport/security/identity.js';

@@ -4,12 +4,12 @@ import { once } from 'node:events';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
-import type { Logger } from '../transport/logger.js';
+import type { Logger } from '../runtime/logger.js';
 
 const RETRY_MS = 500;
 const LOOPBACK = '127.0.0.1';
 
-export interface Places {
+export interface AddressOptions {
   readonly listen?: string;
   readonly advertise?: string;
 }
@@ -28,7 +28,7 @@ export class OwnAddress {
    * until there is a network.
    */
   static async find(
-    { listen, advertise }: Places,
+    { listen, advertise }: AddressOptions,
     leaders: readonly string[],
     log: Logger,
   ): Promise<OwnAddress> {

@@ -5,8 +5,8 @@ import {
   serviceOf,
   silenceOf,
 } from '../core/server/readiness.js';
-import type { Readiness } from '../transport/http.js';
-import type { Logger } from '../transport/logger.js';
+import type { Readiness } from '../transport/http-listener.js';
+import type { Logger } from '../runtime/logger.js';
 import { type Driver, monotonicMs } from './driver.js';
 
 /** A disk is stuck if it has not finished a write for this time. */

@@ -7,7 +7,7 @@ import { LIMITS } from '../core/common/limits.js';
 import type { KeyValueHandlers } from '../transport/methods.js';
 import type { AuditLog } from '../transport/security/audit-log.js';
 import { ExchangeServer } from '../transport/streams/exchange.js';
-import { serviceError } from '../transport/kvs-error.js';
+import { serviceError } from '../transport/grpc-errors.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { userOf } from '../transport/security/identity.js';
 import { withoutUsers } from '../core/view/view.js';
@@ -17,7 +17,7 @@ import { conditionFromWire, recordToWire, writeFromWire } from '../wire/convert-
 import { viewToWire } from '../wire/convert-view.js';
 import { AuditedOperations } from './audited-operations.js';
 import type { Inbound } from './inbound.js';
-import { Gateway } from './unary-retries.js';
+import { UnaryRetries } from './unary-retries.js';
 
 const DEFAULT_TIMEOUT_MS = 5000;
 /** Share of the time until the deadline that is reserved for the answer. */
@@ -39,7 +39,7 @@ interface Numbered {
 
 /** The key-value service: frames for the library, unary calls for all other clients. */
 export function keyValueService(inbound: Inbound, log: AuditLog | null): KeyValueHandlers {
-  const gateway = new Gateway(inbound);
+  const gateway = new UnaryRetries(inbound);
   const place = (result: Result): { epoch: number; bucket: number; server: string } => ({
     epoch: result.epoch,
     bucket: result.bucket,
@@ -66,7 +66,7 @@ export function keyValueService(inbound: Inbound, log: AuditLog | null): KeyValu
       done(serviceError(Code.Invalid, error.message));
     }
   };
-  const number = (request: Numbered, { identity }: Caller): ReturnType<Gateway['number']> => {
+  const number = (request: Numbered, { identity }: Caller): ReturnType<UnaryRetries['number']> => {
     const { client, clientSequence } = request;
     if (client.length === 0) return gateway.number(identity);
     if (client.length !== 16 || clientSequence === 0) {
@@ -183,7 +183,7 @@ function operationOf(
   kind: OperationKind,
   key: string,
   { identity, timeoutMs }: Caller,
-  numbered: ReturnType<Gateway['number']>,
+  numbered: ReturnType<UnaryRetries['number']>,
   parts: Parts,
 ): Operation {
   const { client, clientSequence, resolvedBelow } = numbered;

@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../storage/storage.js';
 import { parseAddresses } from '../transport/address.js';
-import { deferred } from '../transport/deferred.js';
+import { deferred } from '../runtime/deferred.js';
 import type { RunningServer, ServerOptions } from './server-process.js';
 
 const LEADER_PORT = 7400;

@@ -14,7 +14,7 @@ const RETRY_MS = 50;
  * Does for unary calls what the library does for its users. It numbers writes without a number, and
  * retries with the same number until the deadline (D4).
  */
-export class Gateway {
+export class UnaryRetries {
   private readonly id: ClientId = randomBytes(16).toString('latin1');
   private last = 0;
   private readonly open = new Set<number>();

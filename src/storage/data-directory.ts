@@ -7,14 +7,14 @@ import process from 'node:process';
 
 import { MAX_INCARNATION } from '../core/common/ids.js';
 import { checkPlatform, realFiles } from './log/files.js';
-import { type Lock, takeLock } from './lock.js';
+import { type DirectoryLock, takeLock } from './lock.js';
 import { remedyFor, StorageError, systemCode, toError } from './storage-error.js';
 
 /** The kind of process that owns a directory. */
 export type DirectoryKind = 'server' | 'viewleader';
 
 /** Identity of the owner of a data directory (V7). */
-export interface Identity {
+export interface DirectoryIdentity {
   /** Random UUID, created with the directory. */
   readonly id: string;
   /** '' until the process has joined a cluster. */
@@ -38,8 +38,8 @@ export class DataDirectory {
   private constructor(
     readonly path: string,
     private readonly kind: DirectoryKind,
-    private readonly lock: Lock,
-    private current: Identity,
+    private readonly lock: DirectoryLock,
+    private current: DirectoryIdentity,
   ) {}
 
   /**
@@ -67,7 +67,7 @@ export class DataDirectory {
     }
   }
 
-  get identity(): Identity {
+  get identity(): DirectoryIdentity {
     return this.current;
   }
 
@@ -92,7 +92,7 @@ export class DataDirectory {
     await this.store({ ...this.current, incarnation });
   }
 
-  private async store(identity: Identity): Promise<void> {
+  private async store(identity: DirectoryIdentity): Promise<void> {
     const { id, clusterId, ordinal, incarnation } = identity;
     const fields = { format: FORMAT, kind: this.kind, id, cluster_id: clusterId };
     const text = JSON.stringify({ ...fields, ordinal, incarnation }, null, 2);
@@ -131,7 +131,7 @@ async function checkFiles(path: string): Promise<void> {
   for (const name of await readdir(path)) accessSync(join(path, name), constants.R_OK);
 }
 
-async function readIdentity(path: string, kind: DirectoryKind): Promise<Identity> {
+async function readIdentity(path: string, kind: DirectoryKind): Promise<DirectoryIdentity> {
   let text: string;
   try {
     text = await readFile(join(path, IDENTITY), 'utf8');
@@ -142,7 +142,7 @@ async function readIdentity(path: string, kind: DirectoryKind): Promise<Identity
   return parseIdentity(path, kind, text);
 }
 
-function parseIdentity(path: string, kind: DirectoryKind, text: string): Identity {
+function parseIdentity(path: string, kind: DirectoryKind, text: string): DirectoryIdentity {
   const fields = parseObject(path, text);
   const format = fields['format'];
   if (typeof format === 'number' && format !== FORMAT) {

@@ -3,7 +3,7 @@ import { ClassicLevel } from 'classic-level';
 import { StorageError, systemCode, toError } from './storage-error.js';
 
 /** Held until it is closed, or until the process ends in any way. */
-export interface Lock {
+export interface DirectoryLock {
   close(): Promise<void>;
 }
 
@@ -12,7 +12,7 @@ export interface Lock {
  * empty database in `directory` serves as one. The system releases it when the process ends, so a
  * stale lock never blocks anything. `what`: the path that it protects. Throws StorageError IN_USE.
  */
-export async function takeLock(directory: string, what: string): Promise<Lock> {
+export async function takeLock(directory: string, what: string): Promise<DirectoryLock> {
   const lock = new ClassicLevel(directory);
   try {
     await lock.open();

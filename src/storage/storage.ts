@@ -4,12 +4,12 @@ import type { Entry } from '../core/protocol/entry.js';
 import type { BucketId, LogId, Sequence } from '../core/common/ids.js';
 import type { ReplicaMeta } from '../core/protocol/messages.js';
 import type { LogRecord } from '../core/protocol/outbox.js';
-import type { Place } from '../core/protocol/server-context.js';
+import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import type { View } from '../core/view/view.js';
 import { checkFormerView } from './codec/record-codec.js';
 import { DataDirectory, ENGINE } from './data-directory.js';
-import type { Identity } from './data-directory.js';
+import type { DirectoryIdentity } from './data-directory.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
 import type { EngineSettings } from './engine/engine.js';
 import type { LogFiles } from './log/files.js';
@@ -118,7 +118,7 @@ export class Storage {
   /** Position at which a replay after a crash starts. */
   private replayFrom: number;
   /** Log → last entry that the checkpoint includes. */
-  private readonly applied = new Map<Place, Sequence>();
+  private readonly applied = new Map<PlaceId, Sequence>();
   private checkpointedEnd: number;
   /** `Engine.layeredBytes` at the last checkpoint. */
   private checkpointedRows = 0;
@@ -133,7 +133,7 @@ export class Storage {
     private readonly log: Log,
     readonly store: Engine,
     /** As of the last checkpoint. */
-    readonly metas: ReadonlyMap<Place, ReplicaMeta>,
+    readonly metas: ReadonlyMap<PlaceId, ReplicaMeta>,
     /** As of the last checkpoint. */
     readonly view: View | null,
   ) {
@@ -142,7 +142,7 @@ export class Storage {
     for (const [bucket, meta] of metas) this.applied.set(bucket, meta.sequence);
   }
 
-  get identity(): Identity {
+  get identity(): DirectoryIdentity {
     return this.directory.identity;
   }
 
@@ -229,7 +229,7 @@ export class Storage {
    * one. One call at a time.
    */
   async checkpoint(
-    metas: ReadonlyMap<Place, ReplicaMeta | null>,
+    metas: ReadonlyMap<PlaceId, ReplicaMeta | null>,
     view: View | null,
   ): Promise<void> {
     const { end, index } = this.log;

@@ -1,7 +1,7 @@
 import { BlockList, isIP } from 'node:net';
 
 import { Code } from '../core/common/codes.js';
-import { KvsError } from './kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 
 /** Parses `HOST:PORT`, `[IPv6]:PORT`, or `HOST` with a default port into host and port. */
 export function parseAddress(text: string, defaultPort: number | null): [string, number] {

@@ -7,7 +7,7 @@ import { WireError } from '../wire/binary.js';
 import { checkRanges, OutOfRange } from '../wire/check.js';
 import { REQUESTS } from '../wire/gen/fields.js';
 import { EXCHANGE, SEND } from './methods.js';
-import { serviceError } from './kvs-error.js';
+import { serviceError } from './grpc-errors.js';
 
 /** Methods whose frames are checked by `wire/exchange-codec.ts` and `wire/peer-codec.ts`. */
 const FRAMES: ReadonlySet<string> = new Set([EXCHANGE.path, SEND.path]);

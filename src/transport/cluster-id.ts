@@ -1,7 +1,7 @@
 import { Metadata, type ServiceError } from '@grpc/grpc-js';
 
 import { Code } from '../core/common/codes.js';
-import { serviceError, unavailableError } from './kvs-error.js';
+import { serviceError, unavailableError } from './grpc-errors.js';
 
 /** Field of a request that names the cluster for which it is meant (I1). It is optional. */
 export const CLUSTER_FIELD = 'kvs-cluster';

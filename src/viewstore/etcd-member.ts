@@ -7,7 +7,7 @@ import { connect as connectSecure, type SecureContextOptions } from 'node:tls';
 import { status } from '@grpc/grpc-js';
 
 import { parseAddress } from '../transport/address.js';
-import type { KvsError } from '../transport/kvs-error.js';
+import type { KvsError } from '../runtime/kvs-error.js';
 import { connectionError, type Problem, storeError, unavailable } from './remote.js';
 
 const CONNECT_MS = 3000;
@@ -30,7 +30,7 @@ const REFUSALS: readonly (readonly [RegExp, Problem, string])[] = [
   [/too large|larger than max/, 'TOO_LARGE', 'raise --max-request-bytes of etcd'],
 ];
 
-export interface Method<Request, Response> {
+export interface EtcdMethod<Request, Response> {
   readonly path: string;
   readonly requestSerialize: (request: Request) => Buffer;
   readonly responseDeserialize: (bytes: Buffer) => Response;
@@ -69,7 +69,7 @@ export class EtcdMember {
 
   /** Sends the request at most once. Rejects with a `KvsError` if no answer arrives. */
   async call<Request, Response>(
-    method: Method<Request, Response>,
+    method: EtcdMethod<Request, Response>,
     request: Request,
     token: string,
     signal: AbortSignal,

@@ -11,7 +11,7 @@ import {
   type RangeResponse,
   type TxnRequest,
 } from '../wire/gen/etcd/rpc.js';
-import { EtcdMember, type Method, Refusal } from './etcd-member.js';
+import { EtcdMember, type EtcdMethod, Refusal } from './etcd-member.js';
 import type { StoredValue, ViewStore } from './port.js';
 import { readSetting, Routes, storeError } from './remote.js';
 
@@ -127,7 +127,7 @@ export class EtcdViewStore implements ViewStore {
   /** Repeats the call once if etcd refuses the token, which proves that it had no effect. */
   private async call<Request, Response>(
     member: EtcdMember,
-    method: Method<Request, Response>,
+    method: EtcdMethod<Request, Response>,
     request: Request,
     signal: AbortSignal,
   ): Promise<Response> {

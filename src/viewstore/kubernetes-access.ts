@@ -9,7 +9,7 @@ import { promisify } from 'node:util';
 import { parse } from 'yaml';
 
 import { formatAddress } from '../transport/address.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { readSetting, storeError } from './remote.js';
 
 const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount';
@@ -27,7 +27,7 @@ export interface KubernetesOptions {
 }
 
 /** Has the names of the options of `https.request`, apart from the token. */
-export interface Credentials {
+export interface KubernetesCredentials {
   readonly token: string | undefined;
   readonly ca: string | undefined;
   readonly cert: string | undefined;
@@ -44,7 +44,7 @@ export interface Access {
   /** Applies if the store's URL names none. */
   readonly namespace: string;
   /** Reads the files again on each call, because tokens and certificates are rotated. */
-  credentials(): Promise<Credentials>;
+  credentials(): Promise<KubernetesCredentials>;
 }
 
 interface Plugin {
@@ -160,7 +160,7 @@ function accessOf(
     }
     return issued!;
   };
-  const credentials = async (): Promise<Credentials> => {
+  const credentials = async (): Promise<KubernetesCredentials> => {
     const ca = await fileOf(cluster, 'certificate-authority');
     const plugin = await fromPlugin(ca);
     return {

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';
 
-import type { KvsError } from '../transport/kvs-error.js';
+import type { KvsError } from '../runtime/kvs-error.js';
 import { type Access, findAccess, type KubernetesOptions } from './kubernetes-access.js';
 import type { StoredValue, ViewStore } from './port.js';
 import { connectionError, type Problem, Routes, storeError, unavailable } from './remote.js';

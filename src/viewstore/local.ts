@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib';
 
 import { ClassicLevel } from 'classic-level';
 
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { EpochMark } from './epoch-mark.js';
 import type { StoredValue, ViewStore } from './port.js';
 

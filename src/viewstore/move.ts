@@ -1,5 +1,5 @@
 import { nextMoveStep } from '../core/election/move.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import type { ViewStore } from './port.js';
 import { decodeRecord, encodeRecord, FULL_RECORD_BYTES } from './record-codec.js';
 

@@ -5,7 +5,7 @@ import { gunzipSync, gzipSync } from 'node:zlib';
 import { NO_RECORD, type StoreRecord } from '../core/election/record.js';
 import type { Found } from '../core/election/store-link.js';
 import type { View } from '../core/view/view.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer } from '../wire/binary.js';
 import { decodeView, encodeView } from '../wire/convert-view.js';
 import type { StoredValue } from './port.js';

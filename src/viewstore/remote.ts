@@ -1,7 +1,7 @@
 // What the stores on other machines have in common: errors, files, and the choice of a route.
 import { readFile } from 'node:fs/promises';
 
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 
 /** A read that has no answer after this time is also sent on the next route. */
 const HEDGE_MS = 100;

@@ -3,8 +3,8 @@ import type { Buffer } from 'node:buffer';
 import { Code } from '../core/common/codes.js';
 import { WireError } from './binary.js';
 import { ENUMS, FIELDS } from './gen/fields.js';
-import { HotReader } from './protobuf-reader.js';
-import type { Many, Range, Size } from './range-kinds.js';
+import { ProtobufReader } from './protobuf-reader.js';
+import type { Many, FieldRange, Size } from './range-kinds.js';
 import { RANGES, type RequestMessage } from './ranges.js';
 
 /**
@@ -40,7 +40,7 @@ export function fieldName(message: string, field: string): string {
 }
 
 /** Describes a range for refusals and for `docs/limits.md`. */
-export function described(range: Range, type: string): string {
+export function described(range: FieldRange, type: string): string {
   switch (range.kind) {
     case 'whole':
     case 'real':
@@ -81,7 +81,7 @@ interface Field {
   readonly type: string;
   readonly wire: Wire;
   /** Null if any value is accepted. */
-  readonly range: Range | null;
+  readonly range: FieldRange | null;
   /** Shape of the field if it is a message. */
   readonly shape: Shape | null;
   /** One bit for each required field; 0 if the field is optional. */
@@ -110,7 +110,7 @@ function shapeOf(name: RequestMessage): Shape {
 
 function makeShape(name: RequestMessage): Shape {
   const fields: (Field | undefined)[] = [];
-  const ranges: Readonly<Record<string, Range>> = RANGES[name];
+  const ranges: Readonly<Record<string, FieldRange>> = RANGES[name];
   let needed = 0;
   let places = 0;
   for (const [field, [number, type]] of Object.entries(FIELDS[name])) {
@@ -125,7 +125,7 @@ function makeShape(name: RequestMessage): Shape {
 }
 
 /** True if the range excludes 0 or an empty value, which is how an absent field is decoded. */
-function isNeeded(range: Range): boolean {
+function isNeeded(range: FieldRange): boolean {
   if (range.kind === 'choice') return !range.isOptional;
   if (range.kind === 'many') return false;
   if (range.kind === 'signed') return false;
@@ -143,11 +143,11 @@ function numbersOf(type: string): readonly number[] {
 
 /** Throws OutOfRange, or WireError if the bytes are not protobuf. */
 export function checkRanges(name: RequestMessage, bytes: Buffer): void {
-  checkNext(name, new HotReader(bytes));
+  checkNext(name, new ProtobufReader(bytes));
 }
 
 /** Like `checkRanges`, for the message from `input.at` to `input.end`; `input.at` stays. */
-export function checkNext(name: RequestMessage, input: HotReader): void {
+export function checkNext(name: RequestMessage, input: ProtobufReader): void {
   const { at, end } = input;
   new Check(input).message(shapeOf(name));
   input.at = at;
@@ -157,7 +157,7 @@ export function checkNext(name: RequestMessage, input: HotReader): void {
 class Check {
   private elements = 0;
 
-  constructor(private readonly input: HotReader) {}
+  constructor(private readonly input: ProtobufReader) {}
 
   message(shape: Shape): void {
     const { input } = this;
@@ -210,7 +210,7 @@ class Check {
     return count;
   }
 
-  private value(field: Field, range: Range | null): void {
+  private value(field: Field, range: FieldRange | null): void {
     const { input } = this;
     if (field.wire === Wire.varint) {
       const value = numberAt(input);
@@ -223,7 +223,7 @@ class Check {
     } else this.bytes(field, range);
   }
 
-  private bytes({ name, type, shape }: Field, range: Range | null): void {
+  private bytes({ name, type, shape }: Field, range: FieldRange | null): void {
     const { input } = this;
     const { end } = input;
     const next = input.lengthEnd();
@@ -244,7 +244,7 @@ class Check {
 }
 
 /** True if the value is in the range. NaN is in none. */
-function accepts(range: Range, type: string, value: number): boolean {
+function accepts(range: FieldRange, type: string, value: number): boolean {
   if (range.kind === 'whole' || range.kind === 'real') {
     return value >= range.least && value <= range.most;
   }
@@ -254,7 +254,7 @@ function accepts(range: Range, type: string, value: number): boolean {
   return value === 0 ? range.isOptional : numbersOf(type).includes(value);
 }
 
-function outside({ name, type }: Field, range: Range, value: number): OutOfRange {
+function outside({ name, type }: Field, range: FieldRange, value: number): OutOfRange {
   if (range.kind === 'signed') {
     return new OutOfRange(name, 'is too large', described(range, type));
   }
@@ -274,7 +274,7 @@ function missing({ fields, needed }: Shape, met: number): OutOfRange {
 }
 
 /** Reads a varint of any size; -1 stands for 2⁶⁴ - 1. */
-function numberAt(input: HotReader): number {
+function numberAt(input: ProtobufReader): number {
   const { buffer, end } = input;
   let value = buffer[input.at] ?? 0;
   if (value < 0x80 && input.at < end) {

@@ -6,7 +6,7 @@ import {
   Operation,
   OperationKind,
   Result,
-  type RecordRead,
+  type AnsweredRecord,
 } from '../core/common/operation.js';
 import { Code } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
@@ -51,12 +51,12 @@ export function writeFromWire(write: wire.Write): ConditionalWrite {
   return lease > 0 ? { ...ending, lease } : ending;
 }
 
-export function recordToWire(record: RecordRead): wire.Record {
+export function recordToWire(record: AnsweredRecord): wire.Record {
   const { key, value, version, ttlMs = 0 } = record;
   return { key: fromBinary(key), value: asBuffer(value), version, ttlMs };
 }
 
-export function recordFromWire({ key, value, version, ttlMs }: wire.Record): RecordRead {
+export function recordFromWire({ key, value, version, ttlMs }: wire.Record): AnsweredRecord {
   const record = { key: toBinary(key), value, version };
   return ttlMs > 0 ? { ...record, ttlMs } : record;
 }

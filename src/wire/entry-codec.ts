@@ -6,8 +6,8 @@ import type { Ballot, Sequence } from '../core/common/ids.js';
 import { decoded } from './binary.js';
 import { carriesBody, entryFromWire } from './convert-entry.js';
 import * as wire from './gen/kvs/v1/peer.js';
-import { HotReader } from './protobuf-reader.js';
-import { HotWriter } from './protobuf-writer.js';
+import { ProtobufReader } from './protobuf-reader.js';
+import { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
 import { isPlainBody, readTransaction, writeTransaction } from './transaction-codec.js';
 
@@ -25,7 +25,7 @@ const OVERHEAD_BYTES = 160;
 const ENTRY_BYTES = 58;
 const EMPTY_VALUE = new Uint8Array(0);
 
-const writer = new HotWriter();
+const writer = new ProtobufWriter();
 
 /** Returns the encoded entries. They are encoded once for each run. */
 export function encodedRun(run: EntryRun): Uint8Array {
@@ -36,7 +36,7 @@ export function encodedRun(run: EntryRun): Uint8Array {
   return run.encoded;
 }
 
-function writeEntry(out: HotWriter, entry: Entry): void {
+function writeEntry(out: ProtobufWriter, entry: Entry): void {
   const { key, client } = entry;
   const value = entry.value ?? EMPTY_VALUE;
   const guess = ENTRY_BYTES + entryBytes(entry);
@@ -58,7 +58,7 @@ function writeEntry(out: HotWriter, entry: Entry): void {
   out.end(start, guess);
 }
 
-function writeReplaced(out: HotWriter, { replaced }: Entry): void {
+function writeReplaced(out: ProtobufWriter, { replaced }: Entry): void {
   for (const { key, value, version } of replaced) {
     const guess = key.length + value.length;
     out.reserve(OVERHEAD_BYTES + guess);
@@ -82,7 +82,7 @@ class ReceivedRun extends EntryRun {
  * refer to `encoded` until they are in the store. Throws WireError.
  */
 export function readEntries(encoded: Buffer, lends = false): Entry[] | null {
-  const input = new HotReader(encoded, lends);
+  const input = new ProtobufReader(encoded, lends);
   const entries: Entry[] = [];
   while (input.at < encoded.length) {
     if (input.varint() !== ENTRIES) return null;
@@ -98,7 +98,7 @@ export function readEntries(encoded: Buffer, lends = false): Entry[] | null {
  * They are checked, not decoded, so that a server that stores them can decode them later. Returns
  * null if they are not valid or need `readEntries`.
  */
-export function readRun(input: HotReader, previous: Sequence): EntryRun | null {
+export function readRun(input: ProtobufReader, previous: Sequence): EntryRun | null {
   const { at: start, end, buffer } = input;
   let sequence = previous;
   let ballot: Ballot = 0;
@@ -159,7 +159,7 @@ function isWrite(kind: number): boolean {
   return kind === EntryKind.Set || kind === EntryKind.Delete || kind === EntryKind.Add;
 }
 
-function readEntry(input: HotReader): Entry {
+function readEntry(input: ProtobufReader): Entry {
   const { at: start, end } = input;
   let kind = 0;
   let sequence = 0;

@@ -23,8 +23,8 @@ import { checkNext, OutOfRange } from './check.js';
 import { clientIdOf } from './client-id.js';
 import * as wire from './gen/kvs/v1/kv.js';
 import { readOrdered, writeOrdered } from './ordered-codec.js';
-import { HotReader } from './protobuf-reader.js';
-import type { HotWriter } from './protobuf-writer.js';
+import { ProtobufReader } from './protobuf-reader.js';
+import type { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
 import { readWrite, writeWrite } from './transaction-codec.js';
 
@@ -53,7 +53,7 @@ const WRITE_BYTES = 6;
 const EMPTY_VALUE = new Uint8Array(0);
 
 /** Writes the head of a request; `writeOperation` adds to it. */
-export function beginRequest(out: HotWriter, client: ClientId, resolvedBelow: number): void {
+export function beginRequest(out: ProtobufWriter, client: ClientId, resolvedBelow: number): void {
   out.reserve(OVERHEAD_BYTES);
   out.bytes(Tag.client, fromBinary(client));
   out.number(Tag.resolvedBelow, resolvedBelow);
@@ -61,7 +61,7 @@ export function beginRequest(out: HotWriter, client: ClientId, resolvedBelow: nu
 
 /** `bucketEpoch` and `timeoutMs` are those of this attempt. */
 export function writeOperation(
-  out: HotWriter,
+  out: ProtobufWriter,
   operation: Operation,
   id: number,
   bucketEpoch: Epoch,
@@ -146,7 +146,7 @@ export function readRequest(
   take: (operation: Operation, id: number) => void,
   refuse: (why: OutOfRange, id: number) => void = fail,
 ): void {
-  const input = new HotReader(bytes);
+  const input = new ProtobufReader(bytes);
   let client = '';
   let resolvedBelow = 0;
   // The head may come last, so all parts are located before they are read.
@@ -180,7 +180,7 @@ export function readRequest(
   }
 }
 
-function clientOf(input: HotReader): ClientId {
+function clientOf(input: ProtobufReader): ClientId {
   const client = input.client();
   if (client === '' || client.length === CLIENT_ID_BYTES) return client;
   throw new WireError(`a client id has ${CLIENT_ID_BYTES} bytes, not ${client.length}`);
@@ -190,7 +190,7 @@ function fail(why: OutOfRange): never {
   throw why;
 }
 
-function idOf(input: HotReader): number {
+function idOf(input: ProtobufReader): number {
   let id = 0;
   while (input.at < input.end) {
     const tag = input.varint();
@@ -201,7 +201,7 @@ function idOf(input: HotReader): number {
 }
 
 function readOperation(
-  input: HotReader,
+  input: ProtobufReader,
   client: ClientId,
   resolvedBelow: number,
   identity: string | null,

@@ -9,8 +9,8 @@ import type {
   OrderedRequest,
   StepResult,
 } from '../core/common/ordered.js';
-import type { HotReader } from './protobuf-reader.js';
-import { HotWriter } from './protobuf-writer.js';
+import type { ProtobufReader } from './protobuf-reader.js';
+import { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
 import {
   type ReceivedRecord,
@@ -50,7 +50,7 @@ const VERSION_BYTES = 16;
 /** Largest size of the number of a bucket. */
 const BUCKET_BYTES = 5;
 const NO_BYTES = Buffer.alloc(0);
-const writer = new HotWriter();
+const writer = new ProtobufWriter();
 const MOST = {
   key: RANGES.KeyRange.start.most,
   limit: RANGES.OrderedRead.limit.most,
@@ -72,7 +72,7 @@ export function guessOfAnswer({ results, changes }: OrderedAnswer): number {
 }
 
 export function writeAnswer(
-  out: HotWriter,
+  out: ProtobufWriter,
   tag: number,
   answer: OrderedAnswer,
   guess = guessOfAnswer(answer),
@@ -114,7 +114,7 @@ function guessOfStep(step: StepResult): number {
   }, 0);
 }
 
-function writeRuns(out: HotWriter, { parts }: RunsResult): void {
+function writeRuns(out: ProtobufWriter, { parts }: RunsResult): void {
   for (const { run, from, to } of parts) {
     const { bytes, starts } = encodingOf(run);
     const part = bytes.subarray(starts[from], starts[to]);
@@ -143,7 +143,7 @@ function guessOf(versions: readonly KeyVersion[]): number {
   return bytes;
 }
 
-function writeVersions(out: HotWriter, tag: number, versions: readonly KeyVersion[]): void {
+function writeVersions(out: ProtobufWriter, tag: number, versions: readonly KeyVersion[]): void {
   for (const version of versions) {
     if (version instanceof KeptVersion) {
       const encoded = version.encoded ?? encode(version);
@@ -153,7 +153,7 @@ function writeVersions(out: HotWriter, tag: number, versions: readonly KeyVersio
   }
 }
 
-function writeAnew(out: HotWriter, tag: number, version: KeyVersion): void {
+function writeAnew(out: ProtobufWriter, tag: number, version: KeyVersion): void {
   const guess = version.key.length + (version.value?.length ?? 0) + VERSION_BYTES;
   out.reserve(guess + OVERHEAD_BYTES);
   const start = out.begin(tag, guess);
@@ -162,7 +162,7 @@ function writeAnew(out: HotWriter, tag: number, version: KeyVersion): void {
 }
 
 /** Returns where the value ends. */
-function writeVersion(out: HotWriter, version: KeyVersion): number {
+function writeVersion(out: ProtobufWriter, version: KeyVersion): number {
   const { key, value, created, modified, writes, lease } = version;
   out.binary(Version.key, key);
   out.bytes(Version.value, value ?? NO_BYTES);
@@ -187,7 +187,7 @@ function encode(version: KeptVersion): Uint8Array {
 }
 
 /** Reads the answer up to `input.end`. Returns null if the generated code must decode it. */
-export function readAnswer(input: HotReader): OrderedAnswer | null {
+export function readAnswer(input: ProtobufReader): OrderedAnswer | null {
   const { end } = input;
   let revision = 0;
   let succeeded = false;
@@ -242,7 +242,7 @@ function isRecord(version: ReceivedVersion): version is ReceivedRecord {
  * Returns null if the generated code must decode the version. Scans spend most of their time here,
  * so short numbers are read without calls.
  */
-function readVersion(input: HotReader): ReceivedVersion | null {
+function readVersion(input: ProtobufReader): ReceivedVersion | null {
   const { buffer } = input;
   const end = input.lengthEnd();
   let { at } = input;
@@ -286,7 +286,7 @@ function readVersion(input: HotReader): ReceivedVersion | null {
 }
 
 /** Writes a read or a watch. Returns false if the generated code must write the request. */
-export function writeOrdered(out: HotWriter, field: number, request: OrderedRequest): boolean {
+export function writeOrdered(out: ProtobufWriter, field: number, request: OrderedRequest): boolean {
   if (request.type !== 'read' && request.type !== 'changes') return false;
   const { range } = request;
   const guess = range.start.length + range.end.length + 24;
@@ -315,7 +315,7 @@ export function writeOrdered(out: HotWriter, field: number, request: OrderedRequ
 }
 
 /** Reads a request up to `input.end`. Returns null if the generated code must decode it. */
-export function readOrdered(input: HotReader): OrderedRequest | null {
+export function readOrdered(input: ProtobufReader): OrderedRequest | null {
   const { end } = input;
   const tag = input.varint();
   if (tag !== Request.read && tag !== Request.changes) return null;
@@ -355,7 +355,7 @@ export function readOrdered(input: HotReader): OrderedRequest | null {
   };
 }
 
-function readRange(input: HotReader): KeyRange | null {
+function readRange(input: ProtobufReader): KeyRange | null {
   let start = '';
   let end = '';
   while (input.at < input.end) {

@@ -15,8 +15,8 @@ import { metaFromWire, metaToWire, runOf } from './convert-entry.js';
 import { checkState, peerMessageFromWire, peerMessageToWire } from './convert-peer.js';
 import { encodedRun, ENTRIES, readEntries, readRun } from './entry-codec.js';
 import * as wire from './gen/kvs/v1/peer.js';
-import { HotReader } from './protobuf-reader.js';
-import type { HotWriter } from './protobuf-writer.js';
+import { ProtobufReader } from './protobuf-reader.js';
+import type { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
 
 /**
@@ -44,7 +44,7 @@ const EMPTY_VALUE = new Uint8Array(0);
 const NO_ENTRIES = new Uint8Array(0);
 
 /** Adds a message to a request. */
-export function writePeerMessage(out: HotWriter, message: PeerMessage): void {
+export function writePeerMessage(out: ProtobufWriter, message: PeerMessage): void {
   if (message.type === 'prepare') writePrepare(out, message);
   else if (message.type === 'prepareAck') writeAck(out, message);
   else if (message.type === 'snapshotChunk') writeChunk(out, message);
@@ -55,7 +55,7 @@ export function writePeerMessage(out: HotWriter, message: PeerMessage): void {
   }
 }
 
-function writeAck(out: HotWriter, message: PrepareAck): void {
+function writeAck(out: ProtobufWriter, message: PrepareAck): void {
   out.reserve(OVERHEAD_BYTES);
   const outer = out.begin(Tag.messages, ACK_BYTES);
   const inner = out.begin(Tag.prepareAck, ACK_BYTES);
@@ -67,7 +67,7 @@ function writeAck(out: HotWriter, message: PrepareAck): void {
   out.end(outer, ACK_BYTES);
 }
 
-function writePrepare(out: HotWriter, message: Prepare): void {
+function writePrepare(out: ProtobufWriter, message: Prepare): void {
   const entries = message.run === null ? NO_ENTRIES : encodedRun(message.run);
   const guess = PREPARE_BYTES + entries.length;
   out.reserve(OVERHEAD_BYTES + entries.length);
@@ -84,7 +84,7 @@ function writePrepare(out: HotWriter, message: Prepare): void {
   out.end(outer, guess);
 }
 
-function writeChunk(out: HotWriter, message: SnapshotChunk): void {
+function writeChunk(out: ProtobufWriter, message: SnapshotChunk): void {
   const { records } = message;
   const meta = message.meta === null ? null : wire.ReplicaMeta.encode(metaToWire(message.meta));
   const metaBytes = meta?.finish() ?? null;
@@ -109,7 +109,7 @@ function writeChunk(out: HotWriter, message: SnapshotChunk): void {
   out.end(outer, guess);
 }
 
-function writeRecord(out: HotWriter, { key, value, version }: StoredRecord): void {
+function writeRecord(out: ProtobufWriter, { key, value, version }: StoredRecord): void {
   const guess = RECORD_BYTES + key.length + value.length;
   out.reserve(OVERHEAD_BYTES + key.length + value.length);
   const start = out.begin(Tag.records, guess);
@@ -129,14 +129,14 @@ const MOST = {
 } as const;
 
 /** The head of a request: sender and receiver, without messages. */
-export type RequestHead = Pick<wire.SendRequest, 'clusterId' | 'from' | 'incarnation' | 'to'>;
+export type SendHead = Pick<wire.SendRequest, 'clusterId' | 'from' | 'incarnation' | 'to'>;
 
 /** Decodes the messages of a request, and its head if there is one. Throws WireError. */
 export function readPeerRequest(bytes: Buffer): {
-  readonly head: RequestHead | null;
+  readonly head: SendHead | null;
   readonly messages: PeerMessage[];
 } {
-  const input = new HotReader(bytes);
+  const input = new ProtobufReader(bytes);
   const messages: PeerMessage[] = [];
   let hasHead = false;
   while (input.at < bytes.length) {
@@ -157,7 +157,7 @@ export function readPeerRequest(bytes: Buffer): {
   return { head: hasHead ? decoded(wire.SendRequest, bytes) : null, messages };
 }
 
-function readMessage(input: HotReader): PeerMessage {
+function readMessage(input: ProtobufReader): PeerMessage {
   const { at, end } = input;
   const tag = input.varint();
   if (tag === Tag.prepare || tag === Tag.prepareAck || tag === Tag.snapshotChunk) {
@@ -172,12 +172,12 @@ function readMessage(input: HotReader): PeerMessage {
 }
 
 /** Returns null if the generated code must decode the message. */
-function readHot(tag: number, input: HotReader): PeerMessage | null {
+function readHot(tag: number, input: ProtobufReader): PeerMessage | null {
   if (tag === Tag.prepare) return readPrepare(input);
   return tag === Tag.prepareAck ? readAck(input) : readChunk(input);
 }
 
-function readAck(input: HotReader): PrepareAck | null {
+function readAck(input: ProtobufReader): PrepareAck | null {
   let log = 0;
   let ballot = 0;
   let upTo = 0;
@@ -203,7 +203,7 @@ function readAck(input: HotReader): PrepareAck | null {
   return log > MOST.log ? null : new PrepareAck(log, ballot, upTo, commitPoint);
 }
 
-function readPrepare(input: HotReader): Prepare | null {
+function readPrepare(input: ProtobufReader): Prepare | null {
   const { at: first, end } = input;
   let log = 0;
   let ballot = 0;
@@ -255,7 +255,7 @@ function readPrepare(input: HotReader): Prepare | null {
   return new Prepare(log, ballot, previousSequence, previousBallot, commitPoint, settle, run);
 }
 
-function readChunk(input: HotReader): SnapshotChunk | null {
+function readChunk(input: ProtobufReader): SnapshotChunk | null {
   const { end } = input;
   let log = 0;
   let ballot = 0;
@@ -312,7 +312,7 @@ function readChunk(input: HotReader): SnapshotChunk | null {
   return new SnapshotChunk(log, ballot, transfer, index, last, records, meta, total);
 }
 
-function readRecord(input: HotReader): StoredRecord | null {
+function readRecord(input: ProtobufReader): StoredRecord | null {
   let key = '';
   let value: Uint8Array = EMPTY_VALUE;
   let version = 0;

@@ -14,10 +14,10 @@ const BufferView = Reflect.get(Buffer, Symbol.species) as new (
 ) => Buffer;
 
 /**
- * Reads protobuf by hand: the counterpart of `HotWriter`. Every read is checked against `end`.
+ * Reads protobuf by hand: the counterpart of `ProtobufWriter`. Every read is checked against `end`.
  * Throws WireError where the bytes are not protobuf, or hold a number above 2⁵³ - 1.
  */
-export class HotReader {
+export class ProtobufReader {
   at = 0;
   end = 0;
   /** Memory of a copied part of the buffer, from which short values are taken. */

@@ -11,7 +11,7 @@ const spares: Buffer[] = [];
  * as the generated code, in one pass into one reused buffer. Fields are in the declared order, and
  * those with their default value are omitted (protobuf encoding, "Default values").
  */
-export class HotWriter {
+export class ProtobufWriter {
   /** Allocated by the first `reserve`, so that an idle writer holds no memory. */
   buffer = NO_MEMORY;
   /** Bytes written so far. */

@@ -46,7 +46,7 @@ export interface Many {
   readonly code: Code;
 }
 
-export type Range = Whole | Signed | Real | Size | Choice | Many;
+export type FieldRange = Whole | Signed | Real | Size | Choice | Many;
 
 /** Creates the range of a whole number. */
 export function whole(least: number, most: number): Whole {

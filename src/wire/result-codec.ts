@@ -1,13 +1,13 @@
 import type { Buffer } from 'node:buffer';
 
-import { NO_RECORDS, type RecordRead, Result } from '../core/common/operation.js';
+import { NO_RECORDS, type AnsweredRecord, Result } from '../core/common/operation.js';
 import type { Lineage, OrderedAnswer } from '../core/common/ordered.js';
 import { decoded } from './binary.js';
 import { codeFromWire, resultFromWire, resultToWire } from './convert-operation.js';
 import * as wire from './gen/kvs/v1/kv.js';
 import { guessOfAnswer, isHotAnswer, readAnswer, writeAnswer } from './ordered-codec.js';
-import { HotReader } from './protobuf-reader.js';
-import type { HotWriter } from './protobuf-writer.js';
+import { ProtobufReader } from './protobuf-reader.js';
+import type { ProtobufWriter } from './protobuf-writer.js';
 
 /** Converts `ExchangeResponse` as `exchange-codec.ts` converts requests. */
 
@@ -20,7 +20,7 @@ const RECORD_BYTES = 8;
 const EMPTY_VALUE = new Uint8Array(0);
 
 /** Adds a result to a response. */
-export function writeResult(out: HotWriter, result: Result, id: number): void {
+export function writeResult(out: ProtobufWriter, result: Result, id: number): void {
   const { ordered } = result;
   const isRare = result.context !== null || (ordered !== null && !isHotAnswer(ordered));
   if (result.detail !== '' || isRare) {
@@ -56,7 +56,7 @@ export function writeResult(out: HotWriter, result: Result, id: number): void {
   out.end(start, guess);
 }
 
-function writeRecords(out: HotWriter, records: readonly RecordRead[]): void {
+function writeRecords(out: ProtobufWriter, records: readonly AnsweredRecord[]): void {
   for (const { key, value, version, ttlMs = 0 } of records) {
     const guess = key.length + value.length + RECORD_BYTES;
     out.reserve(guess + OVERHEAD_BYTES);
@@ -71,7 +71,7 @@ function writeRecords(out: HotWriter, records: readonly RecordRead[]): void {
 }
 
 /** Returns null if the generated code must decode the record. */
-function readRecord(input: HotReader): RecordRead | null {
+function readRecord(input: ProtobufReader): AnsweredRecord | null {
   const { end } = input;
   input.end = input.lengthEnd();
   let key = '';
@@ -92,7 +92,7 @@ function readRecord(input: HotReader): RecordRead | null {
 
 /** Calls `take` for each result, in order. Throws WireError. */
 export function readResponse(bytes: Buffer, take: (result: Result, id: number) => void): void {
-  const input = new HotReader(bytes);
+  const input = new ProtobufReader(bytes);
   while (input.at < bytes.length) {
     const tag = input.varint();
     if (tag === Tag.results) {
@@ -103,7 +103,7 @@ export function readResponse(bytes: Buffer, take: (result: Result, id: number) =
   }
 }
 
-function readResult(input: HotReader, take: (result: Result, id: number) => void): void {
+function readResult(input: ProtobufReader, take: (result: Result, id: number) => void): void {
   const start = input.at;
   let id = 0;
   let code = 0;
@@ -120,7 +120,7 @@ function readResult(input: HotReader, take: (result: Result, id: number) => void
   let writes = 0;
   let lease = 0;
   let ordered: OrderedAnswer | null = null;
-  const records: RecordRead[] = [];
+  const records: AnsweredRecord[] = [];
   while (input.at < input.end) {
     const tag = input.varint();
     switch (tag) {
@@ -216,7 +216,7 @@ function readResult(input: HotReader, take: (result: Result, id: number) => void
 
 /** Leaves a result to the generated code. */
 function readRare(
-  input: HotReader,
+  input: ProtobufReader,
   start: number,
   take: (result: Result, id: number) => void,
 ): void {

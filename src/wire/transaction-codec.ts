@@ -3,8 +3,8 @@ import { Buffer } from 'node:buffer';
 import type { EntryWrite, TransactionBody } from '../core/protocol/entry.js';
 import type { BucketId, Key, Version } from '../core/common/ids.js';
 import { sizeOf } from '../core/common/operation.js';
-import type { HotReader } from './protobuf-reader.js';
-import type { HotWriter } from './protobuf-writer.js';
+import type { ProtobufReader } from './protobuf-reader.js';
+import type { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
 
 /**
@@ -21,7 +21,7 @@ const WRITE_BYTES = 6;
 const MOST_BUCKET = 2 ** 32 - 1;
 const EMPTY_VALUE = new Uint8Array(0);
 
-export function writeTransaction(out: HotWriter, tag: number, body: TransactionBody): void {
+export function writeTransaction(out: ProtobufWriter, tag: number, body: TransactionBody): void {
   const { coordinatorBucket, participants, writes, commit } = body;
   const detail = Buffer.from(body.detail);
   const small = OVERHEAD_BYTES + detail.length + participants.length * NUMBER_BYTES;
@@ -41,7 +41,7 @@ export function writeTransaction(out: HotWriter, tag: number, body: TransactionB
 
 /** Writes a write of an entry or of an operation. Without a condition both fields of it are 0. */
 export function writeWrite(
-  out: HotWriter,
+  out: ProtobufWriter,
   tag: number,
   { key, value }: EntryWrite,
   condition: number,
@@ -59,7 +59,7 @@ export function writeWrite(
 }
 
 /** Returns null if the generated code must decode the body. */
-export function readTransaction(input: HotReader): TransactionBody | null {
+export function readTransaction(input: ProtobufReader): TransactionBody | null {
   const { end } = input;
   let coordinatorBucket = 0;
   let commit = false;
@@ -114,7 +114,7 @@ const MOST = {
  * True if the body up to `input.end` is valid and of a usual form, so that it may be decoded later.
  * Other valid bodies are left to the generated code.
  */
-export function isPlainBody(input: HotReader): boolean {
+export function isPlainBody(input: ProtobufReader): boolean {
   const { end } = input;
   let count = 0;
   while (input.at < end) {
@@ -137,7 +137,7 @@ export function isPlainBody(input: HotReader): boolean {
   return input.at === end && count <= PLAIN_COUNT;
 }
 
-function isPlainWrite(input: HotReader, end: number): boolean {
+function isPlainWrite(input: ProtobufReader, end: number): boolean {
   while (input.at < end) {
     const tag = input.varint();
     if (tag === 24) input.varint();
@@ -156,7 +156,7 @@ function entryWrite(key: Key, value: Uint8Array | null): EntryWrite {
 
 /** The counterpart of `writeWrite`. Returns null if the generated code must decode the write. */
 export function readWrite<T>(
-  input: HotReader,
+  input: ProtobufReader,
   make: (key: Key, value: Uint8Array | null, condition: number, ifVersion: Version) => T,
 ): T | null {
   let key = '';

@@ -3,7 +3,7 @@ import { Command } from 'commander';
 import { describe, expect, test } from '@jest/globals';
 
 import { addCommands } from '../../src/cli/client-main.js';
-import type { Surroundings } from '../../src/cli/command-context.js';
+import type { Surroundings } from '../../src/cli/session.js';
 import { printable } from '../../src/cli/output.js';
 import { kvsClient, WRITTEN } from './support.js';
 

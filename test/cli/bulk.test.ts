@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../src/core/common/codes.js';
-import { KvsError } from '../../src/transport/kvs-error.js';
+import { KvsError } from '../../src/runtime/kvs-error.js';
 import { kvsClient, WRITTEN } from './support.js';
 
 let directory = '';

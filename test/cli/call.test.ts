@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../src/core/common/codes.js';
-import { serviceError } from '../../src/transport/kvs-error.js';
+import { serviceError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
 import { KeyValueServiceService } from '../../src/wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';

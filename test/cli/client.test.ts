@@ -9,7 +9,7 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { failureOf } from '../../src/cli/exit-code.js';
 import type { CausalSession, SetrWrite, WriteOptions } from '../../src/client/index.js';
 import { Code } from '../../src/core/common/codes.js';
-import { KvsError } from '../../src/transport/kvs-error.js';
+import { KvsError } from '../../src/runtime/kvs-error.js';
 import { kvsClient, WRITTEN } from './support.js';
 
 let directory = '';

@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import { NO_CHANGE, MemberState, tableOf, type View } from '../../src/core/view/view.js';
 import type { GetStatusResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 import { Code } from '../../src/core/common/codes.js';
-import { KvsError } from '../../src/transport/kvs-error.js';
+import { KvsError } from '../../src/runtime/kvs-error.js';
 import { kvsClient } from './support.js';
 
 const member = (ordinal: number, state: MemberState) => ({

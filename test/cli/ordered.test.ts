@@ -3,7 +3,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 
 import type { KvsClient, Lock, OrderedNamespace, View } from '../../src/client/index.js';
 import { ended } from '../../src/client/ordered/lease.js';
-import type { Surroundings } from '../../src/cli/command-context.js';
+import type { Surroundings } from '../../src/cli/session.js';
 import { type Fakes, kvsClient, type Told } from './support.js';
 
 const PORT = { key: Buffer.from('port'), value: Buffer.from('81'), created: 1, modified: 2 };

@@ -2,7 +2,7 @@ import { PassThrough, Readable } from 'node:stream';
 import { text as textOf } from 'node:stream/consumers';
 
 import { run } from '../../src/cli/client-main.js';
-import type { Surroundings } from '../../src/cli/command-context.js';
+import type { Surroundings } from '../../src/cli/session.js';
 import type { ClientOptions, KvsClient } from '../../src/client/index.js';
 import type { Trial } from '../../src/client/trial.js';
 import { NO_VIEW } from '../../src/core/view/view.js';

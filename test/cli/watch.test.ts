@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 
 import type { KeysChanged } from '../../src/client/index.js';
 import { Code } from '../../src/core/common/codes.js';
-import { KvsError } from '../../src/transport/kvs-error.js';
+import { KvsError } from '../../src/runtime/kvs-error.js';
 import { kvsClient } from './support.js';
 
 async function* watch(): AsyncGenerator<KeysChanged> {

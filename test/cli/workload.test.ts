@@ -12,7 +12,7 @@ import {
   Zipfian,
 } from '../../src/cli/workload/distribution.js';
 import { Latencies } from '../../src/cli/workload/latencies.js';
-import { cacheMixes, Kind, UPDATES, YCSB } from '../../src/cli/workload/mix.js';
+import { cacheMixes, RequestKind, UPDATES, YCSB } from '../../src/cli/workload/mix.js';
 import { run } from '../../src/cli/workload/run.js';
 import { type Store, Workload } from '../../src/cli/workload/workload.js';
 import { Prng } from '../../src/tools/checkers/prng.js';
@@ -155,9 +155,9 @@ describe('mixes', () => {
       name: 'cluster14',
       about: '65 % reads, 22 % deletions, 13 % updates',
       shares: [
-        [Kind.Read, expect.closeTo(0.65)],
-        [Kind.Delete, expect.closeTo(0.22)],
-        [Kind.Update, expect.closeTo(0.13)],
+        [RequestKind.Read, expect.closeTo(0.65)],
+        [RequestKind.Delete, expect.closeTo(0.22)],
+        [RequestKind.Update, expect.closeTo(0.13)],
       ],
       skew: { by: 'zipf', exponent: 1.2959 },
       keyBytes: 96,
@@ -235,7 +235,11 @@ describe('a run', () => {
 
   test('a transaction is one setr of different keys', async () => {
     const { state, store } = memory();
-    const mix = { ...UPDATES, shares: [[Kind.Transaction, 1]], transactionKeys: 64 } as const;
+    const mix = {
+      ...UPDATES,
+      shares: [[RequestKind.Transaction, 1]],
+      transactionKeys: 64,
+    } as const;
     const workload = new Workload({ mix, records: 64, random: random(3) });
     await workload.begin(workload.draw(), store);
     expect(state.calls).toEqual(['setr']);
@@ -250,7 +254,7 @@ describe('a run', () => {
         if (answers.push(resolve) === 5) full.abort();
       });
     const options = { concurrency: 5, rate: 1000, forMs: 600_000, interrupted: full.signal };
-    const running = run([null], { draw: () => Kind.Read, begin }, options);
+    const running = run([null], { draw: () => RequestKind.Read, begin }, options);
     await once(full.signal, 'abort');
     const later = new Promise((resolve) => setImmediate(resolve, 'waits'));
     expect(await Promise.race([running, later])).toBe('waits');

@@ -5,11 +5,11 @@ import { credentials, type sendUnaryData } from '@grpc/grpc-js';
 import { afterEach, describe, expect, test } from '@jest/globals';
 
 import { Admin } from '../../src/client/admin.js';
-import { ViewSource } from '../../src/client/views.js';
+import { ViewSource } from '../../src/client/view-source.js';
 import { Mode } from '../../src/core/view/namespace.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
 import { channelOptions } from '../../src/transport/channel.js';
-import { preconditionError, unavailableError } from '../../src/transport/kvs-error.js';
+import { preconditionError, unavailableError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
 import { LeaderServiceClient, LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
 

@@ -7,11 +7,11 @@ import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import * as library from '../../src/client/index.js';
 import { KvsClient, Mode } from '../../src/client/index.js';
-import { Origin } from '../../src/client/origin.js';
+import { TokenScope } from '../../src/client/token-scope.js';
 import { Lease, LeaseTime, momentNow } from '../../src/client/ordered/lease.js';
 import { Lock } from '../../src/client/ordered/lock.js';
 import { Router } from '../../src/client/router.js';
-import { ViewSource } from '../../src/client/views.js';
+import { ViewSource } from '../../src/client/view-source.js';
 import { FIRST_ORDERED } from '../../src/core/view/namespace.js';
 import { rowOf, viewOf } from '../core/views.js';
 import {
@@ -145,7 +145,7 @@ async function subjects(): Promise<Subjects & { readonly KvsClient: KvsClient }>
   const own = { key: Buffer.from(`lock/reports/${'0'.repeat(16)}/1`), created: 1, lease: 1 };
   const held = {
     name: 'config',
-    tokens: new Origin('', 1),
+    tokens: new TokenScope('', 1),
     lease: () => Promise.resolve(lease),
     transact: () => Promise.resolve({ succeeded: true, revision: 1, results: [] }),
     scan: () => Object.assign(Readable.from([own]), { revision: 1 }),

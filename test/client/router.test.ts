@@ -16,7 +16,7 @@ import { Code } from '../../src/core/common/codes.js';
 import type { View } from '../../src/core/view/view.js';
 import { Listener } from '../../src/transport/listener.js';
 import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
-import { ExchangeServer, FrameClient } from '../../src/transport/streams/exchange.js';
+import { ExchangeServer, ExchangeClient } from '../../src/transport/streams/exchange.js';
 import { type FrameCall } from '../../src/transport/streams/frame-call.js';
 import { rowOf, viewOf } from '../core/views.js';
 import { until } from '../transport/support.js';
@@ -365,7 +365,7 @@ test('an operation that waits at a frozen primary goes to the next one with the 
   const { rows, logs } = viewOf(2, rowOf(2, [2]), [2]);
   const view = { ...views.view!, epoch: 2, rows, logs };
   Object.assign(views, { view });
-  const submit = jest.spyOn(FrameClient.prototype, 'submit');
+  const submit = jest.spyOn(ExchangeClient.prototype, 'submit');
   undo.push(() => submit.mockRestore());
   router.onView(view);
   expect(submit).toHaveBeenCalledTimes(1);

@@ -35,7 +35,7 @@ import type {
   SelfMessage,
   StateStore,
 } from '../../src/core/protocol/outbox.js';
-import type { Bounds } from '../../src/core/common/shares.js';
+import type { ResourceBounds } from '../../src/core/common/shares.js';
 import { DamagedBucket } from '../../src/core/protocol/outbox.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
@@ -306,7 +306,7 @@ export class Cluster {
 
   constructor(
     ordinals: readonly Ordinal[],
-    readonly bounds: Bounds = {},
+    readonly bounds: ResourceBounds = {},
   ) {
     for (const ordinal of ordinals) this.nodes.set(ordinal, new Node(this, ordinal, 1));
   }

@@ -7,7 +7,7 @@ import { describe, expect, test } from '@jest/globals';
 import { DEDUP_AGE_MS, RequestResults } from '../../src/core/protocol/request-results.js';
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import { ballotEpoch, makeBallot, MAX_INCARNATION } from '../../src/core/common/ids.js';
-import { Lease } from '../../src/core/replication/lease.js';
+import { PrimaryLease } from '../../src/core/replication/primary-lease.js';
 import { FailureDetector } from '../../src/core/view-leader/failure-detector.js';
 import { afterDoubt, NO_RECORDS, Operation, Result } from '../../src/core/common/operation.js';
 import { PreparedEntries } from '../../src/core/replication/prepared-entries.js';
@@ -105,7 +105,7 @@ describe('the table of retries (D4)', () => {
 
 describe('the lease', () => {
   test('counts from when the answered beacon was sent (D1)', () => {
-    const lease = new Lease(-Infinity);
+    const lease = new PrimaryLease(-Infinity);
     lease.sent(1000);
     expect(lease.holds(2, 1000, 700)).toBe(false);
     // The answer came late; that does not make the lease longer.
@@ -116,13 +116,13 @@ describe('the lease', () => {
   });
 
   test('does not count answers to beacons of a former incarnation', () => {
-    const lease = new Lease(-Infinity);
+    const lease = new PrimaryLease(-Infinity);
     lease.answer(2, 1, 5000, 1);
     expect(lease.holds(2, 5001, 700)).toBe(false);
   });
 
   test('an answer from a newer view counts only when that view is adopted here, too', () => {
-    const lease = new Lease(-Infinity);
+    const lease = new PrimaryLease(-Infinity);
     lease.sent(1000);
     lease.answer(2, 5, 1000, 4);
     expect(lease.holds(2, 1001, 700)).toBe(false);
@@ -131,7 +131,7 @@ describe('the lease', () => {
   });
 
   test('a new primary waits for the grace after the last beacon it received (V2)', () => {
-    const lease = new Lease(-Infinity);
+    const lease = new PrimaryLease(-Infinity);
     lease.beacon(1, 3, 1000);
     const wait = lease.waits([1, 2], 4, 1200, 800);
     expect(wait.over(lease, 1799)).toBe(false);
@@ -144,7 +144,7 @@ describe('the lease', () => {
   });
 
   test('after a restart the grace counts from the start: beacons may have been answered before', () => {
-    const lease = new Lease(1000);
+    const lease = new PrimaryLease(1000);
     expect(lease.waits([1], 2, 1001, 800).over(lease, 1799)).toBe(false);
   });
 });

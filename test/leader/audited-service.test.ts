@@ -4,7 +4,7 @@ import type { ServiceDefinition } from '@grpc/grpc-js';
 import { expect, test } from '@jest/globals';
 
 import { audited } from '../../src/leader/audited-service.js';
-import { preconditionError, unavailableError } from '../../src/transport/kvs-error.js';
+import { preconditionError, unavailableError } from '../../src/transport/grpc-errors.js';
 import type { Handler } from '../../src/transport/grpc/method.js';
 import type { AuditLog } from '../../src/transport/security/audit-log.js';
 import { userCalled } from '../../src/transport/security/identity.js';

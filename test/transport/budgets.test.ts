@@ -20,13 +20,13 @@ import { TRUSTED } from '../../src/transport/security/identity.js';
 import { type FrameCall } from '../../src/transport/streams/frame-call.js';
 import { beginRequest, writeOperation } from '../../src/wire/exchange-codec.js';
 import { readResponse } from '../../src/wire/result-codec.js';
-import { HotWriter } from '../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../src/wire/protobuf-writer.js';
 import { ask, clientOf, exchange, get, listen, resultOf, sinkOf, undo, until } from './support.js';
 
 const BIG = Buffer.alloc(1024 * 1024, 7);
 
 function frameOf(count: number, firstId = 1): Buffer {
-  const out = new HotWriter();
+  const out = new ProtobufWriter();
   beginRequest(out, '', 0);
   for (let id = firstId; id < firstId + count; id += 1)
     writeOperation(out, get('big'), id, 0, 1000);
@@ -274,7 +274,7 @@ describe('frames', () => {
     const sent: { frame: Buffer; done: () => void }[] = [];
     const stream = { write: (frame: Buffer, done: () => void) => sent.push({ frame, done }) > 0 };
     const outflow = new Outflow(stream, () => undefined);
-    const out = new HotWriter();
+    const out = new ProtobufWriter();
     for (let text = 1; text <= 20; text += 1) {
       out.reserve(10);
       out.raw(Buffer.alloc(10, text));

@@ -15,7 +15,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Code } from '../../src/core/common/codes.js';
 import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
 import { Listener } from '../../src/transport/listener.js';
-import { serviceError } from '../../src/transport/kvs-error.js';
+import { serviceError } from '../../src/transport/grpc-errors.js';
 import type { FrameCall } from '../../src/transport/streams/frame-call.js';
 import { HealthClient } from '../../src/wire/gen/grpc/health/v1/health.js';
 import {

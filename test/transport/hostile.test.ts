@@ -21,7 +21,7 @@ import { Listener } from '../../src/transport/listener.js';
 import { HealthClient } from '../../src/wire/gen/grpc/health/v1/health.js';
 import { beginRequest, writeOperation } from '../../src/wire/exchange-codec.js';
 import { readResponse } from '../../src/wire/result-codec.js';
-import { HotWriter } from '../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../src/wire/protobuf-writer.js';
 import { data, headers, message, rawClient, requestFields, reset } from './raw-client.js';
 import { exchange, get, listen, resultOf, undo, until } from './support.js';
 
@@ -163,7 +163,7 @@ test('a client that ends its side of a stream of frames gets every answer', asyn
       later.push(() => answer(resultOf(later.length)));
     }),
   );
-  const out = new HotWriter();
+  const out = new ProtobufWriter();
   beginRequest(out, '', 0);
   for (let id = 1; id <= 3; id += 1) writeOperation(out, get('k'), id, 0, 1000);
   const client = await rawClient(address);

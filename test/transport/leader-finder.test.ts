@@ -9,14 +9,14 @@ import { afterEach, expect, test } from '@jest/globals';
 import { pino } from 'pino';
 
 import { Admin } from '../../src/client/admin.js';
-import { ViewSource } from '../../src/client/views.js';
+import { ViewSource } from '../../src/client/view-source.js';
 import { ViewUpdate } from '../../src/core/protocol/messages.js';
 import type { View } from '../../src/core/view/view.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { LeaderLink } from '../../src/server/leader-link.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
 import type { Resolve } from '../../src/transport/discovery/candidates.js';
-import { standbyError } from '../../src/transport/kvs-error.js';
+import { standbyError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
 import { PLAIN } from '../../src/transport/security/credentials.js';
 import { viewToWire, viewUpdateToWire } from '../../src/wire/convert-view.js';

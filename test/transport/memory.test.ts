@@ -10,10 +10,10 @@ import { Flag, Setting, settingsOf } from '../../src/transport/http2/frame.js';
 import { Memory } from '../../src/transport/http2/memory.js';
 import { EXCHANGE, KEY_VALUE_METHODS } from '../../src/transport/methods.js';
 import { Listener } from '../../src/transport/listener.js';
-import { codeOf } from '../../src/transport/kvs-error.js';
+import { codeOf } from '../../src/transport/grpc-errors.js';
 import { KeyValueServiceClient, type SetRequest } from '../../src/wire/gen/kvs/v1/kv.js';
 import { beginRequest, writeOperation } from '../../src/wire/exchange-codec.js';
-import { HotWriter } from '../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../src/wire/protobuf-writer.js';
 import { data, headers, message, rawClient, requestFields } from './raw-client.js';
 import { ask, clientOf, exchange, get, resultOf, undo, until } from './support.js';
 
@@ -112,7 +112,7 @@ test('answers that nobody reads are counted, and the stream ends when there is n
   };
   const address = await listenWith(memory, exchange(serve));
   const client = await rawClient(address, settingsOf([[Setting.InitialWindowSize, 0]]));
-  const out = new HotWriter();
+  const out = new ProtobufWriter();
   for (let id = 1; id <= 100; id += 1) {
     if (id === 1) beginRequest(out, '', 0);
     writeOperation(out, get('k'), id, 0, 1000);

@@ -13,13 +13,13 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { Code } from '../../src/core/common/codes.js';
 import { parseAddress } from '../../src/transport/address.js';
-import { HttpListener } from '../../src/transport/http.js';
+import { HttpListener } from '../../src/transport/http-listener.js';
 import { CLIENT_PATIENCE } from '../../src/transport/limits.js';
 import { Listener } from '../../src/transport/listener.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { OpenGuard, TlsGuard } from '../../src/transport/security/guard.js';
-import { FrameClient } from '../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../src/transport/streams/exchange.js';
 import { ask, exchange, get, resultOf, undo, until } from './support.js';
 import { hashOf, userOf } from './security/support.js';
 
@@ -50,9 +50,9 @@ async function serve(): Promise<string> {
   return listener.listen('127.0.0.1:0');
 }
 
-function clientOf(address: string, identity: { user: string } | { token: string }): FrameClient {
+function clientOf(address: string, identity: { user: string } | { token: string }): ExchangeClient {
   const credentials = credentialsOf({ certsDir: certs, ...identity });
-  const client = new FrameClient(address, CLIENT_PATIENCE, credentials);
+  const client = new ExchangeClient(address, CLIENT_PATIENCE, credentials);
   undo.push(() => client.close());
   return client;
 }

@@ -3,7 +3,7 @@ import { Buffer } from 'node:buffer';
 import { once } from 'node:events';
 import { connect as connectSocket, type Socket } from 'node:net';
 
-import { encodeFields, type Fields } from '../../src/transport/http2/hpack.js';
+import { encodeFields, type HeaderFields } from '../../src/transport/http2/hpack.js';
 import { Flag, frameOf, FrameType, PREFACE, settingsOf } from '../../src/transport/http2/frame.js';
 import { undo } from './support.js';
 
@@ -74,7 +74,7 @@ export async function rawClient(
 }
 
 /** The header fields of a request as gRPC has them. */
-export function requestFields(path: string, type = 'application/grpc'): Fields {
+export function requestFields(path: string, type = 'application/grpc'): HeaderFields {
   return [
     [':method', 'POST'],
     [':scheme', 'http'],
@@ -87,7 +87,7 @@ export function requestFields(path: string, type = 'application/grpc'): Fields {
 
 export function headers(
   stream: number,
-  fields: Fields,
+  fields: HeaderFields,
   flags: number = Flag.EndHeaders | Flag.EndStream,
 ): Buffer {
   return frameOf(FrameType.Headers, flags, stream, encodeFields(fields));

@@ -15,11 +15,11 @@ import { Code } from '../../src/core/common/codes.js';
 import { Operation, OperationKind, type Result } from '../../src/core/common/operation.js';
 import type { View } from '../../src/core/view/view.js';
 import { leaderRelay, RELAYED } from '../../src/server/leader-relay.js';
-import { PeerNetwork } from '../../src/server/network.js';
+import { PeerNetwork } from '../../src/server/peer-network.js';
 import { parseAddress } from '../../src/transport/address.js';
-import { HttpListener } from '../../src/transport/http.js';
+import { HttpListener } from '../../src/transport/http-listener.js';
 import { Memory } from '../../src/transport/http2/memory.js';
-import { Turns } from '../../src/transport/http2/turns.js';
+import { TurnBudget } from '../../src/transport/http2/turn-budget.js';
 import { CLIENT_PATIENCE, STREAM_LIMITS } from '../../src/transport/limits.js';
 import { Listener, type ListenerOptions } from '../../src/transport/listener.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
@@ -27,7 +27,7 @@ import { ClientLimits } from '../../src/transport/security/client-limits.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { TlsGuard } from '../../src/transport/security/guard.js';
 import { STRANGERS, userCalled } from '../../src/transport/security/identity.js';
-import { FrameClient } from '../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../src/transport/streams/exchange.js';
 import { ScanQueue } from '../../src/transport/streams/scan-queue.js';
 import { ask, exchange, get, resultOf, sinkOf, undo, until } from './support.js';
 
@@ -60,8 +60,8 @@ async function serve(options: Partial<ListenerOptions>): Promise<[string, Listen
   return [await listener.listen('127.0.0.1:0'), listener];
 }
 
-function clientOf(address: string, user: string): FrameClient {
-  const client = new FrameClient(
+function clientOf(address: string, user: string): ExchangeClient {
+  const client = new ExchangeClient(
     address,
     CLIENT_PATIENCE,
     credentialsOf({ certsDir: certs, user }),
@@ -180,7 +180,7 @@ test('forwarding: a user that fills its stream to another server delays no other
 });
 
 test('time: the connections of a user wait in order when its part of a turn is used up', async () => {
-  const turns = new Turns();
+  const turns = new TurnBudget();
   const read: number[] = [];
   turns.spend(100);
   expect(turns.isUsedUp).toBe(true);

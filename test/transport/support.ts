@@ -8,7 +8,7 @@ import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
 import { Listener } from '../../src/transport/listener.js';
 import {
   ExchangeServer,
-  FrameClient,
+  ExchangeClient,
   type LinkBroken,
 } from '../../src/transport/streams/exchange.js';
 import type { OperationSink } from '../../src/transport/streams/operation-sink.js';
@@ -40,8 +40,8 @@ export function get(key: string): Operation {
   return new Operation(OperationKind.Get, key, null, 0, 0, '', 0, 0, null, 0, 0, 0, 1000, 0);
 }
 
-export function clientOf(address: string): FrameClient {
-  const client = new FrameClient(address, CLIENT_PATIENCE);
+export function clientOf(address: string): ExchangeClient {
+  const client = new ExchangeClient(address, CLIENT_PATIENCE);
   undo.push(() => client.close());
   return client;
 }
@@ -77,7 +77,7 @@ export function sinkOf(
   };
 }
 
-export function ask(client: FrameClient, operation: Operation): Promise<Result | LinkBroken> {
+export function ask(client: ExchangeClient, operation: Operation): Promise<Result | LinkBroken> {
   const { bucketEpoch, timeoutMs } = operation;
   return new Promise((done) =>
     client.submit({ operation, bucketEpoch, timeoutMs, onResult: done, onBroken: done }),

@@ -8,7 +8,7 @@ import { Code } from '../../src/core/common/codes.js';
 import { WireError } from '../../src/wire/binary.js';
 import { checkRanges, described, fieldName, OutOfRange } from '../../src/wire/check.js';
 import { ENUMS, FIELDS, REQUESTS } from '../../src/wire/gen/fields.js';
-import type { Range } from '../../src/wire/range-kinds.js';
+import type { FieldRange } from '../../src/wire/range-kinds.js';
 import { RANGES, type RequestMessage } from '../../src/wire/ranges.js';
 
 interface Field {
@@ -16,11 +16,11 @@ interface Field {
   readonly name: string;
   readonly number: number;
   readonly type: string;
-  readonly range: Range;
+  readonly range: FieldRange;
 }
 
 const fields: Field[] = Object.entries(RANGES).flatMap(([message, ranges]) =>
-  Object.entries(ranges as Record<string, Range>).map(([field, range]) => {
+  Object.entries(ranges as Record<string, FieldRange>).map(([field, range]) => {
     const all: Readonly<Record<string, readonly [number, string, ...unknown[]]>> =
       FIELDS[message as RequestMessage];
     const [number, type] = all[field]!;

@@ -25,7 +25,7 @@ import { readResponse, writeResult } from '../../src/wire/result-codec.js';
 import { FIELDS } from '../../src/wire/gen/fields.js';
 import { ExchangeRequest, ExchangeResponse } from '../../src/wire/gen/kvs/v1/kv.js';
 import { SendRequest } from '../../src/wire/gen/kvs/v1/peer.js';
-import { HotWriter } from '../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../src/wire/protobuf-writer.js';
 import { recordsOf } from '../../src/wire/received-step.js';
 import { readPeerRequest, writePeerMessage } from '../../src/wire/peer-codec.js';
 import { fieldOf, fieldsOf, varintOf } from './fields.js';
@@ -35,7 +35,7 @@ const MOST = Number.MAX_SAFE_INTEGER;
 const CLIENT = 'a client of 16 b';
 
 /** One writer for all, as on a stream: what one frame leaves in it must not show in the next. */
-const out = new HotWriter();
+const out = new ProtobufWriter();
 
 /** A frame's operations or results, each with its id; of a frame of servers its head, too. */
 type Read = (bytes: Buffer) => unknown;

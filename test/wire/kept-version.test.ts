@@ -6,10 +6,10 @@ import { KeptRun, RunsResult } from '../../src/core/common/kept-run.js';
 import { KeptVersion } from '../../src/core/common/kept-version.js';
 import { answerAt, type KeyVersion } from '../../src/core/common/ordered.js';
 import { writeAnswer } from '../../src/wire/ordered-codec.js';
-import { HotWriter } from '../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../src/wire/protobuf-writer.js';
 import { binary, bytes, whole } from './values.js';
 
-const out = new HotWriter();
+const out = new ProtobufWriter();
 
 function encoded(version: KeyVersion): string {
   const results = [{ versions: [version], count: 1 }];

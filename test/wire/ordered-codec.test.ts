@@ -4,7 +4,7 @@ import { Buffer } from 'node:buffer';
 import { expect, test } from '@jest/globals';
 
 import { readAnswer } from '../../src/wire/ordered-codec.js';
-import { HotReader } from '../../src/wire/protobuf-reader.js';
+import { ProtobufReader } from '../../src/wire/protobuf-reader.js';
 
 test.each([
   ['a negative number', '40ffffffffffffffffff01'],
@@ -13,5 +13,5 @@ test.each([
 ])('an unknown field of a version with %s is no failure', (_, field) => {
   const version = Buffer.from(`0a0161${field}`, 'hex');
   const answer = Buffer.from([26, version.length + 2, 10, version.length, ...version]);
-  expect(readAnswer(new HotReader(answer))).toBeNull();
+  expect(readAnswer(new ProtobufReader(answer))).toBeNull();
 });

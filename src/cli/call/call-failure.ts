@@ -2,7 +2,8 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { causeOf } from '../../client/causes.js';
 import { Code, CODES } from '../../core/common/codes.js';
-import { codeOf, denialIn, hasCode, KvsError, reasonOf } from '../../transport/kvs-error.js';
+import { codeOf, denialIn, hasCode, reasonOf } from '../../transport/grpc-errors.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { Exit } from '../exit-code.js';
 
 /** Exit codes of refusals that have no row in `CODES`. All others end with `Exit.Refused`. */

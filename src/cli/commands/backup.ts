@@ -9,7 +9,7 @@ import { count, plural, size } from '../output.js';
 import { keysIn } from '../ordered-keys.js';
 import { Progress } from '../progress.js';
 import type { Existing, Restore } from '../files/restore.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 
 /** Adds `backup` and `restore`. */
 export function addBackupCommands(program: Command, session: Session): void {

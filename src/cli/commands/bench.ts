@@ -6,10 +6,10 @@ import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
 import { count, plural, table } from '../output.js';
 import { Progress } from '../progress.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import type { Latencies } from '../workload/latencies.js';
 import type { Mix } from '../workload/mix.js';
-import type { Outcome } from '../workload/run.js';
+import type { WorkloadResult } from '../workload/run.js';
 import type { Workload } from '../workload/workload.js';
 
 interface BenchOptions {
@@ -172,7 +172,7 @@ async function tell(
   session: Session,
   { concurrency, rate }: BenchOptions,
   { mix, records, conflicts }: Workload,
-  { seconds, reads, writes, errors, firstError }: Outcome,
+  { seconds, reads, writes, errors, firstError }: WorkloadResult,
 ): Promise<void> {
   const { output } = session;
   const { Latencies } = await import('../workload/latencies.js');

@@ -7,7 +7,7 @@ import { type Command, Option } from 'commander';
 import type { ReflectedProcess } from '../call/reflected-process.js';
 import { MemberState } from '../../core/view/view.js';
 import type { Credentials } from '../../transport/security/credentials.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { CommandError } from '../exit-code.js';
 import { table } from '../output.js';
 
@@ -154,7 +154,7 @@ class Processes {
       return;
     }
     const named = parseAddresses(leader, 7400);
-    const { ViewSource } = await import('../../client/views.js');
+    const { ViewSource } = await import('../../client/view-source.js');
     const views = new ViewSource(leader, '', Math.min(FIND_MS, timeoutMs), credentials);
     this.opened.push(views);
     // The calls to the named addresses report why none answers.

@@ -12,7 +12,7 @@ import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { addChangeCommand } from './view-change.js';
 import { leaderProblemIn, showStatus, silentIn, stateName } from './status.js';
 import { bytesField, plural, size, table } from '../output.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 
 /** Adds `status`, `members`, `view` and `locate`. */
 export function addClusterCommands(program: Command, session: Session): void {

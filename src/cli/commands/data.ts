@@ -7,7 +7,7 @@ import { atRevision } from './keys.js';
 import { refuseUnlessOrdered, revisionField } from '../ordered-keys.js';
 import { gather, parseAmount, parseDuration, parseVersion, wholeNumber } from '../options.js';
 import { bytesField, plural, printable } from '../output.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 
 interface GetOptions extends InSession {
   readonly confirm?: boolean;

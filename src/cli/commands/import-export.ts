@@ -11,7 +11,7 @@ import { bytesField, count, plural, printable, size } from '../output.js';
 import { type Keys, keysIn, revisionField } from '../ordered-keys.js';
 import { Progress } from '../progress.js';
 import type { Row } from '../files/import-file.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { WritePool } from '../files/write-pool.js';
 
 const PROBLEMS_SHOWN = 10;

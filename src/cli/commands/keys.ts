@@ -9,7 +9,7 @@ import { rangeOf, type RangeOptions } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { refuseUnlessOrdered } from '../ordered-keys.js';
 import { bytesField, durationText, printable } from '../output.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 
 interface ScanCommandOptions extends RangeOptions {
   readonly limit?: number;

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 
 import { isLive } from '../../transport/discovery/liveness.js';
 import type { ViewLeaderStatus, ViewStoreStatus } from '../../wire/gen/kvs/v1/leader.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { Exit } from '../exit-code.js';
 import { table } from '../output.js';
 

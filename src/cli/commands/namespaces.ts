@@ -9,7 +9,7 @@ import { CommandError } from '../exit-code.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
 import { type Keys, keysIn } from '../ordered-keys.js';
 import { durationText, plural, size, table } from '../output.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 
 interface CreateOptions {
   readonly mode: 'strong' | 'causal';

@@ -12,9 +12,9 @@ import type {
 } from '../../client/index.js';
 import { ended } from '../../client/ordered/lease.js';
 import { lockNameIn, LOCKS } from '../../client/ordered/lock.js';
-import { LOCK_SPACE } from '../../client/ordered/ordered-spaces.js';
+import { LOCK_SPACE } from '../../client/ordered/namespace-handles.js';
 import { hasEnded } from '../../core/common/ordered.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, wholeNumber } from '../options.js';
 import { unlessEnded } from '../run-program.js';

@@ -17,7 +17,7 @@ import { CommandError, Exit } from '../exit-code.js';
 import { gather, parseSize, wholeNumber } from '../options.js';
 import { count, plural, size, table } from '../output.js';
 import { serverIds } from '../server-ids.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { bar, changeLine } from '../view-change.js';
 
 /** Adds `rebalance` and `placement`. */

@@ -4,7 +4,7 @@ import type { RemoveServerResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { showPreview } from './rebalance.js';
 import { count, plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { follow, takenBack } from '../view-change.js';
 
 interface DrainOptions {

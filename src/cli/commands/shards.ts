@@ -7,7 +7,7 @@ import { CommandError, Exit } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
 import { count, plural, table } from '../output.js';
 import { serverIds } from '../server-ids.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 
 /** Adds `shards`, for clusters with that placement policy. */
 export function addShardCommands(program: Command, session: Session): void {

@@ -5,7 +5,7 @@ import { isUp, MemberState, NO_VIEW, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { Exit, failureOf } from '../exit-code.js';
 import { count, type Output, plural } from '../output.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { changeFields, changeLine } from '../view-change.js';
 import { leaderFields, storeFields, storeLine } from './leader.js';
 

@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 
 import type { Action, Bytes, OrderedValue } from '../../client/index.js';
 import { LIMITS } from '../../core/common/limits.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { gather } from '../options.js';
 import { bytesField, printable } from '../output.js';

@@ -9,7 +9,7 @@ import type { UserAccess } from '../../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { parseDuration } from '../options.js';
 import { bytesField, printable, table } from '../output.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 
 interface CreateOptions {
   /** In ms. */

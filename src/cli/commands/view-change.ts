@@ -5,7 +5,7 @@ import { showPreview } from './rebalance.js';
 import { CommandError } from '../exit-code.js';
 import { count, plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { changeLine, follow, takenBack } from '../view-change.js';
 
 interface ChangeOptions {

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 
 import type { KeysChanged, KeyWatchOptions, KvsError, WatchSelection } from '../../client/index.js';
-import type { Session } from '../command-context.js';
+import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { rangeOf } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';

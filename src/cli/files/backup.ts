@@ -2,8 +2,8 @@ import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { type KvsClient, Mode, type View } from '../../client/index.js';
-import { type LogPlace, type LogSnapshot, SnapshotGone } from '../../client/log-snapshot.js';
-import { type Lock, takeLock } from '../../storage/lock.js';
+import { type LogCursor, type LogSnapshot, SnapshotGone } from '../../client/log-snapshot.js';
+import { type DirectoryLock, takeLock } from '../../storage/lock.js';
 import { asBuffer } from '../../wire/binary.js';
 import type { BackupPage, BackupPart, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
 import { BackupWriter, BadBackup, blocksOf, FORMAT } from './backup-file.js';
@@ -23,7 +23,7 @@ interface Begun {
   /** Position of the part in the file. */
   readonly at: number;
   /** Where reading continues; null if nothing of the part was read. */
-  next: LogPlace | null;
+  next: LogCursor | null;
   /** Number of records in earlier parts. */
   readonly recordsBefore: number;
 }
@@ -45,7 +45,7 @@ export class Backup {
 
   private constructor(
     private readonly path: string,
-    private readonly lock: Lock,
+    private readonly lock: DirectoryLock,
     private readonly client: KvsClient,
     private view: View,
     private readonly file: FileHandle,
@@ -195,7 +195,7 @@ export class Backup {
     return true;
   }
 
-  private async writePage(records: readonly BackupRecord[], next: LogPlace | null): Promise<void> {
+  private async writePage(records: readonly BackupRecord[], next: LogCursor | null): Promise<void> {
     const { bucket = 0, after = '' } = next ?? {};
     const page = {
       records: [...records],
@@ -282,7 +282,7 @@ async function checkLock(directory: string): Promise<void> {
   throw refused(`${directory} is needed as a lock, and has other files`);
 }
 
-async function release(lock: Lock, path: string): Promise<void> {
+async function release(lock: DirectoryLock, path: string): Promise<void> {
   await lock.close();
   await rm(lockOf(path), { recursive: true, force: true });
 }

@@ -20,8 +20,8 @@ import {
   Effect,
   recordsIn,
   summaryOf,
-} from '../../core/protocol/history-block.js';
-import { STAMP_BYTES } from '../../core/protocol/stored-value.js';
+} from '../../core/records/history-block.js';
+import { STAMP_BYTES } from '../../core/records/stored-value.js';
 import { toBinary } from '../../wire/binary.js';
 import type { BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
 import { blocksOf, type Placed } from './backup-file.js';

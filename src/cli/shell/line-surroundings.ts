@@ -2,7 +2,7 @@ import process from 'node:process';
 import { Readable, Writable } from 'node:stream';
 
 import type { ClientOptions, KvsClient } from '../../client/index.js';
-import type { Surroundings } from '../command-context.js';
+import type { Surroundings } from '../session.js';
 import { CommandError } from '../exit-code.js';
 import type { Terminal } from '../output.js';
 import { unlessEnded } from '../run-program.js';

@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream';
 
 import type { Command } from 'commander';
 
-import type { Session, Surroundings } from '../command-context.js';
+import type { Session, Surroundings } from '../session.js';
 import { Exit, failureOf } from '../exit-code.js';
 import { linesOf } from '../files/import-file.js';
 import { complete, type Completions } from './completer.js';

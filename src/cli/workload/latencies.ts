@@ -6,7 +6,7 @@ const BUCKETS = (32 - OCTAVE_BITS) * PER_OCTAVE;
 const MOST = 2 ** 31 - 1;
 
 /** `[bucket, count]` of the buckets that are not empty. Sent between processes as JSON. */
-export type Counts = readonly (readonly [number, number])[];
+export type LatencyCounts = readonly (readonly [number, number])[];
 
 /**
  * A histogram of latencies with a precision of 1 µs or 0.4 %, whichever is larger. Not the one of
@@ -21,14 +21,14 @@ export class Latencies {
     this.counts[bucketFor(ms * 1000)]! += 1;
   }
 
-  merge(counts: Counts): void {
+  merge(counts: LatencyCounts): void {
     for (const [bucket, count] of counts) {
       this.count += count;
       this.counts[bucket]! += count;
     }
   }
 
-  toCounts(): Counts {
+  toCounts(): LatencyCounts {
     const found: [number, number][] = [];
     for (const [bucket, count] of this.counts.entries()) if (count > 0) found.push([bucket, count]);
     return found;

@@ -10,7 +10,7 @@ import {
 } from './distribution.js';
 
 /** Kinds of operations. */
-export const Kind = {
+export const RequestKind = {
   Read: 0,
   Update: 1,
   Insert: 2,
@@ -19,7 +19,7 @@ export const Kind = {
   Modify: 5,
   Transaction: 6,
 } as const;
-export type Kind = (typeof Kind)[keyof typeof Kind];
+export type RequestKind = (typeof RequestKind)[keyof typeof RequestKind];
 
 /** How operations choose their records. `zipf`: exponent of Zipf's law, 0 for no skew. */
 export type Skew =
@@ -33,7 +33,7 @@ export interface Mix {
   /** Description for users. */
   readonly about: string;
   /** Shares of the kinds that occur; their sum is 1. */
-  readonly shares: readonly (readonly [Kind, number])[];
+  readonly shares: readonly (readonly [RequestKind, number])[];
   readonly skew: Skew;
   readonly keyBytes: number;
   readonly valueBytes: number;
@@ -46,7 +46,7 @@ export const VALUE_BYTES = 128;
 
 const SCRAMBLED: Skew = { by: 'scrambled' };
 const SIZES = { keyBytes: KEY_BYTES, valueBytes: VALUE_BYTES };
-const { Read, Update, Insert, Delete, Scan, Modify, Transaction } = Kind;
+const { Read, Update, Insert, Delete, Scan, Modify, Transaction } = RequestKind;
 
 function ycsb(name: string, about: string, shares: Mix['shares'], skew = SCRAMBLED): Mix {
   return { name, about, shares, skew, ...SIZES };
@@ -100,7 +100,7 @@ export function distributionOf(skew: Skew, records: number, random: Random): Dis
 }
 
 /** Operations of the cache as kinds. Those that change a value in place write all of it. */
-const OPERATIONS: Readonly<Record<string, Kind>> = {
+const OPERATIONS: Readonly<Record<string, RequestKind>> = {
   get: Read,
   gets: Read,
   delete: Delete,
@@ -139,7 +139,7 @@ export function cacheMixes(text: string): Mix[] {
   });
 }
 
-const NAMES: Readonly<Record<Kind, string>> = {
+const NAMES: Readonly<Record<RequestKind, string>> = {
   [Read]: 'reads',
   [Update]: 'updates',
   [Insert]: 'inserts',
@@ -149,8 +149,8 @@ const NAMES: Readonly<Record<Kind, string>> = {
   [Transaction]: 'transactions',
 };
 
-function sharesOf(operations: string, where: string): [Kind, number][] {
-  const shares = new Map<Kind, number>();
+function sharesOf(operations: string, where: string): [RequestKind, number][] {
+  const shares = new Map<RequestKind, number>();
   for (const part of operations.split(' ')) {
     const [name = '', share] = part.split(':');
     const kind = OPERATIONS[name];

@@ -1,11 +1,11 @@
 import { Latencies } from './latencies.js';
-import { Kind } from './mix.js';
+import { RequestKind } from './mix.js';
 
 /** The source of a run's operations, such as a `Workload`. */
 export interface Operations<Store> {
-  draw(): Kind;
+  draw(): RequestKind;
   /** `startMs`: the monotonic time from which the latency counts. */
-  begin(kind: Kind, store: Store, startMs: number): Promise<unknown>;
+  begin(kind: RequestKind, store: Store, startMs: number): Promise<unknown>;
 }
 
 export interface RunOptions {
@@ -29,7 +29,7 @@ export interface RunOptions {
 }
 
 /** The counted operations. A read-modify-write counts as a write, a scan as a read. */
-export interface Outcome {
+export interface WorkloadResult {
   readonly seconds: number;
   readonly reads: Latencies;
   readonly writes: Latencies;
@@ -45,7 +45,7 @@ export async function run<Store>(
   stores: readonly Store[],
   workload: Operations<Store>,
   options: RunOptions,
-): Promise<Outcome> {
+): Promise<WorkloadResult> {
   const { concurrency, rate } = options;
   const runner = new Runner(workload, options);
   if (rate !== undefined) return runner.finish(runner.open(stores, rate));
@@ -71,7 +71,7 @@ class Runner<Store> {
     private readonly options: RunOptions,
   ) {}
 
-  async finish(workers: Promise<unknown>): Promise<Outcome> {
+  async finish(workers: Promise<unknown>): Promise<WorkloadResult> {
     const { warmMs = 0, forMs, interrupted, onEdge, onProgress } = this.options;
     const ticker = setInterval(() => {
       onProgress?.(this.reads.count + this.writes.count);
@@ -146,8 +146,8 @@ class Runner<Store> {
     return new Promise((resolve) => (this.onAnswer = resolve));
   }
 
-  private count(kind: Kind, ms: number): void {
-    const read = kind === Kind.Read || kind === Kind.Scan;
+  private count(kind: RequestKind, ms: number): void {
+    const read = kind === RequestKind.Read || kind === RequestKind.Scan;
     (read ? this.reads : this.writes).add(ms);
   }
 

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 
 import type { KvsClient } from '../../client/index.js';
 import { type Distribution, Latest, type Random } from './distribution.js';
-import { distributionOf, Kind, type Mix } from './mix.js';
+import { distributionOf, RequestKind, type Mix } from './mix.js';
 
 /** The store under load: the library's client or a replacement. */
 export type Store = Pick<KvsClient, 'get' | 'set' | 'setr' | 'delete' | 'scan'>;
@@ -36,7 +36,7 @@ export class Workload {
   readonly records: number;
   private readonly random: Random;
   private readonly distribution: Distribution;
-  private readonly kinds: readonly (readonly [Kind, number])[];
+  private readonly kinds: readonly (readonly [RequestKind, number])[];
   private readonly values: readonly Buffer[];
   private readonly keys: readonly string[];
   private readonly prefix: string;
@@ -85,28 +85,28 @@ export class Workload {
     await Promise.all(Array.from({ length: loaders }, loader));
   }
 
-  draw(): Kind {
+  draw(): RequestKind {
     const part = this.random();
     for (const [kind, upTo] of this.kinds) if (part < upTo) return kind;
     return this.kinds[0]![0];
   }
 
   /** Not async, because another promise would add to the measured cost of an operation. */
-  begin(kind: Kind, store: Store): Promise<unknown> {
+  begin(kind: RequestKind, store: Store): Promise<unknown> {
     switch (kind) {
-      case Kind.Read:
+      case RequestKind.Read:
         return store.get(this.nextKey());
-      case Kind.Update:
+      case RequestKind.Update:
         return store.set(this.nextKey(), this.value());
-      case Kind.Delete:
+      case RequestKind.Delete:
         return store.delete(this.nextKey());
-      case Kind.Insert:
+      case RequestKind.Insert:
         return this.insert(store);
-      case Kind.Modify:
+      case RequestKind.Modify:
         return this.modify(store, this.nextKey());
-      case Kind.Scan:
+      case RequestKind.Scan:
         return this.scan(store, this.nextKey());
-      case Kind.Transaction:
+      case RequestKind.Transaction:
         return this.transact(store, this.mix.transactionKeys ?? 2);
     }
   }
@@ -166,7 +166,7 @@ export class Workload {
   }
 }
 
-function thresholds(shares: Mix['shares']): [Kind, number][] {
+function thresholds(shares: Mix['shares']): [RequestKind, number][] {
   let upTo = 0;
   return shares.map(([kind, share]) => {
     upTo += share;

@@ -1,12 +1,12 @@
 import type { Key } from '../../core/common/ids.js';
 import type { OrderedAnswer } from '../../core/common/ordered.js';
-import type { Transaction } from '../../core/ordered/evaluate.js';
+import type { TransactRequest } from '../../core/ordered/evaluate.js';
 import { checkedSum } from '../locked-writes.js';
 import { newLeaseId } from './lease.js';
 import type { OrderedSum } from './ordered-types.js';
 
 /** `ttlMs`: time to live of a key that the request creates; 0: unlimited. */
-export function addRequest(key: Key, amount: number, ttlMs: number): Transaction {
+export function addRequest(key: Key, amount: number, ttlMs: number): TransactRequest {
   const leased = ttlMs > 0 && { ifNew: { lease: newLeaseId(), ttlMs } };
   const step = { type: 'add', key, amount, ...leased } as const;
   return { type: 'transact', conditions: [], success: [step], failure: [] };

@@ -2,11 +2,11 @@ import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { ConditionalWrite } from '../../core/common/operation.js';
 import { answerAt, type OrderedAnswer, type OrderedRequest } from '../../core/common/ordered.js';
-import type { Transaction } from '../../core/ordered/evaluate.js';
+import type { TransactRequest } from '../../core/ordered/evaluate.js';
 import { type FixedWrites, fixedWritesOf, readsFor } from '../../core/ordered/fixed-writes.js';
 import { sizeOfResults } from '../../core/ordered/page.js';
 import { transactionObjection } from '../../core/view/validate-operation.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { untilUndisturbed } from '../locked-writes.js';
 
 /**
@@ -15,7 +15,7 @@ import { untilUndisturbed } from '../locked-writes.js';
  * transaction without changes, because a lock that is held after the read was held during it.
  */
 export async function transactByCommit(
-  transaction: Transaction,
+  transaction: TransactRequest,
   ask: (request: OrderedRequest) => Promise<OrderedAnswer>,
   commit: (writes: readonly ConditionalWrite[]) => Promise<unknown>,
   timeoutMs: number,

@@ -3,7 +3,7 @@ import { randomInt } from 'node:crypto';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { LeaseId, LeaseStatus, Revision } from '../../core/common/ordered.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { checkCount } from '../arguments.js';
 
 /** Renewals in one time to live. */

@@ -6,9 +6,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { KeyRange, KeyVersion, OrderedAnswer, Revision } from '../../core/common/ordered.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { checkCount, keyFrom } from '../arguments.js';
-import type { Origin } from '../origin.js';
+import type { TokenScope } from '../token-scope.js';
 import { Lease } from './lease.js';
 import type {
   Condition,
@@ -39,9 +39,9 @@ const FIRST_TRIES = 3;
 export const LOCKS = 'lock/';
 
 /** The part of an ordered namespace that locks use. */
-export interface Space {
+export interface LockSpace {
   readonly name: string;
-  readonly tokens: Origin;
+  readonly tokens: TokenScope;
   lease(ttlMs: number): Promise<Lease>;
   transact(transaction: Transaction): Promise<Outcome>;
   scan(options: ReadRangeOptions): Pick<Scan<OrderedValue>, 'toArray' | 'revision'>;
@@ -77,12 +77,12 @@ export class Lock {
   /** The ordered namespace that has the lock. A write there can depend on it. */
   readonly namespace: string;
   /** Tells the namespace from others of that name, in this cluster or another one. */
-  readonly origin: Origin;
+  readonly origin: TokenScope;
   /** True if another client has overwritten the key, so the end of the lease does not delete it. */
   private isDetached = false;
 
   private constructor(
-    private readonly space: Space,
+    private readonly space: LockSpace,
     private readonly lease: Lease,
     private readonly key: Buffer,
     /** Grows with each holder, so that other systems can refuse a former one. */
@@ -128,7 +128,7 @@ export class Lock {
    * what others see of the holder.
    */
   static async take(
-    space: Space,
+    space: LockSpace,
     name: Bytes,
     options: LockOptions,
     value: Bytes = `${hostname()}/${process.pid}`,
@@ -339,7 +339,7 @@ async function briefly(leaving: Promise<void>): Promise<void> {
 
 /** Yields the oldest key of a lock's queue whenever it changes; null: the queue is empty. */
 export async function* holdersOf(
-  space: Space,
+  space: LockSpace,
   name: Bytes,
   options: Pick<WatchOptions, 'signal'>,
 ): AsyncGenerator<OrderedValue | null> {
@@ -357,7 +357,7 @@ export async function* holdersOf(
 
 /** Yields the keys of a queue after each change. Skips changes whose history is gone. */
 async function* queuesOf(
-  space: Space,
+  space: LockSpace,
   name: Bytes,
   options: Pick<WatchOptions, 'signal'>,
 ): AsyncGenerator<OrderedValue[]> {

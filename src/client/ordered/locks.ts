@@ -1,5 +1,5 @@
 import { BYTES, check, checkCount } from '../arguments.js';
-import { holdersOf, Lock, type Space } from './lock.js';
+import { holdersOf, Lock, type LockSpace } from './lock.js';
 import { HOLDERS, LOCK_OPTIONS, OBSERVE_OPTIONS, SEMAPHORE_OPTIONS } from './ordered-arguments.js';
 import type { LockOptions, OrderedValue, WaitOptions } from './ordered-types.js';
 import type { Bytes } from '../types.js';
@@ -7,7 +7,7 @@ import type { Bytes } from '../types.js';
 /** Locks, which are keys of an ordered namespace. */
 export abstract class Locks {
   /** Returns the ordered namespace that has the locks. */
-  protected abstract lockSpace(): Promise<Space>;
+  protected abstract lockSpace(): Promise<LockSpace>;
 
   /**
    * Waits for a lock, in the order of arrival, and keeps it until it is released.

@@ -8,7 +8,7 @@ import {
   fields,
   FLAG,
   IS_SET,
-  type Kind,
+  type ArgumentCheck,
   listOf,
   MS,
   optional,
@@ -41,12 +41,13 @@ export const REVISION = whole(0, MOST);
 export const LEASE = whole(1, MOST);
 export const LEASE_MS = whole(1, LIMITS.ttlMs, MS);
 
-const SIGNAL: Kind = (value) =>
+const SIGNAL: ArgumentCheck = (value) =>
   value instanceof AbortSignal ? null : refused(value, 'an AbortSignal');
-export const HELD: Kind = (value) => (value instanceof Lock ? null : refused(value, 'a Lock'));
+export const HELD: ArgumentCheck = (value) =>
+  value instanceof Lock ? null : refused(value, 'a Lock');
 
 /** Refuses fields that exclude each other. */
-export function either(kind: Kind, one: string, others: readonly string[]): Kind {
+export function either(kind: ArgumentCheck, one: string, others: readonly string[]): ArgumentCheck {
   return (value) => {
     const problem = kind(value);
     if (problem !== null) return problem;
@@ -79,7 +80,11 @@ export const READ_RANGE_OPTIONS = either(
  * Refuses a field that is there and undefined, because without it the call does more. `names`: the
  * fields that matter; default: all.
  */
-export function defined(kind: Kind, hint: string, names?: readonly string[]): Kind {
+export function defined(
+  kind: ArgumentCheck,
+  hint: string,
+  names?: readonly string[],
+): ArgumentCheck {
   return (value) => {
     const problem = kind(value);
     if (problem !== null) return problem;
@@ -129,7 +134,7 @@ export const SEMAPHORE_OPTIONS = fields<WaitOptions>(WAIT);
 export const LOCK_OPTIONS = fields<LockOptions>({ ...WAIT, holders: optional(HOLDERS) });
 
 /** Accepts what a field must be equal to, or its bounds. */
-function compared(kind: Kind): Kind {
+function compared(kind: ArgumentCheck): ArgumentCheck {
   const one = optional(kind);
   const bounds = defined(
     fields<Bounds<unknown>>({ greater: one, less: one, not: one }),
@@ -156,7 +161,7 @@ const conditionFields = fields<Condition>({
 const condition = either(either(conditionFields, 'prefix', ENDS), 'key', Object.keys(RANGE));
 /** `{ modified: old?.modified }` has an undefined field if the key did not exist. */
 const wholeCondition = defined(condition, 'for a key that must not exist use `exists: false`');
-const CONDITION: Kind = (value) => {
+const CONDITION: ArgumentCheck = (value) => {
   const problem = wholeCondition(value);
   if (problem !== null) return problem;
   const names = Object.keys(value as Condition);
@@ -167,10 +172,10 @@ const CONDITION: Kind = (value) => {
   return { path: '', is: 'compares nothing', accepted: 'a key with what it must have' };
 };
 
-type Fields<T> = T extends unknown ? { readonly [F in keyof Required<T>]: Kind } : never;
+type Fields<T> = T extends unknown ? { readonly [F in keyof Required<T>]: ArgumentCheck } : never;
 
 /** The fields of each action, by the one that names it. */
-const ACTIONS: readonly (readonly [string, Kind])[] = Object.entries({
+const ACTIONS: readonly (readonly [string, ArgumentCheck])[] = Object.entries({
   get: { get: BYTES },
   read: { read: SELECTION },
   set: { set: BYTES, value: BYTES, lease: COUNT },
@@ -180,7 +185,7 @@ const ACTIONS: readonly (readonly [string, Kind])[] = Object.entries({
   return [name, defined(fields<object>(kinds), WITHOUT_LOCK, ['lease'])];
 });
 
-const ACTION: Kind = (value) => {
+const ACTION: ArgumentCheck = (value) => {
   const isObject = typeof value === 'object' && value !== null;
   const [, kind] = ACTIONS.find(([name]) => isObject && name in value) ?? [];
   const names = ACTIONS.map(([name]) => name).join(', ');

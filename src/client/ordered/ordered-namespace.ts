@@ -18,8 +18,8 @@ import {
   type RestorePart,
   type Revision,
 } from '../../core/common/ordered.js';
-import type { Transaction as Request } from '../../core/ordered/evaluate.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import type { TransactRequest as Request } from '../../core/ordered/evaluate.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { AMOUNT, BYTES, check, checkCount, keyFrom, valueFrom } from '../arguments.js';
 import { addRequest, sumIn } from './add.js';
 import { recordsOf } from '../../wire/received-step.js';
@@ -35,7 +35,7 @@ import {
   PROCESS_RENEWALS,
   type Renewer,
 } from './lease.js';
-import type { Lock, Space } from './lock.js';
+import type { Lock, LockSpace } from './lock.js';
 import { Locks } from './locks.js';
 import {
   LEASE,
@@ -352,7 +352,7 @@ export class OrderedNamespace extends Locks {
   }
 
   /** Returns what locks use of a namespace. */
-  static forLocks(space: OrderedNamespace): Space {
+  static forLocks(space: OrderedNamespace): LockSpace {
     return {
       name: space.name,
       tokens: space.tokens,
@@ -367,7 +367,7 @@ export class OrderedNamespace extends Locks {
     };
   }
 
-  protected lockSpace(): Promise<Space> {
+  protected lockSpace(): Promise<LockSpace> {
     return Promise.resolve(OrderedNamespace.forLocks(this));
   }
 

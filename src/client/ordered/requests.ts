@@ -7,8 +7,8 @@ import {
   Relation,
   type Step,
 } from '../../core/common/ordered.js';
-import type { Transaction as Request } from '../../core/ordered/evaluate.js';
-import { justAfter } from '../../core/protocol/scan-pages.js';
+import type { TransactRequest as Request } from '../../core/ordered/evaluate.js';
+import { justAfter } from '../../core/records/scan-pages.js';
 import { keyFrom, valueFrom } from '../arguments.js';
 import type { Bytes } from '../types.js';
 import type { Lock } from './lock.js';

@@ -1,6 +1,6 @@
 import { setMaxListeners } from 'node:events';
 
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 
 /** Repeats a request until it is answered or refused. Rejects when the signal is aborted. */
 export async function untilAnswered<T>(

@@ -3,11 +3,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Code } from '../../core/common/codes.js';
 import type { BucketId, Key, LogId } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { OperationKind, type RecordRead, sizeOf } from '../../core/common/operation.js';
-import { justBefore, SCAN_BYTES } from '../../core/protocol/scan-pages.js';
+import { OperationKind, type AnsweredRecord, sizeOf } from '../../core/common/operation.js';
+import { justBefore, SCAN_BYTES } from '../../core/records/scan-pages.js';
 import { logOf } from '../../core/view/log-layout.js';
 import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { type BucketReads, exported, type ExportedRecord } from '../bucket-reads.js';
 import type { Pages } from './paged.js';
 import type { ScanPosition } from './position.js';
@@ -24,7 +24,7 @@ interface Stream {
   /** Stored key after which the next page begins; null at the end. */
   after: Key | null;
   /** Received records, the next one last. */
-  records: RecordRead[];
+  records: AnsweredRecord[];
   server: string;
   /** Most records of the next page. */
   pageRecords: number;
@@ -113,7 +113,7 @@ export class HashedPages implements Pages<ExportedRecord> {
   private merge(streams: readonly Stream[]): ExportedRecord[] {
     const { position } = this;
     const page: ExportedRecord[] = [];
-    let last: RecordRead | undefined;
+    let last: AnsweredRecord | undefined;
     while (page.length < position.left) {
       const stream = nearestOf(streams, position.isReverse);
       if (stream === undefined) break;
@@ -143,7 +143,7 @@ function nearestOf(streams: readonly Stream[], isReverse: boolean): Stream | und
 }
 
 /** Small records get longer pages, because each page may cost a read of every bucket. */
-function pageRecordsAfter(records: readonly RecordRead[]): number {
+function pageRecordsAfter(records: readonly AnsweredRecord[]): number {
   const fitting = Math.floor((SCAN_BYTES * records.length) / Math.max(1, sizeOf(records)));
   return Math.min(LIMITS.longScanRecords, Math.max(LIMITS.scanRecords, fitting));
 }

@@ -11,7 +11,7 @@ import { READ_RANGE_OPTIONS } from '../ordered/ordered-arguments.js';
 import { rangeOf } from '../ordered/requests.js';
 import { OrderedPages } from './ordered-pages.js';
 import type { ReadRangeOptions } from '../ordered/ordered-types.js';
-import { Origin } from '../origin.js';
+import { TokenScope } from '../token-scope.js';
 import type { Pages } from './paged.js';
 import { ScanPosition } from './position.js';
 import type { Bytes, ScanOptions } from '../types.js';
@@ -46,7 +46,7 @@ export function pagesOf(
     range,
     options,
     isOrdered,
-    new Origin(clusterId, reads.namespace),
+    new TokenScope(clusterId, reads.namespace),
   );
   if (after.length > 0) position.pass(keyFrom(after));
   if (isOrdered) return orderedRecords(reads, position);

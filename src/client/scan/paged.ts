@@ -1,5 +1,5 @@
 import type { Revision } from '../../core/common/ordered.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import type { ScanPosition } from './position.js';
 import type { Scan } from '../types.js';
 

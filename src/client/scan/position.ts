@@ -1,9 +1,9 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
 import type { KeyRange, Revision } from '../../core/common/ordered.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import type { ReadRangeOptions } from '../ordered/ordered-types.js';
-import { Origin } from '../origin.js';
+import { TokenScope } from '../token-scope.js';
 
 /** Origin, forward or reverse, the last key in base64url, and the revision: 0 for hashed keys. */
 export const CURSOR = /^[\w-]*:\d{1,5}:([fr])\.([\w-]{2,})\.(\d{1,15})$/;
@@ -26,7 +26,7 @@ export class ScanPosition {
     public range: KeyRange,
     options: ReadRangeOptions,
     isOrdered: boolean,
-    private readonly origin: Origin,
+    private readonly origin: TokenScope,
   ) {
     this.isReverse = options.reverse ?? false;
     this.keysOnly = options.keysOnly ?? false;
@@ -64,7 +64,7 @@ export class ScanPosition {
     const [, direction, key, digits] = CURSOR.exec(this.firstCursor) ?? [];
     const revision = Number(digits);
     if (key === undefined) throw wrongCursor('is not one that a scan returned');
-    Origin.split(this.firstCursor)?.origin.assertEquals(this.origin, 'the cursor', HINT);
+    TokenScope.split(this.firstCursor)?.origin.assertEquals(this.origin, 'the cursor', HINT);
     if ((direction === 'r') !== this.isReverse) {
       throw wrongCursor('belongs to a scan in the other direction');
     }

@@ -14,7 +14,7 @@ import { bucketOf } from '../../core/view/key-location.js';
 import { LogPositions, SnapshotFilter } from '../../core/view/log-positions.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
 import type { LogRow, View } from '../../core/view/view.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { asBuffer } from '../../wire/binary.js';
 import type { BucketReads } from '../bucket-reads.js';
 import { untilAnswered } from '../ordered/until.js';

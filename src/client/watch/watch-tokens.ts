@@ -1,15 +1,15 @@
 import { Code } from '../../core/common/codes.js';
 import type { Revision } from '../../core/common/ordered.js';
-import { KvsError } from '../../transport/kvs-error.js';
-import { Origin } from '../origin.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import { TokenScope } from '../token-scope.js';
 
 const HINT = 'begin a new watch with a snapshot';
 
 /** The tokens of the watches of one namespace. */
-export class WatchTokens extends Origin {
+export class WatchTokens extends TokenScope {
   /** Returns the position in a token, or throws. `read` returns null for a wrong position. */
   positionIn<T>(token: string, read: (text: string) => T | null): T {
-    const parts = Origin.split(token);
+    const parts = TokenScope.split(token);
     if (parts === null) throw refusal('is not one of a watch');
     parts.origin.assertEquals(this, 'the token', HINT);
     const position = read(parts.position);

@@ -1,7 +1,7 @@
 import type { CausalBucket } from './bucket.js';
 import { type CausalGossip, holdersOf } from './gossip.js';
 import { CausalAck } from '../protocol/causal-messages.js';
-import type { RecordComparison } from './compare-records.js';
+import type { RecordComparison } from './record-comparison.js';
 import type { PeerStarts } from './peer-starts.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';

@@ -21,9 +21,9 @@ import { Mending } from './mending.js';
 import { CausalOperations } from './operations.js';
 import type { CausalReads } from './reads.js';
 import { hasCausal } from '../view/namespace.js';
-import { RecordComparison } from './compare-records.js';
+import { RecordComparison } from './record-comparison.js';
 import type { CausalWrites } from './writes.js';
-import type { Place, ServerContext } from '../protocol/server-context.js';
+import type { PlaceId, ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta } from '../protocol/messages.js';
 import type { Operation } from '../common/operation.js';
@@ -385,7 +385,7 @@ export class CausalServer {
     return this.buckets.get(id)?.known ?? NOTHING_SEEN;
   }
 
-  takeDirty(metas: Map<Place, ReplicaMeta | null>): void {
+  takeDirty(metas: Map<PlaceId, ReplicaMeta | null>): void {
     const { number } = this.writes;
     const clock = this.clock.latest;
     // Write numbers must continue even if no bucket is left to store them.

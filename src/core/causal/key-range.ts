@@ -19,7 +19,7 @@ const SCAN_BYTES = 1024 * 1024;
 const STAMP_BYTES = 32;
 
 /** Stamps of the records that a server holds in a range of keys of a causal half. */
-export interface Range {
+export interface RangeStamps {
   readonly stamps: readonly KeyStamp[];
   /** Last key of the range, or '' for the end of the bucket. */
   readonly end: Key;
@@ -35,7 +35,7 @@ export function readRange(
   after: Key,
   end: Key,
   mostBytes: number,
-  done: (range: Range | null) => void,
+  done: (range: RangeStamps | null) => void,
 ): void {
   const stamps: KeyStamp[] = [];
   let bytes = 0;

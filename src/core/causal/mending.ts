@@ -5,7 +5,7 @@ import type { ServerContext } from '../protocol/server-context.js';
 import { logOf } from '../view/log-layout.js';
 import { isGivenUp, isUp } from '../view/view.js';
 import type { CausalBucket } from './bucket.js';
-import type { RecordComparison } from './compare-records.js';
+import type { RecordComparison } from './record-comparison.js';
 import { holdersOf } from './gossip.js';
 
 /**

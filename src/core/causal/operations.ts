@@ -4,7 +4,7 @@ import type { CausalClock } from './clock.js';
 import { type Context, NO_CONTEXT } from '../common/session-context.js';
 import type { Confirmation } from './confirmation.js';
 import type { ContextProofs } from './context-proofs.js';
-import { CausalReads, type Found } from './reads.js';
+import { CausalReads, type CausalAnswer } from './reads.js';
 import { isForCausal, namesObjection, objectionTo } from './rules.js';
 import { CausalWrites } from './writes.js';
 import type { ServerContext } from '../protocol/server-context.js';
@@ -174,7 +174,7 @@ export class CausalOperations {
   private answer(
     request: number,
     bucket: BucketId,
-    { found, value, version, previous = 0, records = NO_RECORDS, more = false }: Found,
+    { found, value, version, previous = 0, records = NO_RECORDS, more = false }: CausalAnswer,
     context: Context,
   ): void {
     const { self, view } = this.host;

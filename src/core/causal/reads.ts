@@ -3,7 +3,7 @@ import { lacks } from './confirmation.js';
 import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
-import { readMerged, type Scanned } from '../protocol/merged-page.js';
+import { readMerged, type Scanned } from '../records/merged-page.js';
 import { DamagedBucket } from '../protocol/outbox.js';
 import { causalHalf, fromStored, isLive, isLost } from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
@@ -13,7 +13,7 @@ import {
   isScan,
   type Operation,
   OperationKind,
-  type RecordRead,
+  type AnsweredRecord,
   type Result,
   type StoredRecord,
 } from '../common/operation.js';
@@ -29,7 +29,7 @@ import {
   scanned,
   type ScanStep,
   walk,
-} from '../protocol/scan-pages.js';
+} from '../records/scan-pages.js';
 
 /** A read that waits for writes that its session has seen. */
 interface Waiting {
@@ -52,17 +52,17 @@ interface Callbacks {
   verified(context: Context): Context | null;
   /** Forwards the operation to a server that holds the bucket. */
   pass(request: number, operation: Operation, id: BucketId, row: LogRow): void;
-  answer(request: number, bucket: BucketId, found: Found, context: Context): void;
+  answer(request: number, bucket: BucketId, found: CausalAnswer, context: Context): void;
   /** True when all surviving writes of a server that was given up at `epoch` are here. */
   hasRest(bucket: CausalBucket, server: Ordinal, epoch: Epoch): boolean;
 }
 
 /** Result of an operation. */
-export type Found = Pick<Result, 'found' | 'value' | 'version'> &
+export type CausalAnswer = Pick<Result, 'found' | 'value' | 'version'> &
   Partial<Pick<Result, 'records' | 'more' | 'previous'>>;
 
 const LOST = 'the record was damaged, and no other server has sent it yet';
-const NOTHING: Found = { found: false, value: null, version: 0 };
+const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
 
 /**
  * Reads in causal namespaces (D5). A read waits until this server has all writes to the bucket that
@@ -175,7 +175,7 @@ export class CausalReads {
       }
       const time = this.clock.timeFor(context);
       const { records: found, isLast } = partWithin(completion.records, operation);
-      const records: RecordRead[] = [];
+      const records: AnsweredRecord[] = [];
       let next = context;
       let isCut = false;
       for (const stored of found) {

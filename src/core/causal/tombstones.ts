@@ -13,7 +13,7 @@ import type { BucketId, Key } from '../common/ids.js';
 import { namespaceOf, RESERVED } from '../view/namespace.js';
 import type { StoredRecord } from '../common/operation.js';
 import { covers, type Vector } from '../common/version-vector.js';
-import { walk } from '../protocol/scan-pages.js';
+import { walk } from '../records/scan-pages.js';
 
 /** Number of buckets that are swept at a time. */
 const SWEEPS_AT_ONCE = 16;

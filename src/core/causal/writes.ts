@@ -10,7 +10,7 @@ import {
   isSameWrite,
 } from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
-import type { Found } from './reads.js';
+import type { CausalAnswer } from './reads.js';
 import { murmur3 } from '../common/hash.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, ClientId } from '../common/ids.js';
@@ -30,7 +30,7 @@ interface Pending {
   readonly bytes: number;
   readonly request: number;
   readonly bucket: BucketId;
-  readonly found: Found;
+  readonly found: CausalAnswer;
   readonly context: Context;
 }
 
@@ -43,7 +43,7 @@ interface Ports {
   change(bucket: CausalBucket, change: Partial<CausalChange>, fresh: boolean): void;
   /** Call when the write with that number is durable. */
   onWritten(bucket: BucketId, number: number): void;
-  answer(request: number, bucket: BucketId, found: Found, context: Context): void;
+  answer(request: number, bucket: BucketId, found: CausalAnswer, context: Context): void;
 }
 
 /**

@@ -235,7 +235,7 @@ export interface StoredRecord {
 }
 
 /** A record in an answer. */
-export interface RecordRead extends StoredRecord {
+export interface AnsweredRecord extends StoredRecord {
   /** Remaining lifetime in ms, if a scan returns a record that expires. */
   readonly ttlMs?: number;
 }
@@ -247,7 +247,7 @@ export function sizeOf(
   return records.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
 }
 
-export const NO_RECORDS: readonly RecordRead[] = [];
+export const NO_RECORDS: readonly AnsweredRecord[] = [];
 /** Why a write under a lock is refused. */
 export const LOCK_LOST = 'the lock was lost, so nothing was written';
 const NO_WRITES: readonly ConditionalWrite[] = [];
@@ -262,7 +262,7 @@ export class Result {
     readonly value: Uint8Array | null,
     /**
      * Version of the record, which is a revision in an ordered namespace; number of records of a
-     * count; number of the log for a `ScanLog`. For a getr see `snapshot-read.ts`. With
+     * count; number of the log for a `ScanLog`. For a getr see `snapshot-reads.ts`. With
      * `Code.Compacted`, the oldest revision that an ordered namespace has left.
      */
     readonly version: Version,
@@ -274,7 +274,7 @@ export class Result {
     /** Server that holds the key; in a refusal the server that is believed to hold it. */
     readonly server: Ordinal,
     readonly detail: string,
-    readonly records: readonly RecordRead[],
+    readonly records: readonly AnsweredRecord[],
     readonly more: boolean,
     /** Buckets that took part in a transaction or getr, or that share the log of a keep. */
     readonly participants: number,

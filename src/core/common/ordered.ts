@@ -12,6 +12,15 @@ export type Revision = number;
 /** Chosen by the client; 0: none. */
 export type LeaseId = number;
 
+/** An ordered namespace on this server. */
+export interface Space {
+  readonly bucket: BucketId;
+  /** Beginning of its stored keys. */
+  readonly prefix: Key;
+  /** The user whose share the reads of the store count for; absent: the server's own work. */
+  readonly user?: string;
+}
+
 /** The keys from `start` on and before `end`; '' as `end`: all from `start` on. */
 export interface KeyRange {
   readonly start: Key;

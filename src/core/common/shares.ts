@@ -29,7 +29,7 @@ export const RESOURCES = {
 export type ResourceName = keyof typeof RESOURCES;
 
 /** Bounds that replace those of `RESOURCES`, so that tests reach them. */
-export type Bounds = Partial<Record<ResourceName, number>>;
+export type ResourceBounds = Partial<Record<ResourceName, number>>;
 
 /** A user's share of a resource that is nearly used up. */
 export interface Usage {
@@ -64,7 +64,7 @@ export class Shares {
     private readonly bound = resource.bound,
   ) {}
 
-  static of(name: ResourceName, bounds: Bounds = {}): Shares {
+  static of(name: ResourceName, bounds: ResourceBounds = {}): Shares {
     return new Shares(RESOURCES[name], bounds[name]);
   }
 

@@ -1,5 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
-import type { Location } from '../view/failure-domains.js';
+import type { FailureDomains } from '../view/failure-domains.js';
 import type { LeaderMessage } from '../protocol/messages.js';
 import type { View } from '../view/view.js';
 import type { RegisterAnswer, Registrant } from '../view-leader/registration.js';
@@ -193,7 +193,7 @@ export class Election {
   }
 
   /** A standby has sent a probe. */
-  onProbe({ id, address }: Candidate, location?: Location): void {
+  onProbe({ id, address }: Candidate, location?: FailureDomains): void {
     if (this.holds && this.settings.isShared)
       this.standbys.heard(id, address, this.ranMs, location);
   }

@@ -1,4 +1,4 @@
-import { type Location, NO_LOCATION } from '../view/failure-domains.js';
+import { type FailureDomains, NO_LOCATION } from '../view/failure-domains.js';
 
 /** Most view leaders in the record. Further ones can take over, but are not listed. */
 const MOST_LEADERS = 16;
@@ -9,7 +9,7 @@ export interface Standby {
   /** '' until it has sent a probe to this process. */
   readonly id: string;
   readonly heardMs: number;
-  readonly location: Location;
+  readonly location: FailureDomains;
 }
 
 /** The other view leaders by their addresses, as the active one knows them from their probes. */

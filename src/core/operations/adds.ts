@@ -10,7 +10,7 @@ import {
   type StoredRecord,
 } from '../common/operation.js';
 import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
-import { bare, expiryOf, withExpiry } from '../protocol/stored-value.js';
+import { bare, expiryOf, withExpiry } from '../records/stored-value.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isNamed } from '../view/namespace.js';

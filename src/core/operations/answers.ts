@@ -6,7 +6,7 @@ import type { DedupResult } from '../protocol/messages.js';
 import { toDecimal } from '../common/decimal.js';
 import { NO_RECORDS, OperationKind, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
-import { bare } from '../protocol/stored-value.js';
+import { bare } from '../records/stored-value.js';
 
 /** Why a write waits while the log ends. */
 export const ENDS = 'the bucket gets another log';

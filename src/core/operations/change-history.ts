@@ -9,8 +9,8 @@ import {
 import { Operation, OperationKind, type Result } from '../common/operation.js';
 import type { Change, Follow } from '../common/ordered.js';
 import { Turns } from '../common/turns.js';
-import { Cohort, type Lagging } from '../ordered/watches/cohort.js';
-import { pageOf } from '../ordered/watches/watchers.js';
+import { Cohort, type Lagging } from '../watches/cohort.js';
+import { pageOf } from '../watches/watchers.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { LogPlace } from '../replication/lineage.js';
 import type { HistorySearch, ReplicationContext } from '../replication/replication-context.js';

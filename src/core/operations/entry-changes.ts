@@ -2,7 +2,7 @@ import type { Change, KeyVersion } from '../common/ordered.js';
 import type { Key, Sequence, Version } from '../common/ids.js';
 import { KeptVersion } from '../common/kept-version.js';
 import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
-import { bare } from '../protocol/stored-value.js';
+import { bare } from '../records/stored-value.js';
 import { isOrdered } from '../view/namespace.js';
 
 /** Stands for an intent that cannot be found, because an earlier build did not log its place. */

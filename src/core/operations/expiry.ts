@@ -4,8 +4,8 @@ import type { BucketId, Key } from '../common/ids.js';
 import { isNamed, namespaceOf, RESERVED } from '../view/namespace.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
-import { walk } from '../protocol/scan-pages.js';
-import { expiryOf, withExpiry } from '../protocol/stored-value.js';
+import { walk } from '../records/scan-pages.js';
+import { expiryOf, withExpiry } from '../records/stored-value.js';
 
 /** Deletes that one sweep of a bucket logs. */
 const SWEEP_DELETES = 512;

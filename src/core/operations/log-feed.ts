@@ -2,7 +2,7 @@ import { Code } from '../common/codes.js';
 import type { BucketId, Sequence, Version } from '../common/ids.js';
 import { NO_RECORDS, type Operation, Result } from '../common/operation.js';
 import { answerAt, type Change } from '../common/ordered.js';
-import { pageOf, type Watcher, Watchers } from '../ordered/watches/watchers.js';
+import { pageOf, type Watcher, Watchers } from '../watches/watchers.js';
 import type { Entry } from '../protocol/entry.js';
 import { placeAfter } from '../replication/lineage.js';
 import type { Primary } from '../replication/primary.js';

@@ -3,7 +3,7 @@ import type { StoredRecord } from '../common/operation.js';
 import type { KeyRange } from '../common/ordered.js';
 import { NewestKeys } from '../ordered/newest-keys.js';
 import type { Entry } from '../protocol/entry.js';
-import { type PageRequest, readMerged, type Scanned } from '../protocol/merged-page.js';
+import { type PageRequest, readMerged, type Scanned } from '../records/merged-page.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { intentFor, writesIn } from './entry-changes.js';

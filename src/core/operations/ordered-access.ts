@@ -3,7 +3,7 @@ import type { Operation, Result } from '../common/operation.js';
 import type { Revision } from '../common/ordered.js';
 import type { KeptSpace, OrderedLog } from '../ordered/ordered-log.js';
 import { type Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
-import { isTransaction } from '../protocol/history-block.js';
+import { isTransaction } from '../records/history-block.js';
 import type { Primary } from '../replication/primary.js';
 import type { KeyLocks } from '../transactions/key-locks.js';
 import type { ReplicationContext } from '../replication/replication-context.js';

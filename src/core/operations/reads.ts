@@ -1,6 +1,6 @@
-import { bare, unstamped } from '../protocol/stored-value.js';
+import { bare, unstamped } from '../records/stored-value.js';
 import { resultFrom } from './answers.js';
-import { partResult, TOO_MUCH } from './snapshot-read.js';
+import { partResult, TOO_MUCH } from './snapshot-reads.js';
 import type { WritePauses } from './write-pauses.js';
 import { Code } from '../common/codes.js';
 import type { BucketId, Key } from '../common/ids.js';

@@ -2,7 +2,7 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { NO_RECORDS, sizeOf, type StoredRecord } from '../common/operation.js';
 import { type Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
-import { bare } from '../protocol/stored-value.js';
+import { bare } from '../records/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isNamed, namespaceOf } from '../view/namespace.js';
 import type { View } from '../view/view.js';

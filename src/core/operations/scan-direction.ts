@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
-import { justBefore } from '../protocol/scan-pages.js';
+import { justBefore } from '../records/scan-pages.js';
 
 /** Gives each key a place. Places ascend in the order of a scan, so one index serves any scan. */
 export interface Direction {

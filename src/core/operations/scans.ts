@@ -24,8 +24,8 @@ import {
   scanned,
   type ScanStep,
   walk,
-} from '../protocol/scan-pages.js';
-import { unstamped } from '../protocol/stored-value.js';
+} from '../records/scan-pages.js';
+import { unstamped } from '../records/stored-value.js';
 
 /** The transactions that were undecided when a request arrived. */
 interface Awaited {

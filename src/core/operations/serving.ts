@@ -4,7 +4,7 @@ import { Coordinator } from '../transactions/coordinator.js';
 import { RESOLVED } from '../protocol/request-results.js';
 import { Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
-import { bare } from '../protocol/stored-value.js';
+import { bare } from '../records/stored-value.js';
 import { Expiry } from './expiry.js';
 import { isForOrdered, OrderedSpaces } from '../ordered/ordered-spaces.js';
 import { NOBODY, OrderedAccess } from './ordered-access.js';

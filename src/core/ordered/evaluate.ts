@@ -19,7 +19,7 @@ import {
 } from '../common/ordered.js';
 import { sizeOfResults } from './page.js';
 
-export type Transaction = Extract<OrderedRequest, { type: 'transact' }>;
+export type TransactRequest = Extract<OrderedRequest, { type: 'transact' }>;
 
 /** The keys of a range in key order, without deleted ones, before the transaction. */
 export type Present = (range: KeyRange) => readonly KeyVersion[];
@@ -50,7 +50,7 @@ function isValue({ field }: Comparison): boolean {
 }
 
 /** Returns the ranges that the transaction may read, in any case. Those that are bare come last. */
-export function rangesOf({ conditions, success, failure }: Transaction): NeededRange[] {
+export function rangesOf({ conditions, success, failure }: TransactRequest): NeededRange[] {
   const steps = [...success, ...failure].map(rangeOfStep);
   const bare = conditions.filter((one) => !isValue(one));
   return [
@@ -61,7 +61,7 @@ export function rangesOf({ conditions, success, failure }: Transaction): NeededR
 }
 
 /** True if a branch of the transaction changes keys. */
-export function mayWrite({ success, failure }: Transaction): boolean {
+export function mayWrite({ success, failure }: TransactRequest): boolean {
   return [...success, ...failure].some(({ type }) => type !== 'read');
 }
 
@@ -70,7 +70,7 @@ export function mayWrite({ success, failure }: Transaction): boolean {
  * if the results or the changes are too large. `judged`: like `present`, for conditions.
  */
 export function evaluate(
-  { conditions, success, failure }: Transaction,
+  { conditions, success, failure }: TransactRequest,
   present: Present,
   revision: Revision,
   judged = present,

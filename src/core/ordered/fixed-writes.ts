@@ -7,7 +7,7 @@ import {
   nameOf,
   type Present,
   rangesOf,
-  type Transaction,
+  type TransactRequest,
 } from './evaluate.js';
 
 /**
@@ -22,7 +22,7 @@ export interface FixedWrites extends Evaluation {
 }
 
 /** Returns a request that reads, at one revision, all that the transaction may use. */
-export function readsFor(transaction: Transaction): Transaction {
+export function readsFor(transaction: TransactRequest): TransactRequest {
   const success = distinctRanges(transaction).map((range) => ({ type: 'read' as const, range }));
   return { type: 'transact', conditions: [], success, failure: [] };
 }
@@ -31,7 +31,7 @@ export function readsFor(transaction: Transaction): Transaction {
  * Evaluates the transaction on the answer to `readsFor`. Its own revision is not known yet, and is
  * 0 in the results.
  */
-export function fixedWritesOf(transaction: Transaction, read: OrderedAnswer): FixedWrites {
+export function fixedWritesOf(transaction: TransactRequest, read: OrderedAnswer): FixedWrites {
   const found = new Map(
     distinctRanges(transaction).map((range, at) => [nameOf(range), read.results[at]!.versions]),
   );
@@ -65,7 +65,7 @@ export function fixedWritesOf(transaction: Transaction, read: OrderedAnswer): Fi
   return { ...evaluation, writes };
 }
 
-function distinctRanges(transaction: Transaction): KeyRange[] {
+function distinctRanges(transaction: TransactRequest): KeyRange[] {
   const ranges = rangesOf(transaction).map(({ start, end }) => ({ start, end }));
   return Array.from(new Map(ranges.map((range) => [nameOf(range), range])).values());
 }

@@ -1,16 +1,9 @@
 import type { Key } from '../common/ids.js';
-import type { KeyVersion, Revision } from '../common/ordered.js';
-import { type ChangedRow, recordsIn } from '../protocol/history-block.js';
+import type { KeyVersion, Revision, Space } from '../common/ordered.js';
+import { type ChangedRow, recordsIn } from '../records/history-block.js';
 import { DamagedBucket } from '../protocol/outbox.js';
-import { STAMP_BYTES } from '../protocol/stored-value.js';
-import {
-  blockRow,
-  newestRow,
-  type Place,
-  type Space,
-  type SpaceState,
-  unpackFormer,
-} from './rows.js';
+import { STAMP_BYTES } from '../records/stored-value.js';
+import { blockRow, newestRow, type BlockPosition, type SpaceState, unpackFormer } from './rows.js';
 import { type SpaceRows, versionFrom } from './space-rows.js';
 
 /** Memory for the transactions that are kept for the next searches. */
@@ -72,7 +65,7 @@ export class FormerVersions {
   }
 
   /** Returns the version that a transaction replaced, or undefined. */
-  replacedBy(space: Space, place: Place, key: Key): KeyVersion | undefined {
+  replacedBy(space: Space, place: BlockPosition, key: Key): KeyVersion | undefined {
     const { former } = this.changesOf(space, place).get(newestRow(key)) ?? {};
     return former === undefined || former.length === 0
       ? undefined
@@ -120,7 +113,10 @@ export class FormerVersions {
   }
 
   /** Returns what a transaction changed; nothing if it is not in the history any more. */
-  private changesOf(space: Space, { revision, block }: Place): ReadonlyMap<string, ChangedRow> {
+  private changesOf(
+    space: Space,
+    { revision, block }: BlockPosition,
+  ): ReadonlyMap<string, ChangedRow> {
     this.idleTicks = 0;
     const id = `${space.prefix}${revision}`;
     const known = this.known.get(id);

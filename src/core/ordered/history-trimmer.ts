@@ -1,9 +1,9 @@
 import type { Key } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
-import { answerAt, type Revision } from '../common/ordered.js';
+import { answerAt, type Revision, type Space } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
-import { changesWith, Effect, summaryOf } from '../protocol/history-block.js';
-import { STAMP_BYTES } from '../protocol/stored-value.js';
+import { changesWith, Effect, summaryOf } from '../records/history-block.js';
+import { STAMP_BYTES } from '../records/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { KeptSpace, OrderedLog } from './ordered-log.js';
 import {
@@ -15,7 +15,6 @@ import {
   unpackFormer,
   unpackVersion,
   valueRow,
-  type Space,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 

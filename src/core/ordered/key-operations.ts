@@ -8,12 +8,13 @@ import {
   type LeaseId,
   type OrderedAnswer,
   type Revision,
+  type Space,
 } from '../common/ordered.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { OrderedLog } from './ordered-log.js';
-import { type Former, keyWithin, newestRow, type Space } from './rows.js';
+import { type Former, keyWithin, newestRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
 const NO_BYTES = new Uint8Array(0);

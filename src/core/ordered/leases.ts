@@ -9,6 +9,7 @@ import {
   type LeaseGrant,
   type LeaseId,
   type LeaseStatus,
+  type Space,
 } from '../common/ordered.js';
 import { Shares, type Usage } from '../common/shares.js';
 import type { Entry } from '../protocol/entry.js';
@@ -27,7 +28,6 @@ import {
   packLease,
   Row,
   unpackLease,
-  type Space,
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { keysShownBy } from './transaction-writes.js';

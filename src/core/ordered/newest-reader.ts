@@ -1,8 +1,8 @@
 import type { Key } from '../common/ids.js';
-import type { Change, KeyRange, KeyVersion } from '../common/ordered.js';
+import type { Change, KeyRange, KeyVersion, Space } from '../common/ordered.js';
 import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
 import type { RangeReader } from './range-reader.js';
-import { APART, beforeNewest, keyOfNewest, unpackVersion, type Space } from './rows.js';
+import { APART, beforeNewest, keyOfNewest, unpackVersion } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
 /** Keys that are read from the store at once. */

@@ -1,7 +1,6 @@
-import type { Space } from './rows.js';
+import type { Space, Revision } from '../common/ordered.js';
 import type { Key, LogId, Sequence } from '../common/ids.js';
 import type { Operation, Result } from '../common/operation.js';
-import type { Revision } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 
 /** An ordered namespace with the history that it keeps. */

@@ -16,15 +16,16 @@ import {
   type OrderedAnswer,
   type OrderedRequest,
   type Revision,
+  type Space,
 } from '../common/ordered.js';
 import type { Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
 import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
-import { headOf, type TransactionWrite } from '../protocol/history-block.js';
+import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isOrdered, placedPart, SPACE_BYTES } from '../view/namespace.js';
-import { ChangeFeed } from './watches/change-feed.js';
+import { ChangeFeed } from './change-feed.js';
 import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
 import { KeyOperations } from './key-operations.js';
@@ -38,9 +39,9 @@ import { Reservations } from './reservations.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import type { BareOf, Former, LeaseRow, Space } from './rows.js';
+import type { BareOf, Former, LeaseRow } from './rows.js';
 import { rowsOf } from './transaction-writes.js';
-import { Transactions } from './transactions.js';
+import { OrderedTransactions } from './transactions.js';
 
 /** Stands for all operations without a reservation. */
 const NO_HOLDER = 0;
@@ -63,7 +64,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly former: FormerVersions;
   private readonly reader: RangeReader;
   readonly reservations: Reservations;
-  private readonly transactions: Transactions;
+  private readonly transactions: OrderedTransactions;
   private readonly keys: KeyOperations;
   private readonly newest: NewestReader;
   private readonly reads: RangeReads;
@@ -94,7 +95,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
-    this.transactions = new Transactions(this, log, host, this.reader, this.leases);
+    this.transactions = new OrderedTransactions(this, log, host, this.reader, this.leases);
     this.keys = new KeyOperations(this, log, host, this.former);
     this.reads = new RangeReads(this, log, host, this.reader, this.newest, this.former);
     this.restores = new Restores(this, log, host, (space) => {

@@ -3,15 +3,21 @@ import { Code } from '../common/codes.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { type ConditionalWrite, ConditionKind, isGuard } from '../common/operation.js';
-import { type Change, hasEnded, type KeyVersion, type LeaseId } from '../common/ordered.js';
+import {
+  type Change,
+  hasEnded,
+  type KeyVersion,
+  type LeaseId,
+  type Space,
+} from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import {
   changesIn,
   headOf,
   isTransaction,
   type TransactionWrite,
-} from '../protocol/history-block.js';
-import { STAMP_BYTES } from '../protocol/stored-value.js';
+} from '../records/history-block.js';
+import { STAMP_BYTES } from '../records/stored-value.js';
 import type { Users } from '../view/access.js';
 import { isOrdered, placedPart, plainKey } from '../view/namespace.js';
 import { versionAfter } from './key-operations.js';
@@ -25,7 +31,6 @@ import {
   newestRow,
   packState,
   Row,
-  type Space,
   unpackVersion,
   valueRow,
 } from './rows.js';

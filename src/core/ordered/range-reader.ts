@@ -1,12 +1,18 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { nameOf, type NeededRange, type Present } from './evaluate.js';
-import { type KeyRange, type KeyVersion, onlyKeyOf, type Revision } from '../common/ordered.js';
+import {
+  type KeyRange,
+  type KeyVersion,
+  onlyKeyOf,
+  type Revision,
+  type Space,
+} from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
 import type { Completion } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import { justAfter } from '../protocol/scan-pages.js';
+import { justAfter } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
 import {
   type BareOf,
@@ -17,7 +23,6 @@ import {
   nameIn,
   newestRow,
   Row,
-  type Space,
 } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 

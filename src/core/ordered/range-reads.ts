@@ -1,15 +1,15 @@
-import type { Space } from './rows.js';
-import { Code } from '../common/codes.js';
-import { RunsResult } from '../common/kept-run.js';
-import type { Operation } from '../common/operation.js';
 import {
+  type Space,
   answerAt,
   type KeyVersion,
   onlyKeyOf,
   type OrderedRequest,
   type Revision,
 } from '../common/ordered.js';
-import { LATE_SCAN } from '../protocol/scan-pages.js';
+import { Code } from '../common/codes.js';
+import { RunsResult } from '../common/kept-run.js';
+import type { Operation } from '../common/operation.js';
+import { LATE_SCAN } from '../records/scan-pages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { NewestReader } from './newest-reader.js';

@@ -1,4 +1,4 @@
-import type { Space } from './rows.js';
+import type { Space } from '../common/ordered.js';
 import type { Key } from '../common/ids.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { OrderedLog } from './ordered-log.js';

@@ -8,21 +8,13 @@ import {
   type LeaseId,
   type RestorePart,
   versionsOf,
+  type Space,
 } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { packed, Unpacker } from '../protocol/packing.js';
+import { packed, Unpacker } from '../records/packing.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
-import {
-  ENDED_LEASE,
-  leaseRow,
-  newestRow,
-  NO_STATE,
-  packLease,
-  packState,
-  Row,
-  type Space,
-} from './rows.js';
+import { ENDED_LEASE, leaseRow, newestRow, NO_STATE, packLease, packState, Row } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes, oldestRowsOf } from './transaction-writes.js';
 

@@ -1,9 +1,9 @@
-import type { BucketId, Key } from '../common/ids.js';
+import type { Key } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
-import { ascending, BLOCK, DELETED, NUMBER_BYTES } from '../protocol/history-block.js';
-import { packed, Packer, Unpacker } from '../protocol/packing.js';
-import { justBefore } from '../protocol/scan-pages.js';
+import { ascending, BLOCK, DELETED, NUMBER_BYTES } from '../records/history-block.js';
+import { packed, Packer, Unpacker } from '../records/packing.js';
+import { justBefore } from '../records/scan-pages.js';
 
 /**
  * An ordered namespace in records of the state store, so replication, snapshots and checks treat it
@@ -12,7 +12,7 @@ import { justBefore } from '../protocol/scan-pages.js';
  *   KEY                  the key's newest version, without a large value
  *   00 00 d KEY          the deletion of a key that does not exist any more
  *   00 00 s              the state: see `SpaceState`
- *   00 00 h REVISION     transactions from this one on: see `protocol/history-block.ts`
+ *   00 00 h REVISION     transactions from this one on: see `records/history-block.ts`
  *   00 00 v REVISION KEY a large value
  *   00 00 l LEASE        a lease: see `LeaseRow`
  *   00 00 a LEASE KEY    a key that the lease holds
@@ -39,15 +39,6 @@ export const COPIED_BYTES = 1024;
 const packer = new Packer();
 /** Stands for a value that has a row of its own. */
 export const APART = new Uint8Array(0);
-
-/** An ordered namespace on this server. */
-export interface Space {
-  readonly bucket: BucketId;
-  /** Beginning of its stored keys. */
-  readonly prefix: Key;
-  /** The user whose share the reads of the store count for; absent: the server's own work. */
-  readonly user?: string;
-}
 
 /** Removes from a record what the store adds to values in namespaces. */
 export type BareOf = (record: StoredRecord) => Uint8Array;
@@ -225,23 +216,26 @@ export function unpackState(bytes: Uint8Array): SpaceState {
 }
 
 /** A transaction, and the first one of its block. */
-export interface Place {
+export interface BlockPosition {
   readonly revision: Revision;
   readonly block: Revision;
 }
 
 /** What leads from a version to former ones. */
-export interface Ancestry extends Place {
+export interface Ancestry extends BlockPosition {
   /** Number of this change of the key, counted from the oldest one that the history had. */
   readonly changes: number;
   /** The latest earlier changes whose numbers are multiples of 16, of 256, and so on. */
-  readonly skips: readonly Place[];
+  readonly skips: readonly BlockPosition[];
 }
 
 const SKIPPED = 16;
 
 /** Returns the ancestry of the version that replaces `former`. */
-export function ancestryAfter(former: Ancestry | null, { revision, block }: Place): Ancestry {
+export function ancestryAfter(
+  former: Ancestry | null,
+  { revision, block }: BlockPosition,
+): Ancestry {
   if (former === null) return { revision, block, changes: 1, skips: [] };
   const { changes } = former;
   if (changes % SKIPPED !== 0)
@@ -305,7 +299,7 @@ export function unpackFormer(row: Uint8Array): Former {
   const lease = from.number();
   const block = revision - from.number();
   const changes = from.number();
-  const skips: Place[] = [];
+  const skips: BlockPosition[] = [];
   for (let left = levelsOf(changes); left > 0; left -= 1) {
     const skipped = revision - from.number();
     skips.push({ revision: skipped, block: skipped - from.number() });

@@ -1,10 +1,10 @@
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { Key, Sequence } from '../common/ids.js';
-import type { KeyVersion, LeaseId } from '../common/ordered.js';
+import type { KeyVersion, LeaseId, Space } from '../common/ordered.js';
 import { UntilCommitted } from '../common/until-committed.js';
-import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../protocol/history-block.js';
+import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../records/history-block.js';
 import type { StateStore } from '../protocol/outbox.js';
-import { STAMP_BYTES } from '../protocol/stored-value.js';
+import { STAMP_BYTES } from '../records/stored-value.js';
 import { placedPart, SPACE_BYTES } from '../view/namespace.js';
 import {
   APART,
@@ -17,7 +17,6 @@ import {
   newestRow,
   NO_STATE,
   Row,
-  type Space,
   type SpaceState,
   storedKey,
   unpackFormer,

@@ -1,6 +1,6 @@
-import type { Former, Space } from './rows.js';
+import type { Space, KeyVersion, OrderedAnswer } from '../common/ordered.js';
+import type { Former } from './rows.js';
 import type { Operation } from '../common/operation.js';
-import type { KeyVersion, OrderedAnswer } from '../common/ordered.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { Reservations } from './reservations.js';
 import type { SpaceRows } from './space-rows.js';

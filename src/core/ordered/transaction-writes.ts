@@ -2,8 +2,8 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
-import { BLOCK_BYTES, Effect, TransactionPacker } from '../protocol/history-block.js';
-import { packed } from '../protocol/packing.js';
+import { BLOCK_BYTES, Effect, TransactionPacker } from '../records/history-block.js';
+import { packed } from '../records/packing.js';
 import {
   ancestryAfter,
   blockRow,

@@ -1,8 +1,5 @@
-import { newestRow, type Space } from './rows.js';
-import { Code } from '../common/codes.js';
-import { LIMITS } from '../common/limits.js';
-import { LOCK_LOST, type Operation } from '../common/operation.js';
 import {
+  type Space,
   answerAt,
   type HeldLock,
   type KeyRange,
@@ -10,6 +7,10 @@ import {
   type Revision,
   type Step,
 } from '../common/ordered.js';
+import { newestRow } from './rows.js';
+import { Code } from '../common/codes.js';
+import { LIMITS } from '../common/limits.js';
+import { LOCK_LOST, type Operation } from '../common/operation.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import {
@@ -18,7 +19,7 @@ import {
   mayWrite,
   type Present,
   rangesOf,
-  type Transaction,
+  type TransactRequest,
 } from './evaluate.js';
 import { attachObjection } from './lease-access.js';
 import type { Leases } from './leases.js';
@@ -44,7 +45,7 @@ interface Base {
  * logged state, and logged as one entry, also if it changes nothing. So a late copy of the request
  * cannot take effect after the client was told that the conditions did not hold (D4).
  */
-export class Transactions {
+export class OrderedTransactions {
   /** Ranges that were just read for a request, while it is routed again. */
   private fetched: (Base & { readonly request: number }) | null = null;
 
@@ -56,7 +57,7 @@ export class Transactions {
     private readonly leases: Leases,
   ) {}
 
-  submit(request: number, operation: Operation, space: Space, transaction: Transaction): void {
+  submit(request: number, operation: Operation, space: Space, transaction: TransactRequest): void {
     const isWrite = mayWrite(transaction);
     const { log, spaces } = this;
     if (isWrite ? !log.admitWrite(request, operation) : log.unleased(request, operation)) {
@@ -98,7 +99,7 @@ export class Transactions {
     request: number,
     operation: Operation,
     space: Space,
-    transaction: Transaction,
+    transaction: TransactRequest,
     { previous: revision, committed: hasChanged }: DedupResult,
   ): void {
     if (this.log.unleased(request, operation)) return;
@@ -159,7 +160,7 @@ export class Transactions {
     request: number,
     operation: Operation,
     space: Space,
-    { success, failure }: Transaction,
+    { success, failure }: TransactRequest,
     { succeeded, results, changed, grants }: Evaluation,
   ): boolean {
     const bytes = loggedBytes(changed.values());
@@ -194,7 +195,7 @@ export class Transactions {
     request: number,
     operation: Operation,
     space: Space,
-    transaction: Transaction,
+    transaction: TransactRequest,
     isWrite: boolean,
   ): Base | null {
     const { rows } = this.spaces;

@@ -1,5 +1,5 @@
 import type { BucketId, Ordinal } from '../common/ids.js';
-import type { Candidate, PlacementParameters, PlacementTable } from './placement.js';
+import type { PlacementCandidate, PlacementParameters, PlacementTable } from './placement.js';
 import { HashRing } from './hash-ring.js';
 import { placePrimaries } from './primaries.js';
 import { separate, type SeparateTeam } from './separate-teams.js';
@@ -16,7 +16,7 @@ const REPEATS = 4;
  * newcomer's share and what its partners lack of it.
  */
 export function placeByRing(
-  servers: readonly Candidate[],
+  servers: readonly PlacementCandidate[],
   parameters: PlacementParameters,
   previous: PlacementTable | null,
 ): Ordinal[][] {
@@ -32,7 +32,7 @@ export function placeByRing(
 }
 
 function placeOnce(
-  servers: readonly Candidate[],
+  servers: readonly PlacementCandidate[],
   { bucketCount, replicaCount }: PlacementParameters,
   previous: PlacementTable | null,
 ): Ordinal[][] {

@@ -1,6 +1,6 @@
 import { leastCrowded } from '../view/failure-domains.js';
 import type { Ordinal } from '../common/ids.js';
-import type { Candidate, PlacementParameters } from './placement.js';
+import type { PlacementCandidate, PlacementParameters } from './placement.js';
 import { Spread } from './spread.js';
 
 /**
@@ -8,7 +8,7 @@ import { Spread } from './spread.js';
  * better. A change of N moves nearly all data, so this policy is only here for comparison.
  */
 export function placeByModulo(
-  servers: readonly Candidate[],
+  servers: readonly PlacementCandidate[],
   { bucketCount, replicaCount }: PlacementParameters,
 ): Ordinal[][] {
   const order = servers.toSorted((a, b) => a.ordinal - b.ordinal);
@@ -23,9 +23,12 @@ export function placeByModulo(
 }
 
 /** Begins a set with the first server of each walk, and adds the least crowded and least used. */
-function spreadSets(walks: readonly (readonly Candidate[])[], replicas: number): Candidate[][] {
-  const uses = new Map<Candidate, number>();
-  const usesOf = (server: Candidate): number => uses.get(server) ?? 0;
+function spreadSets(
+  walks: readonly (readonly PlacementCandidate[])[],
+  replicas: number,
+): PlacementCandidate[][] {
+  const uses = new Map<PlacementCandidate, number>();
+  const usesOf = (server: PlacementCandidate): number => uses.get(server) ?? 0;
   return walks.map((walk) => {
     const set = walk.slice(0, 1);
     while (set.length < replicas) {

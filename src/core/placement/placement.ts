@@ -1,8 +1,8 @@
-import type { Location } from '../view/failure-domains.js';
+import type { FailureDomains } from '../view/failure-domains.js';
 import type { Ordinal } from '../common/ids.js';
 
 /** A server as a placement policy sees it. */
-export interface Candidate extends Location {
+export interface PlacementCandidate extends FailureDomains {
   readonly ordinal: Ordinal;
   readonly id: string;
   readonly weight: number;
@@ -20,7 +20,7 @@ export interface PlacementParameters {
 
 /** Pure function for the new table; it gets the previous one, so that replicas can stay. */
 export type PlacementPolicy = (
-  servers: readonly Candidate[],
+  servers: readonly PlacementCandidate[],
   parameters: PlacementParameters,
   previous: PlacementTable | null,
 ) => Ordinal[][];
@@ -30,7 +30,7 @@ export type PlacementPolicy = (
  * over goes to the largest remainders, then to servers that hold more already, which moves less.
  */
 export function quotas(
-  servers: readonly Pick<Candidate, 'ordinal' | 'weight'>[],
+  servers: readonly Pick<PlacementCandidate, 'ordinal' | 'weight'>[],
   total: number,
   most: number,
   held: ReadonlyMap<Ordinal, number>,
@@ -53,7 +53,7 @@ export function quotas(
 }
 
 function spread(
-  servers: readonly Pick<Candidate, 'ordinal' | 'weight'>[],
+  servers: readonly Pick<PlacementCandidate, 'ordinal' | 'weight'>[],
   total: number,
   weights: number,
   held: ReadonlyMap<Ordinal, number>,

@@ -1,5 +1,5 @@
 import type { Ordinal } from '../common/ids.js';
-import type { Candidate, PlacementTable } from './placement.js';
+import type { PlacementCandidate, PlacementTable } from './placement.js';
 
 /**
  * Orders the servers of one team in the sets of its buckets, primary first. `previous` has the
@@ -10,7 +10,7 @@ import type { Candidate, PlacementTable } from './placement.js';
  * member has no processor time left, each of them leads an equal part.
  */
 export function placePrimaries(
-  servers: readonly Candidate[],
+  servers: readonly PlacementCandidate[],
   sets: readonly Ordinal[][],
   previous: PlacementTable | null,
 ): void {
@@ -18,7 +18,7 @@ export function placePrimaries(
   if (servers.length === 0) return;
   const led = new Map<Ordinal, number>();
   for (const [head = 0] of previous ?? []) led.set(head, (led.get(head) ?? 0) + 1);
-  const ledBy = ({ ordinal }: Candidate): number => led.get(ordinal) ?? 0;
+  const ledBy = ({ ordinal }: PlacementCandidate): number => led.get(ordinal) ?? 0;
   const order = servers.toSorted(
     (a, b) => ledBy(b) - ledBy(a) || b.weight - a.weight || a.ordinal - b.ordinal,
   );

@@ -1,6 +1,6 @@
 import { crowding, leastCrowded } from '../view/failure-domains.js';
 import type { Ordinal } from '../common/ids.js';
-import { type Candidate, type PlacementTable, quotas } from './placement.js';
+import { type PlacementCandidate, type PlacementTable, quotas } from './placement.js';
 import { isUniform, Spread } from './spread.js';
 
 /** Most that the member of a separate team may hold, as a multiple of the mean load. */
@@ -8,7 +8,7 @@ const MOST_LOAD = 1.1;
 
 /** Servers that hold the same buckets, and no others. */
 export interface SeparateTeam {
-  readonly members: readonly Candidate[];
+  readonly members: readonly PlacementCandidate[];
   /** Number of buckets. */
   readonly size: number;
 }
@@ -16,7 +16,7 @@ export interface SeparateTeam {
 export interface Separation {
   readonly teams: readonly SeparateTeam[];
   /** Servers that form teams that overlap. */
-  readonly others: readonly Candidate[];
+  readonly others: readonly PlacementCandidate[];
   /** Number of buckets of the others. */
   readonly othersSize: number;
 }
@@ -28,7 +28,7 @@ export interface Separation {
  * al., USENIX ATC 2013).
  */
 export function separate(
-  servers: readonly Candidate[],
+  servers: readonly PlacementCandidate[],
   replicas: number,
   bucketCount: number,
   previous: PlacementTable,
@@ -44,7 +44,7 @@ export function separate(
   const teams = formTeams(servers, spread, replicas, former);
   const open = new Set(servers);
   for (const server of teams.flat()) open.delete(server);
-  const left = (): Candidate[] => servers.filter((server) => open.has(server));
+  const left = (): PlacementCandidate[] => servers.filter((server) => open.has(server));
   // The others may be in too few domains for their share. Then the newest teams are dissolved.
   let weight = weightOf(left(), spread, replicas);
   const isUneven = (): boolean => (teams.length * replicas + weight) * MOST_LOAD < servers.length;
@@ -69,7 +69,7 @@ export function separate(
  * Returns the load that overlapping teams of these servers can take, in loads of their fullest
  * server; 0 if their sets cannot be as good as `best`.
  */
-function weightOf(servers: readonly Candidate[], best: Spread, replicas: number): number {
+function weightOf(servers: readonly PlacementCandidate[], best: Spread, replicas: number): number {
   const spread = new Spread(servers, replicas);
   if (spread.cost > best.cost) return 0;
   return isUniform(servers) ? servers.length : replicas / Math.max(...spread.shares().values());
@@ -77,16 +77,16 @@ function weightOf(servers: readonly Candidate[], best: Spread, replicas: number)
 
 /** Keeps former teams that are spread well, and forms new ones from the servers that are left. */
 function formTeams(
-  servers: readonly Candidate[],
+  servers: readonly PlacementCandidate[],
   spread: Spread,
   replicas: number,
   former: ReadonlyMap<string, FormerSet>,
-): Candidate[][] {
+): PlacementCandidate[][] {
   const isWhole = servers.length % replicas === 0;
   const wanted = Math.floor(servers.length / replicas) - (isWhole ? 0 : 1);
   const open = new Map(servers.map((server) => [server.ordinal, server]));
-  const teams: Candidate[][] = [];
-  const take = (team: Candidate[]): boolean => {
+  const teams: PlacementCandidate[][] = [];
+  const take = (team: PlacementCandidate[]): boolean => {
     if (teams.length === wanted || team.length < replicas || !spread.isBest(team)) return false;
     teams.push(team);
     for (const { ordinal } of team) open.delete(ordinal);
@@ -97,7 +97,7 @@ function formTeams(
   const free = Array.from(open.values());
   const mates = new Map(free.map((one) => [one, crowding(one, free)]));
   for (;;) {
-    const team: Candidate[] = [];
+    const team: PlacementCandidate[] = [];
     while (team.length < replicas && mates.size > 0) {
       const next = leastCrowded([...mates.keys()], team).reduce((best, one) => {
         return mates.get(one)! > mates.get(best)! ? one : best;
@@ -138,7 +138,7 @@ function setsIn(table: PlacementTable, replicas: number): Map<string, FormerSet>
   return new Map(Array.from(sets).toSorted((a, b) => rank(b) - rank(a)));
 }
 
-function nameOf(team: readonly Candidate[]): string {
+function nameOf(team: readonly PlacementCandidate[]): string {
   return team
     .map(({ ordinal }) => ordinal)
     .toSorted((a, b) => a - b)

@@ -1,7 +1,7 @@
-import { crowding, type Location } from '../view/failure-domains.js';
+import { crowding, type FailureDomains } from '../view/failure-domains.js';
 import { murmur3 } from '../common/hash.js';
 import type { Ordinal } from '../common/ids.js';
-import type { Candidate, PlacementTable } from './placement.js';
+import type { PlacementCandidate, PlacementTable } from './placement.js';
 import { placePrimaries } from './primaries.js';
 import { isUniform } from './spread.js';
 
@@ -15,7 +15,7 @@ const MOST_SEEDS = 100_000;
 export type ShardTable = ReadonlyMap<Ordinal, number>;
 
 /** A server as the `shards` policy sees it; shard 0: not assigned. */
-export interface ShardCandidate extends Candidate {
+export interface ShardCandidate extends PlacementCandidate {
   readonly shard: number;
 }
 
@@ -40,7 +40,7 @@ export function placeByShards(
 }
 
 /** Contiguous groups of equal size, in the order given; the last one takes what is left over. */
-export function evenSplit(servers: readonly Candidate[], shardCount: number): ShardTable {
+export function evenSplit(servers: readonly PlacementCandidate[], shardCount: number): ShardTable {
   const size = Math.max(1, Math.floor(servers.length / shardCount));
   return new Map(
     servers.map(({ ordinal }, at) => [ordinal, Math.min(shardCount, 1 + Math.floor(at / size))]),
@@ -51,7 +51,10 @@ export function evenSplit(servers: readonly Candidate[], shardCount: number): Sh
  * Hash of the server's identity mod shard count, under the first seed from 0 on that gives every
  * shard at least two servers, or one if there are too few; null when none of `MOST_SEEDS` does.
  */
-export function seededSplit(servers: readonly Candidate[], shardCount: number): ShardTable | null {
+export function seededSplit(
+  servers: readonly PlacementCandidate[],
+  shardCount: number,
+): ShardTable | null {
   const least = Math.min(WANTED_MEMBERS, Math.floor(servers.length / shardCount));
   for (let seed = 0; seed < MOST_SEEDS; seed += 1) {
     const table = new Map(
@@ -66,7 +69,7 @@ export function seededSplit(servers: readonly Candidate[], shardCount: number): 
 
 /** Returns the shard that a new server crowds least, and of those the smallest. */
 export function shardFor(
-  newcomer: Location,
+  newcomer: FailureDomains,
   servers: readonly ShardCandidate[],
   shardCount: number,
 ): number {
@@ -116,7 +119,7 @@ export function spreadShards<Server extends ShardCandidate>(
   };
   const move = (one: Server): boolean => {
     const mates = matesOf(one);
-    const shares = (others: readonly Server[], kind: keyof Location): boolean =>
+    const shares = (others: readonly Server[], kind: keyof FailureDomains): boolean =>
       others.some((other) => other[kind] === one[kind]);
     const isBetter = (theirs: readonly Server[]): boolean =>
       crowding(one, theirs) < crowding(one, mates) &&

@@ -1,6 +1,6 @@
-import { byDomain, crowdingOf, type Location, SAME_ZONE } from '../view/failure-domains.js';
+import { byDomain, crowdingOf, type FailureDomains, SAME_ZONE } from '../view/failure-domains.js';
 import type { Ordinal } from '../common/ids.js';
-import type { Candidate } from './placement.js';
+import type { PlacementCandidate } from './placement.js';
 
 /** Range of the binary logarithm of copies per weight, and the steps of the search in it. */
 const LEVELS = { least: -64, most: 64, steps: 50 } as const;
@@ -10,11 +10,11 @@ interface Domain {
   readonly least: number;
   readonly most: number;
   readonly parts: readonly Domain[];
-  readonly server?: Candidate;
+  readonly server?: PlacementCandidate;
 }
 
 /** True if all sets of the same size are spread equally well over these servers. */
-export function isUniform(servers: readonly Location[]): boolean {
+export function isUniform(servers: readonly FailureDomains[]): boolean {
   const zones = byDomain(servers, 'zone').size;
   const machines = byDomain(servers, 'machine').size;
   return zones === servers.length || (zones === 1 && [1, servers.length].includes(machines));
@@ -33,7 +33,7 @@ export class Spread {
   private readonly zones: readonly Domain[];
 
   constructor(
-    servers: readonly Candidate[],
+    servers: readonly PlacementCandidate[],
     private readonly replicas: number,
   ) {
     const zones = Array.from(byDomain(servers, 'zone').values(), (zone) => {
@@ -56,7 +56,7 @@ export class Spread {
     });
   }
 
-  isBest(set: readonly Location[]): boolean {
+  isBest(set: readonly FailureDomains[]): boolean {
     return crowdingOf(set) <= this.cost;
   }
 

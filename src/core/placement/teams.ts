@@ -1,6 +1,6 @@
 import { crowding, leastCrowded } from '../view/failure-domains.js';
 import type { Ordinal } from '../common/ids.js';
-import { type Candidate, type PlacementTable, quotas } from './placement.js';
+import { type PlacementCandidate, type PlacementTable, quotas } from './placement.js';
 import { isUniform, Spread } from './spread.js';
 
 /** Shares are whole parts of this. */
@@ -36,7 +36,7 @@ export interface Team {
  * as they are where they can.
  */
 export function teamsOf(
-  servers: readonly Candidate[],
+  servers: readonly PlacementCandidate[],
   replicas: number,
   bucketCount: number,
   previous: PlacementTable | null,
@@ -53,14 +53,14 @@ class TeamDraft {
   private readonly quota: ReadonlyMap<Ordinal, number>;
   /** What each server holds more than that, in all of its teams. */
   private readonly excess = new Map<Ordinal, number>();
-  private readonly byOrdinal: ReadonlyMap<Ordinal, Candidate>;
+  private readonly byOrdinal: ReadonlyMap<Ordinal, PlacementCandidate>;
   /** Null if failure domains do not restrict the teams. */
   private readonly spread: Spread | null;
   /** Number of buckets that each server has led. */
   private readonly led = new Map<Ordinal, number>();
 
   constructor(
-    private readonly servers: readonly Candidate[],
+    private readonly servers: readonly PlacementCandidate[],
     private readonly replicas: number,
     previous: PlacementTable,
   ) {
@@ -168,7 +168,7 @@ class TeamDraft {
 
   /** Adds the partners that crowd the team least, and of those the ones that lack the most. */
   private complete(team: Ordinal[]): void {
-    const excessOf = ({ ordinal }: Candidate): number => this.excess.get(ordinal) ?? 0;
+    const excessOf = ({ ordinal }: PlacementCandidate): number => this.excess.get(ordinal) ?? 0;
     while (team.length < this.replicas) {
       const { ordinal } = this.partnersFor(team).reduce((best, one) => {
         return excessOf(one) < excessOf(best) - NOISE ? one : best;
@@ -178,7 +178,7 @@ class TeamDraft {
     }
   }
 
-  private partnersFor(team: readonly Ordinal[]): Candidate[] {
+  private partnersFor(team: readonly Ordinal[]): PlacementCandidate[] {
     const others = this.servers.filter(({ ordinal }) => !team.includes(ordinal));
     return this.spread === null ? others : leastCrowded(others, this.serversOf(team));
   }
@@ -193,7 +193,7 @@ class TeamDraft {
     return crowding(this.byOrdinal.get(server)!, this.serversOf(team.toSpliced(at, 1)));
   }
 
-  private serversOf(team: readonly Ordinal[]): Candidate[] {
+  private serversOf(team: readonly Ordinal[]): PlacementCandidate[] {
     return team.map((one) => this.byOrdinal.get(one)!);
   }
 

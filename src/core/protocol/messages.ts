@@ -103,7 +103,7 @@ export class Tail {
   ) {}
 }
 
-/** Primary to secondary: requests a renewal of the lease; see `replication/lease.ts`. */
+/** Primary to secondary: requests a renewal of the lease; see `replication/primary-lease.ts`. */
 export class Beacon {
   readonly type = 'beacon';
   constructor(

@@ -1,11 +1,11 @@
 import type { BucketId, Key, LogId, Ordinal } from '../common/ids.js';
-import type { DiskRoom } from './disk-room.js';
+import type { FullDisks } from '../common/full-disks.js';
 import type { PeerMessage } from './messages.js';
 import type { Operation, Result } from '../common/operation.js';
 import type { Completion, Outbox, StateStore } from './outbox.js';
 import type { Slices } from './slices.js';
 import type { Code } from '../common/codes.js';
-import type { Bounds } from '../common/shares.js';
+import type { ResourceBounds } from '../common/shares.js';
 import type { LogRow, View } from '../view/view.js';
 
 /** Timings of a server machine that are not part of the view. Milliseconds. */
@@ -32,7 +32,7 @@ export interface ServerSettings {
   readonly rangeBytes: number;
   /** Work for waiting operations in one batch of inputs: see `Slices`. */
   readonly sliceBytes: number;
-  readonly bounds: Bounds;
+  readonly bounds: ResourceBounds;
 }
 
 export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
@@ -50,7 +50,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
 };
 
 /** Where an operation belongs: to a log, or to a bucket of a causal namespace. */
-export type Place = LogId | BucketId;
+export type PlaceId = LogId | BucketId;
 
 /** Operations that cannot be served yet. */
 export interface WaitingOperations {
@@ -60,9 +60,9 @@ export interface WaitingOperations {
    * Keeps an operation until `retry`, or refuses it with `code` when its time is over. `key`: the
    * key that it waits for, if any.
    */
-  add(request: number, operation: Operation, at: Place, code: Code, why: string, key?: Key): void;
+  add(request: number, operation: Operation, at: PlaceId, code: Code, why: string, key?: Key): void;
   /** Retries the operations that wait at a place. `keys`: only these can have become free. */
-  retry(at: Place, keys?: readonly Key[] | null): void;
+  retry(at: PlaceId, keys?: readonly Key[] | null): void;
   retryAll(): void;
 }
 
@@ -71,7 +71,7 @@ export interface ServerContext {
   readonly self: Ordinal;
   readonly settings: ServerSettings;
   readonly store: StateStore;
-  readonly room: DiskRoom;
+  readonly room: FullDisks;
   /** True while this process has no processor time left. */
   readonly isBusy: boolean;
   readonly view: View;
@@ -102,12 +102,12 @@ export interface ServerContext {
   /** Returns the refusal of a request that lost its permission while it was open, or null. */
   revocationOf(request: number): Result | null;
   /** Records of the log are damaged here, so another replica may serve the operation soon. */
-  onDamaged(request: number, operation: Operation, at: Place): void;
+  onDamaged(request: number, operation: Operation, at: PlaceId): void;
   /** Records damage. Throws all other errors again. */
   noteDamage(error: unknown): void;
   /** Does work that no operation waits for. A damaged record must not end the process (D7). */
   guarded(work: () => void): void;
-  refuse(request: number, at: Place, code: Code, detail: string, version?: number): void;
+  refuse(request: number, at: PlaceId, code: Code, detail: string, version?: number): void;
   /** Hands an operation on a bucket with that row to another server. */
   forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void;
   /** True when the learner has the causal half of the bucket; if not, its copy is hastened. */

@@ -8,7 +8,7 @@ import type { Primary } from './primary.js';
 /** Number of beacons in the time of one lease. */
 const A_LEASE = 3;
 
-/** Sends the beacons that renew the leases of this server's primaries; see `lease.ts`. */
+/** Sends the beacons that renew the leases of this server's primaries; see `primary-lease.ts`. */
 export class BeaconSender {
   /** Receivers of the last beacons. A former follower gets one more, which shows our epoch. */
   private readonly receivers = new Set<Ordinal>();

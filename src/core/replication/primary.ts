@@ -13,7 +13,7 @@ import {
   type Ordinal,
   type Sequence,
 } from '../common/ids.js';
-import { type TakeoverWait, UNNOTICED } from './lease.js';
+import { type TakeoverWait, UNNOTICED } from './primary-lease.js';
 import { answerTail, endOf, type LogEnd } from './log-check.js';
 import {
   Prepare,

@@ -17,7 +17,7 @@ import {
   applyTransaction,
   isTransaction,
   type TransactionWrite,
-} from '../protocol/history-block.js';
+} from '../records/history-block.js';
 import { LogClock } from './log-clock.js';
 import type { Origin, ReplicaMeta } from '../protocol/messages.js';
 import type { StoredRecord } from '../common/operation.js';
@@ -27,7 +27,7 @@ import {
   type RecordCounts,
   type StateStore,
 } from '../protocol/outbox.js';
-import { bare } from '../protocol/stored-value.js';
+import { bare } from '../records/stored-value.js';
 import { PreparedEntries } from './prepared-entries.js';
 import { bucketInPool } from '../common/hash.js';
 import { placedPart } from '../view/namespace.js';

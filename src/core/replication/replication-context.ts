@@ -3,7 +3,7 @@ import type { Entry } from '../protocol/entry.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { LogTable } from '../view/log-layout.js';
 import type { LogRow } from '../view/view.js';
-import type { Lease } from './lease.js';
+import type { PrimaryLease } from './primary-lease.js';
 import type { LogPlace } from './lineage.js';
 import type { TransferThrottle } from './transfer-throttle.js';
 import type { ReplicaState } from './replica-state.js';
@@ -21,7 +21,7 @@ export interface HistorySearch {
 
 /** The server context, extended by what the roles of a replicated log use. */
 export interface ReplicationContext extends ServerContext {
-  readonly lease: Lease;
+  readonly lease: PrimaryLease;
   /** The logs that this server runs: see `runningLogs`. */
   readonly running: LogTable;
   /** True when no log that ends together with this one has an open transaction. */

@@ -1,7 +1,7 @@
 import { LIMITS } from '../common/limits.js';
 import { isWrite, type Operation, sizeOf } from '../common/operation.js';
 import { type KeyRange, type OrderedRequest, type Step, versionsOf } from '../common/ordered.js';
-import { type Bounds, Shares, type Usage } from '../common/shares.js';
+import { type ResourceBounds, Shares, type Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
 
 /** Memory of an operation, and of each further key or step, beside keys and values. */
@@ -30,7 +30,7 @@ export class OpenOperations {
   /** The last request that had arrived at a time. */
   private mark = { request: 0, atMs: -Infinity };
 
-  constructor(bounds: Bounds) {
+  constructor(bounds: ResourceBounds) {
     this.operations = Shares.of('operations', bounds);
     this.watches = Shares.of('watches', bounds);
     this.reserve = Shares.of('reserve', bounds);

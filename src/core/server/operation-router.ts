@@ -6,7 +6,7 @@ import { isOfBucket, type Operation, OperationKind } from '../common/operation.j
 import { ENDS } from '../operations/answers.js';
 import type { ChangeHistory } from '../operations/change-history.js';
 import type { ServedPrimary } from '../operations/serving.js';
-import type { SnapshotReads } from '../operations/snapshot-read.js';
+import type { SnapshotReads } from '../operations/snapshot-reads.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { denialOf } from './revocations.js';
 import type { Scrub } from './scrub.js';

@@ -1,7 +1,7 @@
 import { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
-import { TakeoverWait } from '../replication/lease.js';
+import { TakeoverWait } from '../replication/primary-lease.js';
 import { CatchUpReceiver } from '../replication/catch-up-receiver.js';
 import { answerTail, endOf, LogCheck } from '../replication/log-check.js';
 import {

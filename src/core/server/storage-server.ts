@@ -5,13 +5,13 @@ import { isCausal } from '../protocol/causal-messages.js';
 import { isCausalHalf } from '../protocol/causal-record.js';
 import { TransactionRouter } from '../transactions/transaction-router.js';
 import { EarlyMessages } from '../replication/early-messages.js';
-import { DiskRoom } from '../protocol/disk-room.js';
+import { FullDisks } from '../common/full-disks.js';
 import type { Entry } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { Place, ServerSettings } from '../protocol/server-context.js';
+import type { PlaceId, ServerSettings } from '../protocol/server-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
 import type { HashKey } from '../common/keyed-hash.js';
-import { Lease, UNNOTICED } from '../replication/lease.js';
+import { PrimaryLease, UNNOTICED } from '../replication/primary-lease.js';
 import { PaceMonitor } from '../replication/pace-monitor.js';
 import type { CatchUpReceiver } from '../replication/catch-up-receiver.js';
 import {
@@ -39,12 +39,12 @@ import {
   type StateStore,
 } from '../protocol/outbox.js';
 import { ChangeHistory } from '../operations/change-history.js';
-import { SnapshotReads } from '../operations/snapshot-read.js';
+import { SnapshotReads } from '../operations/snapshot-reads.js';
 import { AwaitedResults } from './awaited-results.js';
 import { Slices } from '../protocol/slices.js';
 import { OpenOperations } from './open-operations.js';
 import type { Usage } from '../common/shares.js';
-import { ParkedOperations } from './waiting-operations.js';
+import { ParkedOperations } from './parked-operations.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Recovered } from './log-replay.js';
 import { LIMITS } from '../common/limits.js';
@@ -52,7 +52,7 @@ import { Code } from '../common/codes.js';
 import { OperationRouter } from './operation-router.js';
 import { Revocations } from './revocations.js';
 import { Replicas } from './replicas.js';
-import { HeartbeatSender } from './heartbeat.js';
+import { HeartbeatSender } from './heartbeat-sender.js';
 import { Scrub } from './scrub.js';
 import { ViewExchange } from './view-exchange.js';
 import { logFor, logOf, type LogTable, NO_LOG, rowOf } from '../view/log-layout.js';
@@ -80,8 +80,8 @@ export interface ProcessIdentity {
  */
 export class StorageServer implements ReplicationContext {
   readonly self: Ordinal;
-  readonly lease: Lease;
-  readonly room = new DiskRoom();
+  readonly lease: PrimaryLease;
+  readonly room = new FullDisks();
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
   /** Set it to true while this process has a CPU load that explains late answers. */
@@ -135,7 +135,7 @@ export class StorageServer implements ReplicationContext {
     this.now = now;
     this.throttle = new TransferThrottle(settings, now);
     // A server that never had a view cannot have answered a beacon.
-    this.lease = new Lease(recovered.view === null ? -Infinity : now);
+    this.lease = new PrimaryLease(recovered.view === null ? -Infinity : now);
     this.slices = new Slices(settings.sliceBytes, this);
     this.parking = new ParkedOperations(this);
     this.open = new OpenOperations(settings.bounds);
@@ -292,8 +292,8 @@ export class StorageServer implements ReplicationContext {
   }
 
   /** Committed state of the logs that changed since the last call, or null if no longer held. */
-  takeDirty(): Map<Place, ReplicaMeta | null> {
-    const metas: Map<Place, ReplicaMeta | null> = this.replicas.takeDirty();
+  takeDirty(): Map<PlaceId, ReplicaMeta | null> {
+    const metas: Map<PlaceId, ReplicaMeta | null> = this.replicas.takeDirty();
     this.causal.takeDirty(metas);
     return metas;
   }
@@ -338,7 +338,7 @@ export class StorageServer implements ReplicationContext {
     }
   }
 
-  onDamaged(request: number, operation: Operation, at: Place): void {
+  onDamaged(request: number, operation: Operation, at: PlaceId): void {
     const why = 'records of the bucket are damaged on this server';
     const alone = (this.rowAt(at)?.replicas.length ?? 0) < 2;
     if (alone) this.refuse(request, at, Code.Damaged, `${why}, which has the only copy`);
@@ -397,14 +397,14 @@ export class StorageServer implements ReplicationContext {
     this.leave();
   }
 
-  refuse(request: number, at: Place, code: Code, detail: string, version = 0): void {
+  refuse(request: number, at: PlaceId, code: Code, detail: string, version = 0): void {
     const { epoch } = this.view;
     const { replicas: [server = 0] = [], buckets: [bucket = 0] = [] } = this.rowAt(at) ?? {};
     this.answer(request, refused(code, detail, { epoch, bucket, server, version }));
   }
 
-  private rowAt(at: Place): LogRow | undefined {
-    const { logs, rows }: { logs: ReadonlyMap<Place, LogRow>; rows: View['rows'] } = this.view;
+  private rowAt(at: PlaceId): LogRow | undefined {
+    const { logs, rows }: { logs: ReadonlyMap<PlaceId, LogRow>; rows: View['rows'] } = this.view;
     const running: typeof logs = this.running.logs;
     return logs.get(at) ?? running.get(at) ?? rows[at];
   }

@@ -1,4 +1,4 @@
-import { byDomain, crowdingOf, type Location } from '../view/failure-domains.js';
+import { byDomain, crowdingOf, type FailureDomains } from '../view/failure-domains.js';
 import { candidates, type LogRow, type Member, type View } from '../view/view.js';
 import { Mode } from '../view/namespace.js';
 import { Spread } from '../placement/spread.js';
@@ -7,7 +7,7 @@ import { Spread } from '../placement/spread.js';
 const NAMED = 5;
 const LOOPBACK = /^(127\.|localhost:|\[::1\]:)/;
 
-type Kind = keyof Location;
+type Kind = keyof FailureDomains;
 
 /** Effect of the loss of one domain on a log, the worst first. */
 const RISKS = ['lost', 'stopped', 'shared'] as const;
@@ -30,7 +30,7 @@ interface Finding {
  * One machine that only its own processes can reach gets no warning, unless its servers name
  * several zones. Nor does the one zone of servers that name none.
  */
-export function domainWarnings(view: View, leaders: readonly Location[]): string[] {
+export function domainWarnings(view: View, leaders: readonly FailureDomains[]): string[] {
   const used = new Set(Array.from(view.logs.values(), copiesOf).flat());
   const holders = Array.from(view.members.values()).filter(({ ordinal }) => used.has(ordinal));
   const isSeveral = (kind: Kind): boolean => byDomain(holders, kind).size > 1;
@@ -116,7 +116,11 @@ function remedy({ parameters }: View, kind: Kind, risk: Risk, finding: Finding):
 }
 
 /** Warns if one domain has all live view leaders and a server, which nothing could take out. */
-function leaderWarning(kind: Kind, leaders: readonly Location[], holders: Member[]): string[] {
+function leaderWarning(
+  kind: Kind,
+  leaders: readonly FailureDomains[],
+  holders: Member[],
+): string[] {
   // A view leader without a zone is in that of the servers on its machine, if they have only one.
   const places = leaders.map((leader) => {
     const mates = holders.filter(({ machine }) => machine === leader.machine);

@@ -1,5 +1,5 @@
 import type { Epoch, Ordinal } from '../common/ids.js';
-import { BOOT_PREFIX, type Location } from '../view/failure-domains.js';
+import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
 import { LIMITS } from '../common/limits.js';
 import { candidates, type Member, type View } from '../view/view.js';
 
@@ -12,7 +12,7 @@ export function usableWeight(weight: number): number {
 }
 
 /** What a server sends when it registers. */
-export interface Registrant extends Location {
+export interface Registrant extends FailureDomains {
   readonly id: string;
   readonly address: string;
   readonly weight: number;

@@ -1,5 +1,5 @@
 import { domainWarnings } from './domain-warnings.js';
-import type { Location } from '../view/failure-domains.js';
+import type { FailureDomains } from '../view/failure-domains.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
@@ -114,7 +114,7 @@ export interface StatusInputs {
   /** Nearly full shares of the view leader's own resources. */
   readonly usages: readonly Usage[];
   /** Where the live view leaders run. */
-  readonly viewLeaders: readonly Location[];
+  readonly viewLeaders: readonly FailureDomains[];
   /** True when the server is up in the view, and sends heartbeats. */
   readonly isLive: (ordinal: Ordinal) => boolean;
 }

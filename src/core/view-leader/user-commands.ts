@@ -16,7 +16,7 @@ import {
 export type UserAnswer = { readonly ok: true } | OperatorRefusal;
 
 /** Permissions to grant or to revoke. */
-export interface Access {
+export interface PermissionChange {
   /** To do everything. The other fields are not used then. */
   readonly admin: boolean;
   /** Name of the namespace; '' for keys without one. */
@@ -42,7 +42,7 @@ export class UserCommands {
   }
 
   /** Adds permissions. Changes nothing if the user has them already. */
-  grant(name: string, access: Access): UserAnswer {
+  grant(name: string, access: PermissionChange): UserAnswer {
     if (name === ROOT) return alwaysAdmin();
     if (!isUserName(name)) return badName(name);
     const user = this.userNamed(name);
@@ -61,7 +61,7 @@ export class UserCommands {
   }
 
   /** Removes permissions. Refused unless they were granted with the same namespace and prefix. */
-  revoke(name: string, access: Access): UserAnswer {
+  revoke(name: string, access: PermissionChange): UserAnswer {
     if (name === ROOT) return alwaysAdmin();
     const user = this.userNamed(name);
     const reason = `${name} lost permissions`;
@@ -136,7 +136,12 @@ export class UserCommands {
     return DONE;
   }
 
-  private grantsFor({ namespace: name, prefix, read, write }: Access): Grant[] | OperatorRefusal {
+  private grantsFor({
+    namespace: name,
+    prefix,
+    read,
+    write,
+  }: PermissionChange): Grant[] | OperatorRefusal {
     if (!read && !write) return unchanged('NO_RIGHT', 'a permission is to read, to write or both');
     if (prefix.length > LIMITS.grantPrefixBytes) {
       const most = LIMITS.grantPrefixBytes;

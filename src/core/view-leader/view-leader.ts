@@ -5,7 +5,7 @@ import { NextView } from './next-view.js';
 import { type BucketId, type Epoch, NOBODY, type Ordinal } from '../common/ids.js';
 import { Deaths } from './deaths.js';
 import { type DetectorSettings, FailureDetector } from './failure-detector.js';
-import type { Location } from '../view/failure-domains.js';
+import type { FailureDomains } from '../view/failure-domains.js';
 import { FoundingGuard } from './founding-guard.js';
 import {
   type BucketCount,
@@ -82,7 +82,7 @@ export class ViewLeader {
   /** Set it to report shares of resources outside of this machine, such as those of ports. */
   outerUsages: () => readonly Usage[] = () => [];
   /** Set it to report where the live view leaders run, this one included. */
-  viewLeaders: () => readonly Location[] = () => [];
+  viewLeaders: () => readonly FailureDomains[] = () => [];
   private readonly draft: NextView;
   private readonly detector: FailureDetector;
   private readonly deaths: Deaths;

@@ -1,4 +1,4 @@
-import { crowding, type Location } from './failure-domains.js';
+import { crowding, type FailureDomains } from './failure-domains.js';
 import { NOBODY, type Ordinal } from '../common/ids.js';
 import { type LogRow, learnersOf } from './view.js';
 
@@ -91,7 +91,7 @@ export function withAdmitted(
   admit: Ordinal,
   minInSync: number,
   isUp: IsUp,
-  locate: (server: Ordinal) => Location,
+  locate: (server: Ordinal) => FailureDomains,
 ): RowChange {
   const { target } = row;
   const kept = row.replicas.filter((ordinal) => target.includes(ordinal));

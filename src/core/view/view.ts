@@ -1,13 +1,13 @@
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import type { Users } from './access.js';
-import type { Location } from './failure-domains.js';
+import type { FailureDomains } from './failure-domains.js';
 import type { Namespace } from './namespace.js';
 
 /** The numbers are those of `MemberState` on the wire. */
 export const MemberState = { Up: 1, Down: 2, Replaced: 3 } as const;
 export type MemberState = (typeof MemberState)[keyof typeof MemberState];
 
-export interface Member extends Location {
+export interface Member extends FailureDomains {
   readonly ordinal: Ordinal;
   /** The UUID in the server's data directory (V7). */
   readonly id: string;
@@ -134,7 +134,7 @@ export interface ViewParameters {
   readonly shardCount: number;
   /** How servers are spread over shards: `even` or `seeded`. */
   readonly shardSpread: string;
-  /** See `replication/lease.ts`. `graceMs` exceeds `leaseMs` by the clock drift bound. */
+  /** See `replication/primary-lease.ts`. `graceMs` exceeds `leaseMs` by the clock drift bound. */
   readonly leaseMs: number;
   readonly graceMs: number;
   /** Bytes per second one server may send to learners; 0: as fast as clients allow. */

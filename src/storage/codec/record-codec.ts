@@ -10,7 +10,7 @@ import { MOST_BUCKETS } from '../../core/common/limits.js';
 import type { BucketId, LogId, Sequence } from '../../core/common/ids.js';
 import type { ReplicaMeta, DedupResult, DedupRow, Origin } from '../../core/protocol/messages.js';
 import type { LogRecord } from '../../core/protocol/outbox.js';
-import type { Place } from '../../core/protocol/server-context.js';
+import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { Namespace } from '../../core/view/namespace.js';
 import type { View, ViewDelta } from '../../core/view/view.js';
 import { EntryRun } from '../../core/protocol/entry-run.js';
@@ -58,7 +58,7 @@ const TYPES = [
 export interface RecordHead {
   readonly type: LogRecord['type'] | 'rows';
   /** The log, or the bucket of a causal change. */
-  readonly of: Place;
+  readonly of: PlaceId;
   /**
    * Sequence of the first entry, a cut, or an installed bucket's meta; epoch of a view or delta.
    */
@@ -121,7 +121,7 @@ function readBuckets(input: ByteReader): BucketId[] {
   return input.list(() => input.u32());
 }
 
-function writeHead(out: ByteWriter, type: number, of: Place, sequence: Sequence): void {
+function writeHead(out: ByteWriter, type: number, of: PlaceId, sequence: Sequence): void {
   out.u8(FORMAT);
   out.u8(type);
   out.u32(of);
@@ -153,7 +153,7 @@ export function headOf(record: LogRecord): RecordHead {
 
 function headWith(
   type: RecordHead['type'],
-  of: Place,
+  of: PlaceId,
   sequence: number,
   former: readonly LogId[] = NONE,
 ): RecordHead {

@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer';
 
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
-import type { Place } from '../../core/protocol/server-context.js';
+import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import { ByteWriter, readNumber } from '../codec/bytes.js';
 import {
@@ -42,7 +42,7 @@ export class Checkpoint {
 
   /** Puts a new checkpoint into a batch, and returns it with its size. */
   async prepare(
-    metas: ReadonlyMap<Place, ReplicaMeta | null>,
+    metas: ReadonlyMap<PlaceId, ReplicaMeta | null>,
     view: View | null,
     replayFrom: number,
     logEnd: number,
@@ -68,8 +68,8 @@ export class Checkpoint {
     return { batch, bytes };
   }
 
-  async loadMetas(view: View | null): Promise<Map<Place, ReplicaMeta>> {
-    const metas = new Map<Place, ReplicaMeta>();
+  async loadMetas(view: View | null): Promise<Map<PlaceId, ReplicaMeta>> {
+    const metas = new Map<PlaceId, ReplicaMeta>();
     for await (const [key, row] of this.database.iterator(ALL_METAS)) {
       const place: number = placeOf(key);
       const meta = decodeMeta(decodeBytes(key, row));

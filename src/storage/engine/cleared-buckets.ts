@@ -17,7 +17,7 @@ const PAUSE_MS = 100;
  * Every batch is flushed. The engine's own way of clearing a range flushes nothing, and the table
  * file that would make it durable blocks every read until it is written.
  */
-export class VoidRows {
+export class ClearedBuckets {
   /** Maps a bucket to the row that was deleted last, or to the start of the bucket. */
   private readonly buckets = new Map<BucketId, Buffer>();
   private timer: NodeJS.Timeout | null = null;

@@ -6,7 +6,7 @@ import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import type { RecordCounts, StateStore } from '../../core/protocol/outbox.js';
-import type { Place } from '../../core/protocol/server-context.js';
+import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import {
   compactRows,
@@ -363,7 +363,7 @@ export class Engine implements StateStore {
    * Resolves to the size of that batch.
    */
   async checkpoint(
-    metas: ReadonlyMap<Place, ReplicaMeta | null>,
+    metas: ReadonlyMap<PlaceId, ReplicaMeta | null>,
     view: View | null,
     replayFrom: number,
     logEnd: number,

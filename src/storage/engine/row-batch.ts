@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
-import { BLOCK_BYTES, isBlock } from '../../core/protocol/history-block.js';
+import { BLOCK_BYTES, isBlock } from '../../core/records/history-block.js';
 import type { RecordCounts } from '../../core/protocol/outbox.js';
 import { placedPart } from '../../core/view/namespace.js';
 import { ByteWriter } from '../codec/bytes.js';

@@ -3,7 +3,7 @@ import { randomInt } from 'node:crypto';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import { BLOCK_BYTES } from '../../core/protocol/history-block.js';
+import { BLOCK_BYTES } from '../../core/records/history-block.js';
 import { PREFETCHED } from '../../core/protocol/outbox.js';
 import { KeyHash } from './key-hash.js';
 import { NOWHERE, type RowPlace, PlaceTable } from './place-table.js';

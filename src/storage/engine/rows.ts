@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import type { Place } from '../../core/protocol/server-context.js';
+import type { PlaceId } from '../../core/protocol/server-context.js';
 import { DamagedBucket, type RecordCounts } from '../../core/protocol/outbox.js';
 import { readNumber } from '../codec/bytes.js';
 import { checksum } from '../codec/checksum.js';
@@ -72,7 +72,7 @@ export function isCounts(rowKey: Buffer): boolean {
 }
 
 /** Buckets of causal namespaces, and logs of earlier builds, have sixteen bits. */
-export function metaKey(place: Place): Buffer {
+export function metaKey(place: PlaceId): Buffer {
   const number: number = place;
   if (number < BUCKETS) return bucketKey(META, number);
   const key = Buffer.allocUnsafe(5);
@@ -81,7 +81,7 @@ export function metaKey(place: Place): Buffer {
   return key;
 }
 
-export function placeOf(rowKey: Buffer): Place {
+export function placeOf(rowKey: Buffer): PlaceId {
   return rowKey.length === 5 ? rowKey.readUInt32BE(1) : rowKey.readUInt16BE(1);
 }
 

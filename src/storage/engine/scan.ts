@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import { BLOCK_BYTES } from '../../core/protocol/history-block.js';
+import { BLOCK_BYTES } from '../../core/records/history-block.js';
 import { DamagedBucket } from '../../core/protocol/outbox.js';
 import type { BlockFiles } from './block-files.js';
 import { Pace } from './pace.js';

@@ -7,7 +7,7 @@ import { countsRow, encodeBytes, LOG_END_KEY, recordKey, recordKeyOf } from './r
 import type { BlockFiles } from './block-files.js';
 import { RowBatch } from './row-batch.js';
 import type { Layer } from './layer.js';
-import { VoidRows } from './cleared-buckets.js';
+import { ClearedBuckets } from './cleared-buckets.js';
 import { Pace } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { RowMemory } from './row-memory.js';
@@ -38,7 +38,7 @@ export class StoredRows {
   /** Returns how far the log is durable. */
   logEnd: () => number = () => 0;
   /** Rows of buckets that were cleared. */
-  private readonly voided: VoidRows;
+  private readonly voided: ClearedBuckets;
   /** End of the last load. */
   private lastLoad: Promise<void> = Promise.resolve();
 
@@ -49,7 +49,7 @@ export class StoredRows {
     counts: StoredCounts,
     onFailure: (error: unknown) => void,
   ) {
-    this.voided = new VoidRows(database, onFailure, (bucket) => blocks.onEmptied(bucket));
+    this.voided = new ClearedBuckets(database, onFailure, (bucket) => blocks.onEmptied(bucket));
     for (const [bucket, { records, bytes, clearing }] of counts) {
       this.counts.set(bucket, new Counts(records, bytes));
       // The process ended before these rows were deleted.

@@ -1,5 +1,5 @@
 import type { Epoch, Sequence } from '../../core/common/ids.js';
-import type { Place as OwnerId } from '../../core/protocol/server-context.js';
+import type { PlaceId as OwnerId } from '../../core/protocol/server-context.js';
 import type { RecordHead } from '../codec/record-codec.js';
 
 /** Position where the log last replaced or dropped a replicated log as a whole. */
@@ -10,7 +10,7 @@ interface Replaced {
 }
 
 /** A record, and the range of its entries that were requested and are still valid. */
-export interface Place {
+export interface RecordPosition {
   readonly position: number;
   readonly first: Sequence;
   readonly last: Sequence;
@@ -35,7 +35,7 @@ interface OwnerIndex {
 }
 
 /** Bucket → sequence → the record that holds its entry, for the retained log. */
-export class LogIndex {
+export class EntryIndex {
   private readonly buckets = new Map<OwnerId, OwnerIndex>();
   /** What logs had before they were dropped or regrouped, oldest first. Watches read it. */
   private readonly former = new Map<OwnerId, OwnerIndex[]>();
@@ -96,12 +96,12 @@ export class LogIndex {
    * Returns the places of the entries from `from` on, or of the first of them. Empty if the log
    * ends before `from`; null if the entries are not retained.
    */
-  placesFrom(bucket: OwnerId, from: Sequence): readonly Place[] | null {
+  placesFrom(bucket: OwnerId, from: Sequence): readonly RecordPosition[] | null {
     return placesIn(this.buckets.get(bucket), from);
   }
 
   /** Like `placesFrom`, for a log that was dropped or regrouped. */
-  formerPlacesFrom(log: OwnerId, from: Sequence): readonly Place[] | null {
+  formerPlacesFrom(log: OwnerId, from: Sequence): readonly RecordPosition[] | null {
     const found = (this.former.get(log) ?? []).map((index) => placesIn(index, from));
     return found.find((places) => places !== null && places.length > 0) ?? null;
   }
@@ -135,7 +135,7 @@ export class LogIndex {
   }
 
   /** Adds the index of the preceding part of the log. Call it once. */
-  adopt(older: LogIndex): void {
+  adopt(older: EntryIndex): void {
     for (const [id, before] of older.buckets) {
       // The preceding part goes on in the first index that the log has here.
       adoptInto(this.former.get(id)?.[0] ?? this.bucket(id), before);
@@ -227,8 +227,8 @@ function cutAfter(index: OwnerIndex, sequence: Sequence): void {
   if (sequence + 1 < index.end) cutFrom(index, sequence + 1);
 }
 
-/** See `LogIndex.placesFrom`. */
-function placesIn(index: OwnerIndex | undefined, from: Sequence): readonly Place[] | null {
+/** See `EntryIndex.placesFrom`. */
+function placesIn(index: OwnerIndex | undefined, from: Sequence): readonly RecordPosition[] | null {
   if (index === undefined || index.first === null || from < index.first) return null;
   if (from >= index.end) return [];
   const { starts, positions, end } = index;

@@ -6,9 +6,9 @@ import { ByteWriter } from '../codec/bytes.js';
 import { checksum } from '../codec/checksum.js';
 import { realFiles, writeFully } from './files.js';
 import type { LogFiles } from './files.js';
-import { LogIndex, type Place } from './entry-index.js';
+import { EntryIndex, type RecordPosition } from './entry-index.js';
 import { LogReader } from './reader.js';
-import { LogRoom } from './preallocation.js';
+import { Preallocation } from './preallocation.js';
 import { createSegment, draftSegment, openSegments, scanOlder } from './scan.js';
 import type { Segment } from './scan.js';
 import { FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, frameMark } from './segment.js';
@@ -72,7 +72,7 @@ export class Log {
   private poolUntilMs = 0;
   /** Number of groups that were ever taken to be written. */
   private groupsTaken = 0;
-  private readonly room: LogRoom;
+  private readonly room: Preallocation;
   /** Resolves when the log before `indexedFrom` is indexed: see `readOlder`. */
   private older: Promise<void> | null = null;
 
@@ -82,13 +82,13 @@ export class Log {
     private readonly ports: LogPorts,
     private readonly files: LogFiles,
     private readonly segments: Segment[],
-    readonly index: LogIndex,
+    readonly index: EntryIndex,
     /** Records before this position are not indexed yet. */
     private readonly indexedFrom: number,
   ) {
     this.end = this.last.end;
     this.durableEnd = this.end;
-    this.room = new LogRoom(files, directory, settings.segmentBytes, this.last);
+    this.room = new Preallocation(files, directory, settings.segmentBytes, this.last);
   }
 
   /**
@@ -103,7 +103,7 @@ export class Log {
   ): Promise<Log> {
     const files = ports.files ?? realFiles;
     await files.makeDirectory(directory);
-    const index = new LogIndex();
+    const index = new EntryIndex();
     const segments = await openSegments(files, directory, index, from);
     if (segments.length === 0) {
       const draft = await draftSegment(files, directory, 1, settings.segmentBytes);
@@ -173,7 +173,7 @@ export class Log {
     isFormer = false,
   ): Promise<Entry[] | null> {
     const { index } = this;
-    const find = (): readonly Place[] | null =>
+    const find = (): readonly RecordPosition[] | null =>
       isFormer ? index.formerPlacesFrom(log, from) : index.placesFrom(log, from);
     let places = find();
     if (places === null && this.start < this.indexedFrom) {

@@ -18,7 +18,7 @@ const REST_MS = 100;
  * are written while the log is at rest. Their number is the growth of the log, at most a segment,
  * so that a server that writes little keeps its files small.
  */
-export class LogRoom {
+export class Preallocation {
   /** Size of the written part of the last segment, records and zeros, in bytes. */
   touched: number;
   /** Draft of the next segment. */

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { readFully, writeFully } from './files.js';
 import type { LogFile, LogFiles } from './files.js';
-import { LogIndex } from './entry-index.js';
+import { EntryIndex } from './entry-index.js';
 import {
   FRAME_HEADER_BYTES,
   SEGMENT_HEADER_BYTES,
@@ -93,7 +93,7 @@ const WINDOW_BYTES = 1024 * 1024;
 export async function openSegments(
   files: LogFiles,
   directory: string,
-  index: LogIndex,
+  index: EntryIndex,
   from: number,
 ): Promise<Segment[]> {
   const names = await files.list(directory);
@@ -143,7 +143,7 @@ async function openSegment(files: LogFiles, path: string, number: number): Promi
 async function findEnd(
   segment: Segment,
   next: Segment | undefined,
-  index: LogIndex,
+  index: EntryIndex,
   from: number,
 ): Promise<void> {
   if (next !== undefined && next.base <= from) {
@@ -171,8 +171,8 @@ export async function scanOlder(
   retained: readonly Segment[],
   until: number,
   onDamage: (error: StorageError) => void,
-): Promise<LogIndex> {
-  let index = new LogIndex();
+): Promise<EntryIndex> {
+  let index = new EntryIndex();
   const found = Array.from(retained);
   for (const segment of found) {
     if (segment.base >= until) break;
@@ -182,11 +182,11 @@ export async function scanOlder(
       end = await scanFrames(segment, segment.base, limit, index);
     } catch (error) {
       if (retained.includes(segment)) throw error;
-      index = new LogIndex();
+      index = new EntryIndex();
       continue;
     }
     if (end === limit) continue;
-    index = new LogIndex();
+    index = new EntryIndex();
     onDamage(damagedLog(segment.path, offsetIn(segment, end), 'a record is not valid'));
   }
   return index;
@@ -210,7 +210,7 @@ async function scanFrames(
   segment: Segment,
   from: number,
   limit: number,
-  index: LogIndex,
+  index: EntryIndex,
 ): Promise<number> {
   let window = Buffer.allocUnsafeSlow(Math.min(WINDOW_BYTES, Math.max(limit - from, 0)));
   let at = from;
@@ -242,7 +242,7 @@ async function writtenUpTo(segment: Segment, until: number): Promise<number> {
 }
 
 /** Indexes the frames at the start of `bytes`, which begin at `position`. Returns their size. */
-function noteFrames(bytes: Buffer, position: number, salt: number, index: LogIndex): number {
+function noteFrames(bytes: Buffer, position: number, salt: number, index: EntryIndex): number {
   let offset = 0;
   for (;;) {
     const length = frameLength(bytes, offset, position + offset, salt);

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 
 import { count } from '../../cli/output.js';
-import { type Counts, Latencies } from '../../cli/workload/latencies.js';
+import { type LatencyCounts, Latencies } from '../../cli/workload/latencies.js';
 
 /** The name and the heading of each figure, in the order of a table's columns. */
 export const FIGURES = {
@@ -22,7 +22,7 @@ export type Figures = Readonly<Partial<Record<Figure, number>>>;
 /** The counts of one load process. Sent between processes as JSON. */
 export interface Report {
   readonly seconds: number;
-  readonly latencies: Counts;
+  readonly latencies: LatencyCounts;
   readonly errors: number;
   readonly firstError: string;
   /** CPU time of this process during the measurement. */

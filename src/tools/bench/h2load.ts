@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { Client, credentials } from '@grpc/grpc-js';
 
 import { Latencies } from '../../cli/workload/latencies.js';
-import { Kind } from '../../cli/workload/mix.js';
+import { RequestKind } from '../../cli/workload/mix.js';
 import { GetRequest, SetRequest } from '../../wire/gen/kvs/v1/kv.js';
 import { output } from '../harness/spawned.js';
 import { childrenCpuMs, cpuMs, type Report } from './figures.js';
@@ -36,7 +36,7 @@ const PATHS = {
 export async function unary(target: UnaryTarget, turn: Turn): Promise<Report> {
   const { system, address, servers, directory } = target;
   const { mix, inFlight, seconds } = turn;
-  const isRead = mix.shares[0]![0] === Kind.Read;
+  const isRead = mix.shares[0]![0] === RequestKind.Read;
   const path = PATHS[system][isRead ? 'read' : 'write'];
   const key = Buffer.from(UNARY_KEY);
   const message = isRead

@@ -3,7 +3,7 @@ import { mkdirSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 
-import { Kind } from '../../cli/workload/mix.js';
+import { RequestKind } from '../../cli/workload/mix.js';
 import { EtcdCluster } from '../harness/etcd-cluster.js';
 import { waitFor } from '../harness/local-cluster.js';
 import { freePorts, output, programPath, Spawned } from '../harness/spawned.js';
@@ -18,10 +18,10 @@ const PEER_LOAD = join(ROOT, '.cache/peer-load');
 /** Debian's directory for the sources of Go packages, among them etcd's client. */
 const GOPATH = '/usr/share/gocode';
 /** The `-work` of peer-load.go for each kind of operation on etcd. */
-const ETCD_WORK = new Map<Kind | null, string>([
-  [Kind.Read, 'get'],
-  [Kind.Update, 'put'],
-  [Kind.Transaction, 'txn'],
+const ETCD_WORK = new Map<RequestKind | null, string>([
+  [RequestKind.Read, 'get'],
+  [RequestKind.Update, 'put'],
+  [RequestKind.Transaction, 'txn'],
 ]);
 /** Bounds of a transaction that fills etcd, within its default limits. */
 const FILL = { puts: 64, bytes: 2 ** 20 } as const;
@@ -85,14 +85,14 @@ export async function startRedis({ directory, defer }: Surroundings): Promise<Sy
   return {
     versions,
     // Its reads are not linearizable, and it needs no records for writes.
-    serves: (load) => kindOf(load) === Kind.Update && load.isUnary !== true,
+    serves: (load) => kindOf(load) === RequestKind.Update && load.isUnary !== true,
     fill: () => Promise.resolve(),
     load: (turn) => loadPeer('setwait', `127.0.0.1:${master}`, pids, turn),
   };
 }
 
 /** Returns null if the mix has several kinds, or a skew, which peer-load.go does not offer. */
-function kindOf({ mix: { shares, skew } }: Load): Kind | null {
+function kindOf({ mix: { shares, skew } }: Load): RequestKind | null {
   return shares.length === 1 && skew.by === 'zipf' && skew.exponent === 0 ? shares[0]![0] : null;
 }
 

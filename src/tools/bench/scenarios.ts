@@ -1,6 +1,6 @@
 // Everything that `make bench` measures, except `weather`. To measure more, add a row.
 import { count } from '../../cli/output.js';
-import { Kind, type Mix, READS, UPDATES, YCSB } from '../../cli/workload/mix.js';
+import { RequestKind, type Mix, READS, UPDATES, YCSB } from '../../cli/workload/mix.js';
 import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
 import type { Load, Scenario } from './scenario.js';
 
@@ -8,11 +8,11 @@ const UNIFORM = { by: 'zipf', exponent: 0 } as const;
 const READ: Mix = { ...READS, about: 'reads', skew: UNIFORM };
 const WRITE: Mix = { ...UPDATES, about: 'writes', skew: UNIFORM };
 const MIXED: Mix = { ...YCSB[0]!, about: 'half reads, half writes', skew: UNIFORM };
-const SCAN: Mix = { ...READ, about: 'scans of 100 records', shares: [[Kind.Scan, 1]] };
+const SCAN: Mix = { ...READ, about: 'scans of 100 records', shares: [[RequestKind.Scan, 1]] };
 
 function transactions(keys: number): Mix {
   const about = `transactions of ${keys} writes`;
-  return { ...WRITE, about, shares: [[Kind.Transaction, 1]], transactionKeys: keys };
+  return { ...WRITE, about, shares: [[RequestKind.Transaction, 1]], transactionKeys: keys };
 }
 
 /** Returns one load for each number of operations in flight. */

@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { Kind } from '../../cli/workload/mix.js';
+import { RequestKind } from '../../cli/workload/mix.js';
 import { run, type RunOptions } from '../../cli/workload/run.js';
 
 const VALUE_BYTES = 128;
@@ -86,9 +86,9 @@ export class SteadyLoad {
   /** Samples operations that fail or take at least `sampledMs`. Returns the number of all. */
   private async generate(options: RunOptions, sampledMs: number): Promise<number> {
     let drawn = 0;
-    const draw = (): Kind => (++drawn % 2 === 0 ? Kind.Update : Kind.Read);
-    const begin = async (kind: Kind, _: unknown, startMs: number): Promise<void> => {
-      const isWrite = kind === Kind.Update;
+    const draw = (): RequestKind => (++drawn % 2 === 0 ? RequestKind.Update : RequestKind.Read);
+    const begin = async (kind: RequestKind, _: unknown, startMs: number): Promise<void> => {
+      const isWrite = kind === RequestKind.Update;
       // Writes and reads visit all records in two scattered orders.
       const record = ((drawn >> 1) * (isWrite ? WRITE_STEP : READ_STEP)) % this.records;
       let hasFailed = false;

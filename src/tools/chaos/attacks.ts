@@ -10,7 +10,7 @@ import {
   settingsOf,
   windowUpdate,
 } from '../../transport/http2/frame.js';
-import { encodeFields, type Fields } from '../../transport/http2/hpack.js';
+import { encodeFields, type HeaderFields } from '../../transport/http2/hpack.js';
 import { HealthService } from '../../wire/gen/grpc/health/v1/health.js';
 import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../wire/gen/kvs/v1/leader.js';
@@ -61,7 +61,7 @@ function request(random: Prng, stream: number): Buffer {
   return headersOf(stream, path, random.chance(0.05) ? 'text/html' : 'application/grpc');
 }
 
-function headersOf(stream: number, path: string, type: string, more: Fields = []): Buffer {
+function headersOf(stream: number, path: string, type: string, more: HeaderFields = []): Buffer {
   const block = encodeFields([
     [':method', 'POST'],
     [':scheme', 'http'],

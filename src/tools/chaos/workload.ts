@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto';
 
-import { type Call, History, type Outcome, toBytes, toText } from '../checkers/history.js';
+import { type Call, History, type CallOutcome, toBytes, toText } from '../checkers/history.js';
 import { Numbering } from '../../client/numbering.js';
 import { Router } from '../../client/router.js';
-import { ViewSource } from '../../client/views.js';
+import { ViewSource } from '../../client/view-source.js';
 import type { ClientId, Key, Version } from '../../core/common/ids.js';
 import {
   ConditionKind,
@@ -228,7 +228,7 @@ export class Workload {
   }
 }
 
-function outcomeOf(code: Code): Outcome {
+function outcomeOf(code: Code): CallOutcome {
   if (code === Code.Ok) return 'ok';
   if (code === Code.ConditionNotMet) return 'refused';
   return CODES[code].noEffect ? 'nothing' : 'unknown';

@@ -12,7 +12,7 @@ import {
  * Outcome of an operation as its client knows it. ok: done · refused: a condition was false, so not
  * done · nothing: nothing was done · unknown: it may have taken effect, or still may
  */
-export type Outcome = 'ok' | 'refused' | 'nothing' | 'unknown';
+export type CallOutcome = 'ok' | 'refused' | 'nothing' | 'unknown';
 
 /** The client never received an outcome. */
 export const NEVER = Infinity;
@@ -38,7 +38,7 @@ export class Call {
   /** Order among all invocations and completions of the run. */
   completed = NEVER;
   completedMs = NEVER;
-  outcome: Outcome = 'unknown';
+  outcome: CallOutcome = 'unknown';
   result: Result | null = null;
   /** Number of times that it was sent. */
   sends = 0;
@@ -134,7 +134,7 @@ export class History {
     return call;
   }
 
-  finish(call: Call, outcome: Outcome, result: Result | null, nowMs: number): void {
+  finish(call: Call, outcome: CallOutcome, result: Result | null, nowMs: number): void {
     call.outcome = outcome;
     call.result = result;
     call.completedMs = nowMs;

@@ -10,7 +10,7 @@ import {
 import { keyOfNewest } from '../../core/ordered/rows.js';
 import type { CausalRecord } from '../../core/protocol/causal-record.js';
 import { type Entry, EntryKind, type EntryWrite } from '../../core/protocol/entry.js';
-import { changesIn, isTransaction } from '../../core/protocol/history-block.js';
+import { changesIn, isTransaction } from '../../core/records/history-block.js';
 import type { IndirectDeletion, LogRecord } from '../../core/protocol/outbox.js';
 import { Right, type Users } from '../../core/view/access.js';
 import { isOrdered, keyIn, namespaceOf, plainKey } from '../../core/view/namespace.js';

@@ -1,10 +1,10 @@
 import { candidates, type View } from '../../core/view/view.js';
-import type { Location } from '../../core/view/failure-domains.js';
+import type { FailureDomains } from '../../core/view/failure-domains.js';
 import type { Violation } from './history.js';
 
 /** Copies in each zone, then on each machine, the fullest first. Less is spread better. */
-function profileOf(set: readonly Location[]): string {
-  const counts = (same: (a: Location, b: Location) => boolean): string =>
+function profileOf(set: readonly FailureDomains[]): string {
+  const counts = (same: (a: FailureDomains, b: FailureDomains) => boolean): string =>
     set
       .map((one) => String(set.filter((other) => same(one, other)).length).padStart(3))
       .toSorted()
@@ -23,9 +23,9 @@ function subsets<Item>(items: readonly Item[], size: number): Item[][] {
 
 /** Returns a test that compares a set with every other set of `size` of these few servers. */
 export function bestSpread(
-  servers: readonly Location[],
+  servers: readonly FailureDomains[],
   size: number,
-): (set: readonly Location[]) => boolean {
+): (set: readonly FailureDomains[]) => boolean {
   const [best = ''] = subsets(servers, size).map(profileOf).toSorted();
   return (set) => profileOf(set) <= best;
 }

@@ -1,7 +1,7 @@
 import { fromDecimal } from '../../core/common/decimal.js';
 import type { Key } from '../../core/common/ids.js';
 import { OperationKind, type StoredRecord } from '../../core/common/operation.js';
-import { type Call, type History, type Outcome, toText, type Violation } from './history.js';
+import { type Call, type History, type CallOutcome, toText, type Violation } from './history.js';
 
 /** Returns the balance in an account's value: the digits before the colon. */
 export function balanceOf(value: string | null): number {
@@ -84,7 +84,7 @@ export function checkSums(
 ): Violation[] {
   return sums.flatMap((key): Violation[] => {
     const adds = history.of(key).filter((call) => !call.isRead);
-    const sumOf = (outcome: Outcome): number =>
+    const sumOf = (outcome: CallOutcome): number =>
       adds
         .filter((call) => call.outcome === outcome)
         .reduce((sum, { operation }) => sum + (fromDecimal(operation.value) ?? 0), 0);

@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
 import type { ClientOptions } from '../../client/types.js';
-import { ViewSource } from '../../client/views.js';
+import { ViewSource } from '../../client/view-source.js';
 import { MemberState } from '../../core/view/view.js';
 import { credentialsOf } from '../../transport/security/credentials.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';

@@ -6,7 +6,7 @@ import { leaderMessageFromWire, leaderMessageToWire } from '../../wire/convert-l
 import { beginRequest, readRequest, writeOperation } from '../../wire/exchange-codec.js';
 import { readResponse, writeResult } from '../../wire/result-codec.js';
 import { HeartbeatRequest } from '../../wire/gen/kvs/v1/leader.js';
-import { HotWriter } from '../../wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../wire/protobuf-writer.js';
 import { readPeerRequest, writePeerMessage } from '../../wire/peer-codec.js';
 
 /** Converts messages on their way. Some runs encode them as on the real wire, most do not. */
@@ -17,7 +17,7 @@ export interface Codec {
   result(result: Result): Result;
 }
 
-const out = new HotWriter();
+const out = new ProtobufWriter();
 
 /** Encodes each message in a frame of its own. */
 const BYTES: Codec = {

@@ -1,6 +1,6 @@
 import type { Ordinal } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
-import type { Place } from '../../core/protocol/server-context.js';
+import type { PlaceId } from '../../core/protocol/server-context.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../core/server/log-replay.js';
 import type { View } from '../../core/view/view.js';
 import type { Clock } from './clock.js';
@@ -10,7 +10,7 @@ import { type Records, SimulatedStore } from './store.js';
 
 /** The part of a checkpoint that is not records. */
 interface Checkpoint {
-  readonly metas: ReadonlyMap<Place, ReplicaMeta>;
+  readonly metas: ReadonlyMap<PlaceId, ReplicaMeta>;
   readonly view: View | null;
   readonly replayFrom: number;
   /** End of the log when it was made. */
@@ -68,7 +68,7 @@ export class Disk {
 
   /** Makes the current state durable, then truncates the log before it. */
   checkpoint(
-    changed: ReadonlyMap<Place, ReplicaMeta | null>,
+    changed: ReadonlyMap<PlaceId, ReplicaMeta | null>,
     view: View,
     stillAlive: () => boolean,
   ): void {

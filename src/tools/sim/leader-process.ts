@@ -13,7 +13,7 @@ import { type LeaderMessage, ViewUpdate } from '../../core/protocol/messages.js'
 import type { HistoryLimits, Mode } from '../../core/view/namespace.js';
 import type { Steering } from '../../core/view-leader/operator-commands.js';
 import type { RegisterAnswer, Registrant } from '../../core/view-leader/registration.js';
-import type { Access } from '../../core/view-leader/user-commands.js';
+import type { PermissionChange } from '../../core/view-leader/user-commands.js';
 import { isUp, NO_VIEW, type View, type ViewDelta } from '../../core/view/view.js';
 import type { Clock, ProcessClock } from './clock.js';
 import type { Codec } from './codec.js';
@@ -209,7 +209,7 @@ export class LeaderProcess implements ElectionOutbox {
   }
 
   /** An operator gives a user exactly these permissions, unless it has them. */
-  setAccess(name: string, wanted: readonly Access[]): void {
+  setAccess(name: string, wanted: readonly PermissionChange[]): void {
     this.command(({ users, view }) => {
       const text = JSON.stringify(wanted);
       if (view.rows.length === 0 || this.access.get(name) === text) return;

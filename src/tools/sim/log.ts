@@ -1,7 +1,7 @@
 import type { Entry } from '../../core/protocol/entry.js';
 import type { Epoch, LogId, Sequence } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
-import type { Place } from '../../core/protocol/server-context.js';
+import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { LogRecord } from '../../core/protocol/outbox.js';
 import type { Clock } from './clock.js';
 import type { Prng } from '../checkers/prng.js';
@@ -104,7 +104,7 @@ export class SimulatedLog {
   }
 
   /** Returns where a replay onto the state of `metas` and a view of `epoch` must start. */
-  replayFrom(metas: ReadonlyMap<Place, ReplicaMeta>, epoch: Epoch): number {
+  replayFrom(metas: ReadonlyMap<PlaceId, ReplicaMeta>, epoch: Epoch): number {
     let first = this.end;
     for (const view of this.views) if (view.epoch > epoch) first = Math.min(first, view.position);
     for (const [log, entries] of this.index) {

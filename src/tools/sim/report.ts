@@ -1,10 +1,10 @@
 import type { Key } from '../../core/common/ids.js';
-import type { Outcome } from './run.js';
+import type { RunReport } from './run.js';
 
 const STORY_CALLS = 50;
 
 /** Returns all details of a failed run, and the command that replays it. */
-export function tellFailure(outcome: Outcome, sabotage: string): string {
+export function tellFailure(outcome: RunReport, sabotage: string): string {
   const { seed, violations } = outcome;
   const lines = [`seed ${seed} FAILED`, ...tellSetting(outcome)];
   for (const { promise, what } of violations) lines.push(`  broken ${promise}: ${what}`);
@@ -15,7 +15,7 @@ export function tellFailure(outcome: Outcome, sabotage: string): string {
 }
 
 /** Returns the report of a failed run, with the history of its smallest version. */
-export function tellShrunk(failed: Outcome, smallest: Outcome, sabotage: string): string {
+export function tellShrunk(failed: RunReport, smallest: RunReport, sabotage: string): string {
   const before = `${failed.faults.length} faults, ${failed.history.calls.length} operations`;
   const after = `${smallest.faults.length} faults, ${smallest.history.calls.length} operations`;
   return [
@@ -25,7 +25,7 @@ export function tellShrunk(failed: Outcome, smallest: Outcome, sabotage: string)
 }
 
 /** Returns the operations on a key in order; if there are many, those around the violation. */
-function tellStory({ history, violations }: Outcome, key: Key): string[] {
+function tellStory({ history, violations }: RunReport, key: Key): string[] {
   const calls = history.of(key);
   const { aroundMs = Infinity } = violations.find(({ keys }) => keys.includes(key)) ?? {};
   const at = calls.filter(({ invokedMs }) => invokedMs <= aroundMs).length;
@@ -37,7 +37,7 @@ function tellStory({ history, violations }: Outcome, key: Key): string[] {
   ];
 }
 
-function commandOf({ seed, limits }: Outcome, sabotage: string): string {
+function commandOf({ seed, limits }: RunReport, sabotage: string): string {
   const { faults, chaosMs, clients, causal = 0, ordered = 0, watchers = 0 } = limits;
   const flags = [
     ...(sabotage === '' ? [] : ['--sabotage', sabotage]),
@@ -54,7 +54,7 @@ function commandOf({ seed, limits }: Outcome, sabotage: string): string {
 }
 
 /** Returns settings and faults, one line each. */
-export function tellSetting(outcome: Outcome): string[] {
+export function tellSetting(outcome: RunReport): string[] {
   const lines = [`  settings: ${JSON.stringify(outcome.settings)}`, '  faults:'];
   for (const { number, atMs, what } of outcome.faults) {
     lines.push(`    ${number}. ${atMs.toFixed(1)} ms: ${what}`);
@@ -63,7 +63,7 @@ export function tellSetting(outcome: Outcome): string[] {
 }
 
 /** Returns the summary of a successful run. */
-export function tellSummary(outcome: Outcome): string {
+export function tellSummary(outcome: RunReport): string {
   const { seed, hash, events, virtualMs, history, violations, undecided } = outcome;
   const answered = history.calls.filter((call) => call.outcome === 'ok').length;
   const unknown = history.calls.filter((call) => call.outcome === 'unknown').length;

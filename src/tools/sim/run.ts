@@ -73,7 +73,7 @@ const WITH_USERS = 0.4;
 const LARGE_PAGE = 1000;
 
 /** The result of one seed. */
-export interface Outcome {
+export interface RunReport {
   readonly seed: number;
   readonly limits: Limits;
   readonly settings: Settings;
@@ -109,7 +109,7 @@ export interface Limits {
 }
 
 /** Runs one cluster from its seed, with faults, and checks what its clients observed. */
-export function run(seed: number, sabotage: Sabotage = HONEST, limits: Limits = {}): Outcome {
+export function run(seed: number, sabotage: Sabotage = HONEST, limits: Limits = {}): RunReport {
   const restore = sabotage.install?.();
   try {
     return new Run(seed, sabotage, limits).toEnd();
@@ -177,7 +177,7 @@ class Run {
     };
   }
 
-  toEnd(): Outcome {
+  toEnd(): RunReport {
     const faults = this.begin();
     try {
       this.live(faults);

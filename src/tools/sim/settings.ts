@@ -2,7 +2,7 @@ import {
   DEFAULT_SERVER_SETTINGS,
   type ServerSettings,
 } from '../../core/protocol/server-context.js';
-import type { Location } from '../../core/view/failure-domains.js';
+import type { FailureDomains } from '../../core/view/failure-domains.js';
 import type { LeaderSettings } from '../../core/view-leader/view-leader.js';
 import type { ViewParameters } from '../../core/view/view.js';
 import type { DiskSpeed } from './log.js';
@@ -15,7 +15,7 @@ export interface Settings {
   readonly servers: number;
   readonly joinsLater: number;
   /** Failure domains of the servers, by node; further servers begin the list again. */
-  readonly locations: readonly Location[];
+  readonly locations: readonly FailureDomains[];
   /** Number of view leaders; default: 1. */
   readonly viewLeaders?: number;
   readonly clients: number;
@@ -58,7 +58,7 @@ export interface Slowness {
   readonly disk: DiskSpeed;
 }
 
-/** Clocks may differ by less than grace / lease - 1; see `replication/lease.ts`. */
+/** Clocks may differ by less than grace / lease - 1; see `replication/primary-lease.ts`. */
 const GRACE = 1.25;
 
 /** Four servers, two replicas per bucket, and disks without stalls, so that only faults matter. */
@@ -130,7 +130,7 @@ export function drawSettings(random: Prng, early = false): Settings {
 }
 
 /** Half of the runs are on one machine. */
-function drawLocations(random: Prng): Location[] {
+function drawLocations(random: Prng): FailureDomains[] {
   const [zones, machines] = random.chance(0.5) ? [1, 1] : [random.whole(1, 3), random.whole(2, 3)];
   return Array.from({ length: 8 }, () => {
     const zone = `zone ${random.whole(1, zones)}`;

@@ -1,5 +1,5 @@
 import { LASTING } from './faults/lasting-faults.js';
-import { type Limits, type Outcome, run } from './run.js';
+import { type Limits, type RunReport, run } from './run.js';
 import type { Sabotage } from './sabotage/sabotage.js';
 
 /** Limits the time, as a run takes about 100 ms. */
@@ -9,7 +9,7 @@ const MOST_RUNS = 200;
  * Makes a failed run smaller while it still breaks the same promise. Removes faults first (delta
  * debugging: Zeller & Hildebrandt 2002, ddmin), then time and clients.
  */
-export function shrink(failed: Outcome, sabotage: Sabotage): Outcome {
+export function shrink(failed: RunReport, sabotage: Sabotage): RunReport {
   const promises = new Set(failed.violations.map(({ promise }) => promise));
   let smallest = failed;
   let runs = 0;

@@ -1,7 +1,7 @@
 import { connectivityState, type ServiceError } from '@grpc/grpc-js';
 
 import type { LeaderServiceClient } from '../../wire/gen/kvs/v1/leader.js';
-import { codeOf, denialIn, STANDBY } from '../kvs-error.js';
+import { codeOf, denialIn, STANDBY } from '../grpc-errors.js';
 import { canWork, PATIENCE_MS, type Peer, Prober, type ProberOptions } from './prober.js';
 
 /**

@@ -7,7 +7,7 @@ import {
 
 import type { ListLeadersResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { metadataFor } from '../cluster-id.js';
-import { activeIn, codeOf, STANDBY } from '../kvs-error.js';
+import { activeIn, codeOf, STANDBY } from '../grpc-errors.js';
 import type { Credentials } from '../security/credentials.js';
 import { Candidates, type Resolve } from './candidates.js';
 import { Connection } from './connection.js';

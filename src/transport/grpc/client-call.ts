@@ -10,8 +10,8 @@ import { parseAddress } from '../address.js';
 import { CLUSTER_FIELD } from '../cluster-id.js';
 import { ClientConnection } from '../http2/client-connection.js';
 import { HEAD_BYTES } from '../http2/frame.js';
-import { encodeFields, type Field, type Fields, valueOf } from '../http2/hpack.js';
-import type { Stream, Written } from '../http2/stream.js';
+import { encodeFields, type HeaderField, type HeaderFields, valueOf } from '../http2/hpack.js';
+import type { Stream, OnWritten } from '../http2/stream.js';
 import { chainOf, ownEndOf } from '../security/chain.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
 import { frameFor, withRoom } from './frame-for.js';
@@ -48,7 +48,7 @@ function targetOf(address: string): { readonly host: string; readonly port: numb
  *
  * Events: `open` (a server answers), `data` (a message), and once, at last, `closed` (Ended).
  */
-export class DirectCall extends EventEmitter {
+export class ClientCall extends EventEmitter {
   private readonly socket: Socket;
   private readonly connection: ClientConnection;
   private readonly stream: Stream;
@@ -98,7 +98,7 @@ export class DirectCall extends EventEmitter {
       this.connection.memory,
     );
     const { authorization } = credentials;
-    const fields: Field[] = [
+    const fields: HeaderField[] = [
       [':method', 'POST'],
       [':scheme', 'http'],
       [':path', path],
@@ -138,13 +138,13 @@ export class DirectCall extends EventEmitter {
    * Sends a message. `written` is called when the system has taken it. `headroom`: number of free
    * bytes before the message; the frame head is written there if it fits.
    */
-  write(message: Buffer, written?: Written, headroom = 0): boolean {
+  write(message: Buffer, written?: OnWritten, headroom = 0): boolean {
     this.expectLife();
     return this.stream.write(frameFor(message, headroom), written ?? ignore);
   }
 
   /** Like `write`, for several messages that leave at once; each has its prefix (`writePrefix`). */
-  writeAll(messages: Buffer, written?: Written, headroom = 0): boolean {
+  writeAll(messages: Buffer, written?: OnWritten, headroom = 0): boolean {
     this.expectLife();
     return this.stream.write(withRoom(messages, HEAD_BYTES, headroom), written ?? ignore);
   }
@@ -200,7 +200,7 @@ export class DirectCall extends EventEmitter {
     this.emit('open');
   }
 
-  private onFields(fields: Fields, last: boolean): void {
+  private onFields(fields: HeaderFields, last: boolean): void {
     if (!last) return;
     const code = Number(valueOf(fields, 'grpc-status') ?? status.UNKNOWN);
     const details = unescape(valueOf(fields, 'grpc-message') ?? '');

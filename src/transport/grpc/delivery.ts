@@ -1,7 +1,7 @@
 import { type CallOptions, credentials, Metadata, type ServiceError, status } from '@grpc/grpc-js';
 
 import { Code, CODES } from '../../core/common/codes.js';
-import { codeOf, hasCode } from '../kvs-error.js';
+import { codeOf, hasCode } from '../grpc-errors.js';
 
 /** Statuses that only a process sends which has not carried out the request. */
 const REFUSALS: ReadonlySet<status> = new Set([

@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer';
 
 import type { MethodDefinition, ServiceError, status } from '@grpc/grpc-js';
 
-import { type Fields, valueOf } from '../http2/hpack.js';
+import { type HeaderFields, valueOf } from '../http2/hpack.js';
 import type { Identity } from '../security/identity.js';
 import type { Rule } from '../security/rules.js';
 
@@ -52,7 +52,7 @@ const LONGEST_MS = 365 * 24 * 3_600_000;
 const LONGEST_NAME = 12;
 
 /** Returns when the caller stops waiting; Infinity if it never does. */
-export function deadlineOf(fields: Fields): Date | number {
+export function deadlineOf(fields: HeaderFields): Date | number {
   const text = valueOf(fields, 'grpc-timeout') ?? '';
   const unit = UNIT_MS[text.slice(-1)];
   if (unit === undefined || !/^\d{1,8}.$/.test(text)) return Infinity;
@@ -60,7 +60,7 @@ export function deadlineOf(fields: Fields): Date | number {
 }
 
 /** Returns the compression of a request's compressed messages; 'identity' if it has none. */
-export function encodingOf(fields: Fields): string {
+export function encodingOf(fields: HeaderFields): string {
   const encoding = valueOf(fields, 'grpc-encoding') ?? 'identity';
   return encoding.length <= LONGEST_NAME ? encoding : 'an unknown method';
 }

@@ -2,10 +2,10 @@ import { Buffer } from 'node:buffer';
 
 import { type ServiceError, status } from '@grpc/grpc-js';
 
-import { encodeFields, type Field } from '../http2/hpack.js';
+import { encodeFields, type HeaderField } from '../http2/hpack.js';
 
 /** First fields of every gRPC answer. */
-const HEAD: readonly Field[] = [
+const HEAD: readonly HeaderField[] = [
   [':status', '200'],
   ['content-type', 'application/grpc'],
 ];
@@ -18,7 +18,7 @@ export const OK_BLOCK = encodeFields([['grpc-status', '0']]);
 /** Encodes the fields that end an answer. `isWhole`: the answer consists of these fields only. */
 export function statusBlock(error: Partial<ServiceError>, isWhole: boolean): Buffer {
   const { code = status.UNKNOWN, details = '', metadata } = error;
-  const fields: Field[] = isWhole ? [...HEAD] : [];
+  const fields: HeaderField[] = isWhole ? [...HEAD] : [];
   fields.push(['grpc-status', String(code)], ['grpc-message', encodeText(details)]);
   for (const [name, value] of Object.entries(metadata?.toHttp2Headers() ?? {})) {
     fields.push([name, String(value)]);

@@ -6,11 +6,11 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 import { Code } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
 import { refusalOf } from '../checked.js';
-import type { Fields } from '../http2/hpack.js';
+import type { HeaderFields } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
-import type { Stream, StreamOwner, Written } from '../http2/stream.js';
+import type { Stream, StreamOwner, OnWritten } from '../http2/stream.js';
 import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
-import { serviceError } from '../kvs-error.js';
+import { serviceError } from '../grpc-errors.js';
 import { frameFor } from './frame-for.js';
 import type { Quota } from '../security/client-limits.js';
 import type { Identity } from '../security/identity.js';
@@ -71,7 +71,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   constructor(
     private readonly stream: Stream,
     private readonly method: Method,
-    fields: Fields,
+    fields: HeaderFields,
     readonly sender: Identity,
     readonly quota: Quota | null = null,
   ) {
@@ -116,7 +116,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
    * Sends a message. `written` is called when the system has taken it. `headroom`: number of free
    * bytes before the message; the frame head is written there if it fits.
    */
-  write(message: unknown, written?: Written, headroom = 0): boolean {
+  write(message: unknown, written?: OnWritten, headroom = 0): boolean {
     if (!this.mayContinue()) {
       written?.(new Error('the call is over'));
       return false;

@@ -6,10 +6,10 @@ import { Code } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
 import { refusalOf } from '../checked.js';
 import { HEAD_BYTES } from '../http2/frame.js';
-import type { Fields } from '../http2/hpack.js';
+import type { HeaderFields } from '../http2/hpack.js';
 import type { Stream, StreamOwner } from '../http2/stream.js';
 import { MESSAGE_BYTES, NO_MEMORY, OBJECT_BYTES } from '../limits.js';
-import { serviceError } from '../kvs-error.js';
+import { serviceError } from '../grpc-errors.js';
 import type { Quota } from '../security/client-limits.js';
 import { IS_OVER } from '../security/guard.js';
 import type { Identity } from '../security/identity.js';
@@ -43,7 +43,7 @@ export class UnaryCall implements StreamOwner {
   constructor(
     private readonly stream: Stream,
     private readonly method: Method,
-    fields: Fields,
+    fields: HeaderFields,
     readonly sender: Identity,
     /** Null: the client is not limited. */
     private readonly quota: Quota | null = null,

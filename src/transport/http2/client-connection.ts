@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer';
 import type { Socket } from 'node:net';
 
-import { Connection } from './connection.js';
+import { Http2Connection } from './connection.js';
 import {
   ConnectionError,
   DEFAULT_WINDOW_BYTES,
@@ -15,7 +15,7 @@ import {
   settingsOf,
   windowUpdate,
 } from './frame.js';
-import type { Fields } from './hpack.js';
+import type { HeaderFields } from './hpack.js';
 import { Memory } from './memory.js';
 import { Stream, type StreamOwner } from './stream.js';
 
@@ -41,11 +41,11 @@ export interface ClientOwner extends StreamOwner {
   /** The server's settings have arrived. Nothing that was written before has left. */
   onBegun(): void;
   /** The head or the end of the answer has arrived. */
-  onFields(fields: Fields, last: boolean): void;
+  onFields(fields: HeaderFields, last: boolean): void;
 }
 
 /** The client's end of a connection with one stream. */
-export class ClientConnection extends Connection {
+export class ClientConnection extends Http2Connection {
   constructor(
     socket: Socket,
     private readonly owner: ClientOwner,
@@ -76,7 +76,7 @@ export class ClientConnection extends Connection {
     this.owner.onBegun();
   }
 
-  protected onFields(id: number, fields: Fields, last: boolean): void {
+  protected onFields(id: number, fields: HeaderFields, last: boolean): void {
     if (id !== STREAM) throw new ConnectionError(Reason.Protocol, `fields of stream ${id}`);
     const stream = this.streams.get(id);
     if (stream === undefined || stream.isReset) return;

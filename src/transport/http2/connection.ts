@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer';
 import type { Socket } from 'node:net';
 
-import { HotWriter } from '../../wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../wire/protobuf-writer.js';
 import {
   ConnectionError,
   DEFAULT_FRAME_BYTES,
@@ -17,9 +17,9 @@ import {
   windowUpdate,
 } from './frame.js';
 import { FrameReader, type FrameSink } from './frame-reader.js';
-import { type Fields, HpackDecoder } from './hpack.js';
+import { type HeaderFields, HpackDecoder } from './hpack.js';
 import type { Memory, MemoryShare } from './memory.js';
-import type { Stream, Written } from './stream.js';
+import type { Stream, OnWritten } from './stream.js';
 
 /** Frames that wait for the end of the turn leave earlier when they reach this size. */
 const BATCH_BYTES = 128 * 1024;
@@ -48,7 +48,7 @@ const UNREAD = new ConnectionError(Reason.Calm, 'too much of what this server se
  * An error that the standard defines ends the stream or the connection with its code. No other
  * connection is affected, whatever arrives (promise R1).
  */
-export abstract class Connection implements FrameSink {
+export abstract class Http2Connection implements FrameSink {
   protected readonly reader = new FrameReader(this);
   protected readonly streams = new Map<number, Stream>();
   protected isOver = false;
@@ -69,7 +69,7 @@ export abstract class Connection implements FrameSink {
   protected readonly decoder = new HpackDecoder();
   /** Streams with something to send that the peer or the socket does not accept. */
   private readonly blocked = new Set<Stream>();
-  private readonly out = new HotWriter();
+  private readonly out = new ProtobufWriter();
   private isScheduled = false;
   private isFirstBlock = true;
   /** Memory of requests under way and of answers that the peer has not read. */
@@ -166,7 +166,7 @@ export abstract class Connection implements FrameSink {
   /** Called when the peer's first settings are in effect. */
   protected onBegun(): void {}
   /** Called for a field block that belongs to no stream, or to an open one. */
-  protected abstract onFields(id: number, fields: Fields, last: boolean): void;
+  protected abstract onFields(id: number, fields: HeaderFields, last: boolean): void;
   /** Called when a stream is over. */
   protected onForgotten(): void {}
   protected onClosed(_why: string): void {}
@@ -224,7 +224,7 @@ export abstract class Connection implements FrameSink {
 
   // What streams write: see `Carrier`
 
-  writeFrame(frame: Buffer, written?: Written): boolean {
+  writeFrame(frame: Buffer, written?: OnWritten): boolean {
     if (this.isOver) {
       written?.(new Error('the connection is closed'));
       return false;
@@ -257,7 +257,7 @@ export abstract class Connection implements FrameSink {
   }
 
   /** Gives bytes to the socket, which may send them later. */
-  private give(bytes: Buffer, written?: Written): boolean {
+  private give(bytes: Buffer, written?: OnWritten): boolean {
     const { memory, socket } = this;
     if (socket.writableEnded) {
       written?.(new Error('the connection is closed'));

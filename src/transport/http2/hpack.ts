@@ -4,11 +4,11 @@ import { HpackError } from './hpack-error.js';
 import { unpack } from './huffman.js';
 
 /** Header fields in order. Names and values have one byte per character. */
-export type Field = readonly [name: string, value: string];
-export type Fields = readonly Field[];
+export type HeaderField = readonly [name: string, value: string];
+export type HeaderFields = readonly HeaderField[];
 
 /** Fields that both ends know from the start (RFC 7541, Appendix A), `name` or `name=value`. */
-const STATIC: Fields = (
+const STATIC: HeaderFields = (
   ':authority|:method=GET|:method=POST|:path=/|:path=/index.html|:scheme=http|:scheme=https|' +
   ':status=200|:status=204|:status=206|:status=304|:status=400|:status=404|:status=500|' +
   'accept-charset|accept-encoding=gzip, deflate|accept-language|accept-ranges|accept|' +
@@ -43,7 +43,7 @@ export class HpackDecoder {
   /** Why the last block was decoded but must be rejected; '' if it is valid. */
   problem = '';
   /** The dynamic table, the newest field last. */
-  private readonly table: Field[] = [];
+  private readonly table: HeaderField[] = [];
   private tableBytes = 0;
   /** Number of changes to the table. */
   private changes = 0;
@@ -51,22 +51,22 @@ export class HpackDecoder {
   private block: Buffer = Buffer.alloc(0);
   private at = 0;
   /** The last block, if it left the table unchanged. Most clients repeat the same block. */
-  private former: { readonly block: Buffer; readonly fields: Fields } | null = null;
+  private former: { readonly block: Buffer; readonly fields: HeaderFields } | null = null;
   /** Invalid fields in the table. Most connections have none. */
-  private readonly invalid = new Set<Field>();
+  private readonly invalid = new Set<HeaderField>();
 
   /**
    * Throws HpackError, after which the table is unusable. Drops what exceeds `LIST_BYTES`. An equal
    * block may return the same object.
    */
-  decode(block: Buffer): Fields {
+  decode(block: Buffer): HeaderFields {
     this.problem = '';
     if (this.former?.block.equals(block) === true) return this.former.fields;
     this.block = block;
     this.at = 0;
     this.former = null;
     const { changes } = this;
-    const fields: Field[] = [];
+    const fields: HeaderField[] = [];
     let bytes = 0;
     while (this.at < block.length) {
       const field = this.next(fields.length === 0);
@@ -83,7 +83,7 @@ export class HpackDecoder {
   }
 
   /** Returns null for a change of the table size, which is allowed only at the start (§4.2). */
-  private next(isFirst: boolean): Field | null {
+  private next(isFirst: boolean): HeaderField | null {
     const first = this.block[this.at] ?? 0;
     if (first >= 0x80) return this.known(this.number(7));
     if (first >= 0x40) {
@@ -101,21 +101,21 @@ export class HpackDecoder {
     return null;
   }
 
-  private known(index: number): Field {
+  private known(index: number): HeaderField {
     const field = STATIC[index - 1] ?? this.table[this.table.length - index + STATIC.length];
     if (field === undefined) throw new HpackError(`there is no field ${index}`);
     return field;
   }
 
-  private literal(bits: number): Field {
+  private literal(bits: number): HeaderField {
     const index = this.number(bits);
     const name = index === 0 ? this.text() : this.known(index)[0];
-    const field: Field = [name, this.text()];
+    const field: HeaderField = [name, this.text()];
     if (!isValid(field)) this.problem = INVALID;
     return field;
   }
 
-  private add(field: Field): void {
+  private add(field: HeaderField): void {
     this.changes += 1;
     this.table.push(field);
     if (!isValid(field)) this.invalid.add(field);
@@ -166,23 +166,23 @@ const INVALID = 'a header field has characters that are not allowed';
  * Names have visible characters, no capital letters, and a colon only at the beginning. Values have
  * neither line ends nor zeros, and no space around them (RFC 9113, §8.2.1).
  */
-function isValid([name, value]: Field): boolean {
+function isValid([name, value]: HeaderField): boolean {
   // oxlint-disable-next-line no-control-regex -- these are what is not allowed
   return /^:?[!-9;-@[-~]+$/.test(name) && !/[\0\r\n]|^[ \t]|[ \t]$/.test(value);
 }
 
 /** Returns the first field of that name. A linear search is cheaper than a map for a few fields. */
-export function valueOf(fields: Fields, wanted: string): string | undefined {
+export function valueOf(fields: HeaderFields, wanted: string): string | undefined {
   for (const [name, value] of fields) if (name === wanted) return value;
   return undefined;
 }
 
-function sizeOf([name, value]: Field): number {
+function sizeOf([name, value]: HeaderField): number {
   return name.length + value.length + ENTRY_BYTES;
 }
 
 /** Encodes fields without the dynamic table, so every peer can decode them at any time. */
-export function encodeFields(fields: Fields): Buffer {
+export function encodeFields(fields: HeaderFields): Buffer {
   const parts: Buffer[] = [];
   for (const [name, value] of fields) {
     const known = STATIC.findIndex((field) => field[0] === name && field[1] === value);

@@ -2,7 +2,7 @@ import { constrainedMemory } from 'node:process';
 import { totalmem } from 'node:os';
 
 import { STRANGERS, UNLIMITED } from '../security/identity.js';
-import { Turns } from './turns.js';
+import { TurnBudget } from './turn-budget.js';
 
 const MiB = 1024 * 1024;
 /** Part of the machine's memory for requests and answers. The worst case is twice that. */
@@ -35,13 +35,13 @@ class Account {
   used = 0;
   connections = 0;
   /** Null: the connections are not limited together. */
-  readonly turns: Turns | null;
+  readonly turns: TurnBudget | null;
 
   constructor(
     readonly owner: string,
     readonly mostBytes: number,
   ) {
-    this.turns = owner === UNLIMITED ? null : new Turns();
+    this.turns = owner === UNLIMITED ? null : new TurnBudget();
   }
 }
 
@@ -138,7 +138,7 @@ export class MemoryShare {
     return this.account.owner === STRANGERS;
   }
 
-  get turns(): Turns | null {
+  get turns(): TurnBudget | null {
     return this.account.turns;
   }
 

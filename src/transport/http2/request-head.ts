@@ -1,4 +1,4 @@
-import type { Fields } from './hpack.js';
+import type { HeaderFields } from './hpack.js';
 
 /** Fields of an HTTP/1.1 connection, which HTTP/2 forbids (RFC 9113, §8.2.2). */
 const OF_CONNECTIONS: ReadonlySet<string> = new Set([
@@ -14,13 +14,13 @@ const COLON = 0x3a;
 export interface RequestHead {
   readonly method: string;
   readonly path: string;
-  readonly fields: Fields;
+  readonly fields: HeaderFields;
   /** The value of `content-length` in bytes; -1 if it is absent. */
   readonly contentLength: number;
 }
 
 /** Returns the head of a request, or why it is malformed (RFC 9113, §8.2.2 and §8.3). */
-export function requestHead(fields: Fields): RequestHead | string {
+export function requestHead(fields: HeaderFields): RequestHead | string {
   let method: string | null = null;
   let scheme: string | null = null;
   let path: string | null = null;

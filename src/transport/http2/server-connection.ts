@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer';
 import type { Socket } from 'node:net';
 
-import { Connection } from './connection.js';
+import { Http2Connection } from './connection.js';
 import {
   ConnectionError,
   DEFAULT_FRAME_BYTES,
@@ -17,7 +17,7 @@ import {
   settingsOf,
   windowUpdate,
 } from './frame.js';
-import { type Fields, LIST_BYTES } from './hpack.js';
+import { type HeaderFields, LIST_BYTES } from './hpack.js';
 import { Memory } from './memory.js';
 import { type RequestHead, requestHead } from './request-head.js';
 import { Stream, type StreamOwner } from './stream.js';
@@ -72,7 +72,7 @@ const EMPTY = Buffer.alloc(0);
 export type Serve = (stream: Stream, head: RequestHead) => StreamOwner;
 
 /** The server's end of an HTTP/2 connection. */
-export class ServerConnection extends Connection {
+export class ServerConnection extends Http2Connection {
   private prefaceAt = 0;
   private allowance = SHARED;
   private isDraining = false;
@@ -124,7 +124,7 @@ export class ServerConnection extends Connection {
     this.writeFrame(direct ? HELLO.direct : HELLO.shared);
   }
 
-  protected onFields(id: number, fields: Fields, last: boolean): void {
+  protected onFields(id: number, fields: HeaderFields, last: boolean): void {
     const stream = this.streams.get(id);
     if (stream !== undefined) this.onTrailers(stream, fields, last);
     else if (id % 2 === 0) {
@@ -136,7 +136,7 @@ export class ServerConnection extends Connection {
     }
   }
 
-  private begin(id: number, fields: Fields, last: boolean): void {
+  private begin(id: number, fields: HeaderFields, last: boolean): void {
     this.lastId = id;
     this.usedMs = this.heardMs;
     const { streams, windowBytes } = this.allowance;
@@ -158,7 +158,7 @@ export class ServerConnection extends Connection {
   }
 
   /** Returns the head of a request, or why it is refused. */
-  private headOf(fields: Fields): RequestHead | string {
+  private headOf(fields: HeaderFields): RequestHead | string {
     if (this.decoder.problem !== '') return this.decoder.problem;
     if (this.lastHead?.fields === fields) return this.lastHead;
     const head = requestHead(fields);
@@ -172,7 +172,7 @@ export class ServerConnection extends Connection {
   }
 
   /** Ignores the fields after the body, which only end the request (§8.1). */
-  private onTrailers(stream: Stream, fields: Fields, last: boolean): void {
+  private onTrailers(stream: Stream, fields: HeaderFields, last: boolean): void {
     if (stream.isRead) {
       this.refuseLate(stream);
       return;

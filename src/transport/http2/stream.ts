@@ -13,7 +13,7 @@ import { OBJECT_BYTES } from '../limits.js';
 import type { MemoryShare } from './memory.js';
 
 /** Called once when the system has taken the bytes, or with an error if it never will. */
-export type Written = (error?: Error | null) => void;
+export type OnWritten = (error?: Error | null) => void;
 
 /** Serves a stream, or waits for its answer. */
 export interface StreamOwner {
@@ -33,7 +33,7 @@ export interface StreamOwner {
 interface Waiting {
   readonly frame: Buffer;
   at: number;
-  readonly written: Written | undefined;
+  readonly written: OnWritten | undefined;
 }
 
 /** Window updates are sent after this number of bytes, or half a window if that is less. */
@@ -45,7 +45,7 @@ interface Carrier {
   /** Writes encoded fields; `last`: our side of the stream ends with them. */
   writeFields(id: number, block: Buffer, last: boolean): void;
   /** With `written` the frame leaves now in its own memory, otherwise together with others. */
-  writeFrame(frame: Buffer, written?: Written): boolean;
+  writeFrame(frame: Buffer, written?: OnWritten): boolean;
   /**
    * Takes up to `wanted` bytes from the windows, for one frame; 0 when there are not `least`.
    * `isPaced`: the stream waits for its frames to be written, and has few on their way.
@@ -101,7 +101,7 @@ export class Stream {
    * Writes a part of the body. `frame` begins with `HEAD_BYTES` free bytes. With `written` it
    * leaves at once and in its own memory, otherwise with other frames of this turn of the loop.
    */
-  write(frame: Buffer, written?: Written): boolean {
+  write(frame: Buffer, written?: OnWritten): boolean {
     const { connection, id } = this;
     const size = frame.length - HEAD_BYTES;
     if (this.isReset) {

@@ -2,8 +2,9 @@ import { createHash } from 'node:crypto';
 
 import { type ServiceError, status } from '@grpc/grpc-js';
 
-import { codeOf, KvsError } from '../kvs-error.js';
-import type { Logger } from '../logger.js';
+import { codeOf } from '../grpc-errors.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import type { Logger } from '../../runtime/logger.js';
 import { type Identity, Role, STRANGERS } from './identity.js';
 import { RotatedFile, type RotationOptions } from './rotated-file.js';
 

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { createSecureContext } from 'node:tls';
 
-import { KvsError } from '../kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { type Chain, endOf, pathToRoot } from './chain.js';
 
 /** Shortest interval between two looks for changed files, ms. */

@@ -5,7 +5,7 @@ import { checkServerIdentity, connect as connectTls, type TLSSocket } from 'node
 import { type ChannelCredentials, credentials, Metadata } from '@grpc/grpc-js';
 
 import { parseAddress } from '../address.js';
-import { KvsError } from '../kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { connectPlain } from '../plain-socket.js';
 import { CertificateFiles } from './certificate-files.js';
 import { type Chain, chainOf } from './chain.js';

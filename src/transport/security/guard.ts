@@ -6,8 +6,9 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { isAdmin, isExpired, type Users } from '../../core/view/access.js';
 import { isLoopback, parseAddress } from '../address.js';
-import { type Fields, valueOf } from '../http2/hpack.js';
-import { KvsError, refusalError } from '../kvs-error.js';
+import { type HeaderFields, valueOf } from '../http2/hpack.js';
+import { refusalError } from '../grpc-errors.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { CertificateFiles, type Validity } from './certificate-files.js';
 import { type Credentials, PLAIN, TlsCredentials } from './credentials.js';
 import {
@@ -48,7 +49,7 @@ export interface Guard {
   renews<T extends TlsServer>(server: T): T;
   identityOfPeer(socket: Socket): Identity;
   /** Returns the sender of a request. `peer`: the client of its connection. */
-  identityOf(peer: Identity, fields: Fields): Identity;
+  identityOf(peer: Identity, fields: HeaderFields): Identity;
   /**
    * Returns why the sender may not call a method with this rule now; null if it may. `method`: its
    * name or path.
@@ -177,7 +178,7 @@ export class TlsGuard implements Guard {
     return identityOfPeer(socket as TLSSocket, (chain) => this.files.accepts(chain));
   }
 
-  identityOf(peer: Identity, fields: Fields): Identity {
+  identityOf(peer: Identity, fields: HeaderFields): Identity {
     if (peer.isOver()) return unknown(peer.address, 'the certificate is not accepted any more');
     if (peer.role === Role.Server) {
       const name = valueOf(fields, USER_FIELD);

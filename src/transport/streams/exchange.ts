@@ -18,8 +18,8 @@ import { Code, CODES } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
 import { beginRequest, readRequest, writeOperation } from '../../wire/exchange-codec.js';
 import { readResponse, writeResult } from '../../wire/result-codec.js';
-import { HotWriter } from '../../wire/protobuf-writer.js';
-import { DirectCall, type Patience } from '../grpc/client-call.js';
+import { ProtobufWriter } from '../../wire/protobuf-writer.js';
+import { ClientCall, type Patience } from '../grpc/client-call.js';
 import { PREFIX_BYTES, writePrefix } from '../grpc/message-reader.js';
 import type { Ended } from '../grpc/method.js';
 import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
@@ -42,7 +42,7 @@ export interface LinkBroken {
   readonly isForeign?: boolean;
 }
 
-/** An operation for a `FrameClient`, and callbacks for its outcome: one is called, once. */
+/** An operation for a `ExchangeClient`, and callbacks for its outcome: one is called, once. */
 export interface Asker {
   readonly operation: Operation;
   /** Bucket epoch and timeout of this attempt. */
@@ -62,11 +62,11 @@ const MOST_IN_FRAME = 256;
  * The sending end of `KeyValueService.Exchange` to one server. Operations of one turn of the event
  * loop share a frame. No promise per operation.
  */
-export class FrameClient {
+export class ExchangeClient {
   /** The connection, or the attempt to make one. */
-  private stream: DirectCall | null = null;
+  private stream: ClientCall | null = null;
   private outflow: Outflow | null = null;
-  private readonly out = new HotWriter();
+  private readonly out = new ProtobufWriter();
   private readonly waiting = new WindowMap<Asker>();
   /** Bytes of the operations that wait for an answer. */
   private waitingBytes = 0;
@@ -158,7 +158,7 @@ export class FrameClient {
   private connect(): void {
     if (this.stream !== null || this.closed || this.queue.length === 0) return;
     const { address, patience, credentials, clusterId } = this;
-    const stream = new DirectCall(address, EXCHANGE.path, patience, credentials, clusterId);
+    const stream = new ClientCall(address, EXCHANGE.path, patience, credentials, clusterId);
     this.stream = stream;
     const take = (result: Result, id: number): void => {
       const asker = this.waiting.get(id);
@@ -304,7 +304,7 @@ export class ExchangeServer {
   /** True while a frame is being submitted. */
   private passing = false;
   private scheduled = false;
-  private readonly out = new HotWriter();
+  private readonly out = new ProtobufWriter();
   /** Complete frames that wait for room, and their bytes. */
   private frames: Buffer[] = [];
   private framesBytes = 0;

@@ -1,6 +1,6 @@
 import type { Buffer } from 'node:buffer';
 
-import { HEADROOM, type HotWriter } from '../../wire/protobuf-writer.js';
+import { HEADROOM, type ProtobufWriter } from '../../wire/protobuf-writer.js';
 import { STREAM_LIMITS } from '../limits.js';
 
 /** The writing half of a gRPC stream of raw frames. */
@@ -38,7 +38,7 @@ export class Outflow {
   }
 
   /** Writes the content of the writer without a copy. The writer gets the memory back later. */
-  writeFrom(out: HotWriter): void {
+  writeFrom(out: ProtobufWriter): void {
     const frame = out.handOver();
     this.begin(frame);
     const written = (error?: Error | null): void => {

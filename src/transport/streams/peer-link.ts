@@ -7,9 +7,9 @@ import type { PeerMessage } from '../../core/protocol/messages.js';
 import { messageBytes } from '../../core/protocol/message-size.js';
 import { WireError } from '../../wire/binary.js';
 import { SendRequest, type SendResponse } from '../../wire/gen/kvs/v1/peer.js';
-import { HotWriter } from '../../wire/protobuf-writer.js';
-import { readPeerRequest, type RequestHead, writePeerMessage } from '../../wire/peer-codec.js';
-import { DirectCall, type Patience } from '../grpc/client-call.js';
+import { ProtobufWriter } from '../../wire/protobuf-writer.js';
+import { readPeerRequest, type SendHead, writePeerMessage } from '../../wire/peer-codec.js';
+import { ClientCall, type Patience } from '../grpc/client-call.js';
 import { PEER_PATIENCE, STREAM_LIMITS } from '../limits.js';
 import { SEND } from '../methods.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
@@ -35,12 +35,12 @@ export interface Sender {
  */
 export class PeerLink {
   /** The stream, or the attempt to open one. */
-  private stream: DirectCall | null = null;
+  private stream: ClientCall | null = null;
   /** A second attempt that waits longer, because the link or the peer may be slow. */
-  private patient: DirectCall | null = null;
+  private patient: ClientCall | null = null;
   /** Null while there is no connection. */
   private outflow: Outflow | null = null;
-  private readonly out = new HotWriter();
+  private readonly out = new ProtobufWriter();
   private gathered: PeerMessage[] = [];
   private closed = false;
   private failures = 0;
@@ -124,8 +124,8 @@ export class PeerLink {
     this.stream = this.attempt(PEER_PATIENCE);
   }
 
-  private attempt(patience: Patience): DirectCall {
-    const stream = new DirectCall(this.address, SEND.path, patience, this.credentials);
+  private attempt(patience: Patience): ClientCall {
+    const stream = new ClientCall(this.address, SEND.path, patience, this.credentials);
     stream.once('open', () => {
       for (const other of [this.stream, this.patient]) if (other !== stream) other?.cancel();
       this.stream = stream;
@@ -193,7 +193,7 @@ export function servePeer(
   const forget = (): void => {
     if (sink.streams.get(from) === replace) sink.streams.delete(from);
   };
-  const accept = (head: RequestHead | null): boolean => {
+  const accept = (head: SendHead | null): boolean => {
     const { clusterId = '', to = 0 } = head ?? {};
     if (sink.clusterId === '' && clusterId !== '') {
       refuse(status.ABORTED, 'this server is starting: it does not belong to a cluster yet');

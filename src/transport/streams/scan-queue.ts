@@ -7,7 +7,7 @@ import {
   refused,
   type Result,
 } from '../../core/common/operation.js';
-import { SCAN_BYTES } from '../../core/protocol/scan-pages.js';
+import { SCAN_BYTES } from '../../core/records/scan-pages.js';
 import type { MemoryShare } from '../http2/memory.js';
 import { NO_MEMORY } from '../limits.js';
 import type { Answers, OperationSink } from './operation-sink.js';

@@ -5,7 +5,7 @@ import { Lease, LeaseRenewals, LeaseTime, momentNow } from '../../../src/client/
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import type { LeaseId, LeaseStatus } from '../../../src/core/common/ordered.js';
-import { KvsError } from '../../../src/transport/kvs-error.js';
+import { KvsError } from '../../../src/runtime/kvs-error.js';
 
 const TTL_MS = 9000;
 

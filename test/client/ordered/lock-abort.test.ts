@@ -6,7 +6,7 @@ import { expect, test } from '@jest/globals';
 import { OrderedNamespace } from '../../../src/client/ordered/ordered-namespace.js';
 import { Code } from '../../../src/core/common/codes.js';
 import type { OrderedRequest } from '../../../src/core/common/ordered.js';
-import { KvsError } from '../../../src/transport/kvs-error.js';
+import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { FakeQueue } from './fake-queue.js';
 
 const TIMEOUT_MS = 1000;

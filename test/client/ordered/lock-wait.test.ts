@@ -7,7 +7,7 @@ import { expect, test } from '@jest/globals';
 
 import { Lease, LeaseTime, momentNow } from '../../../src/client/ordered/lease.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { KvsError } from '../../../src/transport/kvs-error.js';
+import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { FakeQueue } from './fake-queue.js';
 
 test('the wait for a lock ends in time after many others were taken', async () => {

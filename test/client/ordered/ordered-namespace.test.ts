@@ -1,7 +1,7 @@
 // Watches of ordered namespaces: how they end, go on after failures, and begin with a snapshot.
 import { expect, test } from '@jest/globals';
 
-import { Origin } from '../../../src/client/origin.js';
+import { TokenScope } from '../../../src/client/token-scope.js';
 import { Lock } from '../../../src/client/ordered/lock.js';
 import {
   type AskKey,
@@ -15,7 +15,7 @@ import {
   type KeyVersion,
   type OrderedRequest,
 } from '../../../src/core/common/ordered.js';
-import { KvsError } from '../../../src/transport/kvs-error.js';
+import { KvsError } from '../../../src/runtime/kvs-error.js';
 
 type Answer = Awaited<ReturnType<AskOrdered>>;
 
@@ -173,7 +173,9 @@ test('a delete under the lock of another namespace reads the key that it deletes
     read.push(key);
     return Promise.resolve(null as never);
   };
-  const under = Object.assign(Object.create(Lock.prototype) as Lock, { origin: new Origin('', 1) });
+  const under = Object.assign(Object.create(Lock.prototype) as Lock, {
+    origin: new TokenScope('', 1),
+  });
   await new OrderedNamespace(() => Promise.reject(away), askKey, 5000).delete('ä', { under });
   expect(read).toEqual(['\xc3\xa4']);
 });

@@ -5,7 +5,7 @@ import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
-import { partResult, SnapshotReads } from '../../../src/core/operations/snapshot-read.js';
+import { partResult, SnapshotReads } from '../../../src/core/operations/snapshot-reads.js';
 import type { Result } from '../../../src/core/common/operation.js';
 import type { ReplicationContext } from '../../../src/core/replication/replication-context.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';

@@ -4,7 +4,7 @@ import { expect, jest, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { only, type Step } from '../../../src/core/common/ordered.js';
 import { readPeerRequest, writePeerMessage } from '../../../src/wire/peer-codec.js';
-import { HotWriter } from '../../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { answerOf, asked, keysOf, ordered, put, read, stateOf, transaction } from './namespace.js';
 
 function deleteOf(key: string): Step {
@@ -18,7 +18,7 @@ test('a transaction that deletes many keys fits into a message to other servers'
     const steps = Array.from({ length: 250 }, (_, at) => put(`k${round}/${at}`, value));
     cluster.run(1, asked(transaction(steps)));
   }
-  const out = new HotWriter();
+  const out = new ProtobufWriter();
   let received = 0;
   cluster.lost = ({ message }) => {
     writePeerMessage(out, message);

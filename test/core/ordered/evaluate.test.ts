@@ -8,7 +8,7 @@ import {
   Relation,
   type Step,
 } from '../../../src/core/common/ordered.js';
-import { evaluate, type Transaction } from '../../../src/core/ordered/evaluate.js';
+import { evaluate, type TransactRequest } from '../../../src/core/ordered/evaluate.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';
 import {
   after,
@@ -48,7 +48,7 @@ test('transactions do and answer the same as on a copy of the whole state', () =
   let state: State = new Map();
   let changes = 0;
   for (let revision = 1; revision < 2000; revision += 1) {
-    const transaction: Transaction = {
+    const transaction: TransactRequest = {
       type: 'transact',
       conditions: Array.from({ length: random.whole(0, 2) }, () => comparisonFrom(random)),
       success: stepsFrom(random),

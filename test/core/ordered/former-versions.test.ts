@@ -6,7 +6,7 @@ import { versionAfter } from '../../../src/core/ordered/key-operations.js';
 import { blockRow, type Former, NO_STATE } from '../../../src/core/ordered/rows.js';
 import { SpaceRows } from '../../../src/core/ordered/space-rows.js';
 import { rowsOf } from '../../../src/core/ordered/transaction-writes.js';
-import { applyTransaction, isTransaction } from '../../../src/core/protocol/history-block.js';
+import { applyTransaction, isTransaction } from '../../../src/core/records/history-block.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';

@@ -1,7 +1,7 @@
 // What is removed from ordered namespaces, and how fast.
 import { expect, jest, test } from '@jest/globals';
 
-import { Unpacker } from '../../../src/core/protocol/packing.js';
+import { Unpacker } from '../../../src/core/records/packing.js';
 import { Code } from '../../../src/core/common/codes.js';
 import type { Cluster } from '../cluster.js';
 import {

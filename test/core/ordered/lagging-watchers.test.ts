@@ -3,7 +3,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { isInRange, type KeyRange, only } from '../../../src/core/common/ordered.js';
-import { Cohort } from '../../../src/core/ordered/watches/cohort.js';
+import { Cohort } from '../../../src/core/watches/cohort.js';
 import type { Cluster } from '../cluster.js';
 import { ALL, asked, ordered, put, transaction } from './namespace.js';
 

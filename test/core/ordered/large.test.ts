@@ -11,7 +11,7 @@ import {
   type Step,
 } from '../../../src/core/common/ordered.js';
 import { ALL, answerOf, asked, ordered, put, transaction } from './namespace.js';
-import { evaluate, type Transaction } from '../../../src/core/ordered/evaluate.js';
+import { evaluate, type TransactRequest } from '../../../src/core/ordered/evaluate.js';
 import type { Operation } from '../../../src/core/common/operation.js';
 import type { Cluster } from '../cluster.js';
 
@@ -48,7 +48,7 @@ test('a transaction whose answer is too large is given up soon', () => {
   });
   const read: Step = { type: 'read', range: ALL };
   const success = [put('a', '1'), ...Array.from({ length: 25 }, () => read)];
-  const repeated: Transaction = { type: 'transact', conditions: [], success, failure: [] };
+  const repeated: TransactRequest = { type: 'transact', conditions: [], success, failure: [] };
   let reads = 0;
   const present = (): readonly KeyVersion[] => {
     reads += 1;

@@ -11,7 +11,7 @@ import {
 } from '../../../src/core/common/ordered.js';
 import { ancestryAfter, packVersion, type SpaceState } from '../../../src/core/ordered/rows.js';
 import { SpaceRows } from '../../../src/core/ordered/space-rows.js';
-import { Packer } from '../../../src/core/protocol/packing.js';
+import { Packer } from '../../../src/core/records/packing.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import {
   FIRST_ORDERED,

@@ -20,7 +20,7 @@ import {
   valueRow,
   versionIn,
 } from '../../../src/core/ordered/rows.js';
-import { Packer } from '../../../src/core/protocol/packing.js';
+import { Packer } from '../../../src/core/records/packing.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 
 const BYTES = ['\0', '\x01', '\x02', 'a', '\xfe', '\xff'];

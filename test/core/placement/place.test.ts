@@ -2,13 +2,17 @@ import { describe, expect, test } from '@jest/globals';
 import * as fc from 'fast-check';
 
 import { bucketInPool, murmur3 } from '../../../src/core/common/hash.js';
-import type { Candidate, PlacementTable } from '../../../src/core/placement/placement.js';
+import type { PlacementCandidate, PlacementTable } from '../../../src/core/placement/placement.js';
 import { placeByRing } from '../../../src/core/placement/bounded-ring.js';
 import { placePools } from '../../../src/core/placement/place-pools.js';
 import { Mode } from '../../../src/core/view/namespace.js';
 import { NO_VIEW } from '../../../src/core/view/view.js';
 
-function serversOf(count: number, zones = 1, weights: readonly number[] = []): Candidate[] {
+function serversOf(
+  count: number,
+  zones = 1,
+  weights: readonly number[] = [],
+): PlacementCandidate[] {
   return Array.from({ length: count }, (_, index) => ({
     ordinal: index + 1,
     id: `00000000-0000-4000-8000-${String(index).padStart(12, '0')}`,
@@ -258,7 +262,7 @@ describe('servers that hold everything', () => {
 });
 
 describe('the servers of a team', () => {
-  const some = (busy: readonly number[], count = 6): Candidate[] =>
+  const some = (busy: readonly number[], count = 6): PlacementCandidate[] =>
     serversOf(count).map((server) => ({ ...server, isBusy: busy.includes(server.ordinal) }));
 
   test('lead an equal part each while one of them is busy, which moves nothing', () => {

@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import * as fc from 'fast-check';
 
 import { bestSpread, checkSpread } from '../../../src/tools/checkers/spread.js';
-import { byDomain, type Location } from '../../../src/core/view/failure-domains.js';
+import { byDomain, type FailureDomains } from '../../../src/core/view/failure-domains.js';
 import { place } from '../../../src/core/placement/place.js';
 import type { PlacementTable } from '../../../src/core/placement/placement.js';
 import { type ShardCandidate, spreadShards } from '../../../src/core/placement/shards.js';
@@ -11,7 +11,7 @@ import { learnersOf, type ViewParameters } from '../../../src/core/view/view.js'
 import { LeaderHarness } from '../leader-harness.js';
 
 /** `a1` is machine 1 in zone a, and `1` a machine without a zone. */
-function locations(text: string): Location[] {
+function locations(text: string): FailureDomains[] {
   return text.split(' ').map((machine) => ({ zone: machine.replace(/\d+$/, ''), machine }));
 }
 

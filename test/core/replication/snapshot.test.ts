@@ -6,7 +6,7 @@ import type { DedupRow, SnapshotChunk } from '../../../src/core/protocol/message
 import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
 import type { Completion } from '../../../src/core/protocol/outbox.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { HotWriter } from '../../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { writePeerMessage } from '../../../src/wire/peer-codec.js';
 import { Cluster } from '../cluster.js';
 import { LOG, rowOf, viewOf } from '../views.js';
@@ -14,7 +14,7 @@ import { WRITE_RESULT } from '../write-result.js';
 
 /** Bytes of a chunk on the wire. */
 function bytesOf(chunk: SnapshotChunk): number {
-  const out = new HotWriter();
+  const out = new ProtobufWriter();
   writePeerMessage(out, chunk);
   return out.at;
 }

@@ -7,7 +7,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import { type KeyRange, only } from '../../../src/core/common/ordered.js';
 import {
-  type Bounds,
+  type ResourceBounds,
   type ResourceName,
   RESOURCES,
   Shares,
@@ -38,7 +38,7 @@ function as(identity: string, operation: Operation, client = operation.client): 
 }
 
 /** Three servers with the users ann and eve. By default server 1 leads an ordered namespace. */
-function clusterWith(bounds: Bounds, view: View = ordered().node(1).machine.view): Cluster {
+function clusterWith(bounds: ResourceBounds, view: View = ordered().node(1).machine.view): Cluster {
   const cluster = new Cluster([1, 2, 3], bounds);
   cluster.adopt({ ...view, users: USERS });
   cluster.pass(1000);

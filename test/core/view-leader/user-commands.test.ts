@@ -5,7 +5,10 @@ import { LIMITS } from '../../../src/core/common/limits.js';
 import { Right, tokenIdOf, type User } from '../../../src/core/view/access.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import type { View } from '../../../src/core/view/view.js';
-import type { Access, UserCommands } from '../../../src/core/view-leader/user-commands.js';
+import type {
+  PermissionChange,
+  UserCommands,
+} from '../../../src/core/view-leader/user-commands.js';
 import { ViewRecovery } from '../../../src/core/view-leader/view-recovery.js';
 import { WRONG_CERTIFICATE } from '../../../src/core/view-leader/registration.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
@@ -14,7 +17,7 @@ const HASH = 'ab'.repeat(32);
 const OTHER = 'cd'.repeat(32);
 const DONE = { ok: true };
 
-function access(more: Partial<Access> = {}): Access {
+function access(more: Partial<PermissionChange> = {}): PermissionChange {
   return { admin: false, namespace: '', prefix: '', read: true, write: false, ...more };
 }
 

@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
 import { KvsError } from '../../../src/client/index.js';
-import { deferred } from '../../../src/transport/deferred.js';
+import { deferred } from '../../../src/runtime/deferred.js';
 import { publicMethods } from '../../support/public-api.js';
 import { CASES, needsAdministrator } from './cases.js';
 import { type Connection, type Role, Stage } from './stage.js';

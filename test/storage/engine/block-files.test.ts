@@ -6,7 +6,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { sizeOf, type StoredRecord } from '../../../src/core/common/operation.js';
 import { blockRow } from '../../../src/core/ordered/rows.js';
-import { BLOCK_BYTES } from '../../../src/core/protocol/history-block.js';
+import { BLOCK_BYTES } from '../../../src/core/records/history-block.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';

@@ -12,7 +12,7 @@ import {
   recordKey,
   recordRange,
 } from '../../../src/storage/engine/rows.js';
-import { VoidRows } from '../../../src/storage/engine/cleared-buckets.js';
+import { ClearedBuckets } from '../../../src/storage/engine/cleared-buckets.js';
 import { temporaryDirectory } from '../support.js';
 
 async function withRows(use: (database: Database) => Promise<void>): Promise<void> {
@@ -52,7 +52,7 @@ function marked(database: Database, bucket: number): boolean | undefined {
 describe('void rows', () => {
   test('go by themselves, and those of other buckets stay', async () => {
     await withRows(async (database) => {
-      const rows = new VoidRows(database, unexpected);
+      const rows = new ClearedBuckets(database, unexpected);
       rows.add(1);
       rows.add(2);
       expect(rows.has(1)).toBe(true);
@@ -68,7 +68,7 @@ describe('void rows', () => {
 
   test('are gone when somebody waited for it, and nothing that follows is taken for one', async () => {
     await withRows(async (database) => {
-      const rows = new VoidRows(database, unexpected);
+      const rows = new ClearedBuckets(database, unexpected);
       for (const bucket of [1, 2, 3]) rows.add(bucket);
       await rows.empty(3);
       expect(rows.has(3)).toBe(false);
@@ -83,7 +83,7 @@ describe('void rows', () => {
 
   test('stay when it stops, and so does their mark', async () => {
     await withRows(async (database) => {
-      const rows = new VoidRows(database, unexpected);
+      const rows = new ClearedBuckets(database, unexpected);
       rows.add(1);
       await rows.stop();
       expect(rows.has(1)).toBe(true);
@@ -95,7 +95,7 @@ describe('void rows', () => {
   test('a failure is told', async () => {
     await withRows(async (database) => {
       const failures: unknown[] = [];
-      const rows = new VoidRows(database, (error) => failures.push(error));
+      const rows = new ClearedBuckets(database, (error) => failures.push(error));
       rows.add(1);
       await database.close();
       await waitFor('the failure', 20_000, () => failures.length > 0);

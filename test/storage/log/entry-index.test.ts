@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { array, assert, constantFrom, integer, nat, property, record } from 'fast-check';
 
-import { LogIndex } from '../../../src/storage/log/entry-index.js';
+import { EntryIndex } from '../../../src/storage/log/entry-index.js';
 import type { RecordHead } from '../../../src/storage/codec/record-codec.js';
 
 const LOGS = 3;
@@ -38,14 +38,14 @@ function headsOf(
   });
 }
 
-function indexOf(heads: readonly RecordHead[], from: number, to: number): LogIndex {
-  const index = new LogIndex();
+function indexOf(heads: readonly RecordHead[], from: number, to: number): EntryIndex {
+  const index = new EntryIndex();
   for (let position = from; position < to; position++) index.note(heads[position]!, position);
   return index;
 }
 
 /** Position of each entry from `from` on. */
-function positions(index: LogIndex, log: number, from: number): number[] | null {
+function positions(index: EntryIndex, log: number, from: number): number[] | null {
   const places = index.placesFrom(log, from);
   if (places === null) return null;
   let next = from;
@@ -56,14 +56,14 @@ function positions(index: LogIndex, log: number, from: number): number[] | null 
   });
 }
 
-function contents(index: LogIndex): unknown {
+function contents(index: EntryIndex): unknown {
   return Array.from({ length: LOGS }, (_, log) =>
     Array.from({ length: 40 }, (__, from) => positions(index, log, from)),
   );
 }
 
 /** Places of the entries that logs had before they were dropped or regrouped. */
-function formerContents(index: LogIndex): unknown {
+function formerContents(index: EntryIndex): unknown {
   return Array.from({ length: LOGS }, (_, log) =>
     Array.from({ length: 40 }, (__, from) => index.formerPlacesFrom(log, from)),
   );

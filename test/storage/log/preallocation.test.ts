@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, jest, test } from '@jest/globals';
 
-import { LogRoom } from '../../../src/storage/log/preallocation.js';
+import { Preallocation } from '../../../src/storage/log/preallocation.js';
 import { createSegment, draftSegment } from '../../../src/storage/log/scan.js';
 import type { Segment } from '../../../src/storage/log/scan.js';
 
@@ -11,13 +11,13 @@ const SEGMENT = 16 * MEBIBYTE;
 const HOUR_MS = 3_600_000;
 
 const files = new MemoryFiles();
-let room: LogRoom;
+let room: Preallocation;
 let segment: Segment;
 
 beforeEach(async () => {
   jest.useFakeTimers({ doNotFake: ['setImmediate', 'nextTick', 'queueMicrotask'] });
   segment = await createSegment(files, 'log', null, await draftSegment(files, 'log', 1, SEGMENT));
-  room = new LogRoom(files, 'log', SEGMENT, segment);
+  room = new Preallocation(files, 'log', SEGMENT, segment);
   files.zeros = 0;
 });
 

@@ -11,7 +11,12 @@ import { Code } from '../../../src/core/common/codes.js';
 import { linearize } from '../../../src/tools/checkers/linearizability.js';
 import { checkHistory, checkLastWrites, judge } from '../../../src/tools/checkers/register.js';
 import { checkAtomicity, checkTotal } from '../../../src/tools/checkers/transactions.js';
-import { type Call, History, type Outcome, toBytes } from '../../../src/tools/checkers/history.js';
+import {
+  type Call,
+  History,
+  type CallOutcome,
+  toBytes,
+} from '../../../src/tools/checkers/history.js';
 
 /** Writes a history by hand; times are steps. */
 class Story {
@@ -52,7 +57,13 @@ class Story {
     return this.history.begin(0, operation, this.now++);
   }
 
-  end(call: Call, outcome: Outcome, version = 0, value: string | null = null, found = true): void {
+  end(
+    call: Call,
+    outcome: CallOutcome,
+    version = 0,
+    value: string | null = null,
+    found = true,
+  ): void {
     const exists = call.isRead ? value !== null : found;
     const bytes = value === null ? null : toBytes(value);
     const result = new Result(Code.Ok, exists, bytes, version, 0, 1, 0, 1, '', [], false, 0);

@@ -3,7 +3,7 @@
 import { Buffer } from 'node:buffer';
 
 import { frameOf as frame, FrameType, Reason } from '../../../src/transport/http2/frame.js';
-import { encodeFields, type Fields } from '../../../src/transport/http2/hpack.js';
+import { encodeFields, type HeaderFields } from '../../../src/transport/http2/hpack.js';
 import { data, headers } from '../raw-client.js';
 import {
   bytes,
@@ -19,8 +19,8 @@ import {
 } from './rule.js';
 
 const { Protocol, Compression } = Reason;
-const fields = (more: Fields, base = CHECK): Buffer => headers(1, [...base, ...more]);
-const without = (name: string): Fields => CHECK.filter((field) => field[0] !== name);
+const fields = (more: HeaderFields, base = CHECK): Buffer => headers(1, [...base, ...more]);
+const without = (name: string): HeaderFields => CHECK.filter((field) => field[0] !== name);
 const block = (...values: number[]): Buffer =>
   frame(FrameType.Headers, WHOLE | END, 1, Buffer.concat([encodeFields(CHECK), bytes(...values)]));
 

@@ -5,7 +5,7 @@ import { Duplex } from 'node:stream';
 import { jest } from '@jest/globals';
 
 import { frameOf, FrameType, PREFACE, settingsOf } from '../../../src/transport/http2/frame.js';
-import { encodeFields, type Fields } from '../../../src/transport/http2/hpack.js';
+import { encodeFields, type HeaderFields } from '../../../src/transport/http2/hpack.js';
 import { type Serve, ServerConnection } from '../../../src/transport/http2/server-connection.js';
 
 export interface Played {
@@ -50,7 +50,7 @@ export function played(serve: Serve, hello = settingsOf([]), isRead = true): Pla
 }
 
 /** What every request has. */
-export const REQUEST: Fields = [
+export const REQUEST: HeaderFields = [
   [':method', 'POST'],
   [':scheme', 'http'],
   [':path', '/x'],

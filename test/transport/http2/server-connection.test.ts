@@ -7,7 +7,7 @@ import { describe, expect, test } from '@jest/globals';
 import { array, assert, constantFrom, integer, property, uint8Array } from 'fast-check';
 
 import { frameOf, FrameType, HEAD_BYTES, Reason } from '../../../src/transport/http2/frame.js';
-import { encodeFields, type Fields } from '../../../src/transport/http2/hpack.js';
+import { encodeFields, type HeaderFields } from '../../../src/transport/http2/hpack.js';
 import { type Serve, ServerConnection } from '../../../src/transport/http2/server-connection.js';
 import { undo, until } from '../support.js';
 import { headers, played } from './played.js';
@@ -25,7 +25,7 @@ const ANSWERS: Serve = (stream) => ({
 });
 
 test('header fields arrive as any client of HTTP/2 encodes them', async () => {
-  const heard: Fields[] = [];
+  const heard: HeaderFields[] = [];
   const texts = ['', 'a', 'a b', 'ÿ¡', 'x'.repeat(3000), ...Array.from({ length: 200 }, String)];
   const server = createServer((socket) => {
     void new ServerConnection(socket, (stream, { fields }) => {

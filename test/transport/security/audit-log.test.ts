@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { status } from '@grpc/grpc-js';
 import { beforeEach, expect, test } from '@jest/globals';
 
-import { makeLogger } from '../../../src/transport/logger.js';
-import { refusalError } from '../../../src/transport/kvs-error.js';
+import { makeLogger } from '../../../src/runtime/logger.js';
+import { refusalError } from '../../../src/transport/grpc-errors.js';
 import { AuditLog, originOf } from '../../../src/transport/security/audit-log.js';
 import { unknown, userCalled } from '../../../src/transport/security/identity.js';
 import { RotatedFile } from '../../../src/transport/security/rotated-file.js';

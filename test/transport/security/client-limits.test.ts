@@ -8,7 +8,7 @@ import { array, assert, integer, property, tuple } from 'fast-check';
 import { Code } from '../../../src/core/common/codes.js';
 import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
 import { channelOptions, insecure } from '../../../src/transport/channel.js';
-import { type Fields, valueOf } from '../../../src/transport/http2/hpack.js';
+import { type HeaderFields, valueOf } from '../../../src/transport/http2/hpack.js';
 import { Listener } from '../../../src/transport/listener.js';
 import { KEY_VALUE_METHODS } from '../../../src/transport/methods.js';
 import { ClientLimits } from '../../../src/transport/security/client-limits.js';
@@ -16,7 +16,7 @@ import { PLAIN } from '../../../src/transport/security/credentials.js';
 import { OpenGuard } from '../../../src/transport/security/guard.js';
 import { type Identity, userCalled } from '../../../src/transport/security/identity.js';
 import { TokenBucket } from '../../../src/transport/security/token-bucket.js';
-import { FrameClient } from '../../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../../src/transport/streams/exchange.js';
 import { GetRequest, GetResponse } from '../../../src/wire/gen/kvs/v1/kv.js';
 import { ask, exchange, get, resultOf, undo, until } from '../support.js';
 
@@ -59,7 +59,7 @@ describe('a token bucket', () => {
 
 /** Clients are called as their field `authorization` says. */
 class NamingGuard extends OpenGuard {
-  override identityOf(peer: Identity, fields: Fields = []): Identity {
+  override identityOf(peer: Identity, fields: HeaderFields = []): Identity {
     return userCalled(valueOf(fields, 'authorization') ?? 'unary', peer.address);
   }
 }
@@ -93,10 +93,10 @@ async function serve(
   return { address: await listener.listen('127.0.0.1:0'), counts };
 }
 
-function clientCalled(authorization: string, address: string): FrameClient {
+function clientCalled(authorization: string, address: string): ExchangeClient {
   // A client that gets no answer to a ping closes its connection.
   const patience = { connectMs: 5000, pingMs: 50, answerMs: 700 };
-  const client = new FrameClient(address, patience, {
+  const client = new ExchangeClient(address, patience, {
     ...PLAIN,
     name: authorization,
     authorization,

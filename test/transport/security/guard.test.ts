@@ -23,10 +23,10 @@ import type { Result } from '../../../src/core/common/operation.js';
 import type { Users } from '../../../src/core/view/access.js';
 import { parseAddress } from '../../../src/transport/address.js';
 import { channelOptions } from '../../../src/transport/channel.js';
-import { deferred } from '../../../src/transport/deferred.js';
-import { DirectCall } from '../../../src/transport/grpc/client-call.js';
+import { deferred } from '../../../src/runtime/deferred.js';
+import { ClientCall } from '../../../src/transport/grpc/client-call.js';
 import { CLIENT_PATIENCE } from '../../../src/transport/limits.js';
-import { HttpListener } from '../../../src/transport/http.js';
+import { HttpListener } from '../../../src/transport/http-listener.js';
 import { Listener } from '../../../src/transport/listener.js';
 import { KEY_VALUE_METHODS, PEER_METHODS } from '../../../src/transport/methods.js';
 import { CertificateFiles } from '../../../src/transport/security/certificate-files.js';
@@ -41,7 +41,7 @@ import {
   TOKEN_FIELD,
   USER_FIELD,
 } from '../../../src/transport/security/guard.js';
-import { FrameClient } from '../../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../../src/transport/streams/exchange.js';
 import { REQUESTS } from '../../../src/wire/gen/fields.js';
 import { HealthService } from '../../../src/wire/gen/grpc/health/v1/health.js';
 import { LeaderServiceService } from '../../../src/wire/gen/kvs/v1/leader.js';
@@ -469,7 +469,7 @@ test('chains with an intermediate CA are accepted, and end when the first of the
   expect(await call(address, root, LeaderServiceService.listUsers.path)).toBe(SERVED);
   const daysLeft = (endsMs: number): number => Math.round((endsMs - Date.now()) / 86_400_000);
   expect(guardIn(own).validity.map(({ endsMs }) => daysLeft(endsMs))).toEqual([90, 10]);
-  const direct = new DirectCall(address, HealthService.watch.path, CLIENT_PATIENCE, root);
+  const direct = new ClientCall(address, HealthService.watch.path, CLIENT_PATIENCE, root);
   undo.push(() => direct.cancel());
   await once(direct, 'open');
   expect(daysLeft(direct.certificateEndsMs!)).toBe(10);
@@ -489,7 +489,7 @@ test('the timeout of an operation ends with its token or certificate', async () 
     { certsDir: certs, token: SECRET },
     { certsDir: brief, user: 'ann' },
   ]) {
-    const client = new FrameClient(address, CLIENT_PATIENCE, credentialsOf(options));
+    const client = new ExchangeClient(address, CLIENT_PATIENCE, credentialsOf(options));
     undo.push(() => client.close());
     const { version: timeoutMs } = await new Promise<Result>((onResult, onBroken) => {
       client.submit({ operation: get('a'), bucketEpoch: 0, timeoutMs: 60_000, onResult, onBroken });

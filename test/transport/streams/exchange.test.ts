@@ -13,7 +13,7 @@ import {
 } from '@grpc/grpc-js';
 import { describe, expect, jest, test } from '@jest/globals';
 
-import { DirectCall } from '../../../src/transport/grpc/client-call.js';
+import { ClientCall } from '../../../src/transport/grpc/client-call.js';
 import { PREFIX_BYTES, writePrefix } from '../../../src/transport/grpc/message-reader.js';
 import type { Ended } from '../../../src/transport/grpc/method.js';
 import { frameOf, PREFACE } from '../../../src/transport/http2/frame.js';
@@ -21,7 +21,7 @@ import { CLIENT_PATIENCE } from '../../../src/transport/limits.js';
 import { EXCHANGE, KEY_VALUE_METHODS } from '../../../src/transport/methods.js';
 import { Outflow } from '../../../src/transport/streams/outflow.js';
 import type { FrameCall } from '../../../src/transport/streams/frame-call.js';
-import { HotWriter } from '../../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { listen, undo, until } from '../support.js';
 
 /** Gives every message back, and ends when its client does. */
@@ -32,15 +32,15 @@ const ECHO = {
   },
 };
 
-function open(address: string, path = EXCHANGE.path): { stream: DirectCall; heard: Buffer[] } {
-  const stream = new DirectCall(address, path, CLIENT_PATIENCE);
+function open(address: string, path = EXCHANGE.path): { stream: ClientCall; heard: Buffer[] } {
+  const stream = new ClientCall(address, path, CLIENT_PATIENCE);
   undo.push(() => stream.cancel());
   const heard: Buffer[] = [];
   stream.on('data', (message: Buffer) => heard.push(Buffer.from(message)));
   return { stream, heard };
 }
 
-async function endOf(stream: DirectCall): Promise<Ended> {
+async function endOf(stream: ClientCall): Promise<Ended> {
   const [ended] = (await once(stream, 'closed')) as [Ended];
   return ended;
 }
@@ -88,7 +88,7 @@ describe('a direct stream', () => {
     const address = await listen((listener) => listener.addService(KEY_VALUE_METHODS, ECHO));
     const { stream, heard } = open(address);
     await once(stream, 'open');
-    const out = new HotWriter();
+    const out = new ProtobufWriter();
     const sent: Buffer[] = [];
     const sendMore = (): void => {
       while (sent.length < 100 && outflow.room) {
@@ -147,7 +147,7 @@ describe('a direct stream', () => {
       await once(silent.listen(0, '127.0.0.1'), 'listening');
       const { port } = silent.address() as AddressInfo;
       const patience = { connectMs: 100, pingMs: 10, answerMs: 20 };
-      const stream = new DirectCall(`127.0.0.1:${port}`, EXCHANGE.path, patience);
+      const stream = new ClientCall(`127.0.0.1:${port}`, EXCHANGE.path, patience);
       stream.once('open', () => stream.write(Buffer.alloc(0)));
       expect((await endOf(stream)).details).toBe(why);
     }
@@ -156,7 +156,7 @@ describe('a direct stream', () => {
   test('has no timer once the server has answered its last write', async () => {
     const address = await listen((listener) => listener.addService(KEY_VALUE_METHODS, ECHO));
     const patience = { connectMs: 20_000, pingMs: 10, answerMs: 20_000 };
-    const stream = new DirectCall(address, EXCHANGE.path, patience);
+    const stream = new ClientCall(address, EXCHANGE.path, patience);
     undo.push(() => stream.cancel());
     await once(stream, 'open');
     const [begun, ended] = [jest.spyOn(global, 'setInterval'), jest.spyOn(global, 'clearInterval')];
@@ -180,6 +180,6 @@ test('a connection that its client closes is closed, whatever was said on it', a
 });
 
 test('an address that is none is one where nobody answers', async () => {
-  const stream = new DirectCall('fe80::1:99', EXCHANGE.path, CLIENT_PATIENCE);
+  const stream = new ClientCall('fe80::1:99', EXCHANGE.path, CLIENT_PATIENCE);
   expect(await endOf(stream)).toMatchObject({ code: status.UNAVAILABLE });
 });

@@ -15,7 +15,7 @@ import { Memory } from '../../../src/transport/http2/memory.js';
 import { Role } from '../../../src/transport/security/identity.js';
 import { Listener } from '../../../src/transport/listener.js';
 import { CLIENT_PATIENCE, STREAM_LIMITS } from '../../../src/transport/limits.js';
-import { FrameClient } from '../../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../../src/transport/streams/exchange.js';
 import { type FrameCall } from '../../../src/transport/streams/frame-call.js';
 import {
   PeerServiceClient,
@@ -115,7 +115,7 @@ describe('operations', () => {
       for (const socket of sockets) socket.destroy();
       silent.close();
     });
-    const client = new FrameClient(
+    const client = new ExchangeClient(
       `127.0.0.1:${(silent.address() as AddressInfo).port}`,
       CLIENT_PATIENCE,
     );
@@ -361,7 +361,10 @@ test('a link that may not send more finds out that its server is dead', async ()
   undo.push(() => server.close());
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const patience = { connectMs: 20_000, pingMs: 20, answerMs: 3000 };
-  const client = new FrameClient(`127.0.0.1:${(server.address() as AddressInfo).port}`, patience);
+  const client = new ExchangeClient(
+    `127.0.0.1:${(server.address() as AddressInfo).port}`,
+    patience,
+  );
   const ended = jest.spyOn(global, 'clearInterval');
   undo.push(() => client.close());
   undo.push(() => ended.mockRestore());

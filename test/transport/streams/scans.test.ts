@@ -10,13 +10,13 @@ import { TRUSTED } from '../../../src/transport/security/identity.js';
 import { ExchangeServer } from '../../../src/transport/streams/exchange.js';
 import { beginRequest, writeOperation } from '../../../src/wire/exchange-codec.js';
 import { readResponse } from '../../../src/wire/result-codec.js';
-import { HotWriter } from '../../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { get, resultOf, sinkOf, until } from '../support.js';
 
 const scan = new Operation(OperationKind.Scan, '', null, 0, 0, '', 0, 0, null, 0, 10, 0, 1000, 0);
 
 function frameOf(operations: readonly Operation[]): Buffer {
-  const out = new HotWriter();
+  const out = new ProtobufWriter();
   beginRequest(out, '', 0);
   for (const [index, one] of operations.entries()) writeOperation(out, one, index + 1, 0, 1000);
   return out.take();

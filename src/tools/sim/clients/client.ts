@@ -12,7 +12,7 @@ import {
 } from '../../../core/common/operation.js';
 import { CODES, Code } from '../../../core/common/codes.js';
 import { primaryOf, type View } from '../../../core/view/view.js';
-import type { Call, History, Outcome } from '../../checkers/history.js';
+import type { Call, History, CallOutcome } from '../../checkers/history.js';
 import { CLIENTS, type Node } from '../network.js';
 import type { Prng } from '../../checkers/prng.js';
 import { NO_CONTEXT } from '../../../core/common/session-context.js';
@@ -187,7 +187,7 @@ export class Client {
     else this.finish(call, 'nothing', refusal);
   }
 
-  private finish(call: Call, outcome: Outcome, result: Result | null): void {
+  private finish(call: Call, outcome: CallOutcome, result: Result | null): void {
     const { bucketsOf, clock, settings, trace } = this.world;
     this.turn += 1;
     if (call.operation.kind === OperationKind.ScanLog && result !== null) {

@@ -19,7 +19,7 @@ import {
   type Step,
 } from '../../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../../core/common/session-context.js';
-import type { Transaction } from '../../../core/ordered/evaluate.js';
+import type { TransactRequest } from '../../../core/ordered/evaluate.js';
 import { fixedWritesOf, readsFor } from '../../../core/ordered/fixed-writes.js';
 import { FIRST_ORDERED, isOrdered, keyIn, plainKey } from '../../../core/view/namespace.js';
 import { changesNamespace, kindOf } from '../../../core/view/validate-operation.js';
@@ -186,7 +186,7 @@ export class OrderedCaller {
    * so another log decides. The transaction must name no lease, because the checker would take a
    * refusal for the end of that lease.
    */
-  byCommit(transaction: Transaction, isCalm: boolean, done: () => void): void {
+  byCommit(transaction: TransactRequest, isCalm: boolean, done: () => void): void {
     this.call(readsFor(transaction), isCalm, ({ answer }) => {
       const fixed = answer === null ? [] : fixedWritesOf(transaction, answer).writes;
       const own = fixed.map((write) => ({ ...write, key: keyIn(FIRST_ORDERED, write.key) }));
@@ -223,7 +223,7 @@ export class OrderedCaller {
 
   /** Commits writes that must have the effect of `request` in the ordered namespace. */
   private commitAs(
-    request: Transaction,
+    request: TransactRequest,
     writes: readonly ConditionalWrite[],
     isCalm: boolean,
     onMore: (result: Result) => void,

@@ -12,7 +12,7 @@ import {
   type Revision,
   type Step,
 } from '../../../core/common/ordered.js';
-import type { Transaction } from '../../../core/ordered/evaluate.js';
+import type { TransactRequest } from '../../../core/ordered/evaluate.js';
 import { toBytes } from '../../checkers/history.js';
 import type { OrderedCall } from '../../checkers/ordered-model.js';
 import type { Prng } from '../../checkers/prng.js';
@@ -206,13 +206,13 @@ export class OrderedClient {
       : { start: end, end: start };
   }
 
-  private perhapsUnderLock(transaction: Transaction): Transaction {
+  private perhapsUnderLock(transaction: TransactRequest): TransactRequest {
     const { random, token: created } = this;
     if (created === 0 || random.chance(0.5)) return transaction;
     return { ...transaction, under: { key: LOCK, created } };
   }
 
-  private transaction(hasLeases: boolean): Transaction {
+  private transaction(hasLeases: boolean): TransactRequest {
     const { random } = this;
     const conditions = Array.from({ length: random.pick([0, 1, 1, 2]) }, () => this.condition());
     const isWrite = random.chance(0.85);

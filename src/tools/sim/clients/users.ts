@@ -3,7 +3,7 @@ import { PermissionChecker } from '../../checkers/permissions.js';
 import { Code } from '../../../core/common/codes.js';
 import { Operation, refused, type Result } from '../../../core/common/operation.js';
 import type { StepResult } from '../../../core/common/ordered.js';
-import type { Access } from '../../../core/view-leader/user-commands.js';
+import type { PermissionChange } from '../../../core/view-leader/user-commands.js';
 import { CLIENTS, type Node } from '../network.js';
 import type { Users, World } from '../world.js';
 import { INTRUDER, INTRUDER_NODE } from './intruder.js';
@@ -16,7 +16,7 @@ const PREFIXES = ['a', 'a\0', 'b', 'c', 'c1', 'key', 'key1', 'l', 'lock', 's', '
 const REPEAT_MS = 40;
 
 /** What a user may do in each namespace. */
-type Profile = 'admin' | readonly Pick<Access, 'prefix' | 'read' | 'write'>[];
+type Profile = 'admin' | readonly Pick<PermissionChange, 'prefix' | 'read' | 'write'>[];
 
 const EVERYTHING: Profile = [{ prefix: '', read: true, write: true }];
 

@@ -3,7 +3,7 @@ import { CausalBucket } from '../../../core/causal/bucket.js';
 import { CausalClock } from '../../../core/causal/clock.js';
 import { CausalStamps } from '../../../core/protocol/causal-messages.js';
 import { STEPS } from '../../../core/common/session-context.js';
-import { RecordComparison } from '../../../core/causal/compare-records.js';
+import { RecordComparison } from '../../../core/causal/record-comparison.js';
 import { CausalWrites } from '../../../core/causal/writes.js';
 import { stamped } from '../../../core/common/operation.js';
 import { ServerClocks } from '../../../core/causal/server-clocks.js';

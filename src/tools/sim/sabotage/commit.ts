@@ -2,7 +2,7 @@ import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
 import { Decide } from '../../../core/protocol/messages.js';
-import { SnapshotReads } from '../../../core/operations/snapshot-read.js';
+import { SnapshotReads } from '../../../core/operations/snapshot-reads.js';
 import { unmetIn } from '../../../core/common/condition.js';
 import { changesOf, OperationKind } from '../../../core/common/operation.js';
 import { Participant } from '../../../core/transactions/participant.js';

@@ -1,8 +1,8 @@
 import { answerAt, type Revision } from '../../../core/common/ordered.js';
 import { isGuard } from '../../../core/common/operation.js';
 import { Serving } from '../../../core/operations/serving.js';
-import { ChangeFeed } from '../../../core/ordered/watches/change-feed.js';
-import { Cohort } from '../../../core/ordered/watches/cohort.js';
+import { ChangeFeed } from '../../../core/ordered/change-feed.js';
+import { Cohort } from '../../../core/watches/cohort.js';
 import { FormerVersions } from '../../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../../core/ordered/history-trimmer.js';
 import { Leases } from '../../../core/ordered/leases.js';
@@ -16,11 +16,11 @@ import {
   type SpaceState,
 } from '../../../core/ordered/rows.js';
 import { SpaceRows } from '../../../core/ordered/space-rows.js';
-import { Transactions } from '../../../core/ordered/transactions.js';
-import { Watchers } from '../../../core/ordered/watches/watchers.js';
+import { OrderedTransactions } from '../../../core/ordered/transactions.js';
+import { Watchers } from '../../../core/watches/watchers.js';
 import type { EntryWrite } from '../../../core/protocol/entry.js';
-import { recordsIn } from '../../../core/protocol/history-block.js';
-import { STAMP_BYTES } from '../../../core/protocol/stored-value.js';
+import { recordsIn } from '../../../core/records/history-block.js';
+import { STAMP_BYTES } from '../../../core/records/stored-value.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
 import { isOrdered } from '../../../core/view/namespace.js';
 import { LockContender } from '../clients/lock-contender.js';
@@ -259,7 +259,7 @@ export const ORDERED: readonly Sabotage[] = [
     breaks: 'D4: a retried transaction gets an answer from the present state',
     ordered: CLIENTS,
     install: () =>
-      wrap(Transactions.prototype, 'answerAgain', (original, self, args) => {
+      wrap(OrderedTransactions.prototype, 'answerAgain', (original, self, args) => {
         const [request, operation, space, transaction, known] = args;
         const previous: Revision = self['spaces'].rows.stateOf(space, true).revision;
         const anew = { ...known, previous, committed: false };
@@ -290,7 +290,7 @@ export const ORDERED: readonly Sabotage[] = [
     name: 'transaction-ignores-lock',
     breaks: 'L1: a transaction under a lost lock is carried out',
     ordered: CLIENTS,
-    install: () => wrap(Transactions.prototype, 'isLost', () => false),
+    install: () => wrap(OrderedTransactions.prototype, 'isLost', () => false),
   },
   {
     name: 'counter-ends-early',

@@ -1,6 +1,6 @@
 import type { Epoch } from '../../../core/common/ids.js';
 import { Reachability } from '../../../core/view-leader/reachability.js';
-import { HeartbeatSender } from '../../../core/server/heartbeat.js';
+import { HeartbeatSender } from '../../../core/server/heartbeat-sender.js';
 import { WriteFloors } from '../../../core/view-leader/write-floors.js';
 import { type Undo, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';

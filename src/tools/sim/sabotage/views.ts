@@ -1,4 +1,4 @@
-import { Lease, TakeoverWait } from '../../../core/replication/lease.js';
+import { PrimaryLease, TakeoverWait } from '../../../core/replication/primary-lease.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
 import { Tenure } from '../../../core/election/tenure.js';
@@ -19,7 +19,7 @@ export const VIEWS: readonly Sabotage[] = [
   {
     name: 'skip-grace',
     breaks: 'V2: a new primary does not wait for the lease of the former one',
-    install: () => wrap(Lease.prototype, 'waits', () => new TakeoverWait(0, new Map())),
+    install: () => wrap(PrimaryLease.prototype, 'waits', () => new TakeoverWait(0, new Map())),
   },
   {
     name: 'lease-from-receipt',
@@ -43,7 +43,7 @@ export const VIEWS: readonly Sabotage[] = [
     name: 'count-newer-answers',
     breaks: 'V2: an answer given under a view that the primary has not adopted keeps its lease',
     install: () =>
-      wrap(Lease.prototype, 'answer', (original, _, [from, _epoch, sentMs]) =>
+      wrap(PrimaryLease.prototype, 'answer', (original, _, [from, _epoch, sentMs]) =>
         original(from, 0, sentMs, 0),
       ),
   },

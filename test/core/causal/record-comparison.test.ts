@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { HotWriter } from '../../../src/wire/protobuf-writer.js';
+import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { writePeerMessage } from '../../../src/wire/peer-codec.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
@@ -25,7 +25,7 @@ describe('the comparison of a causal bucket', () => {
     const ben = new Session(carts, 'ben');
     cluster.pass(1100);
     ben.delete(2, keyOf(7));
-    const out = new HotWriter();
+    const out = new ProtobufWriter();
     const sizes = new Map<string, number>();
     const { lost } = cluster;
     cluster.lost = (packet) => {

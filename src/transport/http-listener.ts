@@ -9,8 +9,8 @@ import { createServer as createTlsServer } from 'node:https';
 import type { Socket } from 'node:net';
 
 import { formatAddress, parseAddress } from './address.js';
-import type { Fields } from './http2/hpack.js';
-import { KvsError } from './kvs-error.js';
+import type { HeaderFields } from './http2/hpack.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import { Places } from './places.js';
 import type { Guard } from './security/guard.js';
 import { type Identity, ownerOf, STRANGERS } from './security/identity.js';
@@ -97,7 +97,8 @@ export class HttpListener {
       return;
     }
     response.once('close', () => (client.open -= 1));
-    const fields: Fields = authorization === undefined ? [] : [['authorization', authorization]];
+    const fields: HeaderFields =
+      authorization === undefined ? [] : [['authorization', authorization]];
     const sender = this.guard.identityOf(client.peer, fields);
     const owner = ownerOf(sender);
     if (owner !== STRANGERS && client.open === 1) this.hold(owner, socket, response);

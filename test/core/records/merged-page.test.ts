@@ -1,7 +1,7 @@
 // Pages of several buckets, which end because of a bucket or because of their size.
 import { expect, test } from '@jest/globals';
 
-import { readMerged } from '../../../src/core/protocol/merged-page.js';
+import { readMerged } from '../../../src/core/records/merged-page.js';
 import { AwaitedResults } from '../../../src/core/server/awaited-results.js';
 import type { Outbox } from '../../../src/core/protocol/outbox.js';
 

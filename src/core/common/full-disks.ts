@@ -1,7 +1,7 @@
-import type { Ordinal } from '../common/ids.js';
+import type { Ordinal } from './ids.js';
 
 /** Servers whose disks have no room for more data: this one, and those that answer its beacons. */
-export class DiskRoom {
+export class FullDisks {
   private readonly full = new Set<Ordinal>();
 
   /** `server` has reported the state of its own disk. */

@@ -1,11 +1,11 @@
 import { Code } from '../core/common/codes.js';
 import type { Operation, Result } from '../core/common/operation.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 import type { Numbering } from './numbering.js';
-import type { Outcome } from './router.js';
+import type { ResultReceiver } from './router.js';
 
 /** The promise of one operation. */
-export class Completion<T> implements Outcome {
+export class PendingResult<T> implements ResultReceiver {
   constructor(
     private readonly numbering: Numbering,
     private readonly operation: Operation,

@@ -1,11 +1,11 @@
 import { Code } from '../core/common/codes.js';
-import { KvsError } from '../transport/kvs-error.js';
+import { KvsError } from '../runtime/kvs-error.js';
 
 /**
  * The cluster and the namespace that a token, a cursor or a lock belongs to (I1). A namespace that
  * was deleted and created again has another number, so it refuses those of the former one.
  */
-export class Origin {
+export class TokenScope {
   private readonly start: string;
 
   constructor(
@@ -17,12 +17,12 @@ export class Origin {
   }
 
   /** Returns the origin and the position of a token; null if the text is not a token. */
-  static split(token: string): { readonly origin: Origin; readonly position: string } | null {
+  static split(token: string): { readonly origin: TokenScope; readonly position: string } | null {
     const [, clusterId = '', number, position] =
       /^([\w-]*):(\d{1,5}):(.*)$/.exec(token.trim()) ?? [];
     return position === undefined
       ? null
-      : { origin: new Origin(clusterId, Number(number)), position };
+      : { origin: new TokenScope(clusterId, Number(number)), position };
   }
 
   /** Returns a token: `CLUSTER:NAMESPACE:POSITION`. */
@@ -30,7 +30,7 @@ export class Origin {
     return this.start + position;
   }
 
-  equals(other: Origin): boolean {
+  equals(other: TokenScope): boolean {
     return this.start === other.start;
   }
 
@@ -42,7 +42,7 @@ export class Origin {
   }
 
   /** Throws `WRONG_CLUSTER` or `WRONG_NAMESPACE` unless `what` has the origin `wanted`. */
-  assertEquals(wanted: Origin, what: string, hint: string): void {
+  assertEquals(wanted: TokenScope, what: string, hint: string): void {
     this.assertCluster(wanted.clusterId, what, hint);
     if (this.namespace === wanted.namespace) return;
     const why = `${what} is of another namespace, or of a deleted one with this name`;

@@ -1,5 +1,5 @@
-import type { Key } from '../../common/ids.js';
-import type { KeyRange } from '../../common/ordered.js';
+import type { Key } from '../common/ids.js';
+import type { KeyRange } from '../common/ordered.js';
 
 interface Ranged {
   readonly range: KeyRange;

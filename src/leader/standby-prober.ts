@@ -13,7 +13,7 @@ import {
 const PROBE_MS = 2000;
 
 /** A standby's connection to the active view leader. */
-export class Prober {
+export class StandbyProber {
   /** The last answer of the view leader that is probed. */
   answer: ListLeadersResponse | null = null;
   answeredMs = 0;

@@ -1,52 +1,10 @@
 import { Metadata, type ServiceError, status } from '@grpc/grpc-js';
 
-import { Code, CODES } from '../core/common/codes.js';
-import type { Result } from '../core/common/operation.js';
-
-/** Whether a failed operation can have had an effect. */
-export type Outcome = 'not-done' | 'unknown';
+import { type Code, CODES } from '../core/common/codes.js';
+import { KvsError } from '../runtime/kvs-error.js';
 
 /** Metadata key that carries the name of a refusal over gRPC. */
 const CODE_KEY = 'kvs-code';
-
-/** Every error that the library, the daemons and the command line show (U1). */
-export class KvsError extends Error {
-  override readonly name = 'KvsError';
-  /** With `COMPACTED` in an ordered namespace: the oldest revision to read at or watch after. */
-  declare readonly oldestRevision?: number;
-
-  constructor(
-    /** Stable name for programs: `CONDITION_NOT_MET`, `ADDRESS_IN_USE`, … */
-    readonly code: string,
-    message: string,
-    /** What to do next. */
-    readonly hint: string,
-    readonly exitCode: number,
-    readonly retryable: boolean,
-    readonly outcome: Outcome,
-    cause?: unknown,
-  ) {
-    super(message, { cause });
-  }
-
-  /** `hint` replaces the default one if the cause is known more precisely. */
-  static ofCode(code: Code, detail: string, hint = CODES[code].hint): KvsError {
-    const { name, exitCode, retryable, noEffect } = CODES[code];
-    return new KvsError(name, detail, hint, exitCode, retryable, noEffect ? 'not-done' : 'unknown');
-  }
-
-  /** Creates the error of an operation that was refused. */
-  static ofResult({ code, detail, version }: Result): KvsError {
-    const error = KvsError.ofCode(code, detail);
-    const hasOldest = code === Code.Compacted && version > 0;
-    return hasOldest ? Object.assign(error, { oldestRevision: version }) : error;
-  }
-
-  /** Creates the error of a process that cannot start or continue. */
-  static ofProcess(code: string, message: string, hint: string, cause?: unknown): KvsError {
-    return new KvsError(code, message, hint, 1, false, 'not-done', cause);
-  }
-}
 
 /** Creates the gRPC error of a refusal: status, one line, and its stable name in the metadata. */
 export function serviceError(code: Code, detail: string): Partial<ServiceError> {

@@ -1,4 +1,4 @@
-import type { Place, ServerContext } from '../protocol/server-context.js';
+import type { PlaceId, ServerContext } from '../protocol/server-context.js';
 import type { Key } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
 import type { Code } from '../common/codes.js';
@@ -7,7 +7,7 @@ import type { Code } from '../common/codes.js';
 interface Parked {
   readonly request: number;
   readonly operation: Operation;
-  readonly at: Place;
+  readonly at: PlaceId;
   readonly deadlineMs: number;
   readonly code: Code;
   readonly why: string;
@@ -26,7 +26,7 @@ type Groups = Map<string, Parked[]>;
  */
 export class ParkedOperations {
   /** Place → key, or undefined if they wait for no key → groups by reason. */
-  private readonly byPlace = new Map<Place, Map<Key | undefined, Groups>>();
+  private readonly byPlace = new Map<PlaceId, Map<Key | undefined, Groups>>();
   /** Time when each request first waited. It stays when an operation is submitted again. */
   private readonly since = new Map<number, number>();
 
@@ -36,7 +36,14 @@ export class ParkedOperations {
    * Keeps an operation until `retry`, or refuses it with `code` at its deadline. `key` is set if it
    * waits for a key.
    */
-  add(request: number, operation: Operation, at: Place, code: Code, why: string, key?: Key): void {
+  add(
+    request: number,
+    operation: Operation,
+    at: PlaceId,
+    code: Code,
+    why: string,
+    key?: Key,
+  ): void {
     const sinceMs = this.sinceMs(request);
     this.since.set(request, sinceMs);
     const deadlineMs = sinceMs + operation.timeoutMs;
@@ -55,7 +62,7 @@ export class ParkedOperations {
    * Retries the operations that wait in a log, oldest first, until one of each group waits again.
    * If `keys` is set, only operations that wait for these keys or for no key are retried.
    */
-  retry(at: Place, keys: readonly Key[] | null = null): void {
+  retry(at: PlaceId, keys: readonly Key[] | null = null): void {
     const byKey = this.byPlace.get(at);
     if (byKey === undefined) return;
     for (const key of keys === null ? Array.from(byKey.keys()) : [undefined, ...keys]) {

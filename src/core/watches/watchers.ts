@@ -1,9 +1,14 @@
-import type { Space } from '../rows.js';
-import type { Key } from '../../common/ids.js';
-import { LIMITS } from '../../common/limits.js';
-import type { Operation } from '../../common/operation.js';
-import { type Change, isInRange, type KeyRange, type Revision } from '../../common/ordered.js';
-import { COMPARED_BYTES, countedBytes, type Slices } from '../../protocol/slices.js';
+import {
+  type Space,
+  type Change,
+  isInRange,
+  type KeyRange,
+  type Revision,
+} from '../common/ordered.js';
+import type { Key } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
+import type { Operation } from '../common/operation.js';
+import { COMPARED_BYTES, countedBytes, type Slices } from '../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
 
 /**

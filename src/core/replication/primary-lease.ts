@@ -25,7 +25,7 @@ export const UNNOTICED = 1 / 20;
  * Safe while no clock runs more than `graceMs / leaseMs - 1` faster than another. Monotonic
  * milliseconds only. (PacificA, MSR-TR-2008-117, §3.1, with servers instead of replica groups.)
  */
-export class Lease {
+export class PrimaryLease {
   private readonly sentMs = new Set<number>();
   private readonly answered = new Map<Ordinal, number>();
   private readonly ahead = new Map<Ordinal, { epoch: Epoch; sentMs: number }>();
@@ -141,7 +141,7 @@ export class TakeoverWait {
     private readonly until: Map<Ordinal, number>,
   ) {}
 
-  over(lease: Lease, now: number): boolean {
+  over(lease: PrimaryLease, now: number): boolean {
     for (const [other, end] of this.until) {
       if (now >= end || lease.shownBy(other) >= this.epoch) this.until.delete(other);
     }

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { isInRange, type KeyRange } from '../../../src/core/common/ordered.js';
-import { RangeIndex } from '../../../src/core/ordered/watches/range-index.js';
+import { RangeIndex } from '../../../src/core/watches/range-index.js';
 
 const KEYS = ['a', 'a\0', 'a\xff', 'ab', 'abc', 'b', '\0', '\xff', '\xff\xff'];
 

@@ -4,9 +4,9 @@ import { KeptVersion } from '../../../src/core/common/kept-version.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { sizeOf } from '../../../src/core/common/operation.js';
 import type { Change, KeyRange } from '../../../src/core/common/ordered.js';
-import { pageOf, type Watcher, Watchers } from '../../../src/core/ordered/watches/watchers.js';
+import { pageOf, type Watcher, Watchers } from '../../../src/core/watches/watchers.js';
 import { Slices } from '../../../src/core/protocol/slices.js';
-import { ALL, asked, ordered, put, transaction } from './namespace.js';
+import { ALL, asked, ordered, put, transaction } from '../ordered/namespace.js';
 
 const UNSLICED = new Slices(Infinity, { route: () => undefined });
 

@@ -3,7 +3,7 @@ import type { Result } from '../../core/common/operation.js';
 import { answerAt, type OrderedRequest } from '../../core/common/ordered.js';
 import { Code } from '../../core/common/codes.js';
 import { keyIn, Mode, type Namespace, USUAL_HISTORY } from '../../core/view/namespace.js';
-import { KvsError } from '../../transport/kvs-error.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import type { Admin } from '../admin.js';
 import { spaceOf } from '../locked-writes.js';
 import {
@@ -12,7 +12,7 @@ import {
   OrderedNamespace,
   type WriteUnder,
 } from './ordered-namespace.js';
-import type { ViewSource } from '../views.js';
+import type { ViewSource } from '../view-source.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
 
 /** The namespace of locks that are taken outside ordered namespaces. */
@@ -25,7 +25,7 @@ export type AskSpace = (prefix: Key, ordered: OrderedRequest) => Promise<Result>
  * The ordered namespaces of a connection. Each has one object, also if several clients of the
  * connection use it, so that one request renews all of its leases.
  */
-export class OrderedSpaces {
+export class NamespaceHandles {
   private readonly known = new Map<number, OrderedNamespace>();
   private readonly onClose: (() => void)[] = [];
 

@@ -5,7 +5,7 @@ import { isUp, type View } from '../core/view/view.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
-import { FrameClient } from '../transport/streams/exchange.js';
+import { ExchangeClient } from '../transport/streams/exchange.js';
 import type { Network } from './driver.js';
 
 /** Interval at which streams that have forwarded nothing in the last one are closed, ms. */
@@ -14,7 +14,7 @@ const UNUSED_MS = 30_000;
 /** The stream on which the operations of one user are forwarded to one server. */
 interface Forwarder {
   readonly address: string;
-  readonly frames: FrameClient;
+  readonly frames: ExchangeClient;
   isUsed: boolean;
 }
 
@@ -86,7 +86,7 @@ export class PeerNetwork implements Network {
     let forwarder = own.get(to);
     if (forwarder?.address !== address) {
       forwarder?.frames.close();
-      const frames = new FrameClient(
+      const frames = new ExchangeClient(
         address,
         PEER_PATIENCE,
         this.credentials,

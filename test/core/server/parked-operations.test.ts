@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import type { ServerContext } from '../../../src/core/protocol/server-context.js';
 import { Operation, OperationKind } from '../../../src/core/common/operation.js';
-import { ParkedOperations } from '../../../src/core/server/waiting-operations.js';
+import { ParkedOperations } from '../../../src/core/server/parked-operations.js';
 import { Slices } from '../../../src/core/protocol/slices.js';
 import { Code } from '../../../src/core/common/codes.js';
 

@@ -1,7 +1,7 @@
 import type { BucketId, Key } from '../common/ids.js';
 import { sizeOf, type StoredRecord } from '../common/operation.js';
-import type { Completion } from './outbox.js';
-import type { ServerContext } from './server-context.js';
+import type { Completion } from '../protocol/outbox.js';
+import type { ServerContext } from '../protocol/server-context.js';
 
 /** Records that are read of each bucket beyond its share, because keys are not spread evenly. */
 const SPARE_RECORDS = 4;

@@ -1,6 +1,6 @@
-import { LIMITS } from '../../common/limits.js';
-import type { Change, KeyRange, Revision } from '../../common/ordered.js';
-import { COMPARED_BYTES, countedBytes } from '../../protocol/slices.js';
+import { LIMITS } from '../common/limits.js';
+import type { Change, KeyRange, Revision } from '../common/ordered.js';
+import { COMPARED_BYTES, countedBytes } from '../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
 import { changeIn } from './watchers.js';
 

@@ -13,7 +13,7 @@ import {
   digestsOf,
   leafOf,
   portionOf,
-  type Range,
+  type RangeStamps,
   readRange,
   recordsOf,
   stampBytes,
@@ -46,7 +46,7 @@ interface Round {
   horizon: number;
   /** Last key that has been compared. */
   after: Key;
-  range: Range | null;
+  range: RangeStamps | null;
   work: Work | null;
   part: number;
   asked: CausalMessage | null;

@@ -2,8 +2,8 @@ import type { BucketId, Key, Version } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Revision } from '../common/ordered.js';
 import { isOrdered, placedPart, SPACE_BYTES } from '../view/namespace.js';
-import type { EntryWrite } from './entry.js';
-import { DamagedBucket, type StateStore } from './outbox.js';
+import type { EntryWrite } from '../protocol/entry.js';
+import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
 import { Packer, Unpacker } from './packing.js';
 import { STAMP_BYTES } from './stored-value.js';
 

@@ -1,23 +1,24 @@
-import type { Key } from '../../common/ids.js';
-import { KeptVersion } from '../../common/kept-version.js';
-import { LIMITS } from '../../common/limits.js';
-import { type Operation, sizeOf } from '../../common/operation.js';
+import type { Key } from '../common/ids.js';
+import { KeptVersion } from '../common/kept-version.js';
+import { LIMITS } from '../common/limits.js';
+import { type Operation, sizeOf } from '../common/operation.js';
 import {
   answerAt,
   type Change,
   type KeyVersion,
   type OrderedRequest,
   type Revision,
-} from '../../common/ordered.js';
-import { countedBytes } from '../../protocol/slices.js';
-import type { ReplicationContext } from '../../replication/replication-context.js';
-import type { OrderedLog } from '../ordered-log.js';
-import type { FormerVersions } from '../former-versions.js';
+  type Space,
+} from '../common/ordered.js';
+import { countedBytes } from '../protocol/slices.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import type { OrderedLog } from './ordered-log.js';
+import type { FormerVersions } from './former-versions.js';
 import { LaggingWatchers } from './lagging-watchers.js';
-import type { RangeReader } from '../range-reader.js';
-import type { Place, Space } from '../rows.js';
-import type { SpaceWriter } from '../space-writer.js';
-import { changeIn, type Watcher, Watchers } from './watchers.js';
+import type { RangeReader } from './range-reader.js';
+import type { BlockPosition } from './rows.js';
+import type { SpaceWriter } from './space-writer.js';
+import { changeIn, type Watcher, Watchers } from '../watches/watchers.js';
 
 type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
@@ -144,7 +145,11 @@ export class ChangeFeed {
     return { ...change, previous };
   }
 
-  private replacedBy(space: Space, place: Place, newer: KeyVersion): KeyVersion | undefined {
+  private replacedBy(
+    space: Space,
+    place: BlockPosition,
+    newer: KeyVersion,
+  ): KeyVersion | undefined {
     const known = this.replaced.get(newer);
     if (known !== undefined) return known;
     const found = this.former.replacedBy(space, place, newer.key);

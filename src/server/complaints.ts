@@ -1,7 +1,7 @@
 import { performance } from 'node:perf_hooks';
 
 import type { WireError } from '../wire/binary.js';
-import type { Logger } from './logger.js';
+import type { Logger } from '../runtime/logger.js';
 
 /** At most this number of lines per `FORGET_MS`. */
 const MOST = 1000;

@@ -5,7 +5,7 @@ const TURN_MS = 20;
  * Limits the time that the connections of one user take of a turn of the event loop. A slice for
  * each connection is not enough, because a user can have thousands.
  */
-export class Turns {
+export class TurnBudget {
   private spentMs = 0;
   private readonly waiting = new Set<() => void>();
 

@@ -1,16 +1,16 @@
-import type { Change, KeyVersion, Revision } from '../../common/ordered.js';
-import { KeptVersion } from '../../common/kept-version.js';
-import { Turns } from '../../common/turns.js';
-import { type ChangedRow, recordsIn } from '../../protocol/history-block.js';
-import { STAMP_BYTES } from '../../protocol/stored-value.js';
-import type { ReplicationContext } from '../../replication/replication-context.js';
-import { Cohort } from './cohort.js';
-import type { FormerVersions } from '../former-versions.js';
-import type { OrderedLog } from '../ordered-log.js';
-import type { NamedRow, RangeReader } from '../range-reader.js';
-import { APART, blockRow, firstIn, keyOfNewest, Row, type Space, unpackVersion } from '../rows.js';
-import type { SpaceWriter } from '../space-writer.js';
-import type { Watcher } from './watchers.js';
+import type { Change, KeyVersion, Revision, Space } from '../common/ordered.js';
+import { KeptVersion } from '../common/kept-version.js';
+import { Turns } from '../common/turns.js';
+import { type ChangedRow, recordsIn } from '../records/history-block.js';
+import { STAMP_BYTES } from '../records/stored-value.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import { Cohort } from '../watches/cohort.js';
+import type { FormerVersions } from './former-versions.js';
+import type { OrderedLog } from './ordered-log.js';
+import type { NamedRow, RangeReader } from './range-reader.js';
+import { APART, blockRow, firstIn, keyOfNewest, Row, unpackVersion } from './rows.js';
+import type { SpaceWriter } from './space-writer.js';
+import type { Watcher } from '../watches/watchers.js';
 
 /** Blocks of the history that are read in one turn of the event loop. */
 const BLOCKS_AT_ONCE = 8;

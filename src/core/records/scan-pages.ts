@@ -1,8 +1,8 @@
 import { isNamed, RESERVED } from '../view/namespace.js';
-import type { ServerContext } from './server-context.js';
+import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { Operation, RecordRead, StoredRecord } from '../common/operation.js';
+import type { Operation, AnsweredRecord, StoredRecord } from '../common/operation.js';
 
 /** A page of a scan ends with the record that reaches this size. */
 export const SCAN_BYTES = 512 * 1024;
@@ -69,7 +69,11 @@ export function partWithin(
 }
 
 /** Returns a record as a scan answers with it. `ttlMs`: 0 if it does not expire. */
-export function scanned(record: StoredRecord, ttlMs: number, { keysOnly }: Operation): RecordRead {
+export function scanned(
+  record: StoredRecord,
+  ttlMs: number,
+  { keysOnly }: Operation,
+): AnsweredRecord {
   const sent = keysOnly ? { key: record.key, value: NO_VALUE, version: record.version } : record;
   return ttlMs > 0 ? { ...sent, ttlMs } : sent;
 }
