@@ -1,3 +1,5 @@
+import { randomInt } from 'node:crypto';
+
 import { nextMoveStep } from '../core/election/move.js';
 import { KvsError } from '../transport/kvs-error.js';
 import type { ViewStore } from './port.js';
@@ -17,12 +19,13 @@ export async function moveView(
   isShared: boolean,
 ): Promise<boolean> {
   for (let steps = 0; steps < MOST_STEPS; steps += 1) {
-    const [former, next] = await Promise.all([placeOf(from), placeOf(to)]);
-    const step = nextMoveStep(former, next);
+    // In this order, a fence of another process is never read without its mark.
+    const [former, next] = [await placeOf(from), await placeOf(to)];
+    const step = nextMoveStep(former, next, randomInt(1, 2 ** 32));
     if (step.kind === 'done') return steps > 0;
     if (step.kind === 'refused') throw refusal(step.why, step.hint);
     const bytes = encodeRecord(step.record);
-    if (step.kind === 'copy') {
+    if (step.kind !== 'fence') {
       await to.write(next.version, bytes, AbortSignal.timeout(CALL_MS));
       continue;
     }
@@ -30,8 +33,6 @@ export async function moveView(
       const why = `the view has ${bytes.length} bytes, and ${to.name} takes ${FULL_RECORD_BYTES}`;
       throw refusal(why, 'remove users or permissions');
     }
-    // A store that refuses writes must do so before the cluster has left the former one.
-    await to.write(next.version, encodeRecord(next.record), AbortSignal.timeout(CALL_MS));
     await from.write(former.version, bytes, AbortSignal.timeout(CALL_MS));
   }
   throw refusal(`${from.name} keeps changing`, 'stop its view leaders, and try again');

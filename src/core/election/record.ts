@@ -29,7 +29,7 @@ export interface StoreRecord {
   readonly loss: string;
   /** Name of the store to which the cluster has moved; '' if it is here. */
   readonly movedTo: string;
-  /** Grows with each move to another store. */
+  /** Grows by a random amount with each move to another store: see `nextMoveStep`. */
   readonly moves: number;
 }
 

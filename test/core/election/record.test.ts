@@ -9,8 +9,8 @@ function recordOf(clusterId: string, epoch = 1) {
 }
 
 /** Carries out at most `steps` steps, as a process does before it crashes. Returns the last one. */
-function move(places: Record<string, Place>, from: string, to: string, steps = 3): string {
-  const step = nextMoveStep(places[from]!, places[to]!);
+function move(places: Record<string, Place>, from: string, to: string, steps = 4): string {
+  const step = nextMoveStep(places[from]!, places[to]!, 10);
   if (step.kind === 'done' || step.kind === 'refused') return step.kind;
   const name = step.kind === 'fence' ? from : to;
   places[name] = { name, record: step.record };
@@ -30,10 +30,10 @@ function stores(b = NO_RECORD): Record<string, Place> {
 
 test('an interrupted move can only be completed, also on the way back', () => {
   const places = stores();
-  expect(move(places, 'a', 'b', 1)).toBe('fence');
+  expect(move(places, 'a', 'b', 2)).toBe('fence');
   expect(move(places, 'a', 'c')).toBe('refused');
   expect([move(places, 'a', 'b'), move(places, 'a', 'b')]).toEqual(['done', 'done']);
-  expect(move(places, 'b', 'a', 1)).toBe('fence');
+  expect(move(places, 'b', 'a', 2)).toBe('fence');
   expect(move(places, 'a', 'b')).toBe('refused');
   expect(move(places, 'b', 'a')).toBe('done');
   expect(places['a']!.record).toMatchObject({ movedTo: '', view: { clusterId: 'one' } });
