@@ -3,7 +3,7 @@ import type { StorageServer } from './storage-server.js';
 import { logOf } from '../view/log-layout.js';
 import { type LogRow, isUp, MemberState, onlyMoves } from '../view/view.js';
 
-/** A server that receives nothing from any peer for this time counts as cut off, ms. */
+/** A peer that is silent for this time counts as cut off, ms. */
 const CUT_OFF_MS = 3000;
 
 /** The parts of a server that determine its readiness. */
@@ -25,19 +25,20 @@ export interface Service {
 /** Checks for each bucket that this server leads what an operation would need. */
 export function serviceOf(server: ServerFacts, now: number): Service {
   const { view, self, lease, room } = server;
-  const { leaseMs } = view.parameters;
+  // Without the lease, replicas that answer late still confirm each read (H2).
+  const silentMs = Math.max(CUT_OFF_MS, view.parameters.leaseMs);
   const silent = new Set<Ordinal>();
   const full = new Set<Ordinal>();
-  let [led, unchecked, unleased, short, crowded] = [0, 0, 0, 0, 0];
+  let [led, unchecked, unconfirmed, short, crowded] = [0, 0, 0, 0, 0];
   for (const [bucket, { replicas, floor }] of view.rows.entries()) {
     if (replicas[0] !== self) continue;
     led += 1;
-    const mute = replicas.filter((one) => one !== self && !lease.holds(one, now, leaseMs));
+    const mute = replicas.filter((one) => one !== self && !lease.holds(one, now, silentMs));
     for (const one of mute) silent.add(one);
     const packed = replicas.filter((one) => room.isFull(one));
     for (const one of packed) full.add(one);
     if (!hasCompared(server, bucket)) unchecked += 1;
-    else if (mute.length > 0) unleased += 1;
+    else if (mute.length > 0) unconfirmed += 1;
     else if (replicas.length < floor) short += 1;
     else if (packed.length > 0) crowded += 1;
   }
@@ -45,11 +46,11 @@ export function serviceOf(server: ServerFacts, now: number): Service {
     buckets === 0 ? [] : [`${buckets} of the ${led} buckets that this server leads ${what}`];
   return {
     led,
-    unreadable: unchecked + unleased,
-    unwritable: unchecked + unleased + short + crowded,
+    unreadable: unchecked + unconfirmed,
+    unwritable: unchecked + unconfirmed + short + crowded,
     limits: [
       ...limit(unchecked, 'are closed: it compares its log with other servers after its start'),
-      ...limit(unleased, `are closed: server ${list(silent)} does not answer`),
+      ...limit(unconfirmed, `are closed: server ${list(silent)} does not answer`),
       ...limit(short, 'take no writes: there are too few in-sync replicas'),
       ...limit(crowded, `take only deletes: the disk of server ${list(full)} is nearly full`),
     ],

@@ -59,6 +59,17 @@ describe('a server is ready', () => {
     expect(silence).toEqual(['', '', 'this server hears neither the view leader nor server 1']);
   });
 
+  test('and reports nothing as closed while its replicas answer too late for a lease', () => {
+    const cluster = begin();
+    cluster.lost = ({ from, to }) => from === 3 || to === 3;
+    cluster.pass(2 * cluster.node(1).machine.view.parameters.leaseMs);
+    expect(serviceOf(cluster.node(1).machine, cluster.now)).toMatchObject({
+      unreadable: 0,
+      unwritable: 0,
+      limits: [],
+    });
+  });
+
   test('also with too few copies for writes', () => {
     const cluster = begin(viewOf(1, rowOf(1, [1], ALL, 2), ALL));
     expect(limits(cluster)[0]).toMatch(/take no writes: there are too few in-sync replicas/);
