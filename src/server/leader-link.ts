@@ -1,4 +1,9 @@
-import { type ClientDuplexStream, type ServiceError, status } from '@grpc/grpc-js';
+import {
+  type ClientDuplexStream,
+  type ClientUnaryCall,
+  type ServiceError,
+  status,
+} from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
 import type { ViewUpdate } from '../core/protocol/messages.js';
@@ -73,6 +78,8 @@ export class LeaderLink {
   /** The cluster of the heartbeat stream. Without one any view leader is tried: see `--recover`. */
   private clusterId = '';
   private stream: ClientDuplexStream<HeartbeatRequest, HeartbeatResponse> | null = null;
+  /** Open calls of clients that this server has forwarded. */
+  private readonly relayed = new Set<ClientUnaryCall>();
   private closed = false;
   /** True if this process has been a member. */
   private registered = false;
@@ -115,6 +122,12 @@ export class LeaderLink {
     }
     if (address !== '' && !this.closed) return finder.clientOf(address);
     return unavailableError('UNAVAILABLE', `view leader: ${this.problem}`);
+  }
+
+  /** Cancels the call at a takeover, because a view leader that is cut off never ends it (H1). */
+  onRelayed(call: ClientUnaryCall): void {
+    this.relayed.add(call);
+    call.once('status', () => this.relayed.delete(call));
   }
 
   /** Starts registering, until `close`. */
@@ -273,6 +286,7 @@ export class LeaderLink {
     };
     this.clusterId = clusterId;
     this.monitor = this.finder.monitor(this.address, () => {
+      for (const call of this.relayed) call.cancel();
       again('another view leader has taken over');
     });
     stream.on('data', (response: HeartbeatResponse) => {

@@ -1,4 +1,5 @@
 import {
+  type ClientUnaryCall,
   type ServerDuplexStream,
   type ServerUnaryCall,
   type sendUnaryData,
@@ -39,11 +40,12 @@ const ANSWER_MS = 100;
  * The view leader's service as offered by every server, which forwards the call and returns the
  * answer. A client that reaches any server can therefore change the view or read its status. The
  * view leader learns for which user and which cluster the call is. `leader` returns a refusal while
- * there is no view leader to call.
+ * there is no view leader to call. `onRelayed` receives each call to the view leader.
  */
 export function leaderRelay(
   leader: () => LeaderServiceClient | Partial<ServiceError> | null,
   clusterId: () => string,
+  onRelayed: (call: ClientUnaryCall) => void = () => undefined,
 ): UntypedServiceImplementation {
   const relay: UntypedServiceImplementation = {};
   const open = new Shares(RELAYED);
@@ -68,7 +70,7 @@ export function leaderRelay(
           if (tokenHash !== undefined) metadata.set(TOKEN_FIELD, tokenHash);
         }
         const delivery = new Delivery(Number(call.getDeadline()) - ANSWER_MS);
-        client.makeUnaryRequest(
+        const forwarded = client.makeUnaryRequest(
           method.path,
           method.requestSerialize as (value: unknown) => Buffer,
           method.responseDeserialize,
@@ -82,6 +84,7 @@ export function leaderRelay(
           },
         );
         open.add(owner, 1);
+        onRelayed(forwarded);
       }
     };
   }

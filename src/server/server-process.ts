@@ -331,6 +331,7 @@ export class ServerProcess {
     const relay = leaderRelay(
       () => this.link?.leader ?? null,
       () => this.inbound.clusterId,
+      (call) => this.link?.onRelayed(call),
     );
     listener.addService(LeaderServiceService, relay);
   }

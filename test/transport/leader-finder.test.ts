@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import { promisify } from 'node:util';
 
-import type { sendUnaryData, ServerWritableStream } from '@grpc/grpc-js';
+import type { sendUnaryData, ServerWritableStream, ServiceError } from '@grpc/grpc-js';
 import { afterEach, expect, test } from '@jest/globals';
 import { pino } from 'pino';
 
@@ -15,12 +15,13 @@ import type { View } from '../../src/core/view/view.js';
 import { waitFor } from '../../src/harness/local-cluster.js';
 import { LeaderLink } from '../../src/server/leader-link.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
+import { insecure } from '../../src/transport/channel.js';
 import type { Resolve } from '../../src/transport/discovery/candidates.js';
-import { standbyError } from '../../src/transport/kvs-error.js';
+import { codeOf, standbyError } from '../../src/transport/kvs-error.js';
 import { Listener } from '../../src/transport/listener.js';
 import { PLAIN } from '../../src/transport/security/credentials.js';
 import { viewToWire, viewUpdateToWire } from '../../src/wire/convert-view.js';
-import { LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
+import { LeaderServiceClient, LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
 import { rowOf, viewOf } from '../core/views.js';
 
 const WAIT_MS = 20_000;
@@ -164,6 +165,19 @@ function serverOf(addresses: readonly string[]): { link: LeaderLink; epochs: num
   return { link, epochs };
 }
 
+/** Returns the address of a server that relays calls to its view leader. */
+function relayOf(link: LeaderLink): Promise<string> {
+  const relay = new Listener([]);
+  undo.push(() => relay.cut());
+  const forward = leaderRelay(
+    () => link.leader,
+    () => '',
+    (call) => link.onRelayed(call),
+  );
+  relay.addService(LeaderServiceService, forward);
+  return relay.listen('127.0.0.1:0');
+}
+
 function until(condition: () => boolean): Promise<void> {
   return waitFor(String(condition), WAIT_MS, condition);
 }
@@ -258,14 +272,7 @@ test.each(['directly', 'through a server'])(
     const addresses = [first.address, second.address];
     const { link } = serverOf(addresses);
     await until(() => first.streams === 1);
-    const relay = new Listener([]);
-    undo.push(() => relay.cut());
-    const forward = leaderRelay(
-      () => link.leader,
-      () => '',
-    );
-    relay.addService(LeaderServiceService, forward);
-    const views = client(route === 'directly' ? addresses : [await relay.listen('127.0.0.1:0')]);
+    const views = client(route === 'directly' ? addresses : [await relayOf(link)]);
     first.takeovers = 0;
     const asked = second.count('listLeaders');
     const answer = new Admin(views).deleteNamespace('carts');
@@ -291,6 +298,32 @@ test('of the calls that a view leader takes with it, only reads are repeated', a
   second.takeovers = 2;
   expect(await outcomes).toMatchObject([{ reason: { code: 'OUTCOME_UNKNOWN' } }, { value: [] }]);
   expect(second.count('deleteNamespace')).toBe(0);
+});
+
+test('a server ends the calls that it has relayed to a former view leader', async () => {
+  const [first, second] = await pair();
+  const { link } = serverOf([first.address, second.address]);
+  await until(() => first.streams === 1);
+  const server = new LeaderServiceClient(await relayOf(link), insecure());
+  undo.push(() => server.close());
+  const push = first.calls.push.bind(first.calls);
+  first.calls.push = (name) => {
+    first.isFrozen ||= name === 'listUsers';
+    return push(name);
+  };
+  let failure: ServiceError | null = null;
+  const ask = (): void => {
+    server.listUsers({}, { deadline: Date.now() + 10 * WAIT_MS } as never, (error) => {
+      // The server refuses calls while a stall of the machine makes the view leader seem silent.
+      if (first.isFrozen) failure = error;
+      else ask();
+    });
+  };
+  ask();
+  await until(() => first.isFrozen);
+  second.takeovers = 2;
+  await until(() => failure !== null);
+  expect(codeOf(failure!)).toBe('OUTCOME_UNKNOWN');
 });
 
 test('a view leader without a shared store is not checked again', async () => {
