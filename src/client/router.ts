@@ -85,20 +85,29 @@ class Call implements Asker {
     this.patienceMs = ATTEMPT_MS + waitMs;
   }
 
-  onResult(result: Result): void {
-    this.open -= 1;
-    this.router.onResult(this, result);
+  get isLongPoll(): boolean {
+    return this.patienceMs > ATTEMPT_MS;
   }
 
-  onBroken(broken: LinkBroken): void {
+  onSilent(address: string): void {
+    if (address === this.address) this.router.onSilent(this);
+  }
+
+  onResult(result: Result, address: string): void {
     this.open -= 1;
-    this.router.onBroken(this, broken);
+    this.router.onResult(this, result, address);
+  }
+
+  onBroken(broken: LinkBroken, address: string): void {
+    this.open -= 1;
+    this.router.onBroken(this, broken, address);
   }
 }
 
 interface CallKeeper {
-  onResult(call: Call, result: Result): void;
-  onBroken(call: Call, broken: LinkBroken): void;
+  onResult(call: Call, result: Result, address: string): void;
+  onBroken(call: Call, broken: LinkBroken, address: string): void;
+  onSilent(call: Call): void;
 }
 
 /** The source of the router's view, which the router notifies if the view seems old. */
@@ -131,6 +140,8 @@ export class Router implements CallKeeper {
   private timer: NodeJS.Timeout | null = null;
   private timerMs = Infinity;
   private turn = 0;
+  /** The gateway that gets operations first. It changes when another one had to serve them. */
+  private gateway: string | undefined;
   /** Index of the replica that gets causal operations first. */
   private readonly home = Math.floor(Math.random() * 2 ** 16);
   /** Unreachable servers with the reason, and until when others are preferred. */
@@ -168,7 +179,7 @@ export class Router implements CallKeeper {
     const now = performance.now();
     for (const [, call] of this.calls.entries()) {
       const space = view.namespaces.get(namespaceOf(call.operation.key));
-      if (space?.deleted === true && call.open > 0 && call.patienceMs > ATTEMPT_MS) {
+      if (space?.deleted === true && call.open > 0 && call.isLongPoll) {
         this.finish(call, refused(Code.WrongNamespace, `namespace ${space.name} was deleted`));
       }
       if (call.finished || call.refusal !== null || !this.isMisdirected(call, view)) continue;
@@ -243,15 +254,16 @@ export class Router implements CallKeeper {
     this.wakeAt(dueOf(call), now);
   }
 
-  onResult(call: Call, result: Result): void {
+  onResult(call: Call, result: Result, address: string): void {
     if (result.epoch > (this.views.view?.epoch ?? 0)) {
-      this.views.newer(result.epoch, call.address);
+      this.views.newer(result.epoch, address);
     }
     // An answer shows that the own cluster is back.
     if (this.views.replaced !== undefined) this.views.doubt();
     if (call.finished) return;
     const { retryable, noEffect } = CODES[result.code];
     if (result.code === Code.Ok) {
+      if (call.attempts > 1) this.gateway = address;
       this.finish(call, result);
       return;
     }
@@ -265,9 +277,10 @@ export class Router implements CallKeeper {
     this.goOn(call);
   }
 
-  onBroken(call: Call, { sent, why, isDenied = false, isForeign = false }: LinkBroken): void {
+  onBroken(call: Call, broken: LinkBroken, address: string): void {
+    const { sent, why, isDenied = false, isForeign = false } = broken;
     if (sent) call.uncertain = true;
-    if (isForeign) this.views.suspect(call.address);
+    if (isForeign) this.views.suspect(address);
     const { replaced } = this.views;
     if (replaced !== undefined) call.refusal = refused(Code.WrongCluster, replaced);
     if (isDenied) {
@@ -277,9 +290,15 @@ export class Router implements CallKeeper {
       call.deniedMs = Math.min(call.deniedMs, performance.now());
       if (performance.now() - call.deniedMs >= DENIED_MS) call.refusal = refusal;
     }
-    this.broken.set(call.address, { untilMs: performance.now() + AVOID_MS, why });
+    this.broken.set(address, { untilMs: performance.now() + AVOID_MS, why });
     this.views.doubt();
     if (!call.finished) this.goOn(call);
+  }
+
+  /** Makes a long poll late, because its server may be cut off or frozen (H1). */
+  onSilent(call: Call): void {
+    call.attemptMs = -Infinity;
+    if (!call.finished) this.wakeAt(dueOf(call), performance.now());
   }
 
   /** Continues after a failed attempt: waits for the others, gives up, or tries again. */
@@ -385,7 +404,12 @@ export class Router implements CallKeeper {
     isDirect: boolean,
   ): string | null {
     const { operation, open, address, attempts } = call;
-    if (this.gateways.length > 0 || view === null || !isCausal(operation, view)) {
+    const { gateways } = this;
+    if (gateways.length > 0) {
+      if (attempts === 0) return this.gateway ?? gateways[0]!;
+      return gateways[(gateways.indexOf(address) + 1) % gateways.length]!;
+    }
+    if (view === null || !isCausal(operation, view)) {
       return this.addressFor(bucket, view, isDirect ? 0 : attempts, open > 0 ? address : '');
     }
     const row = view.rows[bucket];
@@ -420,7 +444,6 @@ export class Router implements CallKeeper {
     attempts: number,
     silent: string,
   ): string | null {
-    if (this.gateways.length > 0) return this.gateways[attempts % this.gateways.length] ?? null;
     if (view === null) return null;
     const primary = view.members.get(view.rows[bucket]?.replicas[0] ?? 0);
     const isHere = primary !== undefined && isUp(view, primary.ordinal);

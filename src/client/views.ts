@@ -129,8 +129,9 @@ export class ViewSource {
   /** Waits at most `mostMs` for a newer view. */
   async changes(mostMs: number): Promise<boolean> {
     this.assertOpen();
-    // Servers push no views to clients.
-    void this.fetch(0);
+    // Servers push no views to clients, and any one address may lead to a dead machine (H1).
+    for (const address of this.relays) void this.from(address);
+    this.monitor?.hurry();
     return new Promise((resolve) => {
       const present = this.view;
       const timer = setTimeout(() => end(false), mostMs);

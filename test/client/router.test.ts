@@ -1,5 +1,9 @@
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer } from 'node:net';
+
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
+import { Links } from '../../src/client/links.js';
 import { Numbering } from '../../src/client/numbering.js';
 import { OperationFactory } from '../../src/client/operation-factory.js';
 import { Router, type Views } from '../../src/client/router.js';
@@ -46,6 +50,20 @@ async function serverOf(serve: Serve): Promise<string> {
       }),
   });
   return listener.listen('127.0.0.1:0');
+}
+
+/** Returns another address of a server. No packet passes while `isCut`. */
+async function linkTo(server: string, isCut: () => boolean): Promise<string> {
+  const relay = createServer((near) => {
+    const far = connect(Number(server.split(':')[1]), '127.0.0.1');
+    for (const [from, to] of [[near, far] as const, [far, near] as const]) {
+      from.on('error', () => undefined).on('data', (bytes) => isCut() || to.write(bytes));
+      undo.push(() => from.destroy());
+    }
+  });
+  undo.push(() => relay.close());
+  await once(relay.listen(0, '127.0.0.1'), 'listening');
+  return `127.0.0.1:${(relay.address() as AddressInfo).port}`;
 }
 
 const carts: Namespace = {
@@ -119,6 +137,14 @@ const causalWrite = new Operation(
   null,
   NO_CONTEXT,
 );
+
+/** Returns the request of a watch, which may wait longer than a test takes. */
+function longPoll(): Operation {
+  const range = { start: 'a', end: 'b' };
+  const ordered = { type: 'changes', range, after: 1, waitMs: 60_000, previous: false } as const;
+  const factory = new OperationFactory(new Numbering(), 120_000, false, () => 1);
+  return factory.make(OperationKind.OrderedRead, 'k', null, { ordered });
+}
 
 function within(operation: Operation, timeoutMs: number): Operation {
   return readdressed(operation, 0, timeoutMs, 0);
@@ -324,17 +350,61 @@ test('a watch that waits at a silent server goes to the new primary with the vie
   const silent = await serverOf(() => (isWaiting = true));
   const next = await serverOf((_, answer) => answer(resultOf(Code.Ok)));
   const { router, views } = routerOf(silent, next);
-  const range = { start: 'a', end: 'b' };
-  // Longer than the test may take.
-  const ordered = { type: 'changes', range, after: 1, waitMs: 60_000, previous: false } as const;
-  const factory = new OperationFactory(new Numbering(), 120_000, false, () => 1);
-  const answer = ask(router, factory.make(OperationKind.OrderedRead, 'k', null, { ordered }));
+  const answer = ask(router, longPoll());
   await until(() => isWaiting);
   const view = { ...views.view!, epoch: 2, rows: viewOf(2, rowOf(2, [2]), [1, 2]).rows };
   Object.assign(views, { view });
   router.onView(view);
   expect(await answer).toMatchObject({ code: Code.Ok });
 }, 30_000);
+
+test('an idle watch leaves a machine that is cut off, also without a new view (H1)', async () => {
+  let isCut = false;
+  const answers: ((result: Result) => void)[] = [];
+  const primary = await serverOf((_, answer) => answers.push(answer));
+  const next = await serverOf((_, answer) => answer(resultOf(Code.Ok, 2)));
+  const { router } = routerOf(await linkTo(primary, () => isCut), next);
+  const first = ask(router, longPoll());
+  const second = ask(router, longPoll());
+  await Promise.race([first, until(() => answers.length === 2)]);
+  // The client receives something after its last request, so the link has seemed to be healthy.
+  answers[0]?.(resultOf(Code.Ok));
+  await first;
+  isCut = true;
+  expect(await second).toMatchObject({ code: Code.Ok, epoch: 2 });
+}, 30_000);
+
+test('later operations avoid a gateway that did not answer (H1)', async () => {
+  const silent = await serverOf(() => undefined);
+  const next = await serverOf((_, answer) => answer(resultOf(Code.Ok)));
+  const router = new Router(routerOf(silent).views, [silent, next]);
+  undo.push(() => router.close());
+  await ask(router, within(write, 20_000));
+  const linkOf = jest.spyOn(Links.prototype, 'to');
+  undo.push(() => linkOf.mockRestore());
+  await ask(router, within(write, 20_000));
+  expect(linkOf.mock.calls[0]?.[0]).toBe(next);
+}, 60_000);
+
+test('a link that breaks after a second attempt counts against its own server', async () => {
+  let first: { readonly at: number; readonly crash: () => void } | undefined;
+  const serverAt = (at: number): Promise<string> =>
+    serverOf((_, answer, crash) => {
+      first ??= { at, crash };
+      if (first.at !== at) answer(resultOf(Code.Ok));
+    });
+  const addresses = [await serverAt(0), await serverAt(1)];
+  const { router, views } = routerOf(...addresses);
+  await ask(router, within(causalWrite, 20_000));
+  const linkOf = jest.spyOn(Links.prototype, 'to');
+  undo.push(() => linkOf.mockRestore());
+  // The next operation begins at once, because a server is avoided only for a while.
+  let next: Promise<Result> | undefined;
+  Object.assign(views, { doubt: () => (next ??= ask(router, causalWrite)) });
+  first!.crash();
+  await until(() => next !== undefined);
+  expect(linkOf.mock.calls[0]![0]).toBe(addresses[1 - first!.at]);
+});
 
 test('in a replaced cluster a write that was sent stays unknown, and others are refused (I1)', async () => {
   const { router, views } = routerOf(await serverOf((_operation, _answer, crash) => crash()));

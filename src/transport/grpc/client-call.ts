@@ -46,7 +46,8 @@ function targetOf(address: string): { readonly host: string; readonly port: numb
 /**
  * The client's end of a stream of messages, on a connection of its own (docs/decisions/0023).
  *
- * Events: `open` (a server answers), `data` (a message), and once, at last, `closed` (Ended).
+ * Events: `open` (a server answers), `data` (a message), `silent` (a ping has had no answer for
+ * `pingMs`), and once, at last, `closed` (Ended).
  */
 export class DirectCall extends EventEmitter {
   private readonly socket: Socket;
@@ -57,13 +58,15 @@ export class DirectCall extends EventEmitter {
   isRefused = false;
   /** True if the call ended because the server did not answer in time. */
   hasTimedOut = false;
+  /** While this returns true, a server that has been heard since the last write is pinged, too. */
+  isPolled: () => boolean = () => false;
   /** Time that the connection took to open, ms. A slow link or server gets more for pings. */
   private openingMs = 0;
   private readonly beganMs = performance.now();
   private isOver = false;
   private wroteMs = 0;
   private pingedMs = 0;
-  /** Runs only until the server is heard after the last write, so an idle client is not woken. */
+  /** Runs until the server is heard after the last write, so an idle client is not woken. */
   private pinger: NodeJS.Timeout | null = null;
 
   constructor(
@@ -217,18 +220,18 @@ export class DirectCall extends EventEmitter {
     const now = performance.now();
     const { pingMs, answerMs } = this.patience;
     const { heardMs } = this.connection;
-    if (heardMs > this.wroteMs && heardMs > this.pingedMs) this.stopPinger();
-    else if (heardMs > this.pingedMs) {
-      if (now - heardMs < pingMs) return;
-      this.pingedMs = now;
-      this.connection.ping();
-    } else if (now - this.pingedMs >= answerMs + 2 * this.openingMs) {
+    if (heardMs <= this.pingedMs) {
+      const isOver = now - this.pingedMs >= answerMs + 2 * this.openingMs;
       // The answer may have arrived already if only the event loop is late.
       setImmediate(() => {
         if (this.connection.heardMs >= this.pingedMs) return;
-        this.timeOut('no answer to a ping');
+        if (isOver) this.timeOut('no answer to a ping');
+        else this.emit('silent');
       });
-    }
+    } else if (this.isPolled() || (heardMs <= this.wroteMs && now - heardMs >= pingMs)) {
+      this.pingedMs = now;
+      this.connection.ping();
+    } else if (heardMs > this.wroteMs) this.stopPinger();
   }
 }
 

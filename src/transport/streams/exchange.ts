@@ -42,14 +42,21 @@ export interface LinkBroken {
   readonly isForeign?: boolean;
 }
 
-/** An operation for a `FrameClient`, and callbacks for its outcome: one is called, once. */
+/**
+ * An operation for a `FrameClient`, and callbacks for its outcome: one is called, once. They get
+ * the server's address, because attempts of one operation may be open at several servers.
+ */
 export interface Asker {
   readonly operation: Operation;
   /** Bucket epoch and timeout of this attempt. */
   readonly bucketEpoch: Epoch;
   readonly timeoutMs: number;
-  onResult(result: Result): void;
-  onBroken(broken: LinkBroken): void;
+  /** True if the server holds the operation until a change. Only pings then show that it lives. */
+  readonly isLongPoll?: boolean;
+  /** Called for a long poll when a ping is late. The operation stays open. */
+  onSilent?(address: string): void;
+  onResult(result: Result, address: string): void;
+  onBroken(broken: LinkBroken, address: string): void;
 }
 
 /**
@@ -165,7 +172,7 @@ export class FrameClient {
       if (asker === undefined) return;
       this.waiting.delete(id);
       this.waitingBytes -= valueBytes(asker.operation);
-      asker.onResult(result);
+      asker.onResult(result, address);
     };
     let hasAnswered = false;
     const broken = (why: string, code: status = status.UNAVAILABLE): void => {
@@ -204,6 +211,15 @@ export class FrameClient {
       if (this.queue.length > 0) this.schedule();
     });
     stream.once('closed', ({ code, details }: Ended) => broken(details, code));
+    stream.isPolled = () => this.longPolls.length > 0;
+    stream.on('silent', () => {
+      for (const asker of this.longPolls) asker.onSilent?.(address);
+    });
+  }
+
+  private get longPolls(): Asker[] {
+    const askers = Array.from(this.waiting.entries(), ([, asker]) => asker);
+    return askers.filter(({ isLongPoll }) => isLongPoll === true);
   }
 
   /** Writes the longest run of queued operations of one client that fits into a frame. */
@@ -242,8 +258,8 @@ export class FrameClient {
     this.waitingBytes = 0;
     this.queue = [];
     this.sorted = 0;
-    for (const asker of sent) asker.onBroken({ sent: mayHaveEffect, ...reason });
-    for (const asker of unsent) asker.onBroken({ sent: false, ...reason });
+    for (const asker of sent) asker.onBroken({ sent: mayHaveEffect, ...reason }, this.address);
+    for (const asker of unsent) asker.onBroken({ sent: false, ...reason }, this.address);
   }
 }
 

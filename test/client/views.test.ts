@@ -1,0 +1,29 @@
+import { expect, test } from '@jest/globals';
+
+import { ViewSource } from '../../src/client/views.js';
+import { waitFor } from '../../src/harness/local-cluster.js';
+import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
+import { viewToWire } from '../../src/wire/convert-view.js';
+import { rowOf, viewOf } from '../core/views.js';
+import { listen, undo } from '../transport/support.js';
+
+/** Starts a server that has the view of an epoch, and is silent while that is 0. */
+function serverWith(epoch: () => number): Promise<string> {
+  const getServerView = (_: unknown, done: (error: null, answer: object) => void): void => {
+    if (epoch() > 0) done(null, { view: viewToWire(viewOf(epoch(), rowOf(1, [1]), [1])) });
+  };
+  return listen((listener) => listener.addService(KEY_VALUE_METHODS, { getServerView }));
+}
+
+test('a client finds a newer view although its first address is silent (H1)', async () => {
+  let epoch = 1;
+  const servers = [await serverWith(() => 0), await serverWith(() => epoch)];
+  const views = new ViewSource('', servers.join(','), 20_000);
+  undo.push(() => views.close());
+  await views.current();
+  epoch = 2;
+  await waitFor('the newer view', 20_000, async () => {
+    return (await views.changes(500)) || views.view?.epoch === 2;
+  });
+  expect(views.view?.epoch).toBe(2);
+});
