@@ -54,6 +54,8 @@ export class LeaderDriver {
   private readonly watchers = new Set<(update: ViewUpdate) => void>();
   /** Functions that end the open streams. */
   private readonly closers = new Set<() => void>();
+  /** Functions that carry out the commands that wait for a read of the store. */
+  private readonly admitted = new Set<() => unknown>();
   /** The newest durable view, which other processes may know. */
   private durable: View;
   private isOver = false;
@@ -186,11 +188,15 @@ export class LeaderDriver {
 
   /**
    * Changes users, their permissions and tokens. It does not read the store first, because a
-   * revocation must count at once: see `newestUsers`.
+   * revocation must count at once: see `newestUsers`. Commands that wait for such a read go first,
+   * because their permissions are not checked again (S2).
    */
   async users(change: (users: UserCommands) => UserAnswer, grows = false): Promise<UserAnswer> {
     if (grows && this.host.isStoreFull) return unchanged('VIEW_STORE_FULL', STORE_FULL);
-    return this.refusal() ?? this.durably(change(this.machine.users));
+    const refusal = this.refusal();
+    if (refusal !== null) return refusal;
+    for (const carryOut of this.admitted) carryOut();
+    return this.durably(change(this.machine.users));
   }
 
   previewReshard(shardCount: number): PreviewAnswer {
@@ -295,11 +301,16 @@ export class LeaderDriver {
    * that a view leader that has lost its store or its role refuses before anything has changed.
    */
   private async changed<T>(change: () => T): Promise<T | OperatorRefusal> {
+    let outcome: Promise<T | OperatorRefusal> | undefined;
+    const carryOut = (): Promise<T | OperatorRefusal> => (outcome ??= this.durably(change()));
+    this.admitted.add(carryOut);
     const isActive = this.refusal() === null && (await this.stored(false));
+    this.admitted.delete(carryOut);
+    if (outcome !== undefined) return outcome;
     const refusal = this.refusal();
     if (refusal !== null) return refusal;
     if (!isActive) return unchanged('VIEW_STORE_UNAVAILABLE', 'the view store is too slow');
-    return this.durably(change());
+    return carryOut();
   }
 
   /** Returns why no command can be stored now, or null. */

@@ -21,10 +21,11 @@ interface RemovalCall {
  * a peer still counts the server as alive, and reports of the other servers may be missing.
  */
 export async function removeWhenKnown(
-  driver: Pick<LeaderDriver, 'remove' | 'silentMs'>,
+  driver: Pick<LeaderDriver, 'remove' | 'silentMs' | 'newestUsers'>,
   call: RemovalCall,
 ): Promise<Removal> {
   const { id, acceptDataLoss, dryRun } = call.request;
+  const users = driver.newestUsers;
   const beganMs = performance.now();
   const mostMs = Math.min(MOST_MS, (Number(call.getDeadline()) - Date.now()) * SHARE);
   for (;;) {
@@ -37,6 +38,7 @@ export async function removeWhenKnown(
     const mayPass = code === 'NOT_YET_KNOWN' || (code === 'SERVER_IS_UP' && !isRunning);
     if (!mayPass || waitedMs >= mostMs) return removal;
     await sleep(AGAIN_MS);
-    if (call.cancelled) return removal;
+    // The caller may have lost its permission (S2).
+    if (call.cancelled || driver.newestUsers !== users) return removal;
   }
 }

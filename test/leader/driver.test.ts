@@ -1,3 +1,5 @@
+import { randomBytes } from 'node:crypto';
+
 import { afterEach, expect, test } from '@jest/globals';
 
 import { Mode } from '../../src/core/view/namespace.js';
@@ -16,15 +18,16 @@ afterEach(() => {
   for (const elected of running.splice(0)) elected.stop();
 });
 
-/** Returns an active view leader whose store rejects every further write with `error`. */
-async function driverThatMeets(error: Error) {
+/** Returns an active view leader whose store rejects every further write with `error`, if any. */
+async function driverThatMeets(error: Error | null, isShared = false) {
   let value: StoredValue | null = null;
   const store: ViewStore = {
     name: 'memory',
     read: async () => value,
-    write: async (_expected, bytes) => {
-      if (value !== null) throw error;
-      value = { version: '1', bytes };
+    write: async (expected, bytes) => {
+      if (value !== null && error !== null) throw error;
+      if (expected !== (value?.version ?? null)) return null;
+      value = { version: String(Number(expected) + 1), bytes };
       return value.version;
     },
     close: async () => undefined,
@@ -34,7 +37,7 @@ async function driverThatMeets(error: Error) {
   const self = { id: 'id', address: 'host:1' };
   const settings = {
     self,
-    isShared: false,
+    isShared,
     silenceMs: 700,
     storeMs: 1000,
     recovers: false,
@@ -56,7 +59,7 @@ async function driverThatMeets(error: Error) {
 }
 
 function create(driver: LeaderDriver, name: string) {
-  return driver.namespaces((all) => all.create(name, Mode.Causal, 0, 0));
+  return driver.namespaces((all) => all.create(name, Mode.Causal, 0, 0), true);
 }
 
 test('a view leader whose disk is full says so, refuses commands, and can be stopped', async () => {
@@ -78,4 +81,36 @@ test('a command is not acknowledged when its view could not be written', async (
   expect(await create(driver, 'two')).toMatchObject({ code: 'STANDBY' });
   expect(failures).toHaveLength(1);
   expect(driver.view.epoch).toBe(0);
+});
+
+const ACCESS = { admin: false, namespace: '', prefix: '', read: true, write: false };
+
+test('a command does not take effect after a revocation that arrived later (S2)', async () => {
+  const { driver } = await driverThatMeets(null);
+  await driver.users((users) => users.grant('eve', { ...ACCESS, admin: true }));
+  const wasAdmin: boolean[] = [];
+  const command = driver.namespaces((all) => {
+    wasAdmin.push(driver.newestUsers.has('eve'));
+    return all.create('one', Mode.Causal, 0, 0);
+  });
+  expect(await driver.users((users) => users.remove('eve'))).toMatchObject({ ok: true });
+  expect(await command).toMatchObject({ ok: true });
+  expect(wasAdmin).toEqual([true]);
+});
+
+test('a view that fills a shared store takes only commands that do not enlarge it', async () => {
+  const { driver } = await driverThatMeets(null, true);
+  const names = Array.from({ length: 3000 }, (_, index) => `user${index % 40}`);
+  await driver.users((users) => {
+    for (const name of names) {
+      users.grant(name, { ...ACCESS, prefix: randomBytes(250).toString('latin1') });
+    }
+    return { ok: true };
+  }, true);
+  const full = { code: 'VIEW_STORE_FULL' };
+  expect(await create(driver, 'one')).toMatchObject(full);
+  expect(await driver.users((users) => users.grant('eve', ACCESS), true)).toMatchObject(full);
+  expect(driver.status().warnings[0]).toMatch(/nearly fills its store/);
+  for (const name of names.slice(0, 20)) await driver.users((users) => users.remove(name));
+  expect(await create(driver, 'one')).toMatchObject({ ok: true });
 });

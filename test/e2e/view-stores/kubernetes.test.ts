@@ -115,10 +115,24 @@ describeWith(
     await expectProblem((await open('kubernetes:///other', pod)).read(inTime()), 'DENIED');
   });
 
-  test('a view leader takes its credentials from its options', async () => {
+  test('a view leader with credentials in its options moves to etcd and back', async () => {
     const flags = [`--kubeconfig=${api.kubeconfig}`, '--kube-context=test', '--replicas=1'];
-    await newCluster(undefined, ['--view-store', api.url('cluster'), ...flags]).start(1);
-    expect(await (await asAdmin(api.url('cluster'))).read(inTime())).not.toBeNull();
+    const [secret, key] = [api.url('cluster'), etcd.url()];
+    const cluster = newCluster(undefined, ['--view-store', secret, ...flags]);
+    await cluster.start(1);
+    expect(await (await asAdmin(secret)).read(inTime())).not.toBeNull();
+    const { clusterId } = await cluster.settled(1);
+    const { leader } = cluster;
+    const { listen } = leader;
+    for (const [from, to] of [
+      [secret, key],
+      [key, secret],
+    ] as const) {
+      await leader.stop();
+      leader.spawn(['--listen', listen, '--view-store', to, '--move-from', from]);
+      await leader.ready();
+      expect((await cluster.settled(1)).clusterId).toBe(clusterId);
+    }
   });
 
   test('labels and annotations of other programs are kept', async () => {
