@@ -1,6 +1,7 @@
 import {
   type ClientDuplexStream,
   type ClientUnaryCall,
+  Metadata,
   type ServiceError,
   status,
 } from '@grpc/grpc-js';
@@ -28,8 +29,15 @@ import {
 } from '../wire/gen/kvs/v1/leader.js';
 import { notLeader } from './leader-relay.js';
 
-/** Timeout of a call to the view leader: the first one, and the longest, ms. */
+/** Time without an answer after which the next attempt begins: the first, and the longest, ms. */
 const CALL_MS = { least: 300, most: 2000 } as const;
+/** Deadline of a registration, ms. Its answer may wait for two writes to a slow view store. */
+const REGISTER_MS = 15_000;
+const NO_ANSWER = {
+  code: status.DEADLINE_EXCEEDED,
+  details: 'no answer in time',
+  metadata: new Metadata(),
+} as ServiceError;
 const RETRY_MS = 200;
 /** Pause before the next attempt while a standby may take over. */
 const TAKEOVER_RETRY_MS = 25;
@@ -83,10 +91,12 @@ export class LeaderLink {
   private closed = false;
   /** True if this process has been a member. */
   private registered = false;
-  private waiting: NodeJS.Timeout | null = null;
+  private waiting: NodeJS.Timeout | undefined;
   /** Number of the current attempt to register, and its start. */
   private attempt = 0;
   private attemptMs = -Infinity;
+  /** Open registrations. A later attempt does not end them, and the first success counts. */
+  private readonly calls = new Set<ClientUnaryCall>();
   /** The last logged reason why the view leader refused this server. */
   private refusal = '';
   /** Number of servers in the view of this server; 0 if it is new. */
@@ -152,15 +162,28 @@ export class LeaderLink {
 
   close(): void {
     this.closed = true;
-    if (this.waiting !== null) clearTimeout(this.waiting);
+    this.endAttempts();
     this.stream?.cancel();
     this.finder.close();
   }
 
+  /** Replaces the step that is planned. */
+  private after(ms: number, step: () => void): void {
+    clearTimeout(this.waiting);
+    this.waiting = setTimeout(step, ms);
+  }
+
+  private endAttempts(): void {
+    clearTimeout(this.waiting);
+    this.attempt += 1;
+    const open = [...this.calls];
+    this.calls.clear();
+    for (const call of open) call.cancel();
+  }
+
   private connect(failures: number, saidMs: number): void {
     if (this.closed) return;
-    if (this.waiting !== null) clearTimeout(this.waiting);
-    this.waiting = null;
+    clearTimeout(this.waiting);
     this.attempt += 1;
     this.attemptMs = performance.now();
     void this.register(this.attempt, failures, saidMs);
@@ -179,15 +202,25 @@ export class LeaderLink {
     this.address = address;
     const client = finder.clientOf(address);
     const callMs = Math.min(CALL_MS.most, CALL_MS.least * 2 ** Math.min(failures, 8));
-    client.register(request, { deadline: Date.now() + callMs } as never, (error, response) => {
-      if (this.closed || attempt !== this.attempt) return;
-      if (error === null) {
-        this.onResponse(client, response, failures, saidMs);
-        return;
-      }
+    let isLate = false;
+    const fail = (error: ServiceError): void => {
       finder.onFailure(address, error);
       this.onFailure(error, failures, saidMs);
+    };
+    this.after(callMs, () => {
+      isLate = true;
+      fail(NO_ANSWER);
     });
+    const options = { deadline: Date.now() + REGISTER_MS } as never;
+    const call = client.register(request, options, (error, response) => {
+      if (!this.calls.delete(call)) return;
+      if (error === null) {
+        this.endAttempts();
+        this.address = address;
+        this.onResponse(client, response, failures, saidMs);
+      } else if (isFinal(error) || (!isLate && attempt === this.attempt)) fail(error);
+    });
+    this.calls.add(call);
   }
 
   private whyNotFound(): Failure {
@@ -208,14 +241,13 @@ export class LeaderLink {
 
   private onFailure(error: Failure, failures: number, saidMs: number): void {
     const code = String(error.metadata?.get('kvs-code')[0] ?? UNNAMED);
-    const isFinal =
-      error.code === status.FAILED_PRECONDITION || error.code === status.INVALID_ARGUMENT;
-    if (isFinal && (!this.registered || code === GIVEN_UP)) {
+    if (isFinal(error) && (!this.registered || code === GIVEN_UP)) {
+      this.endAttempts();
       this.onRefused(new RegistrationRefused(code, error.details));
       return;
     }
     // Another view leader answers at the address. The server continues with its last view (V3).
-    const isOther = code === VIEW_LOST ? this.members > 0 : isFinal && code !== NOT_LEADER;
+    const isOther = code === VIEW_LOST ? this.members > 0 : isFinal(error) && code !== NOT_LEADER;
     if (isOther && this.refusal !== error.details) {
       this.log.error(`refused by the view leader, serving on without it: ${error.details}`);
       this.refusal = error.details;
@@ -241,7 +273,7 @@ export class LeaderLink {
       RETRY_MS * 2 ** Math.min(failures, 8),
     );
     const jittered = (isTakeover ? TAKEOVER_RETRY_MS : pause) * (0.5 + Math.random() / 2);
-    this.waiting = setTimeout(() => this.connect(failures + 1, said), jittered);
+    this.after(jittered, () => this.connect(failures + 1, said));
   }
 
   private onResponse(
@@ -282,7 +314,7 @@ export class LeaderLink {
       this.log.warn(`the heartbeat stream ended: ${why}; registering again`);
       stream.cancel();
       const pauseMs = this.finder.isShared ? TAKEOVER_RETRY_MS : RETRY_MS;
-      this.waiting = setTimeout(() => this.connect(0, performance.now()), pauseMs);
+      this.after(pauseMs, () => this.connect(0, performance.now()));
     };
     this.clusterId = clusterId;
     this.monitor = this.finder.monitor(this.address, () => {
@@ -317,6 +349,11 @@ function mostPauseMs(members: number): number {
 
 /** Why a call failed; without a code if the answer was invalid. */
 type Failure = Pick<ServiceError, 'details'> & Partial<Pick<ServiceError, 'code' | 'metadata'>>;
+
+/** True for a refusal that waiting does not change. */
+function isFinal({ code }: Failure): boolean {
+  return code === status.FAILED_PRECONDITION || code === status.INVALID_ARGUMENT;
+}
 
 /** Returns the message for a WireError, and rethrows all other errors. */
 function invalid(error: unknown): string {

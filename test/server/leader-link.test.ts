@@ -18,8 +18,14 @@ afterEach(async () => {
   for (const step of undo.splice(0).toReversed()) await step();
 });
 
-/** A view leader. `objection`: why it refuses the next registration; '' if it does not. */
-async function leader(objection = () => ''): Promise<number> {
+/**
+ * A view leader. `objection`: why it refuses the next registration; '' if it does not. `hold`
+ * decides when an answer is sent.
+ */
+async function leader(
+  objection = () => '',
+  hold = (answer: () => void) => answer(),
+): Promise<number> {
   const listener = new Listener([]);
   undo.push(() => listener.cut());
   const methods = Object.keys(LeaderServiceService);
@@ -35,7 +41,7 @@ async function leader(objection = () => ''): Promise<number> {
         return;
       }
       const view = viewToWire(viewOf(1, rowOf(1, [1]), [1]));
-      done(null, { ordinal: 1, clusterId: 'c', heartbeatIntervalMs: 100, view });
+      hold(() => done(null, { ordinal: 1, clusterId: 'c', heartbeatIntervalMs: 100, view }));
     },
   } as never);
   const address = await listener.listen('127.0.0.1:0');
@@ -96,6 +102,15 @@ test('an attempt to register whose packets were lost is begun anew, on another c
   const { port } = server.address() as AddressInfo;
   expect(await register(port, PLAIN)).toBe(1);
   expect(sockets.length).toBeGreaterThan(1);
+});
+
+test('a registration succeeds although each answer arrives after the next attempt', async () => {
+  let former = (): void => undefined;
+  const hold = (answer: () => void): void => {
+    former();
+    former = answer;
+  };
+  expect(await register(await leader(() => '', hold), PLAIN)).toBe(1);
 });
 
 test('new certificates are used for the next attempt, although the connection is open', async () => {
