@@ -165,7 +165,7 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   }
 
   probe(probe: Probe): void {
-    this.prober.probe(probe.to, (result) => {
+    this.prober.probe(probe, (result) => {
       this.election.onProbed(probe, result, performance.now());
       this.flushSoon();
     });

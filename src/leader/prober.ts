@@ -1,7 +1,6 @@
 import { type ServiceError, status } from '@grpc/grpc-js';
 
-import type { Candidate } from '../core/election/record.js';
-import type { ProbeResult } from '../core/election/succession.js';
+import type { Probe, ProbeResult } from '../core/election/succession.js';
 import { leaderChannelOptions } from '../transport/channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import {
@@ -26,8 +25,8 @@ export class Prober {
   ) {}
 
   /** Calls `done` with the result. Silence is none. */
-  probe(to: Candidate, done: (result: ProbeResult) => void): void {
-    if (to.id !== this.targetId) this.close();
+  probe({ to, isCheck }: Probe, done: (result: ProbeResult) => void): void {
+    if (isCheck || to.id !== this.targetId) this.close();
     this.targetId = to.id;
     const { address } = to;
     let client: LeaderServiceClient;

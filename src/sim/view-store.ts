@@ -9,6 +9,8 @@ import type { Node } from './network.js';
 export interface StoreWeather {
   /** Longest time for each way of a call, ms. */
   readonly delayMs: number;
+  /** Shortest time for each way, ms. Default: 0.1. */
+  readonly leastMs?: number;
   readonly lostRequest: number;
   readonly lostAnswer: number;
   /** The call fails, and takes effect afterwards. */
@@ -85,7 +87,7 @@ export class SimulatedViewStore {
     fail: () => void,
   ): void {
     const { clock, random, weather, timeoutMs } = this;
-    const wayMs = (): number => random.between(0.1, weather.delayMs);
+    const wayMs = (): number => random.between(weather.leastMs ?? 0.1, weather.delayMs);
     const giveUp = (): void => clock.after(random.pick([wayMs(), timeoutMs]), fail);
     const isLate = random.chance(weather.late);
     if (isLate) clock.after(wayMs(), fail);

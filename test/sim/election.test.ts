@@ -4,6 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 import { NO_RECORD } from '../../src/core/election/record.js';
 import { isUp } from '../../src/core/view/view.js';
 import { CLIENTS } from '../../src/sim/network.js';
+import { HEALTHY } from '../../src/sim/view-store.js';
 import { Weather } from './weather.js';
 
 function threeMachines(viewLeaders = 3): Weather {
@@ -127,6 +128,35 @@ test('a store that is away for 60 s delays nothing, and old verdicts are not pub
   weather.pass(5000);
   expect([world.leader, weather.epoch]).toEqual([leader, epoch]);
   expect([1, 2, 3].every((server) => isUp(world.view, server))).toBe(true);
+});
+
+test.each([300, 1200, 2000])('a store that takes %i ms for each call causes no flapping', (ms) => {
+  const weather = threeMachines();
+  weather.writeEveryMs = 500;
+  weather.readEveryMs = 500;
+  const { world } = weather;
+  const { leaders, clock } = world;
+  leaders.store.weather = { ...HEALTHY, leastMs: 0.45 * ms, delayMs: 0.5 * ms };
+  const [primary, ...others] = weather.row.replicas;
+  const claims = new Set([claimOf(weather)]);
+  const down = new Set<number>();
+  const problems = new Set<string>();
+  const look = (): void => {
+    claims.add(claimOf(weather));
+    for (const server of others) if (!isUp(world.view, server)) down.add(server);
+    for (const { alive, election } of leaders.all) if (alive) problems.add(election.problem);
+    clock.after(50, look);
+  };
+  look();
+  weather.host(primary!).kill();
+  world.leader.crash();
+  weather.pass(3000 + 6 * ms);
+  expect(weather.row.replicas.toSorted()).toEqual(others.toSorted());
+  weather.host(primary!).start();
+  weather.pass(5000 + 8 * ms);
+  expect(weather.row.replicas).toHaveLength(3);
+  expect([claims.size, [...down], [...problems]]).toEqual([2, [], ['']]);
+  expect(world.watch.violations).toEqual([]);
 });
 
 describe('a store that has lost epochs', () => {

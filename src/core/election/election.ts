@@ -116,7 +116,7 @@ export class Election {
     const { link, tenure, ranMs } = this;
     this.wallMs = wallMs;
     link.tick(ranMs);
-    tenure?.leader.tick(now, wallMs);
+    tenure?.tick(now, wallMs);
     if (this.problem === '') return;
     this.succession.onStoreAway(this.isLongAway, ranMs);
     tenure?.onStoreAway();
@@ -170,10 +170,11 @@ export class Election {
     }
     const answer = tenure.leader.register(request, certificate, now);
     if (answer.ok) tenure.onRegistered(request.id, this.ranMs);
-    tenure.wait((isStored) => {
+    const onStored: OnStored = (isStored) => {
       if (isStored) done(answer.ok ? { ...answer, view: tenure.view } : answer);
       else done(null);
-    }, true);
+    };
+    tenure.wait(onStored, true, answer.ok ? answer.ordinal : null);
   }
 
   /** Handles a message of a server. Answers go to `reply`. */
@@ -262,10 +263,11 @@ export class Election {
       if (link.wanted === null) this.claim(record);
       return;
     }
-    const probe = succession.probe(ranMs);
-    if (probe !== null) this.outbox.probe(probe);
     const before = record.leaders.filter((other) => other < self.address);
     const rank = before.filter((other) => other !== record.active?.address).length;
+    if (succession.awaitsStore(rank, link.answeredMs, ranMs)) link.refresh(ranMs);
+    const probe = succession.probe(rank, link.answeredMs, ranMs);
+    if (probe !== null) this.outbox.probe(probe);
     const why = this.isLongAway ? '' : succession.verdict(rank, link.answeredMs, ranMs);
     if (why !== '' && link.wanted === null) {
       const reason = this.recovers ? 'this view leader is to recover the view' : why;

@@ -47,6 +47,8 @@ export class StoreLink {
   private knownAt = 0;
   /** Number of the first call that wrote `wanted`. */
   private wantedAt = 0;
+  /** Since when a record has been wanted. */
+  private wantedMs = 0;
   private writes = 0;
   private open = 0;
   private calledMs = -Infinity;
@@ -82,8 +84,14 @@ export class StoreLink {
     if (this.begin(now)) this.store.read(this.calls);
   }
 
+  /** Reads, unless a call is outstanding. */
+  refresh(now: number): void {
+    if (this.waitingMs === Infinity) this.read(now);
+  }
+
   /** Begins to store a record. A formerly wanted one may take effect in its place. */
   write(record: StoreRecord, now: number): void {
+    if (this.wanted === null) this.wantedMs = now;
     this.writes += 1;
     this.wanted = { ...record, stamp: `${this.ownId}/${this.writes}` };
     this.wantedAt = this.calls + 1;
@@ -109,6 +117,8 @@ export class StoreLink {
       this.settle(now);
       return 'same';
     }
+    // Only the write is outstanding now. The times of a slow read and a slow write must not add up.
+    this.waitingMs = Math.max(this.waitingMs, this.wantedMs);
     if (now - this.wroteMs >= AFTER.retry * this.storeMs) this.send(wanted, now);
     return 'nothing';
   }

@@ -4,6 +4,8 @@ import type { Candidate } from './record.js';
 const PROBES = 5;
 /** Factor of the patience before the first answer, which needs a new connection. */
 const FIRST_CONTACT = 3;
+/** Share of `silenceMs` that the check has for its answer. */
+const CHECK = 1 / 3;
 /** The patience doubles at most this many times. */
 const MOST_DOUBLINGS = 5;
 /** One doubling is undone after this many times `silenceMs` with answers. */
@@ -20,12 +22,17 @@ export type ProbeResult = 'healthy' | 'storeless' | 'refused';
 export interface Probe {
   readonly to: Candidate;
   readonly sentMs: number;
+  /** True if it needs a new connection, because the present one may be stuck after a cut. */
+  readonly isCheck: boolean;
 }
 
 /**
  * Decides when a standby claims the active role. Safety does not depend on it: a wrong decision
  * costs one takeover. It probes the active view leader directly, because periodic writes would fill
  * a store that keeps its history.
+ *
+ * A standby that gets no answer may be the one that is cut off. So it first waits for an answer of
+ * the store, and then sends one more probe, the check. It claims only if that fails, too.
  */
 export class Succession {
   /** True once this process has led, or an active view leader has answered it. */
@@ -34,7 +41,10 @@ export class Succession {
   private hasAnswered = false;
   private heardMs = 0;
   private probedMs = -Infinity;
-  private refusals = 0;
+  /** Times of the first refusal and of the check since the last answer; Infinity for none. */
+  private refusedMs = Infinity;
+  private checkedMs = Infinity;
+  private isCheckRefused = false;
   /** Since when the active view leader has lost the store and this process has not. */
   private storelessMs = Infinity;
   /** The slowest recent round trip, which shows a machine that is short of CPU time. */
@@ -71,19 +81,27 @@ export class Succession {
     this.defeats = Math.max(0, this.defeats - 1);
   }
 
-  /** Returns the probe to send now, if one is due. */
-  probe(now: number): Probe | null {
-    if (this.active === null || now - this.probedMs < this.silenceMs / PROBES) return null;
+  /** True if the check is due, and waits for an answer of the store. See `verdict`. */
+  awaitsStore(rank: number, storeAnsweredMs: number, now: number): boolean {
+    const dueMs = this.checkDueMs(rank);
+    return storeAnsweredMs < dueMs && dueMs <= now;
+  }
+
+  /** Returns the probe to send now, if one is due. See `verdict`. */
+  probe(rank: number, storeAnsweredMs: number, now: number): Probe | null {
+    if (this.active === null) return null;
+    const isCheck = storeAnsweredMs >= this.checkDueMs(rank);
+    if (!isCheck && now - this.probedMs < this.silenceMs / PROBES) return null;
+    if (isCheck) this.checkedMs = now;
     this.probedMs = now;
-    return { to: this.active, sentMs: now };
+    return { to: this.active, sentMs: now, isCheck };
   }
 
   onProbed({ to, sentMs }: Probe, result: ProbeResult, now: number): void {
     if (to.id !== this.active?.id) return;
     if (result === 'refused') {
-      this.refusals += 1;
-      // The first failure may be the reset of an old connection.
-      if (this.refusals === 1) this.probedMs = -Infinity;
+      this.refusedMs = Math.min(this.refusedMs, now);
+      this.isCheckRefused ||= sentMs >= this.checkedMs;
       return;
     }
     if (this.hasAnswered) this.slowestMs = Math.max(this.slowestMs * DECAY, now - sentMs);
@@ -111,19 +129,33 @@ export class Succession {
    * `storeAnsweredMs`: when the store last answered it.
    */
   verdict(rank: number, storeAnsweredMs: number, now: number): string {
-    const { silenceMs, hasAnswered, defeats } = this;
     if (this.active === null) return 'no view leader is active';
     const who = `the view leader at ${this.active.address}`;
-    if (this.refusals > 1 && (hasAnswered || defeats === 0)) return `${who} has stopped`;
+    if (this.isCheckRefused && (this.hasAnswered || this.defeats === 0))
+      return `${who} has stopped`;
+    const patienceMs = this.patienceMs(rank);
+    const isChecked = now - this.checkedMs >= CHECK * this.silenceMs;
+    if (isChecked && now - this.heardMs >= patienceMs) return `${who} does not answer`;
+    return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
+  }
+
+  private patienceMs(rank: number): number {
+    const { silenceMs, hasAnswered, defeats } = this;
     const usualMs = hasAnswered ? silenceMs + 2 * this.slowestMs : FIRST_CONTACT * silenceMs;
     const staggerMs = (Math.min(rank, PROBES) * silenceMs) / (2 * PROBES);
-    const patienceMs = usualMs * 2 ** Math.max(0, defeats - 1) + staggerMs;
-    if (now - this.heardMs >= patienceMs) return `${who} does not answer`;
-    return storeAnsweredMs - this.storelessMs >= 2 * patienceMs ? `${who} has lost the store` : '';
+    return usualMs * 2 ** Math.max(0, defeats - 1) + staggerMs;
+  }
+
+  /** Infinity if the check has been sent. */
+  private checkDueMs(rank: number): number {
+    if (this.active === null || this.checkedMs < Infinity) return Infinity;
+    return Math.min(this.refusedMs, this.heardMs + this.patienceMs(rank) - CHECK * this.silenceMs);
   }
 
   private forgetSilence(now: number): void {
     this.heardMs = now;
-    this.refusals = 0;
+    this.refusedMs = Infinity;
+    this.checkedMs = Infinity;
+    this.isCheckRefused = false;
   }
 }

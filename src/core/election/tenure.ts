@@ -16,6 +16,8 @@ interface Waiter {
   readonly done: OnStored;
   /** False if it fails as soon as the store counts as away. */
   readonly isPatient: boolean;
+  /** The server whose registration waits, if it is one. */
+  readonly server: Ordinal | null;
   /** The last call to the store before its changes were made an epoch. */
   afterCall: number;
 }
@@ -61,6 +63,11 @@ export class Tenure {
     };
   }
 
+  tick(now: number, wallMs: number): void {
+    for (const { server } of this.waiters) if (server !== null) this.leader.onWaiting(server, now);
+    this.leader.tick(now, wallMs);
+  }
+
   step(from: Ordinal, message: LeaderMessage, now: number, reply: Reply): void {
     this.reply = reply;
     this.leader.step(from, message, now, this.effects);
@@ -79,9 +86,9 @@ export class Tenure {
     return this.awaited.size * 2 > this.servers && now - this.sinceMs < mostMs;
   }
 
-  wait(done: OnStored, isPatient: boolean): void {
+  wait(done: OnStored, isPatient: boolean, server: Ordinal | null = null): void {
     if (this.isStale || this.waiters.length >= MOST_WAITING) done(false);
-    else this.waiters.push({ done, isPatient, afterCall: Infinity });
+    else this.waiters.push({ done, isPatient, server, afterCall: Infinity });
   }
 
   /** Makes an epoch of the changes. Returns true if new waiters need a call after `lastCall`. */

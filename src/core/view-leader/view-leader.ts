@@ -218,6 +218,11 @@ export class ViewLeader {
     return { ok: true, ordinal, clusterId, view: this.draft.view };
   }
 
+  /** Call while a registration waits for the store, because the server sends no heartbeats yet. */
+  onWaiting(server: Ordinal, now: number): void {
+    if (this.draft.isUp(server)) this.detector.heard(server, now);
+  }
+
   step(from: Ordinal, message: LeaderMessage, now: number, outbox: LeaderOutbox): void {
     if (message.type === 'heartbeat') this.onHeartbeat(from, message, now, outbox);
     else if (message.type === 'reconfigure') this.onReconfigure(from, message, now);

@@ -3,6 +3,7 @@ import { expect, test } from '@jest/globals';
 import { Election, type ElectionOutbox } from '../../../src/core/election/election.js';
 import { NO_RECORD } from '../../../src/core/election/record.js';
 import type { Found } from '../../../src/core/election/store-link.js';
+import { isUp } from '../../../src/core/view/view.js';
 import { ViewLeader } from '../../../src/core/view-leader/view-leader.js';
 import { LEADER_SETTINGS } from '../leader-harness.js';
 
@@ -15,9 +16,12 @@ class Group {
   /** View leaders whose calls to the store fail, and those whose probes are lost. */
   readonly storeless = new Set<string>();
   readonly unheard = new Set<string>();
+  /** View leaders whose probes fail at once, and those whose present connection loses them. */
+  readonly unplugged = new Set<string>();
+  readonly stuck = new Set<string>();
   private found: Found = { version: null, record: NO_RECORD };
   private readonly due = new Map<Election, (() => void)[]>();
-  private now = 0;
+  now = 0;
 
   /** The view leader that the store names. */
   get active(): Election | undefined {
@@ -41,6 +45,9 @@ class Group {
       probe: (probe) =>
         later(() => {
           const other = this.running.get(probe.to.id);
+          if (this.unplugged.has(id)) election.onProbed(probe, 'refused', this.now);
+          if (probe.isCheck && !this.unheard.has(id)) this.stuck.delete(id);
+          if (this.stuck.has(id)) return;
           if (other === undefined || this.paused.has(other) || this.unheard.has(id)) return;
           other.onProbe(self);
           election.onProbed(probe, other.problem === '' ? 'healthy' : 'storeless', this.now);
@@ -142,4 +149,36 @@ test.each([
   group.unheard.clear();
   group.pass(3000);
   expect(group.active).toBe(group.running.get('a'));
+});
+
+test.each([
+  [1300, 'are lost'],
+  [2200, 'are lost'],
+  [3500, 'are lost'],
+  [1300, 'fail'],
+])('a standby that was cut off for %i ms takes nothing over if its probes %s', (forMs, how) => {
+  const group = groupOf('a', 'b');
+  // TCP sends again only after a pause, which grows during the cut.
+  group.stuck.add('b');
+  const cut = [group.storeless, group.unheard, ...(how === 'fail' ? [group.unplugged] : [])];
+  for (const set of cut) set.add('b');
+  group.pass(forMs);
+  for (const set of cut) set.clear();
+  group.pass(3000);
+  expect(group.active?.record.active?.id).toBe('a');
+});
+
+test('a server is not down while the answer to its registration waits for the store', () => {
+  const group = groupOf('a');
+  const election = group.active!;
+  const place = { id: 'one', address: 'one:1', zone: '', machine: '', weight: 1 };
+  const request = { ...place, incarnation: 1, start: 1, clusterId: '', epoch: 0 };
+  const answers: unknown[] = [];
+  group.storeless.add('a');
+  election.register(request, null, group.now, (answer) => answers.push(answer?.ok));
+  group.pass(2000);
+  expect(election.tenure!.leader.isLive(1)).toBe(true);
+  group.storeless.clear();
+  group.pass(900);
+  expect([answers, isUp(election.tenure!.view, 1)]).toEqual([[true], true]);
 });
