@@ -1,7 +1,7 @@
 import { transactionKey } from '../replication/replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { BucketId, Key, LogId, Version } from '../common/ids.js';
+import type { BucketId, Epoch, Key, LogId, Version } from '../common/ids.js';
 import {
   Decide,
   type DecideAck,
@@ -53,6 +53,8 @@ interface Transaction {
   toldMs: number;
   /** Votes are requested again after this time. It grows, because requests carry all writes. */
   askAgainMs: number;
+  /** Epoch of the last request. A newer view may have other primaries, which are asked at once. */
+  askedEpoch: Epoch;
   /** End of voting. An unreachable participant must not keep the locks of the others. */
   readonly deadlineMs: number;
 }
@@ -235,7 +237,7 @@ export class Coordinator {
   }
 
   tick(): void {
-    const { now, settings } = this.host;
+    const { now, settings, view } = this.host;
     for (const transaction of this.transactions.values()) {
       const revocation = this.revocationOf(transaction.requests);
       if (
@@ -246,9 +248,12 @@ export class Coordinator {
         transaction.detail = revocation?.detail ?? 'a participant did not vote in time';
         this.decide(transaction, false);
       }
-      const { phase, toldMs, askAgainMs } = transaction;
+      const { phase, toldMs, askedEpoch } = transaction;
+      const askAgainMs = askedEpoch < view.epoch ? 0 : transaction.askAgainMs;
       if (phase === 'voting' && now - toldMs >= askAgainMs) {
-        transaction.askAgainMs = Math.min(2 * askAgainMs, MOST_RESENDS * settings.resendMs);
+        const pauseMs = Math.max(2 * askAgainMs, settings.resendMs);
+        transaction.askAgainMs = Math.min(pauseMs, MOST_RESENDS * settings.resendMs);
+        transaction.askedEpoch = view.epoch;
         this.askVotes(transaction);
       }
       if (phase === 'decided' && now - toldMs >= settings.resendMs) this.tell(transaction);
@@ -289,6 +294,7 @@ export class Coordinator {
       detail: '',
       toldMs: this.host.now,
       askAgainMs: this.host.settings.resendMs,
+      askedEpoch: this.host.view.epoch,
       deadlineMs: this.host.now + votingMs,
     };
     this.transactions.set(name, transaction);
