@@ -3,8 +3,11 @@ import { readFile } from 'node:fs/promises';
 
 import { KvsError } from '../transport/kvs-error.js';
 
-/** A read that has no answer after this time is also sent on the next route. */
-const HEDGE_MS = 100;
+/**
+ * A read without an answer is also sent on the next route after twice the time of the last answer,
+ * within these limits, ms. A fixed time would triple the load on a store that is slow.
+ */
+const HEDGE_MS = { least: 100, most: 1000 } as const;
 /** A read that another route has answered gets this much more time before it counts as lost. */
 const OVERTAKEN_MS = 2000;
 const REACH_HINT = 'check that the store runs, has a quorum, and can be reached from this machine';
@@ -68,6 +71,7 @@ export async function readSetting(store: string, path: string): Promise<string> 
  */
 export class Routes<Route> {
   private best = 0;
+  private hedgeMs: number = HEDGE_MS.least;
 
   constructor(
     private readonly store: string,
@@ -76,9 +80,9 @@ export class Routes<Route> {
 
   /**
    * Resolves to the first answer to a call that may be repeated. The next route is tried when one
-   * has failed or has been silent for 100 ms. While one is silent, those that have failed are tried
-   * again, because they may only have waited for an election. Rejects if all have failed, or if
-   * `signal` aborts.
+   * has failed or has been silent for `hedgeMs`. While one is silent, those that have failed are
+   * tried again, because they may only have waited for an election. Rejects if all have failed, or
+   * if `signal` aborts.
    */
   first<T>(
     signal: AbortSignal,
@@ -104,9 +108,10 @@ export class Routes<Route> {
         fail(unavailable(this.store, 'no answer in time'));
         attempts.abort();
       };
-      const onAnswer = (route: Route, answer: T): void => {
+      const onAnswer = (route: Route, answer: T, tookMs: number): void => {
         if (isOver) return;
         end();
+        this.hedgeMs = Math.min(HEDGE_MS.most, Math.max(HEDGE_MS.least, 2 * tookMs));
         this.best = all.indexOf(route);
         if (open > 1) setTimeout(() => attempts.abort(), OVERTAKEN_MS).unref();
         resolve([answer, route]);
@@ -123,12 +128,13 @@ export class Routes<Route> {
         const route = waiting.shift();
         if (route === undefined) return;
         open += 1;
+        const sentMs = performance.now();
         call(route, attempts.signal).then(
-          (answer) => onAnswer(route, answer),
+          (answer) => onAnswer(route, answer, performance.now() - sentMs),
           (error: KvsError) => onError(route, error),
         );
       };
-      const hedge = setInterval(tryNext, HEDGE_MS);
+      const hedge = setInterval(tryNext, this.hedgeMs);
       signal.addEventListener('abort', giveUp);
       if (signal.aborted) giveUp();
       else tryNext();

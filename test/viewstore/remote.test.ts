@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, jest, test } from '@jest/globa
 
 import { Routes, storeError, unavailable } from '../../src/viewstore/remote.js';
 
-type Behavior = 'answers' | 'silent' | 'fails' | 'denies';
+type Behavior = 'answers' | 'slow' | 'silent' | 'fails' | 'denies';
 
 function routesThat(behaviors: Behavior[]) {
   const routes = new Routes('test', [0, 1, 2]);
@@ -13,6 +13,7 @@ function routesThat(behaviors: Behavior[]) {
     signals.push(signal);
     if (behaviors[route] === 'fails') throw unavailable('test', 'refused');
     if (behaviors[route] === 'denies') throw storeError('test', 'DENIED', 'denied', '');
+    if (behaviors[route] === 'slow') await new Promise((resolve) => setTimeout(resolve, 400));
     if (behaviors[route] === 'silent') await new Promise(() => undefined);
   };
   const abort = new AbortController();
@@ -43,6 +44,14 @@ describe('the routes to a store', () => {
     expect(await result).toBe(1);
     await jest.advanceTimersByTimeAsync(2000);
     expect(signals[0]!.aborted).toBe(true);
+  });
+
+  test('a store that is slow on all routes gets each further read once', async () => {
+    const { read, tried } = routesThat(['slow', 'slow', 'slow']);
+    for (let reads = 0; reads < 3; reads += 1) {
+      await Promise.all([read(), jest.advanceTimersByTimeAsync(400)]);
+    }
+    expect(tried).toEqual([0, 1, 2, 0, 0]);
   });
 
   test('routes that waited for an election are tried again while another is silent', async () => {
