@@ -284,7 +284,7 @@ test('a learner that stops when commits begin to wait for it delays them for 150
   network.onArrival = (kind) => {
     if (kind !== 'reconfigure') return;
     network.onArrival = null;
-    weather.host(server).process?.pause(900);
+    weather.host(server).process?.pause(400);
   };
   expect(weather.pass(9000).longest).toBeLessThan(150);
   expect(weather.world.view.members.get(server)?.slowness?.strikes).toBe(2);

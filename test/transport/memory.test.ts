@@ -35,8 +35,9 @@ test('operations that nobody answers fill it up; others are refused, small ones 
   // What is beyond it has room for a frame of each client that has begun to arrive.
   const memory = new Memory(52 * MiB);
   const held: (() => void)[] = [];
+  let isHolding = true;
   const serve = (operation: Operation, answer: (result: Result) => void): void => {
-    if (operation.kind === OperationKind.Set) held.push(() => answer(resultOf(1)));
+    if (isHolding && operation.kind === OperationKind.Set) held.push(() => answer(resultOf(1)));
     else answer(resultOf(2));
   };
   const address = await listenWith(memory, exchange(serve));
@@ -52,6 +53,8 @@ test('operations that nobody answers fill it up; others are refused, small ones 
   const small = clientOf(address);
   expect(await ask(small, get('k'))).toMatchObject({ code: Code.Ok });
 
+  // Some operations may still be on their way.
+  isHolding = false;
   for (const answer of held) answer();
   const codes = (await Promise.all(answers)).map((answer) => ('code' in answer ? answer.code : -1));
   expect(new Set(codes)).toEqual(new Set([Code.Ok, Code.Overloaded]));
