@@ -57,7 +57,7 @@ describe('kvs-client', () => {
     expect(await told('server', 'drain', id, '--dry-run')).toMatchObject({ moved: 48 });
     expect(await told('server', 'drain', id)).toMatchObject({ id, drained: true, replicas: 0 });
     const members = await cluster.client(['members']);
-    expect(members.stdout.toString()).toMatch(new RegExp(`${id} +\\S+ +drained +1 +0 +0`));
+    expect(members.stdout.toString()).toMatch(new RegExp(`${id} +\\S+ +drained +\\S+ +1 +0 +0`));
     expect(await cluster.servers[0]?.stop()).toBe(0);
     await load.stop();
     expect(load.failures).toEqual([]);
