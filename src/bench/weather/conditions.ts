@@ -12,11 +12,13 @@ import type { Third, Trio, Victim } from './trios.js';
 const LEAD_MS = 200;
 const LINK_DELAY_MS = 750;
 const BUSY_CALLERS = 256;
+/** The log of kvs is opened with `O_DSYNC`, so its writes are its flushes. */
+const FLUSHES = 'fsync,fdatasync,pwrite64,pwritev';
 /**
  * Stops a process at each flush and, by a seccomp filter, at no other system call. The flush
  * continues when strace runs. `-D` leaves the traced program the child of this process.
  */
-const TRACED = 'strace -D -f -qq --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync'.split(' ');
+const TRACED = `strace -D -f -qq --seccomp-bpf -o /dev/null -e trace=${FLUSHES}`.split(' ');
 
 interface Scene {
   readonly trial: Trial;
