@@ -183,6 +183,34 @@ describe('imports', () => {
   });
 });
 
+/** Returns the exported class that fills more than two thirds of a source, if there is one. */
+function mainClassOf({ code }: Source): string | undefined {
+  const classes = Array.from(code.matchAll(/^export (?:abstract )?class (\w+)[^]*?^\}/gm));
+  return classes.find(([whole]) => whole.length > (2 * code.length) / 3)?.[1];
+}
+
+describe('names', () => {
+  const product = src.filter(({ path }) => !path.startsWith('src/tools/'));
+
+  test('the main class of a file is named as the file, with or without its folder', () => {
+    const misnamed = product.flatMap((source) => {
+      const name = mainClassOf(source);
+      const [folder, file] = source.path.replace(/-|\.ts$/g, '').split('/').slice(-2);
+      const allowed = [file, `${folder}${file}`, `${file}${folder}`, `kvs${file}`];
+      return name === undefined || allowed.includes(name.toLowerCase()) ? [] : [`${source.path}: ${name}`];
+    });
+    expect(misnamed).toEqual([]);
+  });
+
+  test('no two exported types or classes have the same name', () => {
+    const declared = product.flatMap(({ path, code }) =>
+      Array.from(code.matchAll(/^export (?:abstract )?(?:class|interface|type) (\w+)/gm), ([, name]) => ({ path, name })),
+    );
+    const twice = declared.filter((one) => declared.some((other) => other !== one && other.name === one.name));
+    expect(twice).toEqual([]);
+  });
+});
+
 describe('the core is pure', () => {
   test('it imports neither Node nor a package', () => {
     const outside = core.flatMap(({ path, text }) =>
