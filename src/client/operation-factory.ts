@@ -52,32 +52,26 @@ export class OperationFactory {
   ): Operation {
     const reads = isRead(kind);
     const [condition, ifVersion] = conditionOf(options);
-    return new Operation(
-      kind,
-      key,
-      value,
-      condition,
-      ifVersion,
-      this.numbering.id,
-      reads ? 0 : this.numbering.next(),
-      this.numbering.resolvedBelow,
-      options.writes ?? null,
-      options.bucket ?? 0,
-      isScan(kind) ? (options.limit ?? LIMITS.scanRecords) : 0,
-      0,
-      options.timeoutMs ?? this.timeoutMs,
-      0,
-      options.reads ?? null,
-      options.context ?? (this.isNamed ? this.viewContext : null),
-      options.ttlMs ?? 0,
-      null,
-      options.snapshot ?? 0,
-      options.prefix ?? '',
-      '',
-      options.ordered ?? null,
-      options.isReverse ?? false,
-      options.keysOnly ?? false,
-    );
+    const operation = Operation.draft(kind, key);
+operation.value = value;
+operation.condition = condition;
+operation.ifVersion = ifVersion;
+operation.client = this.numbering.id;
+operation.clientSequence = reads ? 0 : this.numbering.next();
+operation.resolvedBelow = this.numbering.resolvedBelow;
+operation.writes = options.writes ?? null;
+operation.bucket = options.bucket ?? 0;
+operation.limit = isScan(kind) ? (options.limit ?? LIMITS.scanRecords) : 0;
+operation.timeoutMs = options.timeoutMs ?? this.timeoutMs;
+operation.reads = options.reads ?? null;
+operation.context = options.context ?? (this.isNamed ? this.viewContext : null);
+operation.ttlMs = options.ttlMs ?? 0;
+operation.snapshot = options.snapshot ?? 0;
+operation.prefix = options.prefix ?? '';
+operation.ordered = options.ordered ?? null;
+operation.isReverse = options.isReverse ?? false;
+operation.keysOnly = options.keysOnly ?? false;
+return operation;
   }
 
   /** Operations on keys of a namespace carry the epoch of the client's view. */

@@ -187,29 +187,18 @@ function operationOf(
   parts: Parts,
 ): Operation {
   const { client, clientSequence, resolvedBelow } = numbered;
-  return new Operation(
-    kind,
-    key,
-    parts.value ?? null,
-    parts.condition ?? ConditionKind.None,
-    parts.ifVersion ?? 0,
-    client,
-    clientSequence,
-    resolvedBelow,
-    parts.writes ?? null,
-    0,
-    0,
-    0,
-    timeoutMs,
-    0,
-    parts.reads ?? null,
-    null,
-    0,
-    null,
-    0,
-    '',
-    identity,
-  );
+  const operation = Operation.draft(kind, key);
+operation.value = parts.value ?? null;
+operation.condition = parts.condition ?? ConditionKind.None;
+operation.ifVersion = parts.ifVersion ?? 0;
+operation.client = client;
+operation.clientSequence = clientSequence;
+operation.resolvedBelow = resolvedBelow;
+operation.writes = parts.writes ?? null;
+operation.timeoutMs = timeoutMs;
+operation.reads = parts.reads ?? null;
+operation.identity = identity;
+return operation;
 }
 
 /** Returns the condition of a write. A version without its condition would have no effect. */

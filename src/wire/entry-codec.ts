@@ -230,18 +230,15 @@ function readEntry(input: ProtobufReader): Entry {
     input.at = end;
     return entryFromWire(decoded(wire.Entry, input.buffer.subarray(start, end)));
   }
-  return new Entry(
-    kind as EntryKind,
-    sequence,
-    ballot,
-    version,
-    previous,
-    atMs,
-    client,
-    clientSequence,
-    resolvedBelow,
-    key,
-    kind === EntryKind.Set || kind === EntryKind.Add ? value : null,
-    transaction,
-  );
+  const entry = Entry.draft(kind as EntryKind, sequence, ballot);
+entry.version = version;
+entry.previous = previous;
+entry.atMs = atMs;
+entry.client = client;
+entry.clientSequence = clientSequence;
+entry.resolvedBelow = resolvedBelow;
+entry.key = key;
+entry.value = kind === EntryKind.Set || kind === EntryKind.Add ? value : null;
+entry.transaction = transaction;
+return entry;
 }

@@ -318,31 +318,24 @@ function readOperation(
     take(operationFromWire(all, client, resolvedBelow, identity), all.id);
     return;
   }
-  const operation = new Operation(
-    kind as OperationKind,
-    // Operations with several keys are routed by the first one.
-    writes?.[0]?.key ?? key,
-    kind === OperationKind.Set || kind === OperationKind.Add ? value : null,
-    conditionOf(condition),
-    ifVersion,
-    client,
-    clientSequence,
-    resolvedBelow,
-    writes,
-    bucket,
-    limit,
-    bucketEpoch,
-    Math.min(timeoutMs, LIMITS.timeoutMs),
-    maySpeakAsServer(identity) ? hops : 0,
-    null,
-    context,
-    ttlMs,
-    null,
-    0,
-    '',
-    identity ?? named,
-    ordered,
-  );
+  const operation = Operation.draft(kind as OperationKind, // Operations with several keys are routed by the first one.
+    writes?.[0]?.key ?? key);
+operation.value = kind === OperationKind.Set || kind === OperationKind.Add ? value : null;
+operation.condition = conditionOf(condition);
+operation.ifVersion = ifVersion;
+operation.client = client;
+operation.clientSequence = clientSequence;
+operation.resolvedBelow = resolvedBelow;
+operation.writes = writes;
+operation.bucket = bucket;
+operation.limit = limit;
+operation.bucketEpoch = bucketEpoch;
+operation.timeoutMs = Math.min(timeoutMs, LIMITS.timeoutMs);
+operation.hops = maySpeakAsServer(identity) ? hops : 0;
+operation.context = context;
+operation.ttlMs = ttlMs;
+operation.identity = identity ?? named;
+operation.ordered = ordered;
   take(operation, id);
 }
 

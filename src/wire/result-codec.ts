@@ -194,23 +194,19 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
     }
   }
   const lineage: Lineage | null = created === 0 ? null : { created, writes, lease };
-  const result = new Result(
-    codeFromWire(code),
-    found,
-    found ? value : null,
-    version,
-    previous,
-    epoch,
-    bucket,
-    server,
-    '',
-    records.length === 0 ? NO_RECORDS : records,
-    more,
-    participants,
-    null,
-    ordered,
-    lineage,
-  );
+  const result = Result.draft(codeFromWire(code));
+result.found = found;
+result.value = found ? value : null;
+result.version = version;
+result.previous = previous;
+result.epoch = epoch;
+result.bucket = bucket;
+result.server = server;
+result.records = records.length === 0 ? NO_RECORDS : records;
+result.more = more;
+result.participants = participants;
+result.ordered = ordered;
+result.lineage = lineage;
   take(result, id);
 }
 

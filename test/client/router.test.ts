@@ -9,13 +9,7 @@ import { OperationFactory } from '../../src/client/operation-factory.js';
 import { Router, type Views } from '../../src/client/router.js';
 import { NO_CONTEXT } from '../../src/core/common/session-context.js';
 import { keyIn, Mode, type Namespace } from '../../src/core/view/namespace.js';
-import {
-  NO_RECORDS,
-  Operation,
-  OperationKind,
-  readdressed,
-  Result,
-} from '../../src/core/common/operation.js';
+import { Operation, OperationKind, readdressed, Result } from '../../src/core/common/operation.js';
 import { Code } from '../../src/core/common/codes.js';
 import type { View } from '../../src/core/view/view.js';
 import { Listener } from '../../src/transport/listener.js';
@@ -99,44 +93,12 @@ function routerOf(...addresses: string[]): { router: Router; views: Views & { as
 }
 
 function resultOf(code: Code, epoch = 1): Result {
-  return new Result(code, false, null, 7, 0, epoch, 0, 1, 'why', NO_RECORDS, false, 0);
+  return Result.of({ code, version: 7, epoch, server: 1, detail: 'why' });
 }
 
-const write = new Operation(
-  OperationKind.Set,
-  'k',
-  new Uint8Array(1),
-  0,
-  0,
-  '0123456789abcdef',
-  5,
-  1,
-  null,
-  0,
-  0,
-  0,
-  5000,
-  0,
-);
+const write = Operation.of({ kind: OperationKind.Set, key: 'k', value: new Uint8Array(1), client: '0123456789abcdef', clientSequence: 5, resolvedBelow: 1, timeoutMs: 5000 });
 
-const causalWrite = new Operation(
-  OperationKind.Set,
-  keyIn(carts.number, 'k'),
-  new Uint8Array(1),
-  0,
-  0,
-  '0123456789abcdef',
-  5,
-  1,
-  null,
-  0,
-  0,
-  0,
-  5000,
-  0,
-  null,
-  NO_CONTEXT,
-);
+const causalWrite = Operation.of({ kind: OperationKind.Set, key: keyIn(carts.number, 'k'), value: new Uint8Array(1), client: '0123456789abcdef', clientSequence: 5, resolvedBelow: 1, timeoutMs: 5000, context: NO_CONTEXT });
 
 /** Returns the request of a watch, which may wait longer than a test takes. */
 function longPoll(): Operation {
@@ -276,7 +238,7 @@ describe('the router', () => {
   test('gives a causal write a later clock only while it cannot have taken effect', async () => {
     const clocks: (number | undefined)[] = [];
     const refuse = (code: Code, version: number): Result =>
-      new Result(code, false, null, version, 0, 1, 0, 1, 'why', NO_RECORDS, false, 0);
+      Result.of({ code, version, epoch: 1, server: 1, detail: 'why' });
     const late = 2 ** 51;
     const serve: Serve = ({ stamp }, answer, crash) => {
       clocks.push(stamp?.clock);
@@ -293,20 +255,7 @@ describe('the router', () => {
 
   test('gives a causal write a later clock after two slow servers have both refused it', async () => {
     const late = 2 ** 51;
-    const stale = new Result(
-      Code.StaleClock,
-      false,
-      null,
-      late,
-      0,
-      1,
-      0,
-      1,
-      '',
-      NO_RECORDS,
-      false,
-      0,
-    );
+    const stale = Result.of({ code: Code.StaleClock, version: late, epoch: 1, server: 1 });
     const waiting: ((result: Result) => void)[] = [];
     const serve: Serve = ({ stamp }, answer) => {
       if (stamp!.clock > late) answer(resultOf(Code.Ok, 1));
@@ -317,7 +266,7 @@ describe('the router', () => {
   });
 
   test('follows the clock of a refusal also if the outcome of that write stays unknown', async () => {
-    const stale = new Result(Code.StaleClock, false, null, 7, 0, 1, 0, 1, '', NO_RECORDS, false, 0);
+    const stale = Result.of({ code: Code.StaleClock, version: 7, epoch: 1, server: 1 });
     const clocks: number[] = [];
     const serve: Serve = ({ stamp }, answer, crash) => {
       if (clocks.push(stamp!.clock) === 1) crash();

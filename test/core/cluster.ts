@@ -461,23 +461,7 @@ function operationOf(
 ): Operation {
   const bytes = value === null ? null : new TextEncoder().encode(value);
   const client = 'test-client-0001';
-  return new Operation(
-    kind,
-    key,
-    bytes,
-    condition,
-    ifVersion,
-    client,
-    number,
-    0,
-    writes,
-    bucket,
-    limit,
-    0,
-    5000,
-    0,
-    reads,
-  );
+  return Operation.of({ kind, key, value: bytes, condition, ifVersion, client, clientSequence: number, writes, bucket, limit, timeoutMs: 5000, reads });
 }
 
 export function text(result: Result | undefined): string | null {

@@ -9,7 +9,7 @@ import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import { ballotEpoch, makeBallot, MAX_INCARNATION } from '../../src/core/common/ids.js';
 import { PrimaryLease } from '../../src/core/replication/primary-lease.js';
 import { FailureDetector } from '../../src/core/view-leader/failure-detector.js';
-import { afterDoubt, NO_RECORDS, Operation, Result } from '../../src/core/common/operation.js';
+import { afterDoubt, Operation, Result } from '../../src/core/common/operation.js';
 import { PreparedEntries } from '../../src/core/replication/prepared-entries.js';
 import { Code, CODES } from '../../src/core/common/codes.js';
 import {
@@ -43,9 +43,9 @@ describe('refusals', () => {
 
   test('after an attempt of unknown outcome a refused write is unknown, a read is not (D4)', () => {
     const operation = (kind: 1 | 2): Operation =>
-      new Operation(kind, 'k', null, 0, 0, '', 0, 0, null, 0, 0, 0, 0, 0);
+      Operation.of({ kind, key: 'k' });
     for (const code of Object.values(Code)) {
-      const result = new Result(code, false, null, 0, 0, 0, 0, 0, 'why', NO_RECORDS, false, 0);
+      const result = Result.of({ code, detail: 'why' });
       expect(afterDoubt(operation(1), result)).toBe(result);
       const told = afterDoubt(operation(2), result).code;
       expect(told).toBe(CODES[code].noEffect ? Code.OutcomeUnknown : code);
@@ -249,7 +249,7 @@ describe('the prepared list', () => {
   test('holds contiguous entries, and says so when asked for others', () => {
     const list = new PreparedEntries(5);
     const made = (sequence: number): Entry =>
-      new Entry(EntryKind.Set, sequence, 1, 1, 0, 0, '', 0, 0, 'k', null, null);
+      Entry.of({ kind: EntryKind.Set, sequence, ballot: 1, version: 1, key: 'k' });
     list.append(made(6));
     list.append(made(7));
     expect(() => list.append(made(9))).toThrow(/bug/);
@@ -265,7 +265,7 @@ describe('the prepared list', () => {
     const list = new PreparedEntries(0);
     const committed: WeakRef<Entry>[] = [];
     for (let sequence = 1; sequence <= 10; sequence += 1) {
-      list.append(new Entry(EntryKind.Set, sequence, 1, 1, 0, 0, '', 0, 0, 'k', null, null));
+      list.append(Entry.of({ kind: EntryKind.Set, sequence, ballot: 1, version: 1, key: 'k' }));
     }
     for (let count = 0; count < 9; count += 1) committed.push(new WeakRef(list.shift()));
     // A weak reference holds on until the turn that made it is over.

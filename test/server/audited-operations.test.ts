@@ -30,7 +30,7 @@ type Kind = (typeof OperationKind)[keyof typeof OperationKind];
 function operation(kind: Kind, key: string, keys: readonly string[] | null, hops = 0): Operation {
   const write = { value: null, condition: 0, ifVersion: 0 } as const;
   const writes = keys?.map((one): ConditionalWrite => ({ key: one, ...write })) ?? null;
-  return new Operation(kind, key, null, 0, 0, '', 0, 0, writes, 0, 0, 0, 1000, hops);
+  return Operation.of({ kind, key, writes, timeoutMs: 1000, hops });
 }
 
 /** Submits a frame whose operations are answered last first. Returns what was recorded. */

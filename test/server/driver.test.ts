@@ -40,7 +40,7 @@ test('operations that take long let everything else have its turn, and keep thei
   const keys = Array.from({ length: COUNT }, (_, index) => String(index));
   const { Get } = OperationKind;
   const gets = keys.map(
-    (key) => new Operation(Get, key, null, 0, 0, '', 0, 0, null, 0, 0, 0, 1000, 0),
+    (key) => Operation.of({ kind: Get, key, timeoutMs: 1000 }),
   );
   const ids = keys.map(Number);
   const answered: number[] = [];

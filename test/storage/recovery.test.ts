@@ -180,7 +180,7 @@ class Held {
 }
 
 function entryOf(kind: EntryKind, sequence: number, key: string, value: Uint8Array | null): Entry {
-  return new Entry(kind, sequence, 7, sequence, 0, 1, '', 0, 0, key, value, null);
+  return Entry.of({ kind, sequence, ballot: 7, version: sequence, atMs: 1, key, value });
 }
 
 async function recordsOf(storage: Storage, buckets: readonly number[]): Promise<Records> {

@@ -38,20 +38,7 @@ export function bytes(text: string): Uint8Array {
 
 export function entry(sequence: number, key = `key${sequence}`, value = `value${sequence}`): Entry {
   const { Set } = EntryKind;
-  return new Entry(
-    Set,
-    sequence,
-    7,
-    sequence,
-    0,
-    1,
-    'client',
-    sequence,
-    0,
-    key,
-    bytes(value),
-    null,
-  );
+  return Entry.of({ kind: Set, sequence, ballot: 7, version: sequence, atMs: 1, client: 'client', clientSequence: sequence, key, value: bytes(value) });
 }
 
 export function logged(bucket: number, sequence: number, value?: string): LogRecord {

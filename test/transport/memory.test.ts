@@ -28,7 +28,7 @@ async function listenWith(memory: Memory, prepare: (listener: Listener) => void)
 
 function set(bytes: number): Operation {
   const value = Buffer.alloc(bytes);
-  return new Operation(OperationKind.Set, 'k', value, 0, 0, '', 1, 0, null, 0, 0, 0, 60_000, 0);
+  return Operation.of({ kind: OperationKind.Set, key: 'k', value, clientSequence: 1, timeoutMs: 60_000 });
 }
 
 test('operations that nobody answers fill it up; others are refused, small ones go on', async () => {

@@ -71,7 +71,7 @@ function clientOf(address: string, user: string): ExchangeClient {
 }
 
 function operationOf(kind: OperationKind, value: Buffer | null = null): Operation {
-  return new Operation(kind, 'k', value, 0, 0, '', 1, 0, null, 0, 0, 0, 60_000, 0);
+  return Operation.of({ kind, key: 'k', value, clientSequence: 1, timeoutMs: 60_000 });
 }
 
 test('memory: the writes of one user on many connections leave room for a scan', async () => {

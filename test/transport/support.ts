@@ -1,7 +1,7 @@
 // Servers and clients of operations for the tests of the transport.
 import { afterEach } from '@jest/globals';
 
-import { NO_RECORDS, Operation, OperationKind, Result } from '../../src/core/common/operation.js';
+import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
 import { Code } from '../../src/core/common/codes.js';
 import { CLIENT_PATIENCE } from '../../src/transport/limits.js';
 import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
@@ -33,11 +33,11 @@ export async function listen(
 
 export function resultOf(version: number, value: Uint8Array | null = null): Result {
   const found = value !== null;
-  return new Result(Code.Ok, found, value, version, 0, 0, 0, 0, '', NO_RECORDS, false, 0);
+  return Result.of({ code: Code.Ok, found, value, version });
 }
 
 export function get(key: string): Operation {
-  return new Operation(OperationKind.Get, key, null, 0, 0, '', 0, 0, null, 0, 0, 0, 1000, 0);
+  return Operation.of({ kind: OperationKind.Get, key, timeoutMs: 1000 });
 }
 
 export function clientOf(address: string): ExchangeClient {

@@ -272,23 +272,21 @@ describe('frames by hand are written as the generated code writes them', () => {
       const value = Buffer.alloc(size, 5);
       const key = 'k'.repeat(Math.min(size, 1000));
       const { Set } = OperationKind;
-      const set = new Operation(Set, key, value, 0, 0, CLIENT, 1, 0, null, 0, 0, 0, 9, 0);
+      const set = Operation.of({ kind: Set, key, value, client: CLIENT, clientSequence: 1, timeoutMs: 9 });
       beginRequest(out, CLIENT, 0);
       writeOperation(out, set, 0, 0, 9);
       expect(out.take().equals(requestOf([set], CLIENT, 0))).toBe(true);
-      const got = new Result(Code.Ok, true, value, MOST, MOST, 1, 1, 1, '', [], true, 0);
+      const got = Result.of({ code: Code.Ok, found: true, value, version: MOST, previous: MOST, epoch: 1, bucket: 1, server: 1, more: true });
       writeResult(out, got, 0);
       expect(out.take().equals(responseOf([got]))).toBe(true);
       const list = [1, 2, 3].map((sequence) => {
-        const numbers = [sequence, MOST, MOST, MOST, MOST] as const;
-        return new Entry(EntryKind.Set, ...numbers, CLIENT, MOST, MOST, key, value, null);
+        return Entry.of({ kind: EntryKind.Set, sequence, ballot: MOST, version: MOST, previous: MOST, atMs: MOST, client: CLIENT, clientSequence: MOST, resolvedBelow: MOST, key, value });
       });
       const writes = [1, 2].map(() => ({ key, value }));
       const participants = Array.from({ length: size % 200 }, () => 2 ** 32 - 1);
       const commit = { coordinatorBucket: 1, participants, writes, commit: true, detail: key };
-      const numbers = [4, MOST, MOST, MOST, MOST] as const;
       const { Commit } = EntryKind;
-      list.push(new Entry(Commit, ...numbers, CLIENT, MOST, MOST, '', null, commit));
+      list.push(Entry.of({ kind: Commit, sequence: 4, ballot: MOST, version: MOST, previous: MOST, atMs: MOST, client: CLIENT, clientSequence: MOST, resolvedBelow: MOST, transaction: commit }));
       const made = new Prepare(1, MOST, 0, MOST, MOST, true, EntryRun.of(list));
       writePeerMessage(out, made);
       expect(out.take().equals(sendOf([made]))).toBe(true);
@@ -426,7 +424,7 @@ describe('numbers', () => {
 test('the name of the client comes from the connection, unless the sender is a server', () => {
   const make = (identity: string, told: Operation['context']): Operation =>
     Object.assign(
-      new Operation(OperationKind.Get, 'k', null, 0, 0, CLIENT, 0, 0, null, 0, 0, 0, 9, 0),
+      Operation.of({ kind: OperationKind.Get, key: 'k', client: CLIENT, timeoutMs: 9 }),
       { identity, context: told },
     );
   // With a context, the generated code reads the operation.
@@ -448,22 +446,7 @@ test('fields that are reserved for servers are not believed from a user', () => 
   const range = { start: '', end: '' };
   const follow = { type: 'follow', range, after: 0, epoch: 1, waitMs: 0, previous: false } as const;
   const read = (identity: string | null, parts: Partial<Operation>): Operation | undefined => {
-    const get = new Operation(
-      OperationKind.Get,
-      'k',
-      null,
-      0,
-      0,
-      CLIENT,
-      0,
-      0,
-      null,
-      0,
-      0,
-      0,
-      9,
-      2,
-    );
+    const get = Operation.of({ kind: OperationKind.Get, key: 'k', client: CLIENT, timeoutMs: 9, hops: 2 });
     beginRequest(out, CLIENT, 0);
     writeOperation(out, Object.assign(get, parts), 1, 0, 9);
     const all: Operation[] = [];

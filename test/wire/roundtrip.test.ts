@@ -116,7 +116,7 @@ describe('between clients and servers', () => {
       expect(() => readRequest(bytes, null, () => undefined)).toThrow(WireError);
     }
     const { Ok } = Code;
-    const plain = new Result(Ok, false, null, 0, 0, 0, 0, 0, '', [], false, 0);
+    const plain = Result.of({ code: Ok });
     expect(() => resultFromWire({ ...resultToWire(plain, 1), code: 99 as never })).toThrow(
       WireError,
     );

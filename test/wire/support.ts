@@ -67,7 +67,7 @@ const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
   const content = [binary, value, transaction, replaced] as const;
   return fc
     .tuple(whole, whole, whole, whole, whole, client, whole, whole, ...content)
-    .map((fields) => new Entry(kind, ...fields));
+    .map(([sequence, ballot, version, previous, atMs, id, number, resolvedBelow, ...rest]) => Entry.of({ kind, sequence, ballot, version, previous, atMs, client: id, clientSequence: number, resolvedBelow, key: rest[0], value: rest[1], transaction: rest[2], replaced: rest[3] }));
 });
 
 const result = fc.record({
@@ -410,20 +410,20 @@ const single = fc
         ),
         ttl,
       )
-      .map((fields) => new Operation(kind, ...fields)),
+      .map(([name, data, how, ifVersion, id, clientSequence, ...more]) => { const [resolvedBelow, writes, bucket, limit, bucketEpoch, timeoutMs, ...last] = more; const [hops, reads, seen, ttlMs] = last; return Operation.of({ kind, key: name, value: data, condition: how, ifVersion, client: id, clientSequence, resolvedBelow, writes, bucket, limit, bucketEpoch, timeoutMs, hops, reads, context: seen, ttlMs }); }),
   );
 const several = fc
   .tuple(client, whole, whole, fc.array(write, { minLength: 1, maxLength: 3 }))
   .map(([id, number, settled, writes]) => {
     const { SetR } = OperationKind;
     const key = writes[0]?.key ?? '';
-    return new Operation(SetR, key, null, 0, 0, id, number, settled, writes, 0, 0, 0, 5, 0);
+    return Operation.of({ kind: SetR, key, client: id, clientSequence: number, resolvedBelow: settled, writes, timeoutMs: 5 });
   });
 const reads = fc.tuple(fc.array(binary, { minLength: 1 }), small).map(([keys, holdMs]) => {
   const key = keys[0] ?? '';
   const { GetR } = OperationKind;
   const set = { keys, holdMs };
-  return new Operation(GetR, key, null, 0, 0, '', 0, 0, null, 0, 0, 0, 5, 0, set);
+  return Operation.of({ kind: GetR, key, timeoutMs: 5, reads: set });
 });
 
 const causalWrite = fc.tuple(single, context, writeStamp).map(([one, said, made]) => {
@@ -435,24 +435,7 @@ const orderedOperation = fc
   .map(([key, ordered, seen]) => {
     const { OrderedRead } = OperationKind;
     const said = seen === null ? null : { ...NO_CONTEXT, epoch: seen };
-    const one = new Operation(
-      OrderedRead,
-      key,
-      null,
-      0,
-      0,
-      '',
-      0,
-      0,
-      null,
-      0,
-      0,
-      0,
-      5,
-      0,
-      null,
-      said,
-    );
+    const one = Operation.of({ kind: OrderedRead, key, timeoutMs: 5, context: said });
     return { ...one, ordered };
   });
 
@@ -483,8 +466,9 @@ export const answer = fc
     fc.option(orderedAnswer),
     fc.option(lineage.filter(({ created }) => created > 0)),
   )
-  .map(([[how, value, ...numbers], detail, records, more, participants, ...rest]) => {
+  .map(([head, detail, records, more, participants, seen, ordered, origin]) => {
+const [how, value, version, previous, viewEpoch, bucket, server] = head;
     const list = records.length === 0 ? NO_RECORDS : records;
     const found = value !== null;
-    return new Result(how, found, value, ...numbers, detail, list, more, participants, ...rest);
+    return Result.of({ code: how, found, value, version, previous, epoch: viewEpoch, bucket, server, detail, records: list, more, participants, context: seen, ordered, lineage: origin });
   });

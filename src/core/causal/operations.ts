@@ -177,27 +177,9 @@ export class CausalOperations {
     { found, value, version, previous = 0, records = NO_RECORDS, more = false }: CausalAnswer,
     context: Context,
   ): void {
-    const { self, view } = this.host;
-    const { epoch } = view;
-    const { Ok } = Code;
-    const now = this.buckets.proofs.signed(context);
-    this.host.answer(
-      request,
-      new Result(
-        Ok,
-        found,
-        value,
-        version,
-        previous,
-        epoch,
-        bucket,
-        self,
-        '',
-        records,
-        more,
-        0,
-        now,
-      ),
-    );
+const result = Result.from(this.host, bucket);
+result.found = found; result.value = value; result.version = version; result.previous = previous; result.records = records; result.more = more;
+result.context = this.buckets.proofs.signed(context);
+this.host.answer(request, result);
   }
 }

@@ -15,7 +15,7 @@ import { murmur3 } from '../common/hash.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, ClientId } from '../common/ids.js';
 import { namespaceOf } from '../view/namespace.js';
-import { NO_RECORDS, type Operation, OperationKind, Result } from '../common/operation.js';
+import { type Operation, OperationKind, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { Shares } from '../common/shares.js';
 import { including, provisional } from '../common/version-vector.js';
@@ -240,14 +240,9 @@ export class CausalWrites {
 
   /** Refuses a write. The client retries with a clock later than the version in this answer. */
   private refuse(request: number, { id }: CausalBucket, least: number, why: string): void {
-    const { self, view } = this.host;
-    const version = Math.max(least, this.clock.time);
-    const { StaleClock } = Code;
-    const { epoch } = view;
-    this.host.answer(
-      request,
-      new Result(StaleClock, false, null, version, 0, epoch, id, self, why, NO_RECORDS, false, 0),
-    );
+const result = Result.from(this.host, id, Code.StaleClock);
+result.version = Math.max(least, this.clock.time); result.detail = why;
+this.host.answer(request, result);
   }
 
   private answer({ request, bucket, found, context }: Pending): void {

@@ -103,59 +103,96 @@ export interface WriteStamp {
   readonly isFirm: boolean;
 }
 
+/**
+ * An object of a hot path that its creator is still filling in. The constructor has assigned every
+ * field, so all instances have one shape, and no object with options is allocated.
+ */
+export type Draft<T> = { -readonly [K in keyof T]: T[K] };
+
 /** Request of a client. One class with a fixed shape for every kind. */
 export class Operation {
-  constructor(
-    readonly kind: OperationKind,
-    /** First key of a transaction or getr; key that a scan starts after; prefix of a count. */
-    readonly key: Key,
-    /** For an add, the number to add: see `decimal.ts`. */
-    readonly value: Uint8Array | null,
-    readonly condition: ConditionKind,
-    readonly ifVersion: Version,
-    readonly client: ClientId,
-    /** 0 for reads. */
-    readonly clientSequence: number,
-    readonly resolvedBelow: number,
-    readonly writes: readonly ConditionalWrite[] | null,
-    /** Set for a scan, count, keep or follow; otherwise the server derives it from the key. */
-    readonly bucket: BucketId,
-    /** Largest number of records that a scan returns. */
-    readonly limit: number,
-    /** Newest bucket epoch the sender knows; 0 when none. */
-    readonly bucketEpoch: Epoch,
-    /** Time for which the sender still waits, in ms. */
-    readonly timeoutMs: number,
-    readonly hops: number,
-    readonly reads: ReadSet | null = null,
-    /** Set for keys in a namespace. In a strong one, only the epoch of the client's view counts. */
-    readonly context: Context | null = null,
-    /**
-     * Lifetime of a value that is set in a namespace; 0: the default of the namespace. An add uses
-     * it only if the key does not exist.
-     */
-    readonly ttlMs = 0,
-    /** The clock of a causal write; null: the server that takes the write chooses it. */
-    readonly stamp: WriteStamp | null = null,
-    /** Snapshot number, chosen by the client. A scan with 0 reads the present records. */
-    readonly snapshot = 0,
-    /** Beginning of the stored keys that a scan returns. */
-    readonly prefix: Key = '',
-    /**
-     * Name of the client for which the sender carries this out; '' if it is a server's own
-     * operation, or the cluster has no certificates.
-     */
-    readonly identity = '',
-    /** Set for an ordered namespace, and for a follow. Its stored keys begin with `key`. */
-    readonly ordered: OrderedRequest | null = null,
-    /**
-     * The scan reads backwards: the records before `key`, or from the end if `key` is not after
-     * `prefix`.
-     */
-    readonly isReverse = false,
-    /** The scan returns its records with empty values. */
-    readonly keysOnly = false,
-  ) {}
+  readonly kind: OperationKind;
+  /** First key of a transaction or getr; key that a scan starts after; prefix of a count. */
+  readonly key: Key;
+  /** For an add, the number to add: see `decimal.ts`. */
+  readonly value: Uint8Array | null;
+  readonly condition: ConditionKind;
+  readonly ifVersion: Version;
+  readonly client: ClientId;
+  /** 0 for reads. */
+  readonly clientSequence: number;
+  readonly resolvedBelow: number;
+  readonly writes: readonly ConditionalWrite[] | null;
+  /** Set for a scan, count, keep or follow; otherwise the server derives it from the key. */
+  readonly bucket: BucketId;
+  /** Largest number of records that a scan returns. */
+  readonly limit: number;
+  /** Newest bucket epoch the sender knows; 0 when none. */
+  readonly bucketEpoch: Epoch;
+  /** Time for which the sender still waits, in ms. */
+  readonly timeoutMs: number;
+  readonly hops: number;
+  readonly reads: ReadSet | null;
+  /** Set for keys in a namespace. In a strong one, only the epoch of the client's view counts. */
+  readonly context: Context | null;
+  /**
+   * Lifetime of a value that is set in a namespace; 0: the default of the namespace. An add uses
+   * it only if the key does not exist.
+   */
+  readonly ttlMs: number;
+  /** The clock of a causal write; null: the server that takes the write chooses it. */
+  readonly stamp: WriteStamp | null;
+  /** Snapshot number, chosen by the client. A scan with 0 reads the present records. */
+  readonly snapshot: number;
+  /** Beginning of the stored keys that a scan returns. */
+  readonly prefix: Key;
+  /**
+   * Name of the client for which the sender carries this out; '' if it is a server's own
+   * operation, or the cluster has no certificates.
+   */
+  readonly identity: string;
+  /** Set for an ordered namespace, and for a follow. Its stored keys begin with `key`. */
+  readonly ordered: OrderedRequest | null;
+  /**
+   * The scan reads backwards: the records before `key`, or from the end if `key` is not after
+   * `prefix`.
+   */
+  readonly isReverse: boolean;
+  /** The scan returns its records with empty values. */
+  readonly keysOnly: boolean;
+
+  private constructor(kind: OperationKind, key: Key) {
+this.kind = kind;
+this.key = key;
+this.value = null;
+this.condition = ConditionKind.None;
+this.ifVersion = 0;
+this.client = '';
+this.clientSequence = 0;
+this.resolvedBelow = 0;
+this.writes = null;
+this.bucket = 0;
+this.limit = 0;
+this.bucketEpoch = 0;
+this.timeoutMs = 0;
+this.hops = 0;
+this.reads = null;
+this.context = null;
+this.ttlMs = 0;
+this.stamp = null;
+this.snapshot = 0;
+this.prefix = '';
+this.identity = '';
+this.ordered = null;
+this.isReverse = false;
+this.keysOnly = false;
+}
+
+  /** Returns an operation whose other fields are empty, for the caller to assign. */
+  static draft(kind: OperationKind, key: Key): Draft<Operation> { return new Operation(kind,key); }
+
+  /** Like `draft`, outside of hot paths. Fields that are left out are empty. */
+  static of(fields: Pick<Operation, 'kind' | 'key'> & Partial<Operation>): Operation { return Object.assign(new Operation(fields.kind,fields.key), fields); }
 }
 
 /** Copies an operation with the fields that an attempt or a forward changes. */
@@ -166,32 +203,30 @@ export function readdressed(
   hops: number,
   stamp = operation.stamp,
 ): Operation {
-  return new Operation(
-    operation.kind,
-    operation.key,
-    operation.value,
-    operation.condition,
-    operation.ifVersion,
-    operation.client,
-    operation.clientSequence,
-    operation.resolvedBelow,
-    operation.writes,
-    operation.bucket,
-    operation.limit,
-    bucketEpoch,
-    timeoutMs,
-    hops,
-    operation.reads,
-    operation.context,
-    operation.ttlMs,
-    stamp,
-    operation.snapshot,
-    operation.prefix,
-    operation.identity,
-    operation.ordered,
-    operation.isReverse,
-    operation.keysOnly,
-  );
+  const draft = Operation.draft(operation.kind, operation.key);
+draft.value = operation.value;
+draft.condition = operation.condition;
+draft.ifVersion = operation.ifVersion;
+draft.client = operation.client;
+draft.clientSequence = operation.clientSequence;
+draft.resolvedBelow = operation.resolvedBelow;
+draft.writes = operation.writes;
+draft.bucket = operation.bucket;
+draft.limit = operation.limit;
+draft.bucketEpoch = bucketEpoch;
+draft.timeoutMs = timeoutMs;
+draft.hops = hops;
+draft.reads = operation.reads;
+draft.context = operation.context;
+draft.ttlMs = operation.ttlMs;
+draft.stamp = stamp;
+draft.snapshot = operation.snapshot;
+draft.prefix = operation.prefix;
+draft.identity = operation.identity;
+draft.ordered = operation.ordered;
+draft.isReverse = operation.isReverse;
+draft.keysOnly = operation.keysOnly;
+return draft;
 }
 
 /** Copies a write with another stamp. */
@@ -252,39 +287,88 @@ export const NO_RECORDS: readonly AnsweredRecord[] = [];
 export const LOCK_LOST = 'the lock was lost, so nothing was written';
 const NO_WRITES: readonly ConditionalWrite[] = [];
 
+/** The server that answers an operation. */
+interface Responder {
+  readonly self: Ordinal;
+  readonly view: { readonly epoch: Epoch };
+}
+
 /** The answer to one operation. One class with a fixed shape. */
 export class Result {
-  constructor(
-    readonly code: Code,
-    /** True when the key of a read exists, or the key of a delete existed. */
-    readonly found: boolean,
-    /** The value that was read, or the sum of an add. */
-    readonly value: Uint8Array | null,
-    /**
-     * Version of the record, which is a revision in an ordered namespace; number of records of a
-     * count; number of the log for a `ScanLog`. For a getr see `snapshot-reads.ts`. With
-     * `Code.Compacted`, the oldest revision that an ordered namespace has left.
-     */
-    readonly version: Version,
-    /** Version that a write replaced; 0 when there was none. */
-    readonly previous: Version,
-    /** Epoch of the answering server's view. */
-    readonly epoch: Epoch,
-    readonly bucket: BucketId,
-    /** Server that holds the key; in a refusal the server that is believed to hold it. */
-    readonly server: Ordinal,
-    readonly detail: string,
-    readonly records: readonly AnsweredRecord[],
-    readonly more: boolean,
-    /** Buckets that took part in a transaction or getr, or that share the log of a keep. */
-    readonly participants: number,
-    /** What the session has seen after this operation, in a causal namespace. */
-    readonly context: Context | null = null,
-    /** The answer to a request to an ordered namespace. */
-    readonly ordered: OrderedAnswer | null = null,
-    /** Set for a value that was read in an ordered namespace. */
-    readonly lineage: Lineage | null = null,
-  ) {}
+  readonly code: Code;
+  /** True when the key of a read exists, or the key of a delete existed. */
+  readonly found: boolean;
+  /** The value that was read, or the sum of an add. */
+  readonly value: Uint8Array | null;
+  /**
+   * Version of the record, which is a revision in an ordered namespace; number of records of a
+   * count; number of the log for a `ScanLog`. For a getr see `snapshot-reads.ts`. With
+   * `Code.Compacted`, the oldest revision that an ordered namespace has left.
+   */
+  readonly version: Version;
+  /** Version that a write replaced; 0 when there was none. */
+  readonly previous: Version;
+  /** Epoch of the answering server's view. */
+  readonly epoch: Epoch;
+  readonly bucket: BucketId;
+  /** Server that holds the key; in a refusal the server that is believed to hold it. */
+  readonly server: Ordinal;
+  readonly detail: string;
+  readonly records: readonly AnsweredRecord[];
+  readonly more: boolean;
+  /** Buckets that took part in a transaction or getr, or that share the log of a keep. */
+  readonly participants: number;
+  /** What the session has seen after this operation, in a causal namespace. */
+  readonly context: Context | null;
+  /** The answer to a request to an ordered namespace. */
+  readonly ordered: OrderedAnswer | null;
+  /** Set for a value that was read in an ordered namespace. */
+  readonly lineage: Lineage | null;
+
+  private constructor(code: Code) {
+this.code = code;
+this.found = false;
+this.value = null;
+this.version = 0;
+this.previous = 0;
+this.epoch = 0;
+this.bucket = 0;
+this.server = 0;
+this.detail = '';
+this.records = NO_RECORDS;
+this.more = false;
+this.participants = 0;
+this.context = null;
+this.ordered = null;
+this.lineage = null;
+}
+
+  /** Returns a result whose other fields are empty, for the caller to assign. */
+  static draft(code: Code): Draft<Result> { return new Result(code); }
+
+  /** Like `draft`, outside of hot paths. Fields that are left out are empty. */
+  static of(fields: Pick<Result, 'code'> & Partial<Result>): Result { return Object.assign(new Result(fields.code), fields); }
+
+  /** Returns the answer of a server, without data. */
+  static from({ view, self }: Responder, bucket: BucketId, code: Code = Code.Ok): Draft<Result> {
+    const result = Result.draft(code);
+    result.epoch = view.epoch; result.bucket = bucket; result.server = self;
+    return result;
+  }
+
+  /** Returns the answer of a server that has found what was requested. */
+  static read(server: Responder, bucket: BucketId, value: Uint8Array | null, version: Version): Draft<Result> {
+    const result = Result.from(server, bucket);
+    result.found = true; result.value = value; result.version = version;
+    return result;
+  }
+
+  /** Returns the answer of a server to a scan or a getr. */
+  static page(server: Responder, bucket: BucketId, records: readonly AnsweredRecord[]): Draft<Result> {
+    const result = Result.read(server, bucket, null, 0);
+    result.records = records;
+    return result;
+  }
 }
 
 /** Makes the answer to a refused operation; `from`: what is known of the refusing server. */
@@ -294,20 +378,13 @@ export function refused(
   from: Partial<Pick<Result, 'epoch' | 'bucket' | 'server' | 'version'>> = {},
 ): Result {
   const { epoch = 0, bucket = 0, server = 0, version = 0 } = from;
-  return new Result(
-    code,
-    false,
-    null,
-    version,
-    0,
-    epoch,
-    bucket,
-    server,
-    detail,
-    NO_RECORDS,
-    false,
-    0,
-  );
+  const result = Result.draft(code);
+result.version = version;
+result.epoch = epoch;
+result.bucket = bucket;
+result.server = server;
+result.detail = detail;
+return result;
 }
 
 /**

@@ -1,10 +1,10 @@
 import type { ReplicaState } from '../replication/replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { BucketId, Key, Version } from '../common/ids.js';
+import type { BucketId, Key } from '../common/ids.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { toDecimal } from '../common/decimal.js';
-import { NO_RECORDS, OperationKind, Result } from '../common/operation.js';
+import { OperationKind, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { bare } from '../records/stored-value.js';
 
@@ -14,35 +14,6 @@ export const ENDS = 'the bucket gets another log';
 export const TOO_FEW = 'it is logged, on fewer replicas than a write needs';
 
 const EMPTY = new Uint8Array(0);
-
-/** Makes the answer of a primary. */
-export function resultFrom(
-  { view, self }: ReplicationContext,
-  bucket: BucketId,
-  code: Code,
-  found: boolean,
-  value: Uint8Array | null,
-  version: Version,
-  previous: Version = 0,
-  detail = '',
-  participants = 0,
-): Result {
-  const { epoch } = view;
-  return new Result(
-    code,
-    found,
-    value,
-    version,
-    previous,
-    epoch,
-    bucket,
-    self,
-    detail,
-    NO_RECORDS,
-    false,
-    participants,
-  );
-}
 
 /** Makes the answer for the last applied entry. `key` is the requested one, or the first one. */
 export function writtenBy(
@@ -55,16 +26,17 @@ export function writtenBy(
   const bucket = log.bucketOf(key);
   if (kind === EntryKind.Commit && transaction !== null) {
     const { commit, detail, participants, refusal = Code.ConditionNotMet } = transaction;
-    const code = commit ? Code.Ok : refusal;
-    return resultFrom(host, bucket, code, false, null, version, 0, detail, participants.length);
+const result = Result.from(host, bucket, commit ? Code.Ok : refusal);
+result.version = version; result.detail = detail; result.participants = participants.length;
+return result;
   }
   if (kind === EntryKind.Add) {
     const value = bare({ key: entry.key, value: entry.value ?? EMPTY });
-    return resultFrom(host, bucket, Code.Ok, true, value, version);
+    return Result.read(host, bucket, value, version);
   }
-  const previous = log.previousOf(entry);
-  const found = kind === EntryKind.Delete && previous > 0;
-  return resultFrom(host, bucket, Code.Ok, found, null, version, previous);
+const result = Result.from(host, bucket);
+result.version = version; result.previous = log.previousOf(entry); result.found = kind === EntryKind.Delete && result.previous > 0;
+return result;
 }
 
 /** Makes the original answer again, for a retry of a write that took effect (D4). */
@@ -77,9 +49,10 @@ export function recalled(
   const { committed, found, version, previous, participants } = known;
   if (write === OperationKind.Add) {
     const sum = toDecimal(found ? -previous : previous);
-    return resultFrom(host, bucket, Code.Ok, true, sum, version);
+    return Result.read(host, bucket, sum, version);
   }
-  const code = committed ? Code.Ok : Code.Conflict;
-  const detail = committed ? '' : 'the commit was aborted';
-  return resultFrom(host, bucket, code, found, null, version, previous, detail, participants);
+const result = Result.from(host, bucket, committed ? Code.Ok : Code.Conflict);
+result.found = found; result.version = version; result.previous = previous; result.participants = participants;
+if (!committed) result.detail = 'the commit was aborted';
+return result;
 }

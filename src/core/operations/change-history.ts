@@ -260,28 +260,5 @@ function partOf(
   { view }: ReplicationContext,
 ): Operation {
   const { epoch = 0 } = view.rows[bucket] ?? {};
-  return new Operation(
-    OperationKind.Follow,
-    key,
-    null,
-    0,
-    0,
-    client,
-    0,
-    0,
-    null,
-    bucket,
-    0,
-    epoch,
-    ANSWER_MS,
-    0,
-    null,
-    context,
-    0,
-    null,
-    0,
-    '',
-    identity,
-    follow,
-  );
+  return Operation.of({ kind: OperationKind.Follow, key, client, bucket, bucketEpoch: epoch, timeoutMs: ANSWER_MS, context, identity, ordered: follow });
 }

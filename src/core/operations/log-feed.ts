@@ -1,6 +1,6 @@
 import { Code } from '../common/codes.js';
 import type { BucketId, Sequence, Version } from '../common/ids.js';
-import { NO_RECORDS, type Operation, Result } from '../common/operation.js';
+import { type Operation, Result } from '../common/operation.js';
 import { answerAt, type Change } from '../common/ordered.js';
 import { pageOf, type Watcher, Watchers } from '../watches/watchers.js';
 import type { Entry } from '../protocol/entry.js';
@@ -166,28 +166,14 @@ export class LogFeed {
 
 /** Returns the answer to a follow: the changes of `buckets` up to a position. */
 export function followed(
-  { self, view }: Pick<ReplicationContext, 'self' | 'view'>,
+  host: Pick<ReplicationContext, 'self' | 'view'>,
   buckets: readonly BucketId[],
   upTo: Sequence,
   changes: readonly Change[],
   version: Version = 0,
 ): Result {
   const [bucket = 0] = buckets;
-  const { Ok } = Code;
-  return new Result(
-    Ok,
-    true,
-    null,
-    version,
-    0,
-    view.epoch,
-    bucket,
-    self,
-    '',
-    NO_RECORDS,
-    false,
-    0,
-    null,
-    answerAt(upTo, { changes, buckets }),
-  );
+const result = Result.read(host, bucket, null, version);
+result.ordered = answerAt(upTo, { changes, buckets });
+return result;
 }

@@ -1,11 +1,10 @@
 import { bare, unstamped } from '../records/stored-value.js';
-import { resultFrom } from './answers.js';
 import { partResult, TOO_MUCH } from './snapshot-reads.js';
 import type { WritePauses } from './write-pauses.js';
 import { Code } from '../common/codes.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { type Operation, sizeOf, type StoredRecord } from '../common/operation.js';
+import { type Operation, sizeOf, type StoredRecord, Result } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { isNamed } from '../view/namespace.js';
@@ -44,16 +43,16 @@ export class Reads {
     // The answer is written at once.
     const record = this.host.store.peek(bucket, operation.key);
     if (record === undefined) {
-      this.host.answer(request, resultFrom(this.host, bucket, Code.Ok, false, null, 0));
+      this.host.answer(request, Result.from(this.host, bucket));
       return;
     }
     const { value, version } = record;
     if (!isNamed(operation.key)) {
-      this.host.answer(request, resultFrom(this.host, bucket, Code.Ok, true, value, version));
+      this.host.answer(request, Result.read(this.host, bucket, value, version));
     } else if (!this.serving.awaitsEnd(request, operation, [record], 'again')) {
       this.host.answer(
         request,
-        resultFrom(this.host, bucket, Code.Ok, true, bare(record), version),
+        Result.read(this.host, bucket, bare(record), version),
       );
     }
   }

@@ -13,7 +13,6 @@ import type { Completion } from '../protocol/outbox.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
-import { resultFrom } from './answers.js';
 import { LogPages } from './log-pages.js';
 import {
   firstStep,
@@ -114,7 +113,7 @@ export class Scans {
     const { host, primary } = this;
     const { buckets } = primary.state;
     host.outbox.keep(operation.snapshot, buckets);
-    host.answer(request, resultFrom(host, operation.bucket, Code.Ok, true, null, 0));
+    host.answer(request, Result.read(host, operation.bucket, null, 0));
   }
 
   private count(request: number, operation: Operation): void {
@@ -130,7 +129,7 @@ export class Scans {
     walk(this.host, bucket, operation.key, page, (whole) => {
       if (!whole) this.host.onDamaged(request, operation, this.primary.state.id);
       else if (!this.serving.mayAnswer(request)) this.host.route(request, operation);
-      else this.host.answer(request, resultFrom(this.host, bucket, Code.Ok, true, null, records));
+      else this.host.answer(request, Result.read(this.host, bucket, null, records));
     });
   }
 
@@ -145,7 +144,7 @@ export class Scans {
     const onRead = (completion: Completion): void => {
       if (completion.type === 'damaged') host.onDamaged(request, operation, primary.state.id);
       else if (completion.type === 'released') {
-        host.answer(request, resultFrom(host, bucket, Code.Ok, false, null, 0));
+        host.answer(request, Result.from(host, bucket));
       } else if (completion.type !== 'scanned') return;
       else if (this.serving.mayAnswer(request) || snapshot > 0)
         this.answer(request, operation, step, completion);
@@ -176,7 +175,6 @@ export class Scans {
   ): void {
     const { host, serving } = this;
     const { bucket, key, kind, limit, snapshot } = operation;
-    const { self, view } = host;
     const { expiry } = serving;
     const end = page.findIndex((record) => isNamed(record.key) !== isNamed(key));
     const { records: read, isLast } = partWithin(end < 0 ? page : page.slice(0, end), operation);
@@ -194,22 +192,9 @@ export class Scans {
       else host.refuse(request, bucket, Code.Unavailable, LATE_SCAN);
       return;
     }
-    const { Ok } = Code;
-    const log: number = kind === OperationKind.ScanLog ? this.primary.state.id : 0;
-    const result = new Result(
-      Ok,
-      true,
-      null,
-      log,
-      0,
-      view.epoch,
-      bucket,
-      self,
-      '',
-      records,
-      more,
-      0,
-    );
+const result = Result.page(host, bucket, records);
+result.more = more;
+if (kind === OperationKind.ScanLog) result.version = this.primary.state.id;
     if (snapshot === 0 && serving.awaitsEnd(request, operation, due, result)) return;
     host.answer(request, result);
   }

@@ -12,22 +12,14 @@ import { LogFeed } from './log-feed.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
 import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
-import {
-  changesOf,
-  type ConditionalWrite,
-  ConditionKind,
-  lockOf,
-  type Operation,
-  OperationKind,
-  type StoredRecord,
-} from '../common/operation.js';
+import { changesOf, type ConditionalWrite, ConditionKind, lockOf, type Operation, OperationKind, type StoredRecord, Result } from '../common/operation.js';
 import { Participant } from '../transactions/participant.js';
 import { putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
 import { WritePauses } from './write-pauses.js';
 import { Code } from '../common/codes.js';
-import { ENDS, recalled, resultFrom, TOO_FEW, writtenBy } from './answers.js';
+import { ENDS, recalled, TOO_FEW, writtenBy } from './answers.js';
 import { Reads } from './reads.js';
 import { Adds } from './adds.js';
 import { Commits } from './commits.js';
@@ -247,21 +239,17 @@ export class Serving {
   ): Entry {
     const { state, ballot } = this.primary;
     const { client, clientSequence, resolvedBelow } = request;
-    const entry = new Entry(
-      kind,
-      state.last + 1,
-      ballot,
-      version,
-      previous,
-      this.primary.clockMs,
-      client,
-      clientSequence,
-      resolvedBelow,
-      key,
-      value,
-      transaction,
-      this.replaced.forEntry(kind, key, transaction),
-    );
+    const entry = Entry.draft(kind, state.last + 1, ballot);
+entry.version = version;
+entry.previous = previous;
+entry.atMs = this.primary.clockMs;
+entry.client = client;
+entry.clientSequence = clientSequence;
+entry.resolvedBelow = resolvedBelow;
+entry.key = key;
+entry.value = value;
+entry.transaction = transaction;
+entry.replaced = this.replaced.forEntry(kind, key, transaction);
     if (client !== '') this.newClients.onLogged(client);
     this.primary.append(entry);
     return entry;
@@ -439,7 +427,9 @@ export class Serving {
   ): void {
     if (current.sequence === 0 && this.unleased(request, operation)) return;
     const bucket = this.primary.state.bucketOf(operation.key);
-    const result = resultFrom(this.host, bucket, code, false, null, current.version, 0, why);
+    const result = Result.from(this.host, bucket, code);
+result.version = current.version;
+result.detail = why;
     if (current.sequence === 0) this.host.answer(request, result);
     else this.waits.add(current.sequence, request, operation, result);
   }

@@ -1,13 +1,6 @@
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Key, LogId } from '../common/ids.js';
-import {
-  ConditionKind,
-  Operation,
-  OperationKind,
-  Result,
-  sizeOf,
-  type StoredRecord,
-} from '../common/operation.js';
+import { Operation, OperationKind, Result, sizeOf, type StoredRecord } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { logFor, NO_LOG } from '../view/log-layout.js';
@@ -123,13 +116,9 @@ export class SnapshotReads {
       host.refuse(reading.request, NO_LOG, Code.TooLarge, TOO_MUCH);
       return;
     }
-    const { epoch } = host.view;
-    const bucket = results[0]?.bucket ?? 0;
-    const { length } = results;
-    this.end(
-      reading,
-      new Result(Code.Ok, true, null, 0, 0, epoch, bucket, host.self, '', records, false, length),
-    );
+const result = Result.page(host, results[0]?.bucket ?? 0, records);
+result.participants = results.length;
+this.end(reading, result);
   }
 
   private end(reading: Reading, result: Result): void {
@@ -141,39 +130,22 @@ export class SnapshotReads {
 /** Why records of this size cannot be answered together. */
 export const TOO_MUCH = 'the values have more than 3 MiB together, the limit of a getr';
 
+/** The part has no bucket epoch, because that of the client belongs to one bucket only. */
 function partOf(
   { hops, context, identity }: Operation,
   keys: readonly Key[],
   holdMs: number,
   timeoutMs: number,
 ): Operation {
-  const { None } = ConditionKind;
   const { GetR } = OperationKind;
   const reads = { keys, holdMs };
-  return new Operation(
-    GetR,
-    keys[0] ?? '',
-    null,
-    None,
-    0,
-    '',
-    0,
-    0,
-    null,
-    0,
-    0,
-    // The client's bucket epoch belongs to the bucket of one part only.
-    0,
-    timeoutMs,
-    hops,
-    reads,
-    context,
-    0,
-    null,
-    0,
-    '',
-    identity,
-  );
+  const operation = Operation.draft(GetR, keys[0] ?? '');
+operation.timeoutMs = timeoutMs;
+operation.hops = hops;
+operation.reads = reads;
+operation.context = context;
+operation.identity = identity;
+return operation;
 }
 
 function groupsOf(keys: readonly Key[], view: View): Key[][] {
@@ -213,8 +185,8 @@ export function partResult(
   stamp: { readonly deletes: number; readonly ballot: number },
   from: Pick<Result, 'epoch' | 'bucket' | 'server'>,
 ): Result {
-  const { epoch, bucket, server } = from;
-  const { deletes, ballot } = stamp;
-  const { Ok } = Code;
-  return new Result(Ok, true, null, deletes, ballot, epoch, bucket, server, '', records, false, 1);
+const result = Result.draft(Code.Ok);
+result.found = true; result.epoch = from.epoch; result.bucket = from.bucket; result.server = from.server; result.records = records; result.participants = 1;
+result.version = stamp.deletes; result.previous = stamp.ballot;
+return result;
 }

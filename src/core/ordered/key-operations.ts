@@ -1,7 +1,7 @@
 import { Code } from '../common/codes.js';
 import { met } from '../common/condition.js';
 import type { Key } from '../common/ids.js';
-import { NO_RECORDS, type Operation, OperationKind, Result } from '../common/operation.js';
+import { type Operation, OperationKind, Result } from '../common/operation.js';
 import {
   answerAt,
   type KeyVersion,
@@ -35,30 +35,12 @@ export class KeyOperations {
   get(request: number, operation: Operation, space: Space): void {
     if (this.log.unleased(request, operation)) return;
     const version = this.spaces.rows.peek(space, keyWithin(space.prefix, operation.key), true);
-    const { Ok } = Code;
-    if (version === undefined) {
-      this.host.answer(request, this.resultOf(space, Ok, false, 0, 0));
-      return;
-    }
-    const { epoch } = this.host.view;
-    const { value, modified } = version;
-    const result = new Result(
-      Ok,
-      true,
-      value,
-      modified,
-      0,
-      epoch,
-      space.bucket,
-      this.host.self,
-      '',
-      NO_RECORDS,
-      false,
-      0,
-      null,
-      null,
-      version,
-    );
+if (version === undefined) {
+this.host.answer(request, Result.from(this.host, space.bucket));
+return;
+}
+const result = Result.read(this.host, space.bucket, version.value, version.modified);
+result.lineage = version;
     this.host.answer(request, result);
   }
 
@@ -142,22 +124,9 @@ export class KeyOperations {
     previous: number,
     detail = '',
   ): Result {
-    const { self, view } = this.host;
-    const { epoch } = view;
-    return new Result(
-      code,
-      found,
-      null,
-      version,
-      previous,
-      epoch,
-      bucket,
-      self,
-      detail,
-      NO_RECORDS,
-      false,
-      0,
-    );
+const result = Result.from(this.host, bucket, code);
+result.found = found; result.version = version; result.previous = previous; result.detail = detail;
+return result;
   }
 }
 

@@ -1,13 +1,6 @@
 import { Code } from '../common/codes.js';
 import type { Key } from '../common/ids.js';
-import {
-  type ConditionalWrite,
-  isOfBucket,
-  NO_RECORDS,
-  type Operation,
-  OperationKind,
-  Result,
-} from '../common/operation.js';
+import { type ConditionalWrite, isOfBucket, type Operation, OperationKind, Result } from '../common/operation.js';
 import {
   answerAt,
   type Change,
@@ -354,25 +347,9 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   private resultOf({ bucket }: Space, answer: OrderedAnswer, hasMore = false): Result {
-    const { self, view } = this.host;
-    const { Ok } = Code;
-    const { epoch } = view;
-    return new Result(
-      Ok,
-      true,
-      null,
-      answer.revision,
-      0,
-      epoch,
-      bucket,
-      self,
-      '',
-      NO_RECORDS,
-      hasMore,
-      0,
-      null,
-      answer,
-    );
+const result = Result.read(this.host, bucket, null, answer.revision);
+result.more = hasMore; result.ordered = answer;
+return result;
   }
 }
 

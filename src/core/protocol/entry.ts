@@ -1,6 +1,6 @@
 import type { Code } from '../common/codes.js';
 import type { Ballot, BucketId, ClientId, Key, Sequence, Version } from '../common/ids.js';
-import { NO_RECORDS, sizeOf, type StoredRecord } from '../common/operation.js';
+import { NO_RECORDS, sizeOf, type StoredRecord, type Draft } from '../common/operation.js';
 
 /** The numbers are those of `EntryKind` on the wire and on the disk. */
 export const EntryKind = {
@@ -62,29 +62,49 @@ export interface TransactionBody {
  * decisions. One class with a fixed shape, since every write makes one.
  */
 export class Entry {
-  constructor(
-    readonly kind: EntryKind,
-    readonly sequence: Sequence,
-    /** The ballot under which the entry was first logged; kept when it is prepared again. */
-    readonly ballot: Ballot,
-    readonly version: Version,
-    /**
-     * For a delete, the version that it replaces; 0 when the key was absent. For a set, it is found
-     * when the entry is applied: see `ReplicaState.previousOf`. For a resolve, the sequence of the
-     * intent, which has the writes.
-     */
-    readonly previous: Version,
-    /** Clock of the log (`LogClock`), by which values expire and retries age. */
-    readonly atMs: number,
-    readonly client: ClientId,
-    readonly clientSequence: number,
-    readonly resolvedBelow: number,
-    readonly key: Key,
-    readonly value: Uint8Array | null,
-    readonly transaction: TransactionBody | null,
-    /** Records that the writes replace, without expiry times: see `ReplacedValues`. */
-    readonly replaced: readonly StoredRecord[] = NO_RECORDS,
-  ) {}
+  readonly kind: EntryKind;
+  readonly sequence: Sequence;
+  /** The ballot under which the entry was first logged; kept when it is prepared again. */
+  readonly ballot: Ballot;
+  readonly version: Version;
+  /**
+   * For a delete, the version that it replaces; 0 when the key was absent. For a set, it is found
+   * when the entry is applied: see `ReplicaState.previousOf`. For a resolve, the sequence of the
+   * intent, which has the writes.
+   */
+  readonly previous: Version;
+  /** Clock of the log (`LogClock`), by which values expire and retries age. */
+  readonly atMs: number;
+  readonly client: ClientId;
+  readonly clientSequence: number;
+  readonly resolvedBelow: number;
+  readonly key: Key;
+  readonly value: Uint8Array | null;
+  readonly transaction: TransactionBody | null;
+  /** Records that the writes replace, without expiry times: see `ReplacedValues`. */
+  readonly replaced: readonly StoredRecord[];
+
+  private constructor(kind: EntryKind, sequence: Sequence, ballot: Ballot) {
+this.kind = kind;
+this.sequence = sequence;
+this.ballot = ballot;
+this.version = 0;
+this.previous = 0;
+this.atMs = 0;
+this.client = '';
+this.clientSequence = 0;
+this.resolvedBelow = 0;
+this.key = '';
+this.value = null;
+this.transaction = null;
+this.replaced = NO_RECORDS;
+}
+
+  /** Returns an entry whose other fields are empty, for the caller to assign. */
+  static draft(kind: EntryKind, sequence: Sequence, ballot: Ballot): Draft<Entry> { return new Entry(kind,sequence,ballot); }
+
+  /** Like `draft`, outside of hot paths. Fields that are left out are empty. */
+  static of(fields: Pick<Entry, 'kind' | 'sequence' | 'ballot'> & Partial<Entry>): Entry { return Object.assign(new Entry(fields.kind,fields.sequence,fields.ballot), fields); }
 }
 
 /** Approximate size of an entry in a message: the bytes of its values and keys. */
@@ -96,18 +116,15 @@ export function entryBytes({ key, value, transaction, replaced }: Entry): number
 /** Copies a commit without its writes, to be kept after these were applied. */
 export function withoutWrites(entry: Entry): Entry {
   const { transaction } = entry;
-  return new Entry(
-    entry.kind,
-    entry.sequence,
-    entry.ballot,
-    entry.version,
-    entry.previous,
-    entry.atMs,
-    entry.client,
-    entry.clientSequence,
-    entry.resolvedBelow,
-    entry.key,
-    entry.value,
-    transaction === null ? null : { ...transaction, writes: [] },
-  );
+  const draft = Entry.draft(entry.kind, entry.sequence, entry.ballot);
+draft.version = entry.version;
+draft.previous = entry.previous;
+draft.atMs = entry.atMs;
+draft.client = entry.client;
+draft.clientSequence = entry.clientSequence;
+draft.resolvedBelow = entry.resolvedBelow;
+draft.key = entry.key;
+draft.value = entry.value;
+draft.transaction = transaction === null ? null : { ...transaction, writes: [] };
+return draft;
 }

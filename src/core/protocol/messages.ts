@@ -423,42 +423,49 @@ export interface HeldCopy {
 /** Server to view leader, every heartbeat interval. */
 export class Heartbeat {
   readonly type = 'heartbeat';
-  constructor(
-    readonly ordinal: Ordinal,
-    readonly incarnation: number,
-    /** The newest epoch held durably. */
-    readonly epoch: Epoch,
-    readonly records: number,
-    readonly bytes: number,
-    readonly primaryRecords: number,
-    readonly transfers: readonly TransferCount[],
-    /** The server is about to stop: take it out of the write path now. */
-    readonly leaving: boolean,
-    /** Servers that it replicates with, and that sent it no beacon or answer for two leases. */
-    readonly unheard: readonly Ordinal[],
-    /** Buckets with records that failed their checksum here (D7). */
-    readonly damaged: readonly BucketId[],
-    /** Differences in buckets whose primary the server is. */
-    readonly differences: readonly Difference[],
-    /** Sizes of the same buckets; empty in most heartbeats. */
-    readonly census: readonly BucketCount[],
-    /** Logs whose primary the server is, and whose former logs have ended: see `LogRow.ending`. */
-    readonly begun: readonly LogId[],
-    /** Logs that the server has not compared with other replicas since it started. */
-    readonly unverified: readonly LogId[],
-    /** See `Replicas.copies`. */
-    readonly copies: readonly HeldCopy[],
-    /** Servers that sent it a beacon or an answer within two leases. */
-    readonly heard: readonly Ordinal[],
-    /** Its disk has no room for more data. */
-    readonly isFull: boolean,
-    /** It has no processor time left. */
-    readonly isBusy = false,
-    /** Shares of its resources that users have nearly used up. */
-    readonly usages: readonly Usage[] = [],
-    /** Time by which its own CPU or disk delayed this heartbeat, ms. */
-    readonly lateMs = 0,
-  ) {}
+  readonly ordinal: Ordinal;
+  readonly incarnation: number;
+  /** The newest epoch held durably. */
+  readonly epoch: Epoch;
+  readonly records: number = 0;
+  readonly bytes: number = 0;
+  readonly primaryRecords: number = 0;
+  readonly transfers: readonly TransferCount[] = [];
+  /** The server is about to stop: take it out of the write path now. */
+  readonly leaving: boolean = false;
+  /** Servers that it replicates with, and that sent it no beacon or answer for two leases. */
+  readonly unheard: readonly Ordinal[] = [];
+  /** Buckets with records that failed their checksum here (D7). */
+  readonly damaged: readonly BucketId[] = [];
+  /** Differences in buckets whose primary the server is. */
+  readonly differences: readonly Difference[] = [];
+  /** Sizes of the same buckets; empty in most heartbeats. */
+  readonly census: readonly BucketCount[] = [];
+  /** Logs whose primary the server is, and whose former logs have ended: see `LogRow.ending`. */
+  readonly begun: readonly LogId[] = [];
+  /** Logs that the server has not compared with other replicas since it started. */
+  readonly unverified: readonly LogId[] = [];
+  /** See `Replicas.copies`. */
+  readonly copies: readonly HeldCopy[] = [];
+  /** Servers that sent it a beacon or an answer within two leases. */
+  readonly heard: readonly Ordinal[] = [];
+  /** Its disk has no room for more data. */
+  readonly isFull: boolean = false;
+  /** It has no processor time left. */
+  readonly isBusy: boolean = false;
+  /** Shares of its resources that users have nearly used up. */
+  readonly usages: readonly Usage[] = [];
+  /** Time by which its own CPU or disk delayed this heartbeat, ms. */
+  readonly lateMs: number = 0;
+
+  private constructor(ordinal: Ordinal, incarnation: number, epoch: Epoch) {
+this.ordinal = ordinal;
+this.incarnation = incarnation;
+this.epoch = epoch;
+}
+
+  /** Fields that are left out are empty. */
+  static of(fields: Pick<Heartbeat, 'ordinal' | 'incarnation' | 'epoch'> & Partial<Heartbeat>): Heartbeat { return Object.assign(new Heartbeat(fields.ordinal,fields.incarnation,fields.epoch), fields); }
 
   /**
    * True when the server has compared the log with other replicas since it started. With a view

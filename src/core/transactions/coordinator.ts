@@ -10,14 +10,7 @@ import {
   type Vote,
   VoteRequest,
 } from '../protocol/messages.js';
-import {
-  changesOf,
-  type ConditionalWrite,
-  LOCK_LOST,
-  NO_RECORDS,
-  type Operation,
-  Result,
-} from '../common/operation.js';
+import { changesOf, type ConditionalWrite, LOCK_LOST, type Operation, Result } from '../common/operation.js';
 import { logFor } from '../view/log-layout.js';
 import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
@@ -378,19 +371,8 @@ export class Coordinator {
   private outcome(transaction: Transaction, key: Key): Result {
     const { host, primary } = this;
     const { commit, code, detail, version, participants } = transaction;
-    return new Result(
-      commit ? Code.Ok : code,
-      false,
-      null,
-      version,
-      0,
-      host.view.epoch,
-      primary.state.bucketOf(key),
-      host.self,
-      detail,
-      NO_RECORDS,
-      false,
-      participants.length,
-    );
+const result = Result.from(host, primary.state.bucketOf(key), commit ? Code.Ok : code);
+result.version = version; result.detail = detail; result.participants = participants.length;
+return result;
   }
 }

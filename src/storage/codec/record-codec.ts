@@ -366,20 +366,17 @@ function readEntry(input: ByteReader): Entry {
   if (!KINDS.has(kind)) {
     throw new StorageError('UNKNOWN_FORMAT', `A stored entry is of unknown kind ${kind}.`);
   }
-  return new Entry(
-    kind as EntryKind,
-    input.number(),
-    input.number(),
-    input.number(),
-    input.number(),
-    input.number(),
-    input.binary(),
-    input.number(),
-    input.number(),
-    input.binary(),
-    input.optionalBytes(),
-    input.boolean() ? readTransaction(input) : null,
-  );
+  const entry = Entry.draft(kind as EntryKind, input.number(), input.number());
+entry.version = input.number();
+entry.previous = input.number();
+entry.atMs = input.number();
+entry.client = input.binary();
+entry.clientSequence = input.number();
+entry.resolvedBelow = input.number();
+entry.key = input.binary();
+entry.value = input.optionalBytes();
+entry.transaction = input.boolean() ? readTransaction(input) : null;
+return entry;
 }
 
 function readTransaction(input: ByteReader): TransactionBody {

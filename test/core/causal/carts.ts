@@ -143,25 +143,6 @@ export class Session {
     ttlMs: number,
     stamp: WriteStamp | null,
   ): Operation {
-    return new Operation(
-      kind,
-      keyIn(CARTS.number, key),
-      value === null ? null : new TextEncoder().encode(value),
-      0,
-      0,
-      this.client,
-      kind === OperationKind.Get ? 0 : this.writes,
-      0,
-      null,
-      0,
-      0,
-      0,
-      ATTEMPT_MS,
-      0,
-      null,
-      this.context,
-      ttlMs,
-      stamp,
-    );
+    return Operation.of({ kind, key: keyIn(CARTS.number, key), value: value === null ? null : new TextEncoder().encode(value), client: this.client, clientSequence: kind === OperationKind.Get ? 0 : this.writes, timeoutMs: ATTEMPT_MS, context: this.context, ttlMs, stamp });
   }
 }

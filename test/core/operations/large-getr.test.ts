@@ -4,7 +4,7 @@ import { runInNewContext } from 'node:vm';
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation, OperationKind } from '../../../src/core/common/operation.js';
 import { partResult, SnapshotReads } from '../../../src/core/operations/snapshot-reads.js';
 import type { Result } from '../../../src/core/common/operation.js';
 import type { ReplicationContext } from '../../../src/core/replication/replication-context.js';
@@ -41,9 +41,8 @@ test('a getr over many buckets keeps no more values in memory than it may answer
   const reads = new SnapshotReads(host as unknown as ReplicationContext);
   const { GetR } = OperationKind;
   const keys = Array.from(byBucket.values());
-  const { None } = ConditionKind;
   const asked = { keys, holdMs: 0 };
-  const getr = new Operation(GetR, '', null, None, 0, '', 0, 0, null, 0, 0, 0, 5000, 0, asked);
+  const getr = Operation.of({ kind: GetR, key: '', timeoutMs: 5000, reads: asked });
   expect(reads.start(1, getr)).toBe(true);
   const values: WeakRef<Uint8Array>[] = [];
   const reply = ({ key, done }: (typeof parts)[0]): void => {

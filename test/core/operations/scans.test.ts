@@ -24,9 +24,8 @@ function two(): Cluster {
 }
 
 function operation(kind: OperationKind, bucket: number, limit = 0, snapshot = SNAPSHOT): Operation {
-  const { None } = ConditionKind;
   return Object.assign(
-    new Operation(kind, '', null, None, 0, '', 0, 0, null, bucket, limit, 0, 5000, 0),
+    Operation.of({ kind, key: '', bucket, limit, timeoutMs: 5000 }),
     { snapshot },
   );
 }

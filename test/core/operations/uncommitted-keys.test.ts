@@ -34,7 +34,7 @@ function entryOf(kind: EntryKind, sequence: number, key: string): Entry {
   ];
   const body = { coordinatorBucket: 0, participants: [0], writes, commit: true, detail: '' };
   const transaction = kind === Commit ? body : null;
-  return new Entry(kind, sequence, 1, sequence, 0, 0, '', 0, 0, key, value, transaction);
+  return Entry.of({ kind, sequence, ballot: 1, version: sequence, key, value, transaction });
 }
 
 test('prepared keys are known until they are committed, however many there are', () => {

@@ -54,30 +54,7 @@ let numbers = 0;
 export function asked(request: OrderedRequest, number = (numbers += 1)): Operation {
   const isWrite = changesNamespace(request);
   const { OrderedRead, OrderedWrite } = OperationKind;
-  return new Operation(
-    isWrite ? OrderedWrite : OrderedRead,
-    PREFIX,
-    null,
-    0,
-    0,
-    'test-client-0001',
-    isWrite ? number : 0,
-    0,
-    null,
-    0,
-    0,
-    0,
-    5000,
-    0,
-    null,
-    { ...NO_CONTEXT, epoch: 2 },
-    0,
-    null,
-    0,
-    '',
-    '',
-    request,
-  );
+  return Operation.of({ kind: isWrite ? OrderedWrite : OrderedRead, key: PREFIX, client: 'test-client-0001', clientSequence: isWrite ? number : 0, timeoutMs: 5000, context: { ...NO_CONTEXT, epoch: 2 }, ordered: request });
 }
 
 export function put(key: string, value: string, lease = 0): Step {

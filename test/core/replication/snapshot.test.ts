@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 
 import { piecesOf, wholeOf } from '../../../src/core/protocol/meta-pieces.js';
 import type { DedupRow, SnapshotChunk } from '../../../src/core/protocol/messages.js';
-import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation, OperationKind } from '../../../src/core/common/operation.js';
 import type { Completion } from '../../../src/core/protocol/outbox.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
@@ -24,8 +24,7 @@ function setBy(client: number): Operation {
   const id = String(client).padStart(16, '0');
   const value = new Uint8Array(1);
   const { Set } = OperationKind;
-  const { None } = ConditionKind;
-  return new Operation(Set, 'k', value, None, 0, id, 1, 0, null, 0, 0, 0, 5000, 0, null);
+  return Operation.of({ kind: Set, key: 'k', value, client: id, clientSequence: 1, timeoutMs: 5000 });
 }
 
 test('a bucket that many clients wrote to is copied in messages of a limited size', () => {

@@ -29,9 +29,8 @@ function logOf(id: number, buckets: readonly number[], writes: readonly Write[],
   const append = (kind: EntryKind, write: Partial<Write>, key: string): void => {
     const { client = '', number = 0, resolvedBelow = 0, atMs = state.clockMs } = write;
     const [sequence, version] = [state.last + 1, state.version + 1];
-    const request = [client, number, resolvedBelow] as const;
     const value = kind === EntryKind.Set ? new Uint8Array(1) : null;
-    state.append(new Entry(kind, sequence, ballot, version, 0, atMs, ...request, key, value, null));
+    state.append(Entry.of({ kind, sequence, ballot, version, atMs, client, clientSequence: number, resolvedBelow, key, value }));
   };
   for (const write of writes) {
     append(EntryKind.Set, { client: 'client', ...write }, NAMES[write.bucket]!);

@@ -32,7 +32,7 @@ const META: ReplicaMeta = {
 function entry(sequence: number, value: string, ballot = 1): LogRecord {
   const bytes = new TextEncoder().encode(value);
   const { Set: kind } = EntryKind;
-  const made = new Entry(kind, sequence, ballot, sequence, 0, 0, '', 0, 0, 'k', bytes, null);
+  const made = Entry.of({ kind, sequence, ballot, version: sequence, key: 'k', value: bytes });
   return { type: 'entries', log: LOG, run: EntryRun.of([made]), commitPoint: sequence - 1 };
 }
 

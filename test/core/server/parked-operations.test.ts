@@ -28,7 +28,7 @@ class BusyServer {
 
   set(request: number, key: string, timeoutMs = 1000): void {
     const { Set: kind } = OperationKind;
-    const operation = new Operation(kind, key, null, 0, 0, '', 0, 0, null, 0, 0, 0, timeoutMs, 0);
+    const operation = Operation.of({ kind, key, timeoutMs });
     this.route(request, operation);
   }
 }

@@ -161,8 +161,7 @@ describe('setr', () => {
       const commit = kind === EntryKind.Decision;
       const writes = commit ? [] : [{ key, value }];
       const body = { coordinatorBucket: 0, participants, writes, commit, detail: '' };
-      const numbers = [sequence, 1, 1, 0, 0] as const;
-      const entry = new Entry(kind, ...numbers, 'test-client-0001', 99, 0, '', null, body);
+      const entry = Entry.of({ kind, sequence, ballot: 1, version: 1, client: 'test-client-0001', clientSequence: 99, transaction: body });
       for (const node of cluster.nodes.values()) {
         const run = EntryRun.of([entry]);
         node.log.push({ type: 'entries', log: LOG + bucket, run, commitPoint: 0 });

@@ -40,7 +40,7 @@ function operation(kind: OperationKind, key: string, { prefix = '', others = [] 
   const keys = [key, ...others];
   const { None } = ConditionKind;
   const writes = keys.map((one) => ({ key: one, value: null, condition: None, ifVersion: 0 }));
-  const plain = new Operation(kind, key, null, None, 0, '', 0, 0, null, 0, 0, 0, 5, 0);
+  const plain = Operation.of({ kind, key, timeoutMs: 5 });
   return Object.assign(Object.create(Operation.prototype), plain, {
     writes: kind === SetR ? writes : null,
     reads: kind === GetR ? { keys, holdMs: 0 } : null,

@@ -13,9 +13,8 @@ function codeOf(kind: OperationKind, ifVersion: number): Code | undefined {
   const isCommit = kind === OperationKind.SetR;
   const writes = isCommit ? [{ key: 'k', value: VALUE, condition: IfVersion, ifVersion }] : null;
   const [condition, own] = isCommit ? [None, 0] : [IfVersion, ifVersion];
-  const fields = [CLIENT, 1, 1, writes, 0, 0, 0, 1000, 0] as const;
   const value = kind === OperationKind.Set ? VALUE : null;
-  return objection(new Operation(kind, 'k', value, condition, own, ...fields), NO_VIEW)?.code;
+  return objection(Operation.of({ kind, key: 'k', value, condition, ifVersion: own, client: CLIENT, clientSequence: 1, resolvedBelow: 1, writes, timeoutMs: 1000 }), NO_VIEW)?.code;
 }
 
 describe('a condition', () => {

@@ -49,7 +49,7 @@ const entry = fc
   )
   .map(
     ([kind, [sequence, ballot, version, previous, atMs], client, [number, settled], ...rest]) =>
-      new Entry(kind, sequence, ballot, version, previous, atMs, client, number, settled, ...rest),
+      Entry.of({ kind, sequence, ballot, version, previous, atMs, client, clientSequence: number, resolvedBelow: settled, key: rest[0], value: rest[1], transaction: rest[2] }),
   );
 
 const result = fc.record({
@@ -96,9 +96,7 @@ const run = fc
     EntryRun.of(
       list.map(([one, bytes], index) => {
         const { ballot, version, previous, atMs, client, clientSequence, resolvedBelow, key } = one;
-        const numbers = [first + 1 + index, ballot, version, previous, atMs] as const;
-        const request = [client, clientSequence, resolvedBelow] as const;
-        return new Entry(EntryKind.Set, ...numbers, ...request, key, bytes ?? EMPTY, null);
+        return Entry.of({ kind: EntryKind.Set, sequence: first + 1 + index, ballot, version, previous, atMs, client, clientSequence, resolvedBelow, key, value: bytes ?? EMPTY });
       }),
     ),
   );
@@ -248,7 +246,7 @@ describe('the record codec', () => {
   test('reads what the first formats wrote; an entry of a kind to come is refused', () => {
     const now = logged(1, 1);
     expect(readRecord(oneEntry(now as EntriesRecord))).toEqual(now);
-    const strange = new Entry(99 as EntryKind, 1, 1, 1, 0, 0, '', 0, 0, 'k', null, null);
+    const strange = Entry.of({ kind: 99 as EntryKind, sequence: 1, ballot: 1, version: 1, key: 'k' });
     const later = encode({
       type: 'entries',
       log: 1,

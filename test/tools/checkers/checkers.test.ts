@@ -26,22 +26,7 @@ class Story {
   begin(kind: OperationKind, key: string, value: string | null, ifVersion = -1): Call {
     const bytes = value === null ? null : toBytes(value);
     const condition = ifVersion < 0 ? ConditionKind.None : ConditionKind.IfVersion;
-    const operation = new Operation(
-      kind,
-      key,
-      bytes,
-      condition,
-      Math.max(0, ifVersion),
-      'c',
-      1,
-      0,
-      null,
-      0,
-      0,
-      0,
-      0,
-      0,
-    );
+    const operation = Operation.of({ kind, key, value: bytes, condition, ifVersion: Math.max(0, ifVersion), client: 'c', clientSequence: 1 });
     return this.history.begin(0, operation, this.now++);
   }
 
@@ -52,8 +37,7 @@ class Story {
     });
     const { SetR } = OperationKind;
     const key = pairs[0]?.[0] ?? '';
-    const { None } = ConditionKind;
-    const operation = new Operation(SetR, key, null, None, 0, 'c', 1, 0, writes, 0, 0, 0, 0, 0);
+    const operation = Operation.of({ kind: SetR, key, client: 'c', clientSequence: 1, writes });
     return this.history.begin(0, operation, this.now++);
   }
 
@@ -66,7 +50,7 @@ class Story {
   ): void {
     const exists = call.isRead ? value !== null : found;
     const bytes = value === null ? null : toBytes(value);
-    const result = new Result(Code.Ok, exists, bytes, version, 0, 1, 0, 1, '', [], false, 0);
+    const result = Result.of({ code: Code.Ok, found: exists, value: bytes, version, epoch: 1, server: 1 });
     this.history.finish(call, outcome, outcome === 'unknown' ? null : result, this.now++);
   }
 

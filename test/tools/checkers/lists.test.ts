@@ -22,13 +22,13 @@ class Story {
       return { key, value: toBytes(value), condition: ConditionKind.None, ifVersion: 0 };
     });
     const { SetR } = OperationKind;
-    return this.begin(new Operation(SetR, 'a', null, 0, 0, 'c', 1, 0, writes, 0, 0, 0, 0, 0), {});
+    return this.begin(Operation.of({ kind: SetR, key: 'a', client: 'c', clientSequence: 1, writes }), {});
   }
 
   read(values: Values): Ending {
     const reads = { keys: ['a', 'b'], holdMs: 0 };
     const { GetR } = OperationKind;
-    const operation = new Operation(GetR, 'a', null, 0, 0, 'c', 0, 0, null, 0, 0, 0, 0, 0, reads);
+    const operation = Operation.of({ kind: GetR, key: 'a', client: 'c', reads });
     return this.begin(operation, values);
   }
 
@@ -41,7 +41,7 @@ class Story {
     const records = Object.entries(seen).map(([key, value]) => {
       return { key, value: toBytes(value), version: value.length };
     });
-    const result = new Result(Code.Ok, true, null, 1, 0, 1, 0, 1, '', records, false, 1);
+    const result = Result.of({ code: Code.Ok, found: true, version: 1, epoch: 1, server: 1, records, participants: 1 });
     return (outcome = 'ok') => this.history.finish(call, outcome, result, 0);
   }
 }

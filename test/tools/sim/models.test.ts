@@ -16,7 +16,7 @@ const SPEED = { minFlushMs: 1, maxFlushMs: 3, stall: 0 };
 
 function entry(bucket: number, sequence: number, ballot = 1): LogRecord & { type: 'entries' } {
   const { Set } = EntryKind;
-  const entryMade = new Entry(Set, sequence, ballot, sequence, 0, 0, '', 0, 0, 'k', null, null);
+  const entryMade = Entry.of({ kind: Set, sequence, ballot, version: sequence, key: 'k' });
   return { type: 'entries', log: bucket, run: EntryRun.of([entryMade]), commitPoint: 0 };
 }
 

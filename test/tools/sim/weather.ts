@@ -1,7 +1,7 @@
 // A simulated cluster with the default settings under an open-loop load, for tests of H2.
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation, OperationKind } from '../../../src/core/common/operation.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
 import { isSlow } from '../../../src/core/view/slow-members.js';
 import type { LogRow, ViewParameters } from '../../../src/core/view/view.js';
@@ -203,18 +203,5 @@ export class Weather {
 function operationOf(number: number, resolvedBelow: number): Operation {
   const kind = number === 0 ? OperationKind.Get : OperationKind.Set;
   const value = number === 0 ? null : new Uint8Array(1);
-  const request = ['test-client-0001', number, resolvedBelow] as const;
-  const unused = [null, 0, 0, 0] as const;
-  return new Operation(
-    kind,
-    'k',
-    value,
-    ConditionKind.None,
-    0,
-    ...request,
-    ...unused,
-    5000,
-    0,
-    null,
-  );
+  return Operation.of({ kind, key: 'k', value, client: 'test-client-0001', clientSequence: number, resolvedBelow, timeoutMs: 5000 });
 }

@@ -186,7 +186,7 @@ test('a server that forwards operations is not limited', async () => {
   exchange((_, answer) => answer(resultOf(1)))(listener);
   const address = await listener.listen('127.0.0.1:0');
   const { kind, key } = get('k');
-  const forwarded = new Operation(kind, key, null, 0, 0, '', 0, 0, null, 0, 0, 0, 1000, 1);
+  const forwarded = Operation.of({ kind, key, timeoutMs: 1000, hops: 1 });
   expect(forwarded.kind).toBe(OperationKind.Get);
   for (let index = 0; index < 3; index += 1) {
     const server = clientCalled('', address);

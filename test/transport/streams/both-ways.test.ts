@@ -9,7 +9,7 @@ const BIG = Buffer.alloc(1024 * 1024 - 1024, 7);
 function setr(): Operation {
   const writes = ['a', 'b', 'c'].map((key) => ({ key, value: BIG, condition: 0, ifVersion: 0 }));
   const { SetR } = OperationKind;
-  return new Operation(SetR, 'a', null, 0, 0, '', 0, 0, writes as never, 0, 0, 0, 5000, 0);
+  return Operation.of({ kind: SetR, key: 'a', writes: writes as never, timeoutMs: 5000 });
 }
 
 test('large writes do not stop the answers to large reads', async () => {

@@ -28,7 +28,7 @@ const CLIENT = 'a client of 16 b';
 
 function set(key: string, value: Uint8Array, client = CLIENT): Operation {
   const { Set } = OperationKind;
-  return new Operation(Set, key, value, 0, 0, client, 1, 0, null, 0, 0, 0, 1000, 0);
+  return Operation.of({ kind: Set, key, value, client, clientSequence: 1, timeoutMs: 1000 });
 }
 
 describe('operations', () => {
@@ -159,7 +159,7 @@ describe('operations', () => {
     const big = new Uint8Array(1024 * 1024);
     const { Set } = OperationKind;
     const id = '0123456789abcdef';
-    const whole = new Operation(Set, 'k', big, 0, 0, id, 1, 0, null, 0, 0, 0, 1000, 0);
+    const whole = Operation.of({ kind: Set, key: 'k', value: big, client: id, clientSequence: 1, timeoutMs: 1000 });
     const answers = Array.from({ length: 8 }, () => ask(client, whole));
     for (const answer of await Promise.all(answers)) expect(answer).toBeInstanceOf(Result);
     expect(sizes).toEqual(Array.from({ length: 8 }, () => big.length));

@@ -13,7 +13,7 @@ import { readResponse } from '../../../src/wire/result-codec.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { get, resultOf, sinkOf, until } from '../support.js';
 
-const scan = new Operation(OperationKind.Scan, '', null, 0, 0, '', 0, 0, null, 0, 10, 0, 1000, 0);
+const scan = Operation.of({ kind: OperationKind.Scan, key: '', limit: 10, timeoutMs: 1000 });
 
 function frameOf(operations: readonly Operation[]): Buffer {
   const out = new ProtobufWriter();

@@ -33,7 +33,7 @@ test('transactions of 3 MiB arrive over a link of 10 Mbit/s', async () => {
   const writes = ['a', 'b', 'c'].map((key) => ({ key, value, condition: 0, ifVersion: 0 }));
   const { SetR } = OperationKind;
   const make = (): Operation =>
-    new Operation(SetR, 'a', null, 0, 0, '', 0, 0, writes as never, 0, 0, 0, 20_000, 0);
+    Operation.of({ kind: SetR, key: 'a', writes: writes as never, timeoutMs: 20_000 });
   const results = await Promise.all([ask(client, make()), ask(client, make())]);
   expect(results.map((one) => (one instanceof Result ? 'done' : one.why))).toEqual([
     'done',

@@ -3,12 +3,7 @@ import type { Prng } from '../../checkers/prng.js';
 import { NO_CONTEXT } from '../../../core/common/session-context.js';
 import type { Key } from '../../../core/common/ids.js';
 import { keyIn } from '../../../core/view/namespace.js';
-import {
-  ConditionKind,
-  Operation,
-  OperationKind,
-  type Result,
-} from '../../../core/common/operation.js';
+import { Operation, OperationKind, type Result } from '../../../core/common/operation.js';
 import { Code } from '../../../core/common/codes.js';
 import { CLIENTS, type Node } from '../network.js';
 import type { World } from '../world.js';
@@ -160,11 +155,9 @@ export class BriefClient {
     const { attemptMs } = world.settings;
     const sequence = kind === OperationKind.Get ? 0 : this.sequence;
     const bytes = value === null ? null : toBytes(value);
-    const { None } = ConditionKind;
     const context = { ...NO_CONTEXT, epoch: world.view.epoch };
     const { id, key } = this;
-    const parts = [null, 0, 0, 0, attemptMs, 0, null, context, ttlMs] as const;
-    const operation = new Operation(kind, key, bytes, None, 0, id, sequence, sequence, ...parts);
+    const operation = Operation.of({ kind, key, value: bytes, client: id, clientSequence: sequence, resolvedBelow: sequence, timeoutMs: attemptMs, context, ttlMs });
     let open = true;
     const finish = (result: Result | null): void => {
       if (!open) return;

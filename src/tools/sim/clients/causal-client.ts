@@ -1,12 +1,7 @@
 import { type Context, NO_CONTEXT } from '../../../core/common/session-context.js';
 import type { Key, Ordinal } from '../../../core/common/ids.js';
 import { keyIn } from '../../../core/view/namespace.js';
-import {
-  ConditionKind,
-  Operation,
-  OperationKind,
-  type Result,
-} from '../../../core/common/operation.js';
+import { Operation, OperationKind, type Result } from '../../../core/common/operation.js';
 import { type CausalHistory, LONG_TTL_MS } from '../../checkers/causal.js';
 import { toBytes, toText } from '../../checkers/history.js';
 import type { Prng } from '../../checkers/prng.js';
@@ -18,7 +13,6 @@ import type { World } from '../world.js';
 /** Number of the namespace in which causal clients work. */
 export const CAUSAL_NAMESPACE = 1;
 
-const { None } = ConditionKind;
 /** Time after the last fault until a session must be able to read everything, ms. */
 const PATIENCE_MS = 20_000;
 
@@ -136,24 +130,6 @@ export class CausalClient {
 
   private operation(kind: OperationKind, key: Key, value: string | null, ttlMs: number): Operation {
     const isRead = kind === OperationKind.Get;
-    return new Operation(
-      kind,
-      keyIn(CAUSAL_NAMESPACE, key),
-      value === null ? null : toBytes(value),
-      None,
-      0,
-      this.id,
-      isRead ? 0 : this.sequence,
-      isRead ? 0 : this.sequence,
-      null,
-      0,
-      0,
-      0,
-      this.world.settings.attemptMs,
-      0,
-      null,
-      this.context,
-      ttlMs,
-    );
+    return Operation.of({ kind, key: keyIn(CAUSAL_NAMESPACE, key), value: value === null ? null : toBytes(value), client: this.id, clientSequence: isRead ? 0 : this.sequence, resolvedBelow: isRead ? 0 : this.sequence, timeoutMs: this.world.settings.attemptMs, context: this.context, ttlMs });
   }
 }

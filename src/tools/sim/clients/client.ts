@@ -94,31 +94,7 @@ export class Client {
     const settled = reads ? 0 : Math.max(0, this.sequence - random.whole(0, 2));
     // Clients without the library know no epoch and acknowledge no results.
     const epoch = random.chance(0.5) ? this.epochOf(wish.kind, wish.key, bucket) : 0;
-    const operation = new Operation(
-      wish.kind,
-      wish.key,
-      wish.value,
-      wish.condition,
-      wish.ifVersion,
-      this.id,
-      reads ? 0 : this.sequence,
-      epoch === 0 ? 0 : settled,
-      wish.writes,
-      bucket,
-      isScan(wish.kind) ? SCAN_LIMIT : 0,
-      epoch,
-      patience.attemptMs,
-      0,
-      wish.reads ?? null,
-      isNamed(wish.key) ? { ...NO_CONTEXT, epoch: world.view.epoch } : null,
-      0,
-      null,
-      0,
-      '',
-      '',
-      null,
-      wish.isReverse ?? false,
-    );
+    const operation = Operation.of({ kind: wish.kind, key: wish.key, value: wish.value, condition: wish.condition, ifVersion: wish.ifVersion, client: this.id, clientSequence: reads ? 0 : this.sequence, resolvedBelow: epoch === 0 ? 0 : settled, writes: wish.writes, bucket, limit: isScan(wish.kind) ? SCAN_LIMIT : 0, bucketEpoch: epoch, timeoutMs: patience.attemptMs, reads: wish.reads ?? null, context: isNamed(wish.key) ? { ...NO_CONTEXT, epoch: world.view.epoch } : null, isReverse: wish.isReverse ?? false });
     const call = this.history.begin(this.index, operation, world.clock.now);
     const once = random.chance(patience.once);
     const untilMs = world.clock.now + patience.deadlineMs;

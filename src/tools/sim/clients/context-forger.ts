@@ -71,24 +71,7 @@ export class ContextForger {
     const kind = random.pick([Get, Set, Set]);
     const value = kind === Set ? new Uint8Array(1) : null;
     const key = keyIn(CAUSAL_NAMESPACE, KEY);
-    const plain = new Operation(
-      kind,
-      key,
-      value,
-      0,
-      0,
-      '',
-      0,
-      0,
-      null,
-      0,
-      0,
-      0,
-      500,
-      0,
-      null,
-      sent,
-    );
+    const plain = Operation.of({ kind, key, value, timeoutMs: 500, context: sent });
     const stamp = kind === Set && clock > 0 ? { clock, isFirm: random.chance(0.5) } : null;
     world.operate(this.node, to, stamped(plain, stamp), (result) => {
       this.context = result.context ?? this.context;

@@ -1,11 +1,6 @@
 import { Code, CODES } from '../../../core/common/codes.js';
 import type { BucketId, Key, LogId } from '../../../core/common/ids.js';
-import {
-  ConditionKind,
-  Operation,
-  OperationKind,
-  type Result,
-} from '../../../core/common/operation.js';
+import { Operation, OperationKind, type Result } from '../../../core/common/operation.js';
 import {
   answerAt,
   type Follow,
@@ -232,29 +227,10 @@ export class KeyWatcher {
     ordered: OrderedRequest | null,
     waitMs: number,
   ): Operation {
-    const { None } = ConditionKind;
     const timeoutMs = this.world.settings.attemptMs + waitMs;
     const context = this.space === '' ? null : { ...NO_CONTEXT, epoch: this.world.view.epoch };
-    const nothing = [null, context, 0, null, 0, '', ''] as const;
     const id = `watcher ${this.index}`.padEnd(16, '.');
-    return new Operation(
-      kind,
-      key,
-      null,
-      None,
-      0,
-      id,
-      0,
-      0,
-      null,
-      bucket,
-      limit,
-      0,
-      timeoutMs,
-      0,
-      ...nothing,
-      ordered,
-    );
+    return Operation.of({ kind, key, client: id, bucket, limit, timeoutMs, context, ordered });
   }
 
   /** Sends the operation to servers in turn until one answers it, or refuses it for good. */

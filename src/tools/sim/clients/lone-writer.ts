@@ -88,24 +88,7 @@ export class LoneWriter {
     before: Result | null,
     onAnswer: (result: Result) => void,
   ): void {
-    const operation = new Operation(
-      kind,
-      key,
-      value === null ? null : toBytes(value),
-      0,
-      0,
-      '',
-      0,
-      0,
-      null,
-      0,
-      0,
-      0,
-      1000,
-      0,
-      null,
-      before?.context ?? NO_CONTEXT,
-    );
+    const operation = Operation.of({ kind, key, value: value === null ? null : toBytes(value), timeoutMs: 1000, context: before?.context ?? NO_CONTEXT });
     this.world.operate(this.node, this.process.machine.self, operation, (result) => {
       if (result.code === Code.Ok) onAnswer(result);
     });

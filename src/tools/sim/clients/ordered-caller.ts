@@ -338,30 +338,7 @@ export class OrderedCaller {
     const isWrite = !isRead(kind);
     if (isWrite) this.sequence += 1;
     const { sequence } = this;
-    return new Operation(
-      kind,
-      keyIn(FIRST_ORDERED, key),
-      value,
-      ConditionKind.None,
-      0,
-      id,
-      isWrite ? sequence : 0,
-      isWrite ? Math.max(0, sequence - random.whole(0, 2)) : 0,
-      writes,
-      0,
-      0,
-      0,
-      timeoutMs,
-      0,
-      null,
-      { ...NO_CONTEXT, epoch: world.view.epoch },
-      0,
-      null,
-      0,
-      '',
-      '',
-      ordered,
-    );
+    return Operation.of({ kind, key: keyIn(FIRST_ORDERED, key), value, client: id, clientSequence: isWrite ? sequence : 0, resolvedBelow: isWrite ? Math.max(0, sequence - random.whole(0, 2)) : 0, writes, timeoutMs, context: { ...NO_CONTEXT, epoch: world.view.epoch }, ordered });
   }
 }
 

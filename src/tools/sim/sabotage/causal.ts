@@ -6,14 +6,13 @@ import { CausalGossip } from '../../../core/causal/gossip.js';
 import { CausalReads } from '../../../core/causal/reads.js';
 import { CausalWrites } from '../../../core/causal/writes.js';
 import { Expiry } from '../../../core/operations/expiry.js';
-import { Code } from '../../../core/common/codes.js';
-import { resultFrom } from '../../../core/operations/answers.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { Network } from '../network.js';
 import { crashSeveral, loseDisk } from '../faults/faults.js';
 import { together, type Undo, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
+import { Result } from '../../../core/common/operation.js';
 
 const CLIENTS = 4;
 
@@ -135,7 +134,7 @@ export const CAUSAL: readonly Sabotage[] = [
         wrap(Serving.prototype, 'awaitsEnd', (_, self, [request, , records]) => {
           if (!records.some((record) => self['expiry'].isDue(record))) return false;
           const host = self['host'];
-          host.answer(request, resultFrom(host, 0, Code.Ok, false, null, 0));
+          host.answer(request, Result.from(host, 0));
           return true;
         }),
       ),
