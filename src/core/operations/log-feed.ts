@@ -20,7 +20,7 @@ const NO_PREVIOUS =
   'created with --previous or --ordered';
 
 /** What the feed uses of the operations on the log. */
-interface ServedLog {
+interface FeedCallbacks {
   readonly participant: {
     /** Versions of transactions that are open begin here. */
     readonly oldestVersion: Version;
@@ -45,7 +45,7 @@ export class LogFeed {
 
   constructor(
     private readonly primary: Primary,
-    private readonly serving: ServedLog,
+    private readonly serving: FeedCallbacks,
     private readonly host: ReplicationContext,
   ) {
     this.watchers = new Watchers(host.slices);

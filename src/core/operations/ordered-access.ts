@@ -15,7 +15,7 @@ import type { View } from '../view/view.js';
 export const NOBODY = { client: '', clientSequence: 0, resolvedBelow: 0 };
 
 /** The operations on a log, as far as ordered namespaces use them. */
-interface ServedLog {
+interface OrderedCallbacks {
   /** Parks the operation if a distributed commit locks the key. Returns true if so. */
   blocked(request: number, operation: Operation, key: Key): boolean;
   readonly participant: { readonly locks: Pick<KeyLocks, 'holder'> };
@@ -49,7 +49,7 @@ export class OrderedAccess implements OrderedLog {
 
   constructor(
     private readonly primary: Primary,
-    private readonly serving: ServedLog,
+    private readonly serving: OrderedCallbacks,
     private readonly host: ReplicationContext,
   ) {}
 

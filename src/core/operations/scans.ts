@@ -33,7 +33,7 @@ interface Awaited {
 }
 
 /** The operations on the log, as far as scans use them. */
-interface ServedBuckets {
+interface ScanCallbacks {
   readonly expiry: Expiry;
   readonly participant: Participant;
   /** Parks the operation while the primary has no lease. */
@@ -59,7 +59,7 @@ export class Scans {
 
   constructor(
     private readonly primary: Primary,
-    private readonly serving: ServedBuckets,
+    private readonly serving: ScanCallbacks,
     private readonly host: ReplicationContext,
   ) {
     this.pages = new LogPages(primary, host, (entry) => serving.participant.intentOf(entry));

@@ -1,10 +1,10 @@
 import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
-import { type Current, met, UNKNOWN, type Unmet } from '../common/condition.js';
+import { type Current, met, UNKNOWN, type Unmet, unmetIn } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
 import { RESOLVED } from '../protocol/request-results.js';
 import { Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
-import { bare } from '../records/stored-value.js';
+import { bare, unstamped, expiryOf, withExpiry } from '../records/stored-value.js';
 import { Expiry } from './expiry.js';
 import { isForOrdered, OrderedSpaces } from '../ordered/ordered-spaces.js';
 import { NOBODY, OrderedAccess } from './ordered-access.js';
@@ -12,7 +12,7 @@ import { LogFeed } from './log-feed.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
 import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
-import { changesOf, type ConditionalWrite, ConditionKind, lockOf, type Operation, OperationKind, type StoredRecord, Result } from '../common/operation.js';
+import { changesOf, type ConditionalWrite, ConditionKind, lockOf, type Operation, OperationKind, type StoredRecord, Result, sizeOf, LOCK_LOST, KEPT_TTL } from '../common/operation.js';
 import { Participant } from '../transactions/participant.js';
 import { putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
@@ -20,13 +20,15 @@ import type { Primary } from '../replication/primary.js';
 import { WritePauses } from './write-pauses.js';
 import { Code } from '../common/codes.js';
 import { ENDS, recalled, TOO_FEW, writtenBy } from './answers.js';
-import { Reads } from './reads.js';
-import { Adds } from './adds.js';
-import { Commits } from './commits.js';
 import { NewClients } from './new-clients.js';
 import type { Usage } from '../common/shares.js';
 import { ReplacedValues } from './replaced-values.js';
 import { Scans } from './scans.js';
+import { partResult, TOO_MUCH } from './snapshot-reads.js';
+import { LIMITS } from '../common/limits.js';
+import { bucketOf } from '../view/key-location.js';
+import { logOf } from '../view/log-layout.js';
+import { fromDecimal, sumOf, toDecimal } from '../common/decimal.js';
 
 const EMPTY = new Uint8Array(0);
 const UNCONFIRMED = 'a secondary does not answer the beacons of the primary';
@@ -47,19 +49,16 @@ export class Serving {
   readonly replaced: ReplacedValues;
   readonly newClients: NewClients;
   private readonly scans: Scans;
-  private readonly reads: Reads;
-  private readonly adds: Adds;
-  private readonly commits: Commits;
   private readonly ordered: OrderedSpaces;
   private readonly feed: LogFeed;
   private readonly prepared = new UncommittedKeys();
   private readonly waits = new WaitingForCommit();
-  readonly holds = new WritePauses();
+  private readonly holds = new WritePauses();
   /**
    * Grows with each entry that may have deleted keys. It begins at the commit point, because a new
    * log continues under the ballot of a former one.
    */
-  deletes: number;
+  private deletes: number;
   /** Logged requests that are not committed. Retries wait for the same entry (D4). */
   private readonly pending = new UncommittedRequests();
   /** True while a read waits for answers to beacons. */
@@ -76,10 +75,7 @@ export class Serving {
     this.coordinator = new Coordinator(primary, this, host);
     this.expiry = new Expiry(primary, host);
     this.scans = new Scans(primary, this, host);
-    this.reads = new Reads(primary, this, host);
-    this.adds = new Adds(primary, this, host);
-    this.replaced = new ReplacedValues(host, (key) => this.adds.newest(key));
-    this.commits = new Commits(primary, this, host);
+    this.replaced = new ReplacedValues(host, (key) => this.newest(key));
     this.feed = new LogFeed(primary, this, host);
     this.ordered = new OrderedSpaces(new OrderedAccess(primary, this, host), host, bare);
   }
@@ -103,10 +99,10 @@ export class Serving {
     }
     switch (operation.kind) {
       case OperationKind.Get:
-        this.reads.get(request, operation, bucket);
+        this.get(request, operation, bucket);
         break;
       case OperationKind.ConfirmedGet:
-        this.reads.confirmedGet(request, operation, bucket);
+        this.confirmedGet(request, operation, bucket);
         break;
       case OperationKind.Scan:
       case OperationKind.ScanLog:
@@ -115,17 +111,17 @@ export class Serving {
         this.scans.submit(request, operation);
         break;
       case OperationKind.GetR:
-        this.reads.getr(request, operation);
+        this.getr(request, operation);
         break;
       case OperationKind.Set:
       case OperationKind.Delete:
         this.write(request, operation);
         break;
       case OperationKind.SetR:
-        this.commits.setr(request, operation);
+        this.setr(request, operation);
         break;
       case OperationKind.Add:
-        this.adds.add(request, operation);
+        this.add(request, operation);
         break;
       case OperationKind.Follow:
         this.feed.submit(request, operation);
@@ -133,6 +129,183 @@ export class Serving {
       default:
       // The others have keys of ordered namespaces.
     }
+  }
+
+  private get(request: number, operation: Operation, bucket: BucketId): void {
+    if (this.blocked(request, operation) || this.unleased(request, operation))
+      return;
+    // The answer is written at once.
+    const record = this.host.store.peek(bucket, operation.key);
+    if (record === undefined) {
+      this.host.answer(request, Result.from(this.host, bucket));
+      return;
+    }
+    const { value, version } = record;
+    if (!isNamed(operation.key)) {
+      this.host.answer(request, Result.read(this.host, bucket, value, version));
+    } else if (!this.awaitsEnd(request, operation, [record], 'again')) {
+      this.host.answer(
+        request,
+        Result.read(this.host, bucket, bare(record), version),
+      );
+    }
+  }
+
+  /** Reads keys of this log at one instant, which is this step. */
+  private getr(request: number, operation: Operation): void {
+    const { keys = [], holdMs = 0 } = operation.reads ?? {};
+    const { host, primary } = this;
+    if (holdMs > 0) for (const key of keys) this.holds.hold(key, host.now, holdMs);
+    if (keys.some((key) => this.blocked(request, operation, key))) return;
+    if (this.unleased(request, operation)) return;
+    const { state } = primary;
+    const stored: StoredRecord[] = [];
+    let bytes = 0;
+    for (const key of keys) {
+      const record = state.recordOf(key, host.store);
+      if (record === undefined) continue;
+      stored.push(record);
+      bytes += sizeOf([unstamped(record)]);
+      if (bytes > LIMITS.getrBytes) break;
+    }
+    if (this.awaitsEnd(request, operation, stored, 'again')) return;
+    if (bytes > LIMITS.getrBytes) {
+      host.refuse(request, state.id, Code.TooLarge, TOO_MUCH);
+      return;
+    }
+    const records = stored.map(unstamped);
+    const { deletes } = this;
+    const place = state.bucketOf(operation.key);
+    const from = { epoch: host.view.epoch, bucket: place, server: host.self };
+    host.answer(request, partResult(records, { deletes, ballot: primary.ballot }, from));
+  }
+
+  /** Serves a get once the other replicas have confirmed this primary after the get arrived. */
+  private confirmedGet(request: number, operation: Operation, bucket: BucketId): void {
+    if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) {
+      this.get(request, operation, bucket);
+    } else this.awaitConfirmation(request, operation);
+  }
+
+  private write(request: number, operation: Operation): void {
+    if (!this.admits(request, operation)) return;
+    // A set without a condition replaces a damaged record, too. Other writes read it again.
+    if (isNamed(operation.key)) this.host.guarded(() => this.endWhatIsDue([operation.key]));
+    const deletes = operation.kind === OperationKind.Delete;
+    const isBlind = !deletes && operation.condition === ConditionKind.None;
+    const current = isBlind ? UNKNOWN : this.current(operation.key);
+    if (!met(operation.condition, operation.ifVersion, current)) {
+      const why =
+        operation.condition === ConditionKind.IfAbsent
+          ? 'the key exists'
+          : `the key's version is ${current.version}, not ${operation.ifVersion}`;
+      this.refuseFor(request, operation, Code.ConditionNotMet, why, current);
+      return;
+    }
+    // A delete of an absent key is logged, too, so that no retry deletes a later value (D4).
+    const previous = deletes && current.exists ? current.version : 0;
+    const kind = deletes ? EntryKind.Delete : EntryKind.Set;
+    const { key, ttlMs } = operation;
+    const value = deletes ? null : this.expiry.stamped(key, operation.value ?? EMPTY, ttlMs);
+    this.logWrite(request, operation, kind, value, previous);
+  }
+
+  /**
+   * The entry of an add states the sum, so every replica stores the same value, and the table of
+   * results has the sum for retries.
+   */
+  private add(request: number, operation: Operation): void {
+    if (!this.admits(request, operation)) return;
+    const { key, ttlMs } = operation;
+    const newest = this.newest(key);
+    // The entry replaces an expired value, so no delete needs to be logged first.
+    const record = newest !== undefined && !this.expiry.isDue(newest) ? newest : null;
+    const sum = sumOf(record && bare(record), fromDecimal(operation.value) ?? 0);
+    if (typeof sum === 'string') {
+      this.refuseFor(request, operation, Code.CannotAdd, sum);
+      return;
+    }
+    const text = toDecimal(sum);
+    const value =
+      record === null ? this.expiry.stamped(key, text, ttlMs) : renewed(record, text);
+    this.logWrite(request, operation, EntryKind.Add, value);
+  }
+
+  /** Returns what the log stores for a write of a transaction. */
+  private storedWrite({ key, value, ttlMs }: ConditionalWrite): EntryWrite {
+    if (value === null) return { key, value };
+    const { expiry } = this;
+    const record = ttlMs === KEPT_TTL ? this.newest(key) : undefined;
+    if (record !== undefined) return { key, value: renewed(record, value) };
+    return { key, value: expiry.stamped(key, value, ttlMs === KEPT_TTL ? 0 : ttlMs) };
+  }
+
+  /** Returns the record that all logged entries leave, whether they are committed or not. */
+  private newest(key: Key): StoredRecord | undefined {
+    const { state } = this.primary;
+    const prepared = this.preparedOf(key);
+    if (prepared === undefined) return state.recordOf(key, this.host.store);
+    return prepared.exists ? writtenIn(state.prepared.get(prepared.sequence)!, key) : undefined;
+  }
+
+  /** Begins a transaction, at the primary of the first key's log. */
+  private setr(request: number, operation: Operation): void {
+    const { primary } = this;
+    if (!this.admitWrite(request, operation)) return;
+    const { id } = primary.state;
+    const { view, running } = this.host;
+    const isHere = changesOf(operation).every(
+      ({ key }) => logOf(bucketOf(key, view), running) === id,
+    );
+    if (isHere) this.commit(request, operation);
+    else if (primary.isEnding) this.park(request, operation, ENDS);
+    else this.coordinator.start(request, operation);
+  }
+
+  /**
+   * Commits a transaction that writes only to this log. It needs no votes, because one entry
+   * commits or refuses all of it. It locks nothing while it waits, so it may wait for any commit.
+   */
+  private commit(request: number, operation: Operation): void {
+    const { state } = this.primary;
+    const asked = changesOf(operation);
+    // The lock is among these: a commit that is under way may delete it.
+    const named = operation.writes ?? [];
+    if (named.some(({ key }) => this.blocked(request, operation, key))) return;
+    if (this.awaitsReader(request, operation, asked)) return;
+    const excess = this.replaced.excessOf(asked);
+    if (excess !== '') {
+      this.host.refuse(request, state.id, Code.TooLarge, excess);
+      return;
+    }
+    this.endWhatIsDue(asked.map(({ key }) => key));
+    const ordered = this.unmetOrdered(asked, operation.identity);
+    if (ordered !== null && ordered.code !== Code.LeaseEnded) {
+      this.host.refuse(request, state.id, ordered.code, ordered.detail);
+      return;
+    }
+    // The end of a lease is committed before the refusal, because it was logged before.
+    const abort = this.abortOf(operation, asked) ?? ordered;
+    const commit = abort === null;
+    const writes = commit ? this.stored(asked) : [];
+    const version = state.version + 1;
+    const home = state.bucketOf(operation.key);
+    const plain = { coordinatorBucket: home, participants: [home], writes, commit, detail: '' };
+    const body = commit ? plain : { ...plain, detail: abort.detail, refusal: abort.code };
+    const entry = this.log(EntryKind.Commit, version, 0, operation, operation.key, null, body);
+    this.waits.add(entry.sequence, request, operation, 'written');
+    this.pending.add(entry);
+    this.noteOrdered(entry);
+  }
+
+  /** Returns the refusal because of the lock or a condition; null if there is none. */
+  private abortOf(
+    operation: Operation,
+    asked: readonly ConditionalWrite[],
+  ): Pick<Unmet, 'code' | 'detail'> | null {
+    if (this.hasLost(operation)) return { code: Code.LockLost, detail: LOCK_LOST };
+    const detail = unmetIn(asked, (key) => this.current(key));
+    return detail === '' ? null : { code: Code.ConditionNotMet, detail };
   }
 
   onCommitted(entry: Entry): void {
@@ -268,7 +441,7 @@ entry.replaced = this.replaced.forEntry(kind, key, transaction);
     this.log(kind, version, 0, NOBODY, '', null, null);
   }
 
-  noteOrdered(entry: Entry): void {
+  private noteOrdered(entry: Entry): void {
     this.ordered.outside.logged(entry, this.bucketOf);
   }
 
@@ -344,36 +517,13 @@ entry.replaced = this.replaced.forEntry(kind, key, transaction);
   }
 
   /** Returns false if the write of one key was answered or refused, or waits. */
-  admits(request: number, operation: Operation): boolean {
+  private admits(request: number, operation: Operation): boolean {
     if (!this.admitWrite(request, operation) || this.blocked(request, operation)) return false;
     return !this.awaitsReader(request, operation, [operation]);
   }
 
-  private write(request: number, operation: Operation): void {
-    if (!this.admits(request, operation)) return;
-    // A set without a condition replaces a damaged record, too. Other writes read it again.
-    if (isNamed(operation.key)) this.host.guarded(() => this.endWhatIsDue([operation.key]));
-    const deletes = operation.kind === OperationKind.Delete;
-    const isBlind = !deletes && operation.condition === ConditionKind.None;
-    const current = isBlind ? UNKNOWN : this.current(operation.key);
-    if (!met(operation.condition, operation.ifVersion, current)) {
-      const why =
-        operation.condition === ConditionKind.IfAbsent
-          ? 'the key exists'
-          : `the key's version is ${current.version}, not ${operation.ifVersion}`;
-      this.refuseFor(request, operation, Code.ConditionNotMet, why, current);
-      return;
-    }
-    // A delete of an absent key is logged, too, so that no retry deletes a later value (D4).
-    const previous = deletes && current.exists ? current.version : 0;
-    const kind = deletes ? EntryKind.Delete : EntryKind.Set;
-    const { key, ttlMs } = operation;
-    const value = deletes ? null : this.expiry.stamped(key, operation.value ?? EMPTY, ttlMs);
-    this.logWrite(request, operation, kind, value, previous);
-  }
-
   /** Logs the entry of a write, and answers the write once that is committed. */
-  logWrite(
+  private logWrite(
     request: number,
     operation: Operation,
     kind: EntryKind,
@@ -394,7 +544,7 @@ entry.replaced = this.replaced.forEntry(kind, key, transaction);
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[] {
     const hashed = writes
       .filter(({ key }) => !isOrdered(key))
-      .map((write) => this.adds.stored(write));
+      .map((write) => this.storedWrite(write));
     if (hashed.length === writes.length) return hashed;
     return [...hashed, ...this.ordered.outside.rowsOf(writes, this.bucketOf)];
   }
@@ -406,7 +556,7 @@ entry.replaced = this.replaced.forEntry(kind, key, transaction);
   }
 
   /** Parks the operation if a key that it writes is `held`. Returns true if so. */
-  awaitsReader(
+  private awaitsReader(
     request: number,
     operation: Operation,
     writes: readonly { readonly key: Key }[],
@@ -418,7 +568,7 @@ entry.replaced = this.replaced.forEntry(kind, key, transaction);
   }
 
   /** Refuses a write because of the state of its key, once that state is committed. */
-  refuseFor(
+  private refuseFor(
     request: number,
     operation: Operation,
     code: Code,
@@ -503,7 +653,7 @@ result.detail = why;
   }
 
   /** Parks a read for one round of beacons, which all reads of a tick share. */
-  awaitConfirmation(request: number, operation: Operation): void {
+  private awaitConfirmation(request: number, operation: Operation): void {
     this.isConfirming = true;
     this.host.hastenBeacons();
     this.park(request, operation, UNCONFIRMED);
@@ -525,7 +675,17 @@ result.detail = why;
   }
 
   /** Returns undefined if no prepared entry writes the key. */
-  preparedOf(key: Key): PreparedKey | undefined {
+  private preparedOf(key: Key): PreparedKey | undefined {
     return this.prepared.get(key, this.primary.state.prepared);
   }
+}
+
+function writtenIn({ value, version, transaction }: Entry, key: Key): StoredRecord {
+  const write = transaction?.writes.find((one) => one.key === key);
+  return { key, value: write?.value ?? value ?? EMPTY, version };
+}
+
+/** Returns the stored form of a value that expires when the one in the record does. */
+function renewed(record: StoredRecord, value: Uint8Array): Uint8Array {
+  return isNamed(record.key) ? withExpiry(value, expiryOf(record)) : value;
 }

@@ -8,8 +8,6 @@ import { changesOf, OperationKind } from '../../../core/common/operation.js';
 import { Participant } from '../../../core/transactions/participant.js';
 import { Code } from '../../../core/common/codes.js';
 import { Scans } from '../../../core/operations/scans.js';
-import { Adds } from '../../../core/operations/adds.js';
-import { Commits } from '../../../core/operations/commits.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
@@ -107,9 +105,9 @@ export const COMMIT: readonly Sabotage[] = [
     breaks:
       'D3: a commit of one bucket is refused by what may never be committed, and leaves no trace',
     install: () =>
-      wrap(Commits.prototype, 'commit', (original, self, args) => {
+      wrap(Serving.prototype, 'commit', (original, self, args) => {
         const [request, operation] = args;
-        const why = unmetIn(changesOf(operation), (key) => self['serving'].current(key));
+        const why = unmetIn(changesOf(operation), (key) => self.current(key));
         if (why === '') original(...args);
         else self['host'].refuse(request, 0, Code.ConditionNotMet, why);
       }),
@@ -129,7 +127,7 @@ export const COMMIT: readonly Sabotage[] = [
     name: 'add-to-committed',
     breaks: 'D1: an add counts on from the committed value, without the adds that are under way',
     install: () =>
-      wrap(Adds.prototype, 'newest', (_original, self, [key]) =>
+      wrap(Serving.prototype, 'newest', (_original, self, [key]) =>
         self['primary'].state.recordOf(key, self['host'].store),
       ),
   },
