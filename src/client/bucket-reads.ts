@@ -96,8 +96,8 @@ export class BucketReads {
     let records = 0;
     const countOn = async (): Promise<void> => {
       for (let bucket = buckets.pop(); bucket !== undefined; bucket = buckets.pop()) {
-        const { version } = await this.ask(OperationKind.Count, prefix, { bucket });
-        records += version;
+        const { count } = await this.ask(OperationKind.Count, prefix, { bucket });
+        records += count;
       }
     };
     await Promise.all(Array.from({ length: AT_ONCE }, countOn));

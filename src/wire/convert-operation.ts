@@ -168,6 +168,10 @@ export function resultToWire(result: Result, id: number): wire.OperationResult {
     records: result.records.map(recordToWire),
     more: result.more,
     participants: result.participants,
+    count: result.count,
+    log: result.log,
+    ballot: result.ballot,
+    deletes: result.deletes,
     ...lineageOf(result.lineage ?? { created: 0, writes: 0, lease: 0 }),
     ...(result.context === null ? {} : { context: contextToWire(result.context) }),
     ...(result.ordered === null ? {} : { ordered: answerToWire(result.ordered) }),
@@ -188,6 +192,10 @@ draft.detail = result.detail;
 draft.records = result.records.length === 0 ? NO_RECORDS : result.records.map(recordFromWire);
 draft.more = result.more;
 draft.participants = result.participants;
+draft.count = result.count;
+draft.log = result.log;
+draft.ballot = result.ballot;
+draft.deletes = result.deletes;
 draft.context = result.context === undefined ? null : contextFromWire(result.context);
 draft.ordered = result.ordered === undefined ? null : answerFromWire(result.ordered);
 draft.lineage = result.created === 0 ? null : lineageOf(result);

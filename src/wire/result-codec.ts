@@ -14,7 +14,7 @@ import type { ProtobufWriter } from './protobuf-writer.js';
 /** Tags: field number times eight, plus the wire type (0 a number, 2 bytes). */
 const Tag = { results: 10, records: 90, ordered: 122 } as const;
 /** Upper limit for all fields of a result except the value and the answer of a namespace. */
-const OVERHEAD_BYTES = 128;
+const OVERHEAD_BYTES = 168;
 /** Usual size of a record beside its key and value. */
 const RECORD_BYTES = 8;
 const EMPTY_VALUE = new Uint8Array(0);
@@ -53,6 +53,10 @@ export function writeResult(out: ProtobufWriter, result: Result, id: number): vo
     out.farNumber(17, writes);
     out.farNumber(18, lease);
   }
+  out.farNumber(19, result.count);
+  out.farNumber(20, result.log);
+  out.farNumber(21, result.ballot);
+  out.farNumber(22, result.deletes);
   out.end(start, guess);
 }
 
@@ -119,6 +123,10 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
   let created = 0;
   let writes = 0;
   let lease = 0;
+  let count = 0;
+  let log = 0;
+  let ballot = 0;
+  let deletes = 0;
   let ordered: OrderedAnswer | null = null;
   const records: AnsweredRecord[] = [];
   while (input.at < input.end) {
@@ -188,6 +196,18 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
       case 144:
         lease = input.varint();
         break;
+      case 152:
+        count = input.varint();
+        break;
+      case 160:
+        log = input.varint();
+        break;
+      case 168:
+        ballot = input.varint();
+        break;
+      case 176:
+        deletes = input.varint();
+        break;
       default:
         readRare(input, start, take);
         return;
@@ -207,6 +227,10 @@ result.more = more;
 result.participants = participants;
 result.ordered = ordered;
 result.lineage = lineage;
+result.count = count;
+result.log = log;
+result.ballot = ballot;
+result.deletes = deletes;
   take(result, id);
 }
 

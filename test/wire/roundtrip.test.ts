@@ -56,26 +56,26 @@ describe('to the view leader', () => {
     });
     const sent = fc.oneof(
       fc
-        .tuple(
-          small,
-          small,
-          whole,
-          whole,
-          whole,
-          whole,
-          some(transfer),
-          fc.boolean(),
-          some(small),
-          some(small),
-          some(difference),
-          some(fc.record({ bucket: small, records: whole, bytes: whole })),
-          some(log),
-          some(small),
-          some(heldCopy),
-          some(small),
-          fc.boolean(),
-        )
-        .map((fields): message.LeaderMessage => new message.Heartbeat(...fields)),
+        .record({
+ordinal: small,
+incarnation: small,
+epoch: whole,
+records: whole,
+bytes: whole,
+primaryRecords: whole,
+transfers: some(transfer),
+leaving: fc.boolean(),
+unheard: some(small),
+damaged: some(small),
+differences: some(difference),
+census: some(fc.record({ bucket: small, records: whole, bytes: whole })),
+begun: some(log),
+unverified: some(small),
+copies: some(heldCopy),
+heard: some(small),
+isFull: fc.boolean(),
+})
+        .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),
       fc
         .tuple(small, whole, small, whole, whole, whole, small)
         .map((fields): message.LeaderMessage => new message.Reconfigure(...fields)),

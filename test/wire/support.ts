@@ -465,10 +465,11 @@ export const answer = fc
     fc.option(context),
     fc.option(orderedAnswer),
     fc.option(lineage.filter(({ created }) => created > 0)),
+    fc.record({ count: whole, log: small, ballot: whole, deletes: whole }),
   )
-  .map(([head, detail, records, more, participants, seen, ordered, origin]) => {
+  .map(([head, detail, records, more, participants, seen, ordered, origin, counters]) => {
 const [how, value, version, previous, viewEpoch, bucket, server] = head;
     const list = records.length === 0 ? NO_RECORDS : records;
     const found = value !== null;
-    return Result.of({ code: how, found, value, version, previous, epoch: viewEpoch, bucket, server, detail, records: list, more, participants, context: seen, ordered, lineage: origin });
+    return Result.of({ code: how, found, value, version, previous, epoch: viewEpoch, bucket, server, detail, records: list, more, participants, context: seen, ordered, lineage: origin, ...counters });
   });

@@ -97,7 +97,7 @@ export class HashedPages implements Pages<ExportedRecord> {
     const parts = { bucket: stream.bucket, limit, prefix, isReverse, keysOnly };
     while (stream.records.length === 0 && stream.after !== null) {
       const result = await reads.ask(OperationKind.ScanLog, stream.after, parts);
-      const log: number = result.version;
+      const { log } = result;
       if (log !== stream.log) return false;
       const last = result.records.at(-1)?.key;
       const isBeyond = last !== undefined && (isReverse ? last < start : last >= end);

@@ -59,7 +59,7 @@ interface Callbacks {
 
 /** Result of an operation. */
 export type CausalAnswer = Pick<Result, 'found' | 'value' | 'version'> &
-  Partial<Pick<Result, 'records' | 'more' | 'previous'>>;
+  Partial<Pick<Result, 'records' | 'more' | 'previous' | 'count'>>;
 
 const LOST = 'the record was damaged, and no other server has sent it yet';
 const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
@@ -215,14 +215,14 @@ export class CausalReads {
   private count(request: number, operation: Operation, id: BucketId, context: Context): void {
     const { host } = this;
     const time = this.clock.timeFor(context);
-    let version = 0;
+    let count = 0;
     const page = (records: readonly StoredRecord[]): boolean => {
-      for (const record of records) if (isLive(fromStored(record), time)) version += 1;
+      for (const record of records) if (isLive(fromStored(record), time)) count += 1;
       return true;
     };
     walk(host, causalHalf(id), operation.key, page, (whole) => {
       if (!whole) host.onDamaged(request, operation, id);
-      else this.callbacks.answer(request, id, { found: true, value: null, version }, context);
+      else this.callbacks.answer(request, id, { found: true, value: null, version: 0, count }, context);
     });
   }
 

@@ -1,7 +1,7 @@
 import type { LeaseId, Lineage, OrderedAnswer, OrderedRequest } from './ordered.js';
 import type { Context } from './session-context.js';
 import { LIMITS } from './limits.js';
-import type { BucketId, ClientId, Epoch, Key, Ordinal, Version } from './ids.js';
+import type { Ballot, BucketId, ClientId, Epoch, Key, LogId, Ordinal, Version } from './ids.js';
 import { Code, CODES } from './codes.js';
 
 /** The numbers are those of `OperationKind` on the wire. */
@@ -301,9 +301,8 @@ export class Result {
   /** The value that was read, or the sum of an add. */
   readonly value: Uint8Array | null;
   /**
-   * Version of the record, which is a revision in an ordered namespace; number of records of a
-   * count; number of the log for a `ScanLog`. For a getr see `snapshot-reads.ts`. With
-   * `Code.Compacted`, the oldest revision that an ordered namespace has left.
+   * Version of the record: a revision in an ordered namespace, a clock in a causal one. A refusal
+   * names the version that caused it, such as the oldest revision left for `Code.Compacted`.
    */
   readonly version: Version;
   /** Version that a write replaced; 0 when there was none. */
@@ -324,6 +323,13 @@ export class Result {
   readonly ordered: OrderedAnswer | null;
   /** Set for a value that was read in an ordered namespace. */
   readonly lineage: Lineage | null;
+  /** Number of records of a count. */
+  readonly count: number;
+  /** The log that a `ScanLog` has read. */
+  readonly log: LogId;
+  /** Set for a getr in one log. They change if an absent key may have: see `SnapshotReads`. */
+  readonly ballot: Ballot;
+  readonly deletes: number;
 
   private constructor(code: Code) {
 this.code = code;
@@ -341,6 +347,7 @@ this.participants = 0;
 this.context = null;
 this.ordered = null;
 this.lineage = null;
+this.count = 0; this.log = 0; this.ballot = 0; this.deletes = 0;
 }
 
   /** Returns a result whose other fields are empty, for the caller to assign. */

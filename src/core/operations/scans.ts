@@ -129,7 +129,11 @@ export class Scans {
     walk(this.host, bucket, operation.key, page, (whole) => {
       if (!whole) this.host.onDamaged(request, operation, this.primary.state.id);
       else if (!this.serving.mayAnswer(request)) this.host.route(request, operation);
-      else this.host.answer(request, Result.read(this.host, bucket, null, records));
+      else {
+const result = Result.read(this.host, bucket, null, 0);
+result.count = records;
+this.host.answer(request, result);
+}
     });
   }
 
@@ -194,7 +198,7 @@ export class Scans {
     }
 const result = Result.page(host, bucket, records);
 result.more = more;
-if (kind === OperationKind.ScanLog) result.version = this.primary.state.id;
+if (kind === OperationKind.ScanLog) result.log = this.primary.state.id;
     if (snapshot === 0 && serving.awaitsEnd(request, operation, due, result)) return;
     host.answer(request, result);
   }

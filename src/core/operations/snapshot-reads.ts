@@ -171,12 +171,12 @@ function agree(first: Result, second: Result, keys: readonly Key[]): boolean {
     second.records.every(({ key, version }) => versions.get(key) === version);
   if (!same || first.records.length === keys.length) return same;
   // An absent key may have been written and deleted in between.
-  return first.version === second.version && first.previous === second.previous;
+  return first.deletes === second.deletes && first.ballot === second.ballot;
 }
 
 function withoutValues(part: Result): Result {
   const records = part.records.map(({ key, version }) => ({ key, value: NO_BYTES, version }));
-  return partResult(records, { deletes: part.version, ballot: part.previous }, part);
+  return partResult(records, part, part);
 }
 
 /** Makes the answer to a part: existing records, and a stamp to detect changes of absent keys. */
@@ -187,6 +187,6 @@ export function partResult(
 ): Result {
 const result = Result.draft(Code.Ok);
 result.found = true; result.epoch = from.epoch; result.bucket = from.bucket; result.server = from.server; result.records = records; result.participants = 1;
-result.version = stamp.deletes; result.previous = stamp.ballot;
+result.deletes = stamp.deletes; result.ballot = stamp.ballot;
 return result;
 }

@@ -385,6 +385,10 @@ export const FIELDS = {
     created: [16, 'uint64'],
     writes: [17, 'uint64'],
     lease: [18, 'uint64'],
+    count: [19, 'uint64'],
+    log: [20, 'uint32'],
+    ballot: [21, 'uint64'],
+    deletes: [22, 'uint64'],
   },
   ExchangeResponse: {
     results: [1, 'OperationResult', 'repeated'],

@@ -167,8 +167,7 @@ export class Client {
     const { bucketsOf, clock, settings, trace } = this.world;
     this.turn += 1;
     if (call.operation.kind === OperationKind.ScanLog && result !== null) {
-      const log: number = result.version;
-      const buckets = bucketsOf.get(log) ?? [];
+      const buckets = bucketsOf.get(result.log) ?? [];
       call.keys = call.keys.filter((key) => buckets.includes(bucketInPool(key, settings.view)));
     }
     this.history.finish(call, outcome, result, clock.now);

@@ -300,6 +300,16 @@ export interface OperationResult {
   created: number;
   writes: number;
   lease: number;
+  /** For a count: the number of records. */
+  count: number;
+  /** For a scan of a log: the number of that log. */
+  log: number;
+  /**
+   * For a getr in one log: the ballot of its primary, and a counter of the entries that may have
+   * deleted keys. While both stay the same, an absent key was not written and deleted again.
+   */
+  ballot: number;
+  deletes: number;
 }
 
 export interface ExchangeResponse {
@@ -1354,6 +1364,10 @@ function createBaseOperationResult(): OperationResult {
     created: 0,
     writes: 0,
     lease: 0,
+    count: 0,
+    log: 0,
+    ballot: 0,
+    deletes: 0,
   };
 }
 
@@ -1412,6 +1426,18 @@ export const OperationResult: MessageFns<OperationResult> = {
     }
     if (message.lease !== 0) {
       writer.uint32(144).uint64(message.lease);
+    }
+    if (message.count !== 0) {
+      writer.uint32(152).uint64(message.count);
+    }
+    if (message.log !== 0) {
+      writer.uint32(160).uint32(message.log);
+    }
+    if (message.ballot !== 0) {
+      writer.uint32(168).uint64(message.ballot);
+    }
+    if (message.deletes !== 0) {
+      writer.uint32(176).uint64(message.deletes);
     }
     return writer;
   },
@@ -1573,6 +1599,38 @@ export const OperationResult: MessageFns<OperationResult> = {
             message.lease = longToNumber(reader.uint64());
             continue;
           }
+          case 19: {
+            if (tag !== 152) {
+              break;
+            }
+
+            message.count = longToNumber(reader.uint64());
+            continue;
+          }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.log = reader.uint32();
+            continue;
+          }
+          case 21: {
+            if (tag !== 168) {
+              break;
+            }
+
+            message.ballot = longToNumber(reader.uint64());
+            continue;
+          }
+          case 22: {
+            if (tag !== 176) {
+              break;
+            }
+
+            message.deletes = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1612,6 +1670,10 @@ export const OperationResult: MessageFns<OperationResult> = {
     message.created = object.created ?? 0;
     message.writes = object.writes ?? 0;
     message.lease = object.lease ?? 0;
+    message.count = object.count ?? 0;
+    message.log = object.log ?? 0;
+    message.ballot = object.ballot ?? 0;
+    message.deletes = object.deletes ?? 0;
     return message;
   },
 };
