@@ -195,18 +195,28 @@ describe('names', () => {
   test('the main class of a file is named as the file, with or without its folder', () => {
     const misnamed = product.flatMap((source) => {
       const name = mainClassOf(source);
-      const [folder, file] = source.path.replace(/-|\.ts$/g, '').split('/').slice(-2);
+      const [folder, file] = source.path
+        .replace(/-|\.ts$/g, '')
+        .split('/')
+        .slice(-2);
       const allowed = [file, `${folder}${file}`, `${file}${folder}`, `kvs${file}`];
-      return name === undefined || allowed.includes(name.toLowerCase()) ? [] : [`${source.path}: ${name}`];
+      return name === undefined || allowed.includes(name.toLowerCase())
+        ? []
+        : [`${source.path}: ${name}`];
     });
     expect(misnamed).toEqual([]);
   });
 
   test('no two exported types or classes have the same name', () => {
     const declared = product.flatMap(({ path, code }) =>
-      Array.from(code.matchAll(/^export (?:abstract )?(?:class|interface|type) (\w+)/gm), ([, name]) => ({ path, name })),
+      Array.from(
+        code.matchAll(/^export (?:abstract )?(?:class|interface|type) (\w+)/gm),
+        ([, name]) => ({ path, name }),
+      ),
     );
-    const twice = declared.filter((one) => declared.some((other) => other !== one && other.name === one.name));
+    const twice = declared.filter((one) =>
+      declared.some((other) => other !== one && other.name === one.name),
+    );
     expect(twice).toEqual([]);
   });
 });

@@ -53,25 +53,25 @@ export class OperationFactory {
     const reads = isRead(kind);
     const [condition, ifVersion] = conditionOf(options);
     const operation = Operation.draft(kind, key);
-operation.value = value;
-operation.condition = condition;
-operation.ifVersion = ifVersion;
-operation.client = this.numbering.id;
-operation.clientSequence = reads ? 0 : this.numbering.next();
-operation.resolvedBelow = this.numbering.resolvedBelow;
-operation.writes = options.writes ?? null;
-operation.bucket = options.bucket ?? 0;
-operation.limit = isScan(kind) ? (options.limit ?? LIMITS.scanRecords) : 0;
-operation.timeoutMs = options.timeoutMs ?? this.timeoutMs;
-operation.reads = options.reads ?? null;
-operation.context = options.context ?? (this.isNamed ? this.viewContext : null);
-operation.ttlMs = options.ttlMs ?? 0;
-operation.snapshot = options.snapshot ?? 0;
-operation.prefix = options.prefix ?? '';
-operation.ordered = options.ordered ?? null;
-operation.isReverse = options.isReverse ?? false;
-operation.keysOnly = options.keysOnly ?? false;
-return operation;
+    operation.value = value;
+    operation.condition = condition;
+    operation.ifVersion = ifVersion;
+    operation.client = this.numbering.id;
+    operation.clientSequence = reads ? 0 : this.numbering.next();
+    operation.resolvedBelow = this.numbering.resolvedBelow;
+    operation.writes = options.writes ?? null;
+    operation.bucket = options.bucket ?? 0;
+    operation.limit = isScan(kind) ? (options.limit ?? LIMITS.scanRecords) : 0;
+    operation.timeoutMs = options.timeoutMs ?? this.timeoutMs;
+    operation.reads = options.reads ?? null;
+    operation.context = options.context ?? (this.isNamed ? this.viewContext : null);
+    operation.ttlMs = options.ttlMs ?? 0;
+    operation.snapshot = options.snapshot ?? 0;
+    operation.prefix = options.prefix ?? '';
+    operation.ordered = options.ordered ?? null;
+    operation.isReverse = options.isReverse ?? false;
+    operation.keysOnly = options.keysOnly ?? false;
+    return operation;
   }
 
   /** Operations on keys of a namespace carry the epoch of the client's view. */

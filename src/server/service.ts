@@ -188,17 +188,17 @@ function operationOf(
 ): Operation {
   const { client, clientSequence, resolvedBelow } = numbered;
   const operation = Operation.draft(kind, key);
-operation.value = parts.value ?? null;
-operation.condition = parts.condition ?? ConditionKind.None;
-operation.ifVersion = parts.ifVersion ?? 0;
-operation.client = client;
-operation.clientSequence = clientSequence;
-operation.resolvedBelow = resolvedBelow;
-operation.writes = parts.writes ?? null;
-operation.timeoutMs = timeoutMs;
-operation.reads = parts.reads ?? null;
-operation.identity = identity;
-return operation;
+  operation.value = parts.value ?? null;
+  operation.condition = parts.condition ?? ConditionKind.None;
+  operation.ifVersion = parts.ifVersion ?? 0;
+  operation.client = client;
+  operation.clientSequence = clientSequence;
+  operation.resolvedBelow = resolvedBelow;
+  operation.writes = parts.writes ?? null;
+  operation.timeoutMs = timeoutMs;
+  operation.reads = parts.reads ?? null;
+  operation.identity = identity;
+  return operation;
 }
 
 /** Returns the condition of a write. A version without its condition would have no effect. */

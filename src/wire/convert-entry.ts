@@ -66,17 +66,23 @@ export function entryFromWire(entry: wire.Entry): Entry {
   if (!KINDS.has(entry.kind)) throw new WireError(`unknown entry kind ${entry.kind}`);
   const kind = entry.kind as unknown as EntryKind;
   const draft = Entry.draft(kind, entry.sequence, entry.ballot);
-draft.version = entry.version;
-draft.previous = entry.previous;
-draft.atMs = entry.atMs;
-draft.client = toBinary(entry.client);
-draft.clientSequence = entry.clientSequence;
-draft.resolvedBelow = entry.resolvedBelow;
-draft.key = toBinary(entry.key);
-draft.value = kind === EntryKind.Set || kind === EntryKind.Add ? entry.value : null;
-draft.transaction = WITHOUT_BODY.has(kind) ? null : bodyFromWire(required(entry.transaction, 'transaction'));
-draft.replaced = entry.replaced.map(({ key, value, version }) => ({ key: toBinary(key), value, version }));
-return draft;
+  draft.version = entry.version;
+  draft.previous = entry.previous;
+  draft.atMs = entry.atMs;
+  draft.client = toBinary(entry.client);
+  draft.clientSequence = entry.clientSequence;
+  draft.resolvedBelow = entry.resolvedBelow;
+  draft.key = toBinary(entry.key);
+  draft.value = kind === EntryKind.Set || kind === EntryKind.Add ? entry.value : null;
+  draft.transaction = WITHOUT_BODY.has(kind)
+    ? null
+    : bodyFromWire(required(entry.transaction, 'transaction'));
+  draft.replaced = entry.replaced.map(({ key, value, version }) => ({
+    key: toBinary(key),
+    value,
+    version,
+  }));
+  return draft;
 }
 
 function bodyToWire(body: TransactionBody): wire.TransactionBody {

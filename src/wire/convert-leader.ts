@@ -55,5 +55,26 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     const { log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict } = value;
     return new Reconfigure(log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict);
   }
-  return Heartbeat.of({ ordinal: value.ordinal, incarnation: value.incarnation, epoch: value.epoch, records: value.records, bytes: value.bytes, primaryRecords: value.primaryRecords, transfers: value.transfers, leaving: value.leaving, unheard: value.unheard, damaged: value.damaged, differences: value.differences, census: value.census, begun: value.begun, unverified: value.unverified, copies: value.copies, heard: value.heard, isFull: value.full, isBusy: value.busy, usages: value.usages, lateMs: value.lateMs });
+  return Heartbeat.of({
+    ordinal: value.ordinal,
+    incarnation: value.incarnation,
+    epoch: value.epoch,
+    records: value.records,
+    bytes: value.bytes,
+    primaryRecords: value.primaryRecords,
+    transfers: value.transfers,
+    leaving: value.leaving,
+    unheard: value.unheard,
+    damaged: value.damaged,
+    differences: value.differences,
+    census: value.census,
+    begun: value.begun,
+    unverified: value.unverified,
+    copies: value.copies,
+    heard: value.heard,
+    isFull: value.full,
+    isBusy: value.busy,
+    usages: value.usages,
+    lateMs: value.lateMs,
+  });
 }

@@ -127,30 +127,33 @@ export function operationFromWire(
   const { Set, Add } = OperationKind;
   const hasValue = operation.kind === (Set as number) || operation.kind === (Add as number);
   const key = isSetr ? writes?.[0]?.key : isGetr ? keys[0] : undefined;
-  const draft = Operation.draft(operation.kind as unknown as OperationKind, key ?? toBinary(operation.key));
-draft.value = hasValue ? operation.value : null;
-draft.condition = conditionFromWire(operation.condition);
-draft.ifVersion = operation.ifVersion;
-draft.client = client;
-draft.clientSequence = operation.clientSequence;
-draft.resolvedBelow = resolvedBelow;
-draft.writes = writes;
-draft.bucket = operation.bucket;
-draft.limit = operation.limit;
-draft.bucketEpoch = operation.bucketEpoch;
-draft.timeoutMs = Math.min(operation.timeoutMs, LIMITS.timeoutMs);
-draft.hops = operation.hops;
-draft.reads = isGetr ? { keys, holdMs: operation.holdMs } : null;
-draft.context = operation.context === undefined ? null : contextFromWire(operation.context);
-draft.ttlMs = operation.ttlMs;
-draft.stamp = operation.clock === 0 ? null : { clock: operation.clock, isFirm: operation.firm };
-draft.snapshot = operation.snapshot;
-draft.prefix = toBinary(operation.prefix);
-draft.identity = identity ?? operation.identity;
-draft.ordered = operation.ordered === undefined ? null : orderedFromWire(operation.ordered);
-draft.isReverse = operation.reverse;
-draft.keysOnly = operation.keysOnly;
-return draft;
+  const draft = Operation.draft(
+    operation.kind as unknown as OperationKind,
+    key ?? toBinary(operation.key),
+  );
+  draft.value = hasValue ? operation.value : null;
+  draft.condition = conditionFromWire(operation.condition);
+  draft.ifVersion = operation.ifVersion;
+  draft.client = client;
+  draft.clientSequence = operation.clientSequence;
+  draft.resolvedBelow = resolvedBelow;
+  draft.writes = writes;
+  draft.bucket = operation.bucket;
+  draft.limit = operation.limit;
+  draft.bucketEpoch = operation.bucketEpoch;
+  draft.timeoutMs = Math.min(operation.timeoutMs, LIMITS.timeoutMs);
+  draft.hops = operation.hops;
+  draft.reads = isGetr ? { keys, holdMs: operation.holdMs } : null;
+  draft.context = operation.context === undefined ? null : contextFromWire(operation.context);
+  draft.ttlMs = operation.ttlMs;
+  draft.stamp = operation.clock === 0 ? null : { clock: operation.clock, isFirm: operation.firm };
+  draft.snapshot = operation.snapshot;
+  draft.prefix = toBinary(operation.prefix);
+  draft.identity = identity ?? operation.identity;
+  draft.ordered = operation.ordered === undefined ? null : orderedFromWire(operation.ordered);
+  draft.isReverse = operation.reverse;
+  draft.keysOnly = operation.keysOnly;
+  return draft;
 }
 
 export function resultToWire(result: Result, id: number): wire.OperationResult {
@@ -181,25 +184,25 @@ export function resultToWire(result: Result, id: number): wire.OperationResult {
 /** Only `found` distinguishes an empty value from an absent one. */
 export function resultFromWire(result: wire.OperationResult): Result {
   const draft = Result.draft(codeFromWire(result.code));
-draft.found = result.found;
-draft.value = result.found ? result.value : null;
-draft.version = result.version;
-draft.previous = result.previous;
-draft.epoch = result.epoch;
-draft.bucket = result.bucket;
-draft.server = result.server;
-draft.detail = result.detail;
-draft.records = result.records.length === 0 ? NO_RECORDS : result.records.map(recordFromWire);
-draft.more = result.more;
-draft.participants = result.participants;
-draft.count = result.count;
-draft.log = result.log;
-draft.ballot = result.ballot;
-draft.deletes = result.deletes;
-draft.context = result.context === undefined ? null : contextFromWire(result.context);
-draft.ordered = result.ordered === undefined ? null : answerFromWire(result.ordered);
-draft.lineage = result.created === 0 ? null : lineageOf(result);
-return draft;
+  draft.found = result.found;
+  draft.value = result.found ? result.value : null;
+  draft.version = result.version;
+  draft.previous = result.previous;
+  draft.epoch = result.epoch;
+  draft.bucket = result.bucket;
+  draft.server = result.server;
+  draft.detail = result.detail;
+  draft.records = result.records.length === 0 ? NO_RECORDS : result.records.map(recordFromWire);
+  draft.more = result.more;
+  draft.participants = result.participants;
+  draft.count = result.count;
+  draft.log = result.log;
+  draft.ballot = result.ballot;
+  draft.deletes = result.deletes;
+  draft.context = result.context === undefined ? null : contextFromWire(result.context);
+  draft.ordered = result.ordered === undefined ? null : answerFromWire(result.ordered);
+  draft.lineage = result.created === 0 ? null : lineageOf(result);
+  return draft;
 }
 
 function lineageOf({ created, writes, lease }: Lineage): Lineage {

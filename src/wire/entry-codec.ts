@@ -231,14 +231,14 @@ function readEntry(input: ProtobufReader): Entry {
     return entryFromWire(decoded(wire.Entry, input.buffer.subarray(start, end)));
   }
   const entry = Entry.draft(kind as EntryKind, sequence, ballot);
-entry.version = version;
-entry.previous = previous;
-entry.atMs = atMs;
-entry.client = client;
-entry.clientSequence = clientSequence;
-entry.resolvedBelow = resolvedBelow;
-entry.key = key;
-entry.value = kind === EntryKind.Set || kind === EntryKind.Add ? value : null;
-entry.transaction = transaction;
-return entry;
+  entry.version = version;
+  entry.previous = previous;
+  entry.atMs = atMs;
+  entry.client = client;
+  entry.clientSequence = clientSequence;
+  entry.resolvedBelow = resolvedBelow;
+  entry.key = key;
+  entry.value = kind === EntryKind.Set || kind === EntryKind.Add ? value : null;
+  entry.transaction = transaction;
+  return entry;
 }

@@ -318,24 +318,26 @@ function readOperation(
     take(operationFromWire(all, client, resolvedBelow, identity), all.id);
     return;
   }
-  const operation = Operation.draft(kind as OperationKind, // Operations with several keys are routed by the first one.
-    writes?.[0]?.key ?? key);
-operation.value = kind === OperationKind.Set || kind === OperationKind.Add ? value : null;
-operation.condition = conditionOf(condition);
-operation.ifVersion = ifVersion;
-operation.client = client;
-operation.clientSequence = clientSequence;
-operation.resolvedBelow = resolvedBelow;
-operation.writes = writes;
-operation.bucket = bucket;
-operation.limit = limit;
-operation.bucketEpoch = bucketEpoch;
-operation.timeoutMs = Math.min(timeoutMs, LIMITS.timeoutMs);
-operation.hops = maySpeakAsServer(identity) ? hops : 0;
-operation.context = context;
-operation.ttlMs = ttlMs;
-operation.identity = identity ?? named;
-operation.ordered = ordered;
+  const operation = Operation.draft(
+    kind as OperationKind, // Operations with several keys are routed by the first one.
+    writes?.[0]?.key ?? key,
+  );
+  operation.value = kind === OperationKind.Set || kind === OperationKind.Add ? value : null;
+  operation.condition = conditionOf(condition);
+  operation.ifVersion = ifVersion;
+  operation.client = client;
+  operation.clientSequence = clientSequence;
+  operation.resolvedBelow = resolvedBelow;
+  operation.writes = writes;
+  operation.bucket = bucket;
+  operation.limit = limit;
+  operation.bucketEpoch = bucketEpoch;
+  operation.timeoutMs = Math.min(timeoutMs, LIMITS.timeoutMs);
+  operation.hops = maySpeakAsServer(identity) ? hops : 0;
+  operation.context = context;
+  operation.ttlMs = ttlMs;
+  operation.identity = identity ?? named;
+  operation.ordered = ordered;
   take(operation, id);
 }
 

@@ -215,22 +215,22 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
   }
   const lineage: Lineage | null = created === 0 ? null : { created, writes, lease };
   const result = Result.draft(codeFromWire(code));
-result.found = found;
-result.value = found ? value : null;
-result.version = version;
-result.previous = previous;
-result.epoch = epoch;
-result.bucket = bucket;
-result.server = server;
-result.records = records.length === 0 ? NO_RECORDS : records;
-result.more = more;
-result.participants = participants;
-result.ordered = ordered;
-result.lineage = lineage;
-result.count = count;
-result.log = log;
-result.ballot = ballot;
-result.deletes = deletes;
+  result.found = found;
+  result.value = found ? value : null;
+  result.version = version;
+  result.previous = previous;
+  result.epoch = epoch;
+  result.bucket = bucket;
+  result.server = server;
+  result.records = records.length === 0 ? NO_RECORDS : records;
+  result.more = more;
+  result.participants = participants;
+  result.ordered = ordered;
+  result.lineage = lineage;
+  result.count = count;
+  result.log = log;
+  result.ballot = ballot;
+  result.deletes = deletes;
   take(result, id);
 }
 

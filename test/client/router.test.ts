@@ -96,9 +96,26 @@ function resultOf(code: Code, epoch = 1): Result {
   return Result.of({ code, version: 7, epoch, server: 1, detail: 'why' });
 }
 
-const write = Operation.of({ kind: OperationKind.Set, key: 'k', value: new Uint8Array(1), client: '0123456789abcdef', clientSequence: 5, resolvedBelow: 1, timeoutMs: 5000 });
+const write = Operation.of({
+  kind: OperationKind.Set,
+  key: 'k',
+  value: new Uint8Array(1),
+  client: '0123456789abcdef',
+  clientSequence: 5,
+  resolvedBelow: 1,
+  timeoutMs: 5000,
+});
 
-const causalWrite = Operation.of({ kind: OperationKind.Set, key: keyIn(carts.number, 'k'), value: new Uint8Array(1), client: '0123456789abcdef', clientSequence: 5, resolvedBelow: 1, timeoutMs: 5000, context: NO_CONTEXT });
+const causalWrite = Operation.of({
+  kind: OperationKind.Set,
+  key: keyIn(carts.number, 'k'),
+  value: new Uint8Array(1),
+  client: '0123456789abcdef',
+  clientSequence: 5,
+  resolvedBelow: 1,
+  timeoutMs: 5000,
+  context: NO_CONTEXT,
+});
 
 /** Returns the request of a watch, which may wait longer than a test takes. */
 function longPoll(): Operation {

@@ -461,7 +461,20 @@ function operationOf(
 ): Operation {
   const bytes = value === null ? null : new TextEncoder().encode(value);
   const client = 'test-client-0001';
-  return Operation.of({ kind, key, value: bytes, condition, ifVersion, client, clientSequence: number, writes, bucket, limit, timeoutMs: 5000, reads });
+  return Operation.of({
+    kind,
+    key,
+    value: bytes,
+    condition,
+    ifVersion,
+    client,
+    clientSequence: number,
+    writes,
+    bucket,
+    limit,
+    timeoutMs: 5000,
+    reads,
+  });
 }
 
 export function text(result: Result | undefined): string | null {

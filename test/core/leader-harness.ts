@@ -137,7 +137,23 @@ export class LeaderHarness implements LeaderOutbox {
   beat(server: number, incarnation: number, leaving = false): void {
     const epoch = this.behind.has(server) ? this.view.epoch - 1 : this.view.epoch;
     const unheard = this.unheard.get(server) ?? [];
-    const beat = Heartbeat.of({ ordinal: server, incarnation, epoch, transfers: this.vectors.get(server) ?? [], leaving, unheard, damaged: this.damaged.get(server) ?? [], census: this.census.get(server) ?? [], begun: this.begunAt(server), unverified: this.unverified.get(server) ?? [], copies: this.copies.get(server) ?? [], heard: this.heard.get(server) ?? [], isFull: this.full.has(server), isBusy: this.busy.has(server), lateMs: this.lateMs.get(server) ?? 0 });
+    const beat = Heartbeat.of({
+      ordinal: server,
+      incarnation,
+      epoch,
+      transfers: this.vectors.get(server) ?? [],
+      leaving,
+      unheard,
+      damaged: this.damaged.get(server) ?? [],
+      census: this.census.get(server) ?? [],
+      begun: this.begunAt(server),
+      unverified: this.unverified.get(server) ?? [],
+      copies: this.copies.get(server) ?? [],
+      heard: this.heard.get(server) ?? [],
+      isFull: this.full.has(server),
+      isBusy: this.busy.has(server),
+      lateMs: this.lateMs.get(server) ?? 0,
+    });
     this.leader.step(server, beat, this.now, this);
     this.leader.flush(this.now, this.now, this);
   }

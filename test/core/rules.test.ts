@@ -42,8 +42,7 @@ describe('refusals', () => {
   });
 
   test('after an attempt of unknown outcome a refused write is unknown, a read is not (D4)', () => {
-    const operation = (kind: 1 | 2): Operation =>
-      Operation.of({ kind, key: 'k' });
+    const operation = (kind: 1 | 2): Operation => Operation.of({ kind, key: 'k' });
     for (const code of Object.values(Code)) {
       const result = Result.of({ code, detail: 'why' });
       expect(afterDoubt(operation(1), result)).toBe(result);

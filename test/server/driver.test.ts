@@ -39,9 +39,7 @@ test('operations that take long let everything else have its turn, and keep thei
   });
   const keys = Array.from({ length: COUNT }, (_, index) => String(index));
   const { Get } = OperationKind;
-  const gets = keys.map(
-    (key) => Operation.of({ kind: Get, key, timeoutMs: 1000 }),
-  );
+  const gets = keys.map((key) => Operation.of({ kind: Get, key, timeoutMs: 1000 }));
   const ids = keys.map(Number);
   const answered: number[] = [];
   let before = COUNT;

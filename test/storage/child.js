@@ -21,7 +21,15 @@ async function appendToLog() {
     for (let left = 1 + (sequence % 7); left > 0; left--) {
       sequence++;
       const value = new Uint8Array(sequence % 500);
-      const entry = Entry.of({ kind: 1, sequence, ballot: 1, version: sequence, atMs: 1, key: 'key', value });
+      const entry = Entry.of({
+        kind: 1,
+        sequence,
+        ballot: 1,
+        version: sequence,
+        atMs: 1,
+        key: 'key',
+        value,
+      });
       log.append({ type: 'entries', log: 3, run: EntryRun.of([entry]), commitPoint: 0 });
     }
     const durable = sequence;

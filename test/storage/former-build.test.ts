@@ -257,7 +257,15 @@ describe('the data directory of an earlier build', () => {
     const body = { coordinatorBucket: SHARED, participants: [SHARED, 2] };
     const transaction = { ...body, writes: [], commit: false, detail: '' };
     const { Intent } = EntryKind;
-    const intent = Entry.of({ kind: Intent, sequence: 5, ballot: 7, version: 5, client: 'client', clientSequence: 9, transaction });
+    const intent = Entry.of({
+      kind: Intent,
+      sequence: 5,
+      ballot: 7,
+      version: 5,
+      client: 'client',
+      clientSequence: 9,
+      transaction,
+    });
     const metas = new Map([[2, { ...meta(5), intents: [intent] }]]);
     const { storage, replay } = await start(await formerDirectory(SHARES, metas));
     const [held] = replay.finish().logs.get(2)!.intents.values();

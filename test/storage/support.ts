@@ -38,7 +38,17 @@ export function bytes(text: string): Uint8Array {
 
 export function entry(sequence: number, key = `key${sequence}`, value = `value${sequence}`): Entry {
   const { Set } = EntryKind;
-  return Entry.of({ kind: Set, sequence, ballot: 7, version: sequence, atMs: 1, client: 'client', clientSequence: sequence, key, value: bytes(value) });
+  return Entry.of({
+    kind: Set,
+    sequence,
+    ballot: 7,
+    version: sequence,
+    atMs: 1,
+    client: 'client',
+    clientSequence: sequence,
+    key,
+    value: bytes(value),
+  });
 }
 
 export function logged(bucket: number, sequence: number, value?: string): LogRecord {

@@ -28,7 +28,13 @@ async function listenWith(memory: Memory, prepare: (listener: Listener) => void)
 
 function set(bytes: number): Operation {
   const value = Buffer.alloc(bytes);
-  return Operation.of({ kind: OperationKind.Set, key: 'k', value, clientSequence: 1, timeoutMs: 60_000 });
+  return Operation.of({
+    kind: OperationKind.Set,
+    key: 'k',
+    value,
+    clientSequence: 1,
+    timeoutMs: 60_000,
+  });
 }
 
 test('operations that nobody answers fill it up; others are refused, small ones go on', async () => {

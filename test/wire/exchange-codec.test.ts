@@ -272,21 +272,63 @@ describe('frames by hand are written as the generated code writes them', () => {
       const value = Buffer.alloc(size, 5);
       const key = 'k'.repeat(Math.min(size, 1000));
       const { Set } = OperationKind;
-      const set = Operation.of({ kind: Set, key, value, client: CLIENT, clientSequence: 1, timeoutMs: 9 });
+      const set = Operation.of({
+        kind: Set,
+        key,
+        value,
+        client: CLIENT,
+        clientSequence: 1,
+        timeoutMs: 9,
+      });
       beginRequest(out, CLIENT, 0);
       writeOperation(out, set, 0, 0, 9);
       expect(out.take().equals(requestOf([set], CLIENT, 0))).toBe(true);
-      const got = Result.of({ code: Code.Ok, found: true, value, version: MOST, previous: MOST, epoch: 1, bucket: 1, server: 1, more: true });
+      const got = Result.of({
+        code: Code.Ok,
+        found: true,
+        value,
+        version: MOST,
+        previous: MOST,
+        epoch: 1,
+        bucket: 1,
+        server: 1,
+        more: true,
+      });
       writeResult(out, got, 0);
       expect(out.take().equals(responseOf([got]))).toBe(true);
       const list = [1, 2, 3].map((sequence) => {
-        return Entry.of({ kind: EntryKind.Set, sequence, ballot: MOST, version: MOST, previous: MOST, atMs: MOST, client: CLIENT, clientSequence: MOST, resolvedBelow: MOST, key, value });
+        return Entry.of({
+          kind: EntryKind.Set,
+          sequence,
+          ballot: MOST,
+          version: MOST,
+          previous: MOST,
+          atMs: MOST,
+          client: CLIENT,
+          clientSequence: MOST,
+          resolvedBelow: MOST,
+          key,
+          value,
+        });
       });
       const writes = [1, 2].map(() => ({ key, value }));
       const participants = Array.from({ length: size % 200 }, () => 2 ** 32 - 1);
       const commit = { coordinatorBucket: 1, participants, writes, commit: true, detail: key };
       const { Commit } = EntryKind;
-      list.push(Entry.of({ kind: Commit, sequence: 4, ballot: MOST, version: MOST, previous: MOST, atMs: MOST, client: CLIENT, clientSequence: MOST, resolvedBelow: MOST, transaction: commit }));
+      list.push(
+        Entry.of({
+          kind: Commit,
+          sequence: 4,
+          ballot: MOST,
+          version: MOST,
+          previous: MOST,
+          atMs: MOST,
+          client: CLIENT,
+          clientSequence: MOST,
+          resolvedBelow: MOST,
+          transaction: commit,
+        }),
+      );
       const made = new Prepare(1, MOST, 0, MOST, MOST, true, EntryRun.of(list));
       writePeerMessage(out, made);
       expect(out.take().equals(sendOf([made]))).toBe(true);
@@ -446,7 +488,13 @@ test('fields that are reserved for servers are not believed from a user', () => 
   const range = { start: '', end: '' };
   const follow = { type: 'follow', range, after: 0, epoch: 1, waitMs: 0, previous: false } as const;
   const read = (identity: string | null, parts: Partial<Operation>): Operation | undefined => {
-    const get = Operation.of({ kind: OperationKind.Get, key: 'k', client: CLIENT, timeoutMs: 9, hops: 2 });
+    const get = Operation.of({
+      kind: OperationKind.Get,
+      key: 'k',
+      client: CLIENT,
+      timeoutMs: 9,
+      hops: 2,
+    });
     beginRequest(out, CLIENT, 0);
     writeOperation(out, Object.assign(get, parts), 1, 0, 9);
     const all: Operation[] = [];

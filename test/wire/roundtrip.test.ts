@@ -57,24 +57,24 @@ describe('to the view leader', () => {
     const sent = fc.oneof(
       fc
         .record({
-ordinal: small,
-incarnation: small,
-epoch: whole,
-records: whole,
-bytes: whole,
-primaryRecords: whole,
-transfers: some(transfer),
-leaving: fc.boolean(),
-unheard: some(small),
-damaged: some(small),
-differences: some(difference),
-census: some(fc.record({ bucket: small, records: whole, bytes: whole })),
-begun: some(log),
-unverified: some(small),
-copies: some(heldCopy),
-heard: some(small),
-isFull: fc.boolean(),
-})
+          ordinal: small,
+          incarnation: small,
+          epoch: whole,
+          records: whole,
+          bytes: whole,
+          primaryRecords: whole,
+          transfers: some(transfer),
+          leaving: fc.boolean(),
+          unheard: some(small),
+          damaged: some(small),
+          differences: some(difference),
+          census: some(fc.record({ bucket: small, records: whole, bytes: whole })),
+          begun: some(log),
+          unverified: some(small),
+          copies: some(heldCopy),
+          heard: some(small),
+          isFull: fc.boolean(),
+        })
         .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),
       fc
         .tuple(small, whole, small, whole, whole, whole, small)

@@ -67,7 +67,23 @@ const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
   const content = [binary, value, transaction, replaced] as const;
   return fc
     .tuple(whole, whole, whole, whole, whole, client, whole, whole, ...content)
-    .map(([sequence, ballot, version, previous, atMs, id, number, resolvedBelow, ...rest]) => Entry.of({ kind, sequence, ballot, version, previous, atMs, client: id, clientSequence: number, resolvedBelow, key: rest[0], value: rest[1], transaction: rest[2], replaced: rest[3] }));
+    .map(([sequence, ballot, version, previous, atMs, id, number, resolvedBelow, ...rest]) =>
+      Entry.of({
+        kind,
+        sequence,
+        ballot,
+        version,
+        previous,
+        atMs,
+        client: id,
+        clientSequence: number,
+        resolvedBelow,
+        key: rest[0],
+        value: rest[1],
+        transaction: rest[2],
+        replaced: rest[3],
+      }),
+    );
 });
 
 const result = fc.record({
@@ -410,14 +426,44 @@ const single = fc
         ),
         ttl,
       )
-      .map(([name, data, how, ifVersion, id, clientSequence, ...more]) => { const [resolvedBelow, writes, bucket, limit, bucketEpoch, timeoutMs, ...last] = more; const [hops, reads, seen, ttlMs] = last; return Operation.of({ kind, key: name, value: data, condition: how, ifVersion, client: id, clientSequence, resolvedBelow, writes, bucket, limit, bucketEpoch, timeoutMs, hops, reads, context: seen, ttlMs }); }),
+      .map(([name, data, how, ifVersion, id, clientSequence, ...more]) => {
+        const [resolvedBelow, writes, bucket, limit, bucketEpoch, timeoutMs, ...last] = more;
+        const [hops, reads, seen, ttlMs] = last;
+        return Operation.of({
+          kind,
+          key: name,
+          value: data,
+          condition: how,
+          ifVersion,
+          client: id,
+          clientSequence,
+          resolvedBelow,
+          writes,
+          bucket,
+          limit,
+          bucketEpoch,
+          timeoutMs,
+          hops,
+          reads,
+          context: seen,
+          ttlMs,
+        });
+      }),
   );
 const several = fc
   .tuple(client, whole, whole, fc.array(write, { minLength: 1, maxLength: 3 }))
   .map(([id, number, settled, writes]) => {
     const { SetR } = OperationKind;
     const key = writes[0]?.key ?? '';
-    return Operation.of({ kind: SetR, key, client: id, clientSequence: number, resolvedBelow: settled, writes, timeoutMs: 5 });
+    return Operation.of({
+      kind: SetR,
+      key,
+      client: id,
+      clientSequence: number,
+      resolvedBelow: settled,
+      writes,
+      timeoutMs: 5,
+    });
   });
 const reads = fc.tuple(fc.array(binary, { minLength: 1 }), small).map(([keys, holdMs]) => {
   const key = keys[0] ?? '';
@@ -468,8 +514,25 @@ export const answer = fc
     fc.record({ count: whole, log: small, ballot: whole, deletes: whole }),
   )
   .map(([head, detail, records, more, participants, seen, ordered, origin, counters]) => {
-const [how, value, version, previous, viewEpoch, bucket, server] = head;
+    const [how, value, version, previous, viewEpoch, bucket, ordinal] = head;
     const list = records.length === 0 ? NO_RECORDS : records;
     const found = value !== null;
-    return Result.of({ code: how, found, value, version, previous, epoch: viewEpoch, bucket, server, detail, records: list, more, participants, context: seen, ordered, lineage: origin, ...counters });
+    return Result.of({
+      code: how,
+      found,
+      value,
+      version,
+      previous,
+      epoch: viewEpoch,
+      bucket,
+      server: ordinal,
+      detail,
+      records: list,
+      more,
+      participants,
+      context: seen,
+      ordered,
+      lineage: origin,
+      ...counters,
+    });
   });

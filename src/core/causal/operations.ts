@@ -174,12 +174,26 @@ export class CausalOperations {
   private answer(
     request: number,
     bucket: BucketId,
-    { found, value, version, previous = 0, records = NO_RECORDS, more = false, count = 0 }: CausalAnswer,
+    {
+      found,
+      value,
+      version,
+      previous = 0,
+      records = NO_RECORDS,
+      more = false,
+      count = 0,
+    }: CausalAnswer,
     context: Context,
   ): void {
-const result = Result.from(this.host, bucket);
-result.found = found; result.value = value; result.version = version; result.previous = previous; result.records = records; result.more = more; result.count = count;
-result.context = this.buckets.proofs.signed(context);
-this.host.answer(request, result);
+    const result = Result.from(this.host, bucket);
+    result.found = found;
+    result.value = value;
+    result.version = version;
+    result.previous = previous;
+    result.records = records;
+    result.more = more;
+    result.count = count;
+    result.context = this.buckets.proofs.signed(context);
+    this.host.answer(request, result);
   }
 }

@@ -222,7 +222,13 @@ export class CausalReads {
     };
     walk(host, causalHalf(id), operation.key, page, (whole) => {
       if (!whole) host.onDamaged(request, operation, id);
-      else this.callbacks.answer(request, id, { found: true, value: null, version: 0, count }, context);
+      else
+        this.callbacks.answer(
+          request,
+          id,
+          { found: true, value: null, version: 0, count },
+          context,
+        );
     });
   }
 

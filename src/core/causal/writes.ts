@@ -240,9 +240,10 @@ export class CausalWrites {
 
   /** Refuses a write. The client retries with a clock later than the version in this answer. */
   private refuse(request: number, { id }: CausalBucket, least: number, why: string): void {
-const result = Result.from(this.host, id, Code.StaleClock);
-result.version = Math.max(least, this.clock.time); result.detail = why;
-this.host.answer(request, result);
+    const result = Result.from(this.host, id, Code.StaleClock);
+    result.version = Math.max(least, this.clock.time);
+    result.detail = why;
+    this.host.answer(request, result);
   }
 
   private answer({ request, bucket, found, context }: Pending): void {

@@ -162,37 +162,41 @@ export class Operation {
   readonly keysOnly: boolean;
 
   private constructor(kind: OperationKind, key: Key) {
-this.kind = kind;
-this.key = key;
-this.value = null;
-this.condition = ConditionKind.None;
-this.ifVersion = 0;
-this.client = '';
-this.clientSequence = 0;
-this.resolvedBelow = 0;
-this.writes = null;
-this.bucket = 0;
-this.limit = 0;
-this.bucketEpoch = 0;
-this.timeoutMs = 0;
-this.hops = 0;
-this.reads = null;
-this.context = null;
-this.ttlMs = 0;
-this.stamp = null;
-this.snapshot = 0;
-this.prefix = '';
-this.identity = '';
-this.ordered = null;
-this.isReverse = false;
-this.keysOnly = false;
-}
+    this.kind = kind;
+    this.key = key;
+    this.value = null;
+    this.condition = ConditionKind.None;
+    this.ifVersion = 0;
+    this.client = '';
+    this.clientSequence = 0;
+    this.resolvedBelow = 0;
+    this.writes = null;
+    this.bucket = 0;
+    this.limit = 0;
+    this.bucketEpoch = 0;
+    this.timeoutMs = 0;
+    this.hops = 0;
+    this.reads = null;
+    this.context = null;
+    this.ttlMs = 0;
+    this.stamp = null;
+    this.snapshot = 0;
+    this.prefix = '';
+    this.identity = '';
+    this.ordered = null;
+    this.isReverse = false;
+    this.keysOnly = false;
+  }
 
   /** Returns an operation whose other fields are empty, for the caller to assign. */
-  static draft(kind: OperationKind, key: Key): Draft<Operation> { return new Operation(kind,key); }
+  static draft(kind: OperationKind, key: Key): Draft<Operation> {
+    return new Operation(kind, key);
+  }
 
   /** Like `draft`, outside of hot paths. Fields that are left out are empty. */
-  static of(fields: Pick<Operation, 'kind' | 'key'> & Partial<Operation>): Operation { return Object.assign(new Operation(fields.kind,fields.key), fields); }
+  static of(fields: Pick<Operation, 'kind' | 'key'> & Partial<Operation>): Operation {
+    return Object.assign(new Operation(fields.kind, fields.key), fields);
+  }
 }
 
 /** Copies an operation with the fields that an attempt or a forward changes. */
@@ -204,29 +208,29 @@ export function readdressed(
   stamp = operation.stamp,
 ): Operation {
   const draft = Operation.draft(operation.kind, operation.key);
-draft.value = operation.value;
-draft.condition = operation.condition;
-draft.ifVersion = operation.ifVersion;
-draft.client = operation.client;
-draft.clientSequence = operation.clientSequence;
-draft.resolvedBelow = operation.resolvedBelow;
-draft.writes = operation.writes;
-draft.bucket = operation.bucket;
-draft.limit = operation.limit;
-draft.bucketEpoch = bucketEpoch;
-draft.timeoutMs = timeoutMs;
-draft.hops = hops;
-draft.reads = operation.reads;
-draft.context = operation.context;
-draft.ttlMs = operation.ttlMs;
-draft.stamp = stamp;
-draft.snapshot = operation.snapshot;
-draft.prefix = operation.prefix;
-draft.identity = operation.identity;
-draft.ordered = operation.ordered;
-draft.isReverse = operation.isReverse;
-draft.keysOnly = operation.keysOnly;
-return draft;
+  draft.value = operation.value;
+  draft.condition = operation.condition;
+  draft.ifVersion = operation.ifVersion;
+  draft.client = operation.client;
+  draft.clientSequence = operation.clientSequence;
+  draft.resolvedBelow = operation.resolvedBelow;
+  draft.writes = operation.writes;
+  draft.bucket = operation.bucket;
+  draft.limit = operation.limit;
+  draft.bucketEpoch = bucketEpoch;
+  draft.timeoutMs = timeoutMs;
+  draft.hops = hops;
+  draft.reads = operation.reads;
+  draft.context = operation.context;
+  draft.ttlMs = operation.ttlMs;
+  draft.stamp = stamp;
+  draft.snapshot = operation.snapshot;
+  draft.prefix = operation.prefix;
+  draft.identity = operation.identity;
+  draft.ordered = operation.ordered;
+  draft.isReverse = operation.isReverse;
+  draft.keysOnly = operation.keysOnly;
+  return draft;
 }
 
 /** Copies a write with another stamp. */
@@ -332,46 +336,66 @@ export class Result {
   readonly deletes: number;
 
   private constructor(code: Code) {
-this.code = code;
-this.found = false;
-this.value = null;
-this.version = 0;
-this.previous = 0;
-this.epoch = 0;
-this.bucket = 0;
-this.server = 0;
-this.detail = '';
-this.records = NO_RECORDS;
-this.more = false;
-this.participants = 0;
-this.context = null;
-this.ordered = null;
-this.lineage = null;
-this.count = 0; this.log = 0; this.ballot = 0; this.deletes = 0;
-}
+    this.code = code;
+    this.found = false;
+    this.value = null;
+    this.version = 0;
+    this.previous = 0;
+    this.epoch = 0;
+    this.bucket = 0;
+    this.server = 0;
+    this.detail = '';
+    this.records = NO_RECORDS;
+    this.more = false;
+    this.participants = 0;
+    this.context = null;
+    this.ordered = null;
+    this.lineage = null;
+    this.count = 0;
+    this.log = 0;
+    this.ballot = 0;
+    this.deletes = 0;
+  }
 
   /** Returns a result whose other fields are empty, for the caller to assign. */
-  static draft(code: Code): Draft<Result> { return new Result(code); }
+  static draft(code: Code): Draft<Result> {
+    return new Result(code);
+  }
 
   /** Like `draft`, outside of hot paths. Fields that are left out are empty. */
-  static of(fields: Pick<Result, 'code'> & Partial<Result>): Result { return Object.assign(new Result(fields.code), fields); }
+  static of(fields: Pick<Result, 'code'> & Partial<Result>): Result {
+    return Object.assign(new Result(fields.code), fields);
+  }
 
   /** Returns the answer of a server, without data. */
   static from({ view, self }: Responder, bucket: BucketId, code: Code = Code.Ok): Draft<Result> {
     const result = Result.draft(code);
-    result.epoch = view.epoch; result.bucket = bucket; result.server = self;
+    result.epoch = view.epoch;
+    result.bucket = bucket;
+    result.server = self;
     return result;
   }
 
   /** Returns the answer of a server that has found what was requested. */
-  static read(server: Responder, bucket: BucketId, value: Uint8Array | null, version: Version): Draft<Result> {
+  static read(
+    server: Responder,
+    bucket: BucketId,
+    value: Uint8Array | null,
+    version: Version,
+  ): Draft<Result> {
     const result = Result.from(server, bucket);
-    result.found = true; result.value = value; result.version = version;
+    result.found = true;
+    result.value = value;
+    result.version = version;
     return result;
   }
 
   /** Returns the answer of a server to a scan or a getr. */
-  static page(server: Responder, bucket: BucketId, records: readonly AnsweredRecord[]): Draft<Result> {
+  static page(
+    server: Responder,
+    bucket: BucketId,
+    records: readonly AnsweredRecord[],
+  ): Draft<Result> {
     const result = Result.read(server, bucket, null, 0);
     result.records = records;
     return result;
@@ -386,12 +410,12 @@ export function refused(
 ): Result {
   const { epoch = 0, bucket = 0, server = 0, version = 0 } = from;
   const result = Result.draft(code);
-result.version = version;
-result.epoch = epoch;
-result.bucket = bucket;
-result.server = server;
-result.detail = detail;
-return result;
+  result.version = version;
+  result.epoch = epoch;
+  result.bucket = bucket;
+  result.server = server;
+  result.detail = detail;
+  return result;
 }
 
 /**

@@ -26,17 +26,21 @@ export function writtenBy(
   const bucket = log.bucketOf(key);
   if (kind === EntryKind.Commit && transaction !== null) {
     const { commit, detail, participants, refusal = Code.ConditionNotMet } = transaction;
-const result = Result.from(host, bucket, commit ? Code.Ok : refusal);
-result.version = version; result.detail = detail; result.participants = participants.length;
-return result;
+    const result = Result.from(host, bucket, commit ? Code.Ok : refusal);
+    result.version = version;
+    result.detail = detail;
+    result.participants = participants.length;
+    return result;
   }
   if (kind === EntryKind.Add) {
     const value = bare({ key: entry.key, value: entry.value ?? EMPTY });
     return Result.read(host, bucket, value, version);
   }
-const result = Result.from(host, bucket);
-result.version = version; result.previous = log.previousOf(entry); result.found = kind === EntryKind.Delete && result.previous > 0;
-return result;
+  const result = Result.from(host, bucket);
+  result.version = version;
+  result.previous = log.previousOf(entry);
+  result.found = kind === EntryKind.Delete && result.previous > 0;
+  return result;
 }
 
 /** Makes the original answer again, for a retry of a write that took effect (D4). */
@@ -51,8 +55,11 @@ export function recalled(
     const sum = toDecimal(found ? -previous : previous);
     return Result.read(host, bucket, sum, version);
   }
-const result = Result.from(host, bucket, committed ? Code.Ok : Code.Conflict);
-result.found = found; result.version = version; result.previous = previous; result.participants = participants;
-if (!committed) result.detail = 'the commit was aborted';
-return result;
+  const result = Result.from(host, bucket, committed ? Code.Ok : Code.Conflict);
+  result.found = found;
+  result.version = version;
+  result.previous = previous;
+  result.participants = participants;
+  if (!committed) result.detail = 'the commit was aborted';
+  return result;
 }

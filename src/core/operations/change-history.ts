@@ -260,5 +260,15 @@ function partOf(
   { view }: ReplicationContext,
 ): Operation {
   const { epoch = 0 } = view.rows[bucket] ?? {};
-  return Operation.of({ kind: OperationKind.Follow, key, client, bucket, bucketEpoch: epoch, timeoutMs: ANSWER_MS, context, identity, ordered: follow });
+  return Operation.of({
+    kind: OperationKind.Follow,
+    key,
+    client,
+    bucket,
+    bucketEpoch: epoch,
+    timeoutMs: ANSWER_MS,
+    context,
+    identity,
+    ordered: follow,
+  });
 }

@@ -173,7 +173,7 @@ export function followed(
   version: Version = 0,
 ): Result {
   const [bucket = 0] = buckets;
-const result = Result.read(host, bucket, null, version);
-result.ordered = answerAt(upTo, { changes, buckets });
-return result;
+  const result = Result.read(host, bucket, null, version);
+  result.ordered = answerAt(upTo, { changes, buckets });
+  return result;
 }

@@ -130,10 +130,10 @@ export class Scans {
       if (!whole) this.host.onDamaged(request, operation, this.primary.state.id);
       else if (!this.serving.mayAnswer(request)) this.host.route(request, operation);
       else {
-const result = Result.read(this.host, bucket, null, 0);
-result.count = records;
-this.host.answer(request, result);
-}
+        const result = Result.read(this.host, bucket, null, 0);
+        result.count = records;
+        this.host.answer(request, result);
+      }
     });
   }
 
@@ -196,9 +196,9 @@ this.host.answer(request, result);
       else host.refuse(request, bucket, Code.Unavailable, LATE_SCAN);
       return;
     }
-const result = Result.page(host, bucket, records);
-result.more = more;
-if (kind === OperationKind.ScanLog) result.log = this.primary.state.id;
+    const result = Result.page(host, bucket, records);
+    result.more = more;
+    if (kind === OperationKind.ScanLog) result.log = this.primary.state.id;
     if (snapshot === 0 && serving.awaitsEnd(request, operation, due, result)) return;
     host.answer(request, result);
   }

@@ -12,7 +12,19 @@ import { LogFeed } from './log-feed.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
 import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
-import { changesOf, type ConditionalWrite, ConditionKind, lockOf, type Operation, OperationKind, type StoredRecord, Result, sizeOf, LOCK_LOST, KEPT_TTL } from '../common/operation.js';
+import {
+  changesOf,
+  type ConditionalWrite,
+  ConditionKind,
+  lockOf,
+  type Operation,
+  OperationKind,
+  type StoredRecord,
+  Result,
+  sizeOf,
+  LOCK_LOST,
+  KEPT_TTL,
+} from '../common/operation.js';
 import { Participant } from '../transactions/participant.js';
 import { putsOf } from '../common/ordered.js';
 import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
@@ -132,8 +144,7 @@ export class Serving {
   }
 
   private get(request: number, operation: Operation, bucket: BucketId): void {
-    if (this.blocked(request, operation) || this.unleased(request, operation))
-      return;
+    if (this.blocked(request, operation) || this.unleased(request, operation)) return;
     // The answer is written at once.
     const record = this.host.store.peek(bucket, operation.key);
     if (record === undefined) {
@@ -144,10 +155,7 @@ export class Serving {
     if (!isNamed(operation.key)) {
       this.host.answer(request, Result.read(this.host, bucket, value, version));
     } else if (!this.awaitsEnd(request, operation, [record], 'again')) {
-      this.host.answer(
-        request,
-        Result.read(this.host, bucket, bare(record), version),
-      );
+      this.host.answer(request, Result.read(this.host, bucket, bare(record), version));
     }
   }
 
@@ -226,8 +234,7 @@ export class Serving {
       return;
     }
     const text = toDecimal(sum);
-    const value =
-      record === null ? this.expiry.stamped(key, text, ttlMs) : renewed(record, text);
+    const value = record === null ? this.expiry.stamped(key, text, ttlMs) : renewed(record, text);
     this.logWrite(request, operation, EntryKind.Add, value);
   }
 
@@ -413,16 +420,16 @@ export class Serving {
     const { state, ballot } = this.primary;
     const { client, clientSequence, resolvedBelow } = request;
     const entry = Entry.draft(kind, state.last + 1, ballot);
-entry.version = version;
-entry.previous = previous;
-entry.atMs = this.primary.clockMs;
-entry.client = client;
-entry.clientSequence = clientSequence;
-entry.resolvedBelow = resolvedBelow;
-entry.key = key;
-entry.value = value;
-entry.transaction = transaction;
-entry.replaced = this.replaced.forEntry(kind, key, transaction);
+    entry.version = version;
+    entry.previous = previous;
+    entry.atMs = this.primary.clockMs;
+    entry.client = client;
+    entry.clientSequence = clientSequence;
+    entry.resolvedBelow = resolvedBelow;
+    entry.key = key;
+    entry.value = value;
+    entry.transaction = transaction;
+    entry.replaced = this.replaced.forEntry(kind, key, transaction);
     if (client !== '') this.newClients.onLogged(client);
     this.primary.append(entry);
     return entry;
@@ -578,8 +585,8 @@ entry.replaced = this.replaced.forEntry(kind, key, transaction);
     if (current.sequence === 0 && this.unleased(request, operation)) return;
     const bucket = this.primary.state.bucketOf(operation.key);
     const result = Result.from(this.host, bucket, code);
-result.version = current.version;
-result.detail = why;
+    result.version = current.version;
+    result.detail = why;
     if (current.sequence === 0) this.host.answer(request, result);
     else this.waits.add(current.sequence, request, operation, result);
   }

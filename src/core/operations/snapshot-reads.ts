@@ -1,6 +1,12 @@
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Key, LogId } from '../common/ids.js';
-import { Operation, OperationKind, Result, sizeOf, type StoredRecord } from '../common/operation.js';
+import {
+  Operation,
+  OperationKind,
+  Result,
+  sizeOf,
+  type StoredRecord,
+} from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { logFor, NO_LOG } from '../view/log-layout.js';
@@ -116,9 +122,9 @@ export class SnapshotReads {
       host.refuse(reading.request, NO_LOG, Code.TooLarge, TOO_MUCH);
       return;
     }
-const result = Result.page(host, results[0]?.bucket ?? 0, records);
-result.participants = results.length;
-this.end(reading, result);
+    const result = Result.page(host, results[0]?.bucket ?? 0, records);
+    result.participants = results.length;
+    this.end(reading, result);
   }
 
   private end(reading: Reading, result: Result): void {
@@ -140,12 +146,12 @@ function partOf(
   const { GetR } = OperationKind;
   const reads = { keys, holdMs };
   const operation = Operation.draft(GetR, keys[0] ?? '');
-operation.timeoutMs = timeoutMs;
-operation.hops = hops;
-operation.reads = reads;
-operation.context = context;
-operation.identity = identity;
-return operation;
+  operation.timeoutMs = timeoutMs;
+  operation.hops = hops;
+  operation.reads = reads;
+  operation.context = context;
+  operation.identity = identity;
+  return operation;
 }
 
 function groupsOf(keys: readonly Key[], view: View): Key[][] {
@@ -185,8 +191,14 @@ export function partResult(
   stamp: { readonly deletes: number; readonly ballot: number },
   from: Pick<Result, 'epoch' | 'bucket' | 'server'>,
 ): Result {
-const result = Result.draft(Code.Ok);
-result.found = true; result.epoch = from.epoch; result.bucket = from.bucket; result.server = from.server; result.records = records; result.participants = 1;
-result.deletes = stamp.deletes; result.ballot = stamp.ballot;
-return result;
+  const result = Result.draft(Code.Ok);
+  result.found = true;
+  result.epoch = from.epoch;
+  result.bucket = from.bucket;
+  result.server = from.server;
+  result.records = records;
+  result.participants = 1;
+  result.deletes = stamp.deletes;
+  result.ballot = stamp.ballot;
+  return result;
 }

@@ -35,12 +35,12 @@ export class KeyOperations {
   get(request: number, operation: Operation, space: Space): void {
     if (this.log.unleased(request, operation)) return;
     const version = this.spaces.rows.peek(space, keyWithin(space.prefix, operation.key), true);
-if (version === undefined) {
-this.host.answer(request, Result.from(this.host, space.bucket));
-return;
-}
-const result = Result.read(this.host, space.bucket, version.value, version.modified);
-result.lineage = version;
+    if (version === undefined) {
+      this.host.answer(request, Result.from(this.host, space.bucket));
+      return;
+    }
+    const result = Result.read(this.host, space.bucket, version.value, version.modified);
+    result.lineage = version;
     this.host.answer(request, result);
   }
 
@@ -124,9 +124,12 @@ result.lineage = version;
     previous: number,
     detail = '',
   ): Result {
-const result = Result.from(this.host, bucket, code);
-result.found = found; result.version = version; result.previous = previous; result.detail = detail;
-return result;
+    const result = Result.from(this.host, bucket, code);
+    result.found = found;
+    result.version = version;
+    result.previous = previous;
+    result.detail = detail;
+    return result;
   }
 }
 

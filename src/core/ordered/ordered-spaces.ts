@@ -1,6 +1,12 @@
 import { Code } from '../common/codes.js';
 import type { Key } from '../common/ids.js';
-import { type ConditionalWrite, isOfBucket, type Operation, OperationKind, Result } from '../common/operation.js';
+import {
+  type ConditionalWrite,
+  isOfBucket,
+  type Operation,
+  OperationKind,
+  Result,
+} from '../common/operation.js';
 import {
   answerAt,
   type Change,
@@ -347,9 +353,10 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   private resultOf({ bucket }: Space, answer: OrderedAnswer, hasMore = false): Result {
-const result = Result.read(this.host, bucket, null, answer.revision);
-result.more = hasMore; result.ordered = answer;
-return result;
+    const result = Result.read(this.host, bucket, null, answer.revision);
+    result.more = hasMore;
+    result.ordered = answer;
+    return result;
   }
 }
 

@@ -85,26 +85,30 @@ export class Entry {
   readonly replaced: readonly StoredRecord[];
 
   private constructor(kind: EntryKind, sequence: Sequence, ballot: Ballot) {
-this.kind = kind;
-this.sequence = sequence;
-this.ballot = ballot;
-this.version = 0;
-this.previous = 0;
-this.atMs = 0;
-this.client = '';
-this.clientSequence = 0;
-this.resolvedBelow = 0;
-this.key = '';
-this.value = null;
-this.transaction = null;
-this.replaced = NO_RECORDS;
-}
+    this.kind = kind;
+    this.sequence = sequence;
+    this.ballot = ballot;
+    this.version = 0;
+    this.previous = 0;
+    this.atMs = 0;
+    this.client = '';
+    this.clientSequence = 0;
+    this.resolvedBelow = 0;
+    this.key = '';
+    this.value = null;
+    this.transaction = null;
+    this.replaced = NO_RECORDS;
+  }
 
   /** Returns an entry whose other fields are empty, for the caller to assign. */
-  static draft(kind: EntryKind, sequence: Sequence, ballot: Ballot): Draft<Entry> { return new Entry(kind,sequence,ballot); }
+  static draft(kind: EntryKind, sequence: Sequence, ballot: Ballot): Draft<Entry> {
+    return new Entry(kind, sequence, ballot);
+  }
 
   /** Like `draft`, outside of hot paths. Fields that are left out are empty. */
-  static of(fields: Pick<Entry, 'kind' | 'sequence' | 'ballot'> & Partial<Entry>): Entry { return Object.assign(new Entry(fields.kind,fields.sequence,fields.ballot), fields); }
+  static of(fields: Pick<Entry, 'kind' | 'sequence' | 'ballot'> & Partial<Entry>): Entry {
+    return Object.assign(new Entry(fields.kind, fields.sequence, fields.ballot), fields);
+  }
 }
 
 /** Approximate size of an entry in a message: the bytes of its values and keys. */
@@ -117,14 +121,14 @@ export function entryBytes({ key, value, transaction, replaced }: Entry): number
 export function withoutWrites(entry: Entry): Entry {
   const { transaction } = entry;
   const draft = Entry.draft(entry.kind, entry.sequence, entry.ballot);
-draft.version = entry.version;
-draft.previous = entry.previous;
-draft.atMs = entry.atMs;
-draft.client = entry.client;
-draft.clientSequence = entry.clientSequence;
-draft.resolvedBelow = entry.resolvedBelow;
-draft.key = entry.key;
-draft.value = entry.value;
-draft.transaction = transaction === null ? null : { ...transaction, writes: [] };
-return draft;
+  draft.version = entry.version;
+  draft.previous = entry.previous;
+  draft.atMs = entry.atMs;
+  draft.client = entry.client;
+  draft.clientSequence = entry.clientSequence;
+  draft.resolvedBelow = entry.resolvedBelow;
+  draft.key = entry.key;
+  draft.value = entry.value;
+  draft.transaction = transaction === null ? null : { ...transaction, writes: [] };
+  return draft;
 }

@@ -459,13 +459,17 @@ export class Heartbeat {
   readonly lateMs: number = 0;
 
   private constructor(ordinal: Ordinal, incarnation: number, epoch: Epoch) {
-this.ordinal = ordinal;
-this.incarnation = incarnation;
-this.epoch = epoch;
-}
+    this.ordinal = ordinal;
+    this.incarnation = incarnation;
+    this.epoch = epoch;
+  }
 
   /** Fields that are left out are empty. */
-  static of(fields: Pick<Heartbeat, 'ordinal' | 'incarnation' | 'epoch'> & Partial<Heartbeat>): Heartbeat { return Object.assign(new Heartbeat(fields.ordinal,fields.incarnation,fields.epoch), fields); }
+  static of(
+    fields: Pick<Heartbeat, 'ordinal' | 'incarnation' | 'epoch'> & Partial<Heartbeat>,
+  ): Heartbeat {
+    return Object.assign(new Heartbeat(fields.ordinal, fields.incarnation, fields.epoch), fields);
+  }
 
   /**
    * True when the server has compared the log with other replicas since it started. With a view

@@ -93,7 +93,28 @@ export class HeartbeatSender {
     const { self, view } = host;
     const transfers = this.vector(primaries);
     host.outbox.toLeader(
-      Heartbeat.of({ ordinal: self, incarnation: this.incarnation, epoch: view.epoch, records, bytes, primaryRecords, transfers, leaving: this.leaving, unheard: this.unheard(replicas), damaged: this.scrub.damaged, differences: this.scrub.differences, census, begun, unverified: replicas.unverified, copies: replicas.copies(), heard: host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs), isFull: host.room.isFull(self), isBusy: host.isBusy, usages: this.nearlyFull(primaries), lateMs: Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))) }),
+      Heartbeat.of({
+        ordinal: self,
+        incarnation: this.incarnation,
+        epoch: view.epoch,
+        records,
+        bytes,
+        primaryRecords,
+        transfers,
+        leaving: this.leaving,
+        unheard: this.unheard(replicas),
+        damaged: this.scrub.damaged,
+        differences: this.scrub.differences,
+        census,
+        begun,
+        unverified: replicas.unverified,
+        copies: replicas.copies(),
+        heard: host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
+        isFull: host.room.isFull(self),
+        isBusy: host.isBusy,
+        usages: this.nearlyFull(primaries),
+        lateMs: Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))),
+      }),
     );
     this.dueMs = host.now + host.settings.heartbeatIntervalMs;
   }

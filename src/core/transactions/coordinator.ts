@@ -10,7 +10,13 @@ import {
   type Vote,
   VoteRequest,
 } from '../protocol/messages.js';
-import { changesOf, type ConditionalWrite, LOCK_LOST, type Operation, Result } from '../common/operation.js';
+import {
+  changesOf,
+  type ConditionalWrite,
+  LOCK_LOST,
+  type Operation,
+  Result,
+} from '../common/operation.js';
 import { logFor } from '../view/log-layout.js';
 import { bucketOf } from '../view/key-location.js';
 import type { Primary } from '../replication/primary.js';
@@ -371,8 +377,10 @@ export class Coordinator {
   private outcome(transaction: Transaction, key: Key): Result {
     const { host, primary } = this;
     const { commit, code, detail, version, participants } = transaction;
-const result = Result.from(host, primary.state.bucketOf(key), commit ? Code.Ok : code);
-result.version = version; result.detail = detail; result.participants = participants.length;
-return result;
+    const result = Result.from(host, primary.state.bucketOf(key), commit ? Code.Ok : code);
+    result.version = version;
+    result.detail = detail;
+    result.participants = participants.length;
+    return result;
   }
 }

@@ -367,16 +367,16 @@ function readEntry(input: ByteReader): Entry {
     throw new StorageError('UNKNOWN_FORMAT', `A stored entry is of unknown kind ${kind}.`);
   }
   const entry = Entry.draft(kind as EntryKind, input.number(), input.number());
-entry.version = input.number();
-entry.previous = input.number();
-entry.atMs = input.number();
-entry.client = input.binary();
-entry.clientSequence = input.number();
-entry.resolvedBelow = input.number();
-entry.key = input.binary();
-entry.value = input.optionalBytes();
-entry.transaction = input.boolean() ? readTransaction(input) : null;
-return entry;
+  entry.version = input.number();
+  entry.previous = input.number();
+  entry.atMs = input.number();
+  entry.client = input.binary();
+  entry.clientSequence = input.number();
+  entry.resolvedBelow = input.number();
+  entry.key = input.binary();
+  entry.value = input.optionalBytes();
+  entry.transaction = input.boolean() ? readTransaction(input) : null;
+  return entry;
 }
 
 function readTransaction(input: ByteReader): TransactionBody {

@@ -196,7 +196,19 @@ export class Workload {
     if (numbering === undefined || id === undefined) throw new Error('bug: no such client');
     const number = isRead(wish.kind) ? 0 : numbering.next();
     const { kind, key, value, condition, ifVersion, writes, reads = null } = wish;
-    const operation = Operation.of({ kind, key, value, condition, ifVersion, client: id, clientSequence: number, resolvedBelow: numbering.resolvedBelow, writes, timeoutMs: TIMEOUT_MS, reads });
+    const operation = Operation.of({
+      kind,
+      key,
+      value,
+      condition,
+      ifVersion,
+      client: id,
+      clientSequence: number,
+      resolvedBelow: numbering.resolvedBelow,
+      writes,
+      timeoutMs: TIMEOUT_MS,
+      reads,
+    });
     const call = this.history.begin(client, operation, performance.now());
     return new Promise((resolve) => {
       this.router.submit(operation, {

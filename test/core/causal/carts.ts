@@ -143,6 +143,16 @@ export class Session {
     ttlMs: number,
     stamp: WriteStamp | null,
   ): Operation {
-    return Operation.of({ kind, key: keyIn(CARTS.number, key), value: value === null ? null : new TextEncoder().encode(value), client: this.client, clientSequence: kind === OperationKind.Get ? 0 : this.writes, timeoutMs: ATTEMPT_MS, context: this.context, ttlMs, stamp });
+    return Operation.of({
+      kind,
+      key: keyIn(CARTS.number, key),
+      value: value === null ? null : new TextEncoder().encode(value),
+      client: this.client,
+      clientSequence: kind === OperationKind.Get ? 0 : this.writes,
+      timeoutMs: ATTEMPT_MS,
+      context: this.context,
+      ttlMs,
+      stamp,
+    });
   }
 }

@@ -16,7 +16,14 @@ const NOW = { after: 0, epoch: 0 };
 function follow(bucket: number, parts: Partial<Follow>, identity = ''): Operation {
   const range = { start: '', end: '' };
   const asked = { type: 'follow', range, ...NOW, waitMs: 500, log: 0, server: 0 } as const;
-  return Operation.of({ kind: OperationKind.Follow, key: '', bucket, timeoutMs: 5000, identity, ordered: { ...asked, previous: false, ...parts } });
+  return Operation.of({
+    kind: OperationKind.Follow,
+    key: '',
+    bucket,
+    timeoutMs: 5000,
+    identity,
+    ordered: { ...asked, previous: false, ...parts },
+  });
 }
 
 /** Position after everything that is committed. */

@@ -24,10 +24,9 @@ function two(): Cluster {
 }
 
 function operation(kind: OperationKind, bucket: number, limit = 0, snapshot = SNAPSHOT): Operation {
-  return Object.assign(
-    Operation.of({ kind, key: '', bucket, limit, timeoutMs: 5000 }),
-    { snapshot },
-  );
+  return Object.assign(Operation.of({ kind, key: '', bucket, limit, timeoutMs: 5000 }), {
+    snapshot,
+  });
 }
 
 const keep = (bucket: number): Operation => operation(OperationKind.Keep, bucket);

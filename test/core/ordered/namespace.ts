@@ -54,7 +54,15 @@ let numbers = 0;
 export function asked(request: OrderedRequest, number = (numbers += 1)): Operation {
   const isWrite = changesNamespace(request);
   const { OrderedRead, OrderedWrite } = OperationKind;
-  return Operation.of({ kind: isWrite ? OrderedWrite : OrderedRead, key: PREFIX, client: 'test-client-0001', clientSequence: isWrite ? number : 0, timeoutMs: 5000, context: { ...NO_CONTEXT, epoch: 2 }, ordered: request });
+  return Operation.of({
+    kind: isWrite ? OrderedWrite : OrderedRead,
+    key: PREFIX,
+    client: 'test-client-0001',
+    clientSequence: isWrite ? number : 0,
+    timeoutMs: 5000,
+    context: { ...NO_CONTEXT, epoch: 2 },
+    ordered: request,
+  });
 }
 
 export function put(key: string, value: string, lease = 0): Step {

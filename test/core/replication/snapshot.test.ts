@@ -24,7 +24,14 @@ function setBy(client: number): Operation {
   const id = String(client).padStart(16, '0');
   const value = new Uint8Array(1);
   const { Set } = OperationKind;
-  return Operation.of({ kind: Set, key: 'k', value, client: id, clientSequence: 1, timeoutMs: 5000 });
+  return Operation.of({
+    kind: Set,
+    key: 'k',
+    value,
+    client: id,
+    clientSequence: 1,
+    timeoutMs: 5000,
+  });
 }
 
 test('a bucket that many clients wrote to is copied in messages of a limited size', () => {

@@ -30,7 +30,20 @@ function logOf(id: number, buckets: readonly number[], writes: readonly Write[],
     const { client = '', number = 0, resolvedBelow = 0, atMs = state.clockMs } = write;
     const [sequence, version] = [state.last + 1, state.version + 1];
     const value = kind === EntryKind.Set ? new Uint8Array(1) : null;
-    state.append(Entry.of({ kind, sequence, ballot, version, atMs, client, clientSequence: number, resolvedBelow, key, value }));
+    state.append(
+      Entry.of({
+        kind,
+        sequence,
+        ballot,
+        version,
+        atMs,
+        client,
+        clientSequence: number,
+        resolvedBelow,
+        key,
+        value,
+      }),
+    );
   };
   for (const write of writes) {
     append(EntryKind.Set, { client: 'client', ...write }, NAMES[write.bucket]!);

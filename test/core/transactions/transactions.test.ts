@@ -161,7 +161,15 @@ describe('setr', () => {
       const commit = kind === EntryKind.Decision;
       const writes = commit ? [] : [{ key, value }];
       const body = { coordinatorBucket: 0, participants, writes, commit, detail: '' };
-      const entry = Entry.of({ kind, sequence, ballot: 1, version: 1, client: 'test-client-0001', clientSequence: 99, transaction: body });
+      const entry = Entry.of({
+        kind,
+        sequence,
+        ballot: 1,
+        version: 1,
+        client: 'test-client-0001',
+        clientSequence: 99,
+        transaction: body,
+      });
       for (const node of cluster.nodes.values()) {
         const run = EntryRun.of([entry]);
         node.log.push({ type: 'entries', log: LOG + bucket, run, commitPoint: 0 });

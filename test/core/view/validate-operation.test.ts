@@ -14,7 +14,21 @@ function codeOf(kind: OperationKind, ifVersion: number): Code | undefined {
   const writes = isCommit ? [{ key: 'k', value: VALUE, condition: IfVersion, ifVersion }] : null;
   const [condition, own] = isCommit ? [None, 0] : [IfVersion, ifVersion];
   const value = kind === OperationKind.Set ? VALUE : null;
-  return objection(Operation.of({ kind, key: 'k', value, condition, ifVersion: own, client: CLIENT, clientSequence: 1, resolvedBelow: 1, writes, timeoutMs: 1000 }), NO_VIEW)?.code;
+  return objection(
+    Operation.of({
+      kind,
+      key: 'k',
+      value,
+      condition,
+      ifVersion: own,
+      client: CLIENT,
+      clientSequence: 1,
+      resolvedBelow: 1,
+      writes,
+      timeoutMs: 1000,
+    }),
+    NO_VIEW,
+  )?.code;
 }
 
 describe('a condition', () => {

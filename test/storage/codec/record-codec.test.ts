@@ -47,9 +47,21 @@ const entry = fc
     value,
     fc.option(transaction, { nil: null }),
   )
-  .map(
-    ([kind, [sequence, ballot, version, previous, atMs], client, [number, settled], ...rest]) =>
-      Entry.of({ kind, sequence, ballot, version, previous, atMs, client, clientSequence: number, resolvedBelow: settled, key: rest[0], value: rest[1], transaction: rest[2] }),
+  .map(([kind, [sequence, ballot, version, previous, atMs], client, [number, settled], ...rest]) =>
+    Entry.of({
+      kind,
+      sequence,
+      ballot,
+      version,
+      previous,
+      atMs,
+      client,
+      clientSequence: number,
+      resolvedBelow: settled,
+      key: rest[0],
+      value: rest[1],
+      transaction: rest[2],
+    }),
   );
 
 const result = fc.record({
@@ -96,7 +108,19 @@ const run = fc
     EntryRun.of(
       list.map(([one, bytes], index) => {
         const { ballot, version, previous, atMs, client, clientSequence, resolvedBelow, key } = one;
-        return Entry.of({ kind: EntryKind.Set, sequence: first + 1 + index, ballot, version, previous, atMs, client, clientSequence, resolvedBelow, key, value: bytes ?? EMPTY });
+        return Entry.of({
+          kind: EntryKind.Set,
+          sequence: first + 1 + index,
+          ballot,
+          version,
+          previous,
+          atMs,
+          client,
+          clientSequence,
+          resolvedBelow,
+          key,
+          value: bytes ?? EMPTY,
+        });
       }),
     ),
   );
@@ -246,7 +270,13 @@ describe('the record codec', () => {
   test('reads what the first formats wrote; an entry of a kind to come is refused', () => {
     const now = logged(1, 1);
     expect(readRecord(oneEntry(now as EntriesRecord))).toEqual(now);
-    const strange = Entry.of({ kind: 99 as EntryKind, sequence: 1, ballot: 1, version: 1, key: 'k' });
+    const strange = Entry.of({
+      kind: 99 as EntryKind,
+      sequence: 1,
+      ballot: 1,
+      version: 1,
+      key: 'k',
+    });
     const later = encode({
       type: 'entries',
       log: 1,

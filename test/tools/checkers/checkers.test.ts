@@ -26,7 +26,15 @@ class Story {
   begin(kind: OperationKind, key: string, value: string | null, ifVersion = -1): Call {
     const bytes = value === null ? null : toBytes(value);
     const condition = ifVersion < 0 ? ConditionKind.None : ConditionKind.IfVersion;
-    const operation = Operation.of({ kind, key, value: bytes, condition, ifVersion: Math.max(0, ifVersion), client: 'c', clientSequence: 1 });
+    const operation = Operation.of({
+      kind,
+      key,
+      value: bytes,
+      condition,
+      ifVersion: Math.max(0, ifVersion),
+      client: 'c',
+      clientSequence: 1,
+    });
     return this.history.begin(0, operation, this.now++);
   }
 
@@ -50,7 +58,14 @@ class Story {
   ): void {
     const exists = call.isRead ? value !== null : found;
     const bytes = value === null ? null : toBytes(value);
-    const result = Result.of({ code: Code.Ok, found: exists, value: bytes, version, epoch: 1, server: 1 });
+    const result = Result.of({
+      code: Code.Ok,
+      found: exists,
+      value: bytes,
+      version,
+      epoch: 1,
+      server: 1,
+    });
     this.history.finish(call, outcome, outcome === 'unknown' ? null : result, this.now++);
   }
 

@@ -22,7 +22,10 @@ class Story {
       return { key, value: toBytes(value), condition: ConditionKind.None, ifVersion: 0 };
     });
     const { SetR } = OperationKind;
-    return this.begin(Operation.of({ kind: SetR, key: 'a', client: 'c', clientSequence: 1, writes }), {});
+    return this.begin(
+      Operation.of({ kind: SetR, key: 'a', client: 'c', clientSequence: 1, writes }),
+      {},
+    );
   }
 
   read(values: Values): Ending {
@@ -41,7 +44,15 @@ class Story {
     const records = Object.entries(seen).map(([key, value]) => {
       return { key, value: toBytes(value), version: value.length };
     });
-    const result = Result.of({ code: Code.Ok, found: true, version: 1, epoch: 1, server: 1, records, participants: 1 });
+    const result = Result.of({
+      code: Code.Ok,
+      found: true,
+      version: 1,
+      epoch: 1,
+      server: 1,
+      records,
+      participants: 1,
+    });
     return (outcome = 'ok') => this.history.finish(call, outcome, result, 0);
   }
 }

@@ -203,5 +203,13 @@ export class Weather {
 function operationOf(number: number, resolvedBelow: number): Operation {
   const kind = number === 0 ? OperationKind.Get : OperationKind.Set;
   const value = number === 0 ? null : new Uint8Array(1);
-  return Operation.of({ kind, key: 'k', value, client: 'test-client-0001', clientSequence: number, resolvedBelow, timeoutMs: 5000 });
+  return Operation.of({
+    kind,
+    key: 'k',
+    value,
+    client: 'test-client-0001',
+    clientSequence: number,
+    resolvedBelow,
+    timeoutMs: 5000,
+  });
 }

@@ -159,7 +159,14 @@ describe('operations', () => {
     const big = new Uint8Array(1024 * 1024);
     const { Set } = OperationKind;
     const id = '0123456789abcdef';
-    const whole = Operation.of({ kind: Set, key: 'k', value: big, client: id, clientSequence: 1, timeoutMs: 1000 });
+    const whole = Operation.of({
+      kind: Set,
+      key: 'k',
+      value: big,
+      client: id,
+      clientSequence: 1,
+      timeoutMs: 1000,
+    });
     const answers = Array.from({ length: 8 }, () => ask(client, whole));
     for (const answer of await Promise.all(answers)) expect(answer).toBeInstanceOf(Result);
     expect(sizes).toEqual(Array.from({ length: 8 }, () => big.length));

@@ -157,7 +157,17 @@ export class BriefClient {
     const bytes = value === null ? null : toBytes(value);
     const context = { ...NO_CONTEXT, epoch: world.view.epoch };
     const { id, key } = this;
-    const operation = Operation.of({ kind, key, value: bytes, client: id, clientSequence: sequence, resolvedBelow: sequence, timeoutMs: attemptMs, context, ttlMs });
+    const operation = Operation.of({
+      kind,
+      key,
+      value: bytes,
+      client: id,
+      clientSequence: sequence,
+      resolvedBelow: sequence,
+      timeoutMs: attemptMs,
+      context,
+      ttlMs,
+    });
     let open = true;
     const finish = (result: Result | null): void => {
       if (!open) return;

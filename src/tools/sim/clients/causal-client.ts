@@ -130,6 +130,16 @@ export class CausalClient {
 
   private operation(kind: OperationKind, key: Key, value: string | null, ttlMs: number): Operation {
     const isRead = kind === OperationKind.Get;
-    return Operation.of({ kind, key: keyIn(CAUSAL_NAMESPACE, key), value: value === null ? null : toBytes(value), client: this.id, clientSequence: isRead ? 0 : this.sequence, resolvedBelow: isRead ? 0 : this.sequence, timeoutMs: this.world.settings.attemptMs, context: this.context, ttlMs });
+    return Operation.of({
+      kind,
+      key: keyIn(CAUSAL_NAMESPACE, key),
+      value: value === null ? null : toBytes(value),
+      client: this.id,
+      clientSequence: isRead ? 0 : this.sequence,
+      resolvedBelow: isRead ? 0 : this.sequence,
+      timeoutMs: this.world.settings.attemptMs,
+      context: this.context,
+      ttlMs,
+    });
   }
 }

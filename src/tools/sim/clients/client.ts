@@ -94,7 +94,24 @@ export class Client {
     const settled = reads ? 0 : Math.max(0, this.sequence - random.whole(0, 2));
     // Clients without the library know no epoch and acknowledge no results.
     const epoch = random.chance(0.5) ? this.epochOf(wish.kind, wish.key, bucket) : 0;
-    const operation = Operation.of({ kind: wish.kind, key: wish.key, value: wish.value, condition: wish.condition, ifVersion: wish.ifVersion, client: this.id, clientSequence: reads ? 0 : this.sequence, resolvedBelow: epoch === 0 ? 0 : settled, writes: wish.writes, bucket, limit: isScan(wish.kind) ? SCAN_LIMIT : 0, bucketEpoch: epoch, timeoutMs: patience.attemptMs, reads: wish.reads ?? null, context: isNamed(wish.key) ? { ...NO_CONTEXT, epoch: world.view.epoch } : null, isReverse: wish.isReverse ?? false });
+    const operation = Operation.of({
+      kind: wish.kind,
+      key: wish.key,
+      value: wish.value,
+      condition: wish.condition,
+      ifVersion: wish.ifVersion,
+      client: this.id,
+      clientSequence: reads ? 0 : this.sequence,
+      resolvedBelow: epoch === 0 ? 0 : settled,
+      writes: wish.writes,
+      bucket,
+      limit: isScan(wish.kind) ? SCAN_LIMIT : 0,
+      bucketEpoch: epoch,
+      timeoutMs: patience.attemptMs,
+      reads: wish.reads ?? null,
+      context: isNamed(wish.key) ? { ...NO_CONTEXT, epoch: world.view.epoch } : null,
+      isReverse: wish.isReverse ?? false,
+    });
     const call = this.history.begin(this.index, operation, world.clock.now);
     const once = random.chance(patience.once);
     const untilMs = world.clock.now + patience.deadlineMs;

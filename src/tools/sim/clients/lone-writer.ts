@@ -88,7 +88,13 @@ export class LoneWriter {
     before: Result | null,
     onAnswer: (result: Result) => void,
   ): void {
-    const operation = Operation.of({ kind, key, value: value === null ? null : toBytes(value), timeoutMs: 1000, context: before?.context ?? NO_CONTEXT });
+    const operation = Operation.of({
+      kind,
+      key,
+      value: value === null ? null : toBytes(value),
+      timeoutMs: 1000,
+      context: before?.context ?? NO_CONTEXT,
+    });
     this.world.operate(this.node, this.process.machine.self, operation, (result) => {
       if (result.code === Code.Ok) onAnswer(result);
     });

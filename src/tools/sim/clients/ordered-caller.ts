@@ -338,7 +338,18 @@ export class OrderedCaller {
     const isWrite = !isRead(kind);
     if (isWrite) this.sequence += 1;
     const { sequence } = this;
-    return Operation.of({ kind, key: keyIn(FIRST_ORDERED, key), value, client: id, clientSequence: isWrite ? sequence : 0, resolvedBelow: isWrite ? Math.max(0, sequence - random.whole(0, 2)) : 0, writes, timeoutMs, context: { ...NO_CONTEXT, epoch: world.view.epoch }, ordered });
+    return Operation.of({
+      kind,
+      key: keyIn(FIRST_ORDERED, key),
+      value,
+      client: id,
+      clientSequence: isWrite ? sequence : 0,
+      resolvedBelow: isWrite ? Math.max(0, sequence - random.whole(0, 2)) : 0,
+      writes,
+      timeoutMs,
+      context: { ...NO_CONTEXT, epoch: world.view.epoch },
+      ordered,
+    });
   }
 }
 
