@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer';
 
 import { writeFully } from './files.js';
 import type { LogFiles } from './files.js';
-import { createSegment, type Draft, draftSegment } from './scan.js';
+import { createSegment, type SegmentDraft, draftSegment } from './scan.js';
 import type { Segment } from './scan.js';
 import { SEGMENT_HEADER_BYTES } from './segment.js';
 
@@ -22,7 +22,7 @@ export class Preallocation {
   /** Size of the written part of the last segment, records and zeros, in bytes. */
   touched: number;
   /** Draft of the next segment. */
-  private draft: Draft | null = null;
+  private draft: SegmentDraft | null = null;
   private filling: Promise<void> | null = null;
   /** True while a group is being written beyond `touched`, where zeros could overwrite it. */
   private isTaken = false;

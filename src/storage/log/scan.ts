@@ -34,7 +34,7 @@ const NAME = /^(\d{8,})\.log$/;
 const UNFINISHED = /\.log\.new$/;
 
 /** A file for a future segment. A start removes unused drafts. */
-export interface Draft {
+export interface SegmentDraft {
   readonly path: string;
   readonly draftPath: string;
   readonly file: LogFile;
@@ -48,7 +48,7 @@ export async function draftSegment(
   directory: string,
   number: number,
   capacity: number,
-): Promise<Draft> {
+): Promise<SegmentDraft> {
   const path = join(directory, `${String(number).padStart(8, '0')}.log`);
   const draftPath = `${path}.new`;
   const file = await files.open(draftPath, 'wx+');
@@ -70,7 +70,7 @@ export async function createSegment(
   files: LogFiles,
   directory: string,
   previous: Segment | null,
-  { path, draftPath, file, capacity }: Draft,
+  { path, draftPath, file, capacity }: SegmentDraft,
 ): Promise<Segment> {
   const number = (previous?.number ?? 0) + 1;
   const base = previous?.end ?? 0;
