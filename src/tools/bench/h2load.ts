@@ -66,7 +66,7 @@ export async function unary(target: UnaryTarget, turn: Turn): Promise<Report> {
   const [serverCpuMs, clientCpuMs] = [cpuMs(servers) - serversMs, childrenCpuMs() - clientMs];
   const latencies = new Latencies();
   let errors = 0;
-  for (const line of readFileSync(log, 'utf8').trimEnd().split('\n')) {
+  for (const line of readFileSync(log, 'utf8').split('\n').slice(0, -1)) {
     const [, status, microseconds] = line.split('\t');
     if (status === '200') latencies.add(Number(microseconds) / 1000);
     else errors += 1;
