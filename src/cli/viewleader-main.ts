@@ -14,7 +14,7 @@ import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from '
 type Settings = Omit<ViewLeaderOptions, 'log'>;
 
 const MOST_SHARDS = 1024;
-/** A higher number costs speed: docs/decisions/0026. */
+/** Enough to spread copies evenly over 12 servers: docs/decisions/0004. */
 const RING_BUCKETS = 64;
 /** A multiple of most small numbers of servers, so that hash mod buckets mod N is hash mod N. */
 const MODULO_BUCKETS = 5040;

@@ -39,7 +39,7 @@ export interface StoragePorts {
  * A checkpoint is due when the log and its rows have grown by `CHECKPOINT_BYTES` together, and the
  * log by `CHECKPOINT_SHARE` times the size of the last checkpoint. Each writes all new rows to the
  * engine, so rare checkpoints give keys more time to be overwritten. A restart replays the log
- * since the last one. Times and savings are in docs/decisions/0015.
+ * since the last one. Restart times are in docs/decisions/0015.
  */
 const CHECKPOINT_BYTES = 20 * 1024 * 1024;
 const CHECKPOINT_SHARE = 4;

@@ -22,7 +22,7 @@ export function logsPrevious(key: Key, { namespaces }: View): boolean {
 
 /**
  * Finds the records that new entries replace, in namespaces with `previous`. They are a part of the
- * entry, so a watch gets them from any server that has the log (decision 39).
+ * entry, so a watch gets them from any server that has the log (docs/decisions/0013).
  */
 export class ReplacedValues {
   private uncommittedBytes = 0;

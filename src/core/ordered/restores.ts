@@ -32,9 +32,9 @@ const MORE_NAMES = 3;
 const MORE_NAMES_BYTES = MORE_NAMES * LIMITS.setrWrites * LIMITS.keyBytes;
 
 /**
- * Fills new ordered namespaces from backups, with their revisions (decision 0042). The primary
- * builds all rows itself, so no request can store a malformed one. Until the last part, the
- * namespace is closed to clients, its leases do not end, and its history is not trimmed.
+ * Fills new ordered namespaces from backups, with their revisions. The primary builds all rows
+ * itself, so no request can store a malformed one. Until the last part, the namespace is closed to
+ * clients, its leases do not end, and its history is not trimmed.
  */
 export class Restores {
   /** The backup that each namespace is being filled from; 0: none. Read from the store once. */

@@ -15,7 +15,7 @@ export interface ServerSettings {
   readonly resendMs: number;
   /**
    * Least time between two batches of causal writes to the other replicas, which are not to be
-   * woken for each write. The first one leaves at once. See docs/decisions/0019.
+   * woken for each write. The first one leaves at once. See docs/decisions/0011.
    */
   readonly gossipPaceMs: number;
   /** A participant requests the decision for an intent that is older than this. */

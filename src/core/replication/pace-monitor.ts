@@ -54,7 +54,7 @@ class Mate {
  * A server sends pulses to all servers that share a log with it, and to itself. A pulse travels
  * behind the entries, and is answered when these are durable, so it takes as long as a commit waits
  * for that server. Primaries judge their followers, secondaries their primaries, and every server
- * its own disk. The evidence is relative: see docs/decisions/0045.
+ * its own disk. The evidence is relative: see docs/decisions/0001.
  */
 export class PaceMonitor {
   private mates = new Map<Ordinal, Mate>();

@@ -316,7 +316,7 @@ export class RowMemory {
 
   /**
    * Reads parts of every row that is needed soon. A look-up mostly waits for memory, and in a loop
-   * without other work these waits overlap. See docs/decisions/0033.
+   * without other work these waits overlap. See docs/decisions/0016.
    */
   prefetch(needed: readonly { readonly key: Key }[]): void {
     const { hashes, segments } = this;

@@ -44,7 +44,7 @@ function targetOf(address: string): { readonly host: string; readonly port: numb
 }
 
 /**
- * The client's end of a stream of messages, on a connection of its own (docs/decisions/0023).
+ * The client's end of a stream of messages, on a connection of its own (docs/decisions/0019).
  *
  * Events: `open` (a server answers), `data` (a message), `silent` (a ping has had no answer for
  * `pingMs`), and once, at last, `closed` (Ended).
