@@ -19,7 +19,6 @@ import {
   type Whole,
   whole,
 } from './range-kinds.js';
-import { RESTORE } from './ranges-restore.js';
 
 /**
  * The range of every field of every request. `check.ts` enforces them before a message is decoded,
@@ -65,6 +64,9 @@ type RangesOf<M extends MessageName> = {
   >;
 };
 
+/** A revision or a count from a backup. It stays exact when the namespace counts on. */
+const RESTORED = whole(0, 2 ** 52 - 1);
+const RESTORED_ITEMS = many(LIMITS.restoredItems);
 /** Any exact integer of JavaScript: a version, a sequence, a count, a time in ms. */
 const NUMBER = whole(0, Number.MAX_SAFE_INTEGER);
 /** A time in ms. */
@@ -285,7 +287,22 @@ const OPERATIONS = {
   SetRRequest: { writes: WRITES, ...NUMBERED },
   GetRRequest: { keys: KEYS },
   GetServerViewRequest: {},
-  ...RESTORE,
+  KeyVersion: {
+    key: size(0, LIMITS.keyBytes + 4, Code.TooLarge),
+    value: size(0, LIMITS.valueBytes, Code.TooLarge),
+    created: RESTORED,
+    modified: RESTORED,
+    writes: RESTORED,
+    lease: whole(0, Number.MAX_SAFE_INTEGER),
+  },
+  OrderedChange: { revision: RESTORED, versions: many(LIMITS.orderedKeys), previous: many(0) },
+  OrderedRestore: {
+    backup: whole(1, Number.MAX_SAFE_INTEGER),
+    oldest: RESTORED,
+    keys: RESTORED_ITEMS,
+    changes: RESTORED_ITEMS,
+    leases: RESTORED_ITEMS,
+  },
 } as const satisfies Partial<Ranges>;
 
 /** Records or bytes of one server, at most a pebibyte, so the sum over all servers is exact. */

@@ -61,7 +61,7 @@ export enum OperationKind {
   OPERATION_KIND_FOLLOW = 13,
   /**
    * OPERATION_KIND_SCAN_LOG - Like a scan, of all buckets that share the log of `bucket`, in key order. The answer has the number
-   * of the log as `version`.
+   * of the log as `log`.
    */
   OPERATION_KIND_SCAN_LOG = 14,
 }
