@@ -3,7 +3,8 @@
 SHELL := /bin/bash
 BIN := node_modules/.bin
 INSTALLED := node_modules/.install-stamp
-LONG_TESTS := test/e2e/(faults/|view-changes/|combinations/|backup|deploy|documents|namespaces|package|view-stores)
+JEST = NODE_OPTIONS='--experimental-vm-modules --disable-warning=ExperimentalWarning' \
+  $(if $(STALLS),node scripts/stall.mjs) $(BIN)/jest --maxWorkers=2
 SIM_FLAGS = $(strip $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED_FROM),--seed-from $(SEED_FROM)) \
   $(if $(SEED),--seed $(SEED)) $(if $(CAUSAL),--causal $(CAUSAL)) \
   $(if $(ORDERED),--ordered $(ORDERED)) $(if $(WATCHERS),--watchers $(WATCHERS)) \
@@ -23,10 +24,12 @@ build: $(INSTALLED) ## Compile src to dist
 	node scripts/bundle.mjs
 
 .PHONY: test
-test: build ## The tests except the long ones (ALL=1: all; TEST=pattern: files whose path matches; STALLS=1: processes often stand still)
-	NODE_OPTIONS='--experimental-vm-modules --disable-warning=ExperimentalWarning' \
-	  $(if $(STALLS),node scripts/stall.mjs) $(BIN)/jest --maxWorkers=2 \
-	  $(if $(TEST),'$(TEST)',$(if $(ALL),,--testPathIgnorePatterns='$(LONG_TESTS)'))
+test: build ## Unit tests, and each feature once with real processes, in 5 minutes (ALL=1: all tests; TEST=pattern: all in the matching files; STALLS=1: pause processes at random)
+	SUITE=$(if $(ALL)$(TEST),,short) $(JEST) $(if $(TEST),'$(TEST)')
+
+.PHONY: test-quick
+test-quick: $(INSTALLED) ## Unit tests of the protocol and its codecs, and the house rules, in a minute
+	SUITE=quick $(JEST)
 
 .PHONY: sim
 sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys; SLOW=1: links or disks stay slow)

@@ -17,6 +17,7 @@ import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
+import { longTest } from '../support/suite.js';
 
 const here = fileURLToPath(new URL('.', import.meta.url));
 let directory = '';
@@ -219,7 +220,7 @@ describe('the real daemons check their settings', () => {
     });
   });
 
-  test.each([
+  longTest.each([
     [server, [], 'the view leader is not named'],
     [server, ['--leader', 'a', '--weight', '0'], '--weight'],
     [server, ['--leader', 'a', '--memory', '1MiB'], '--memory'],

@@ -11,6 +11,7 @@ import type { LocalCluster } from '../../src/tools/harness/local-cluster.js';
 import { type KvsClient, Mode } from '../../src/client/index.js';
 import { takeLock } from '../../src/storage/lock.js';
 import { clientOf, newCluster, startCluster, temporaryDirectory } from './support.js';
+import { longTest } from '../support/suite.js';
 
 jest.setTimeout(180_000);
 
@@ -91,36 +92,41 @@ test('a backup is restored into a cluster of another size, and an export importe
   expect(await recordsOf(to)).toEqual(expected);
 });
 
-test('what is no backup is left alone, and so is a backup that another process writes', async () => {
-  const source = await startCluster(1);
-  const client = await clientOf(source);
-  await client.set('key', 'value');
-  const directory = temporaryDirectory();
-  const foreign = [
-    gzipSync(randomBytes(2000)),
-    Buffer.from('abc'),
-    Buffer.from('\uFEFFid', 'utf16le'),
-  ];
-  for (const [index, bytes] of foreign.entries()) {
-    const file = join(directory, `${index}`);
-    writeFileSync(file, bytes);
-    const refused = await source.client(['backup', file]);
-    expect(refused).toMatchObject({ code: 1 });
-    expect(refused.stderr).toContain('FILE_EXISTS');
-    expect(readFileSync(file).equals(bytes)).toBe(true);
-  }
-  mkdirSync(join(directory, 'own.lock'));
-  writeFileSync(join(directory, 'own.lock', 'notes'), 'mine');
-  expect((await source.client(['backup', join(directory, 'own')])).stderr).toContain('FILE_EXISTS');
-  expect(readFileSync(join(directory, 'own.lock', 'notes'), 'utf8')).toBe('mine');
-  const file = join(directory, 'busy.kvs');
-  const lock = await takeLock(`${file}.lock`, file);
-  expect((await source.client(['backup', file])).stderr).toContain('IN_USE');
-  await lock.close();
-  expect(await run(source, 'backup', file)).toMatchObject({ records: 1 });
-});
+longTest(
+  'what is no backup is left alone, and so is a backup that another process writes',
+  async () => {
+    const source = await startCluster(1);
+    const client = await clientOf(source);
+    await client.set('key', 'value');
+    const directory = temporaryDirectory();
+    const foreign = [
+      gzipSync(randomBytes(2000)),
+      Buffer.from('abc'),
+      Buffer.from('\uFEFFid', 'utf16le'),
+    ];
+    for (const [index, bytes] of foreign.entries()) {
+      const file = join(directory, `${index}`);
+      writeFileSync(file, bytes);
+      const refused = await source.client(['backup', file]);
+      expect(refused).toMatchObject({ code: 1 });
+      expect(refused.stderr).toContain('FILE_EXISTS');
+      expect(readFileSync(file).equals(bytes)).toBe(true);
+    }
+    mkdirSync(join(directory, 'own.lock'));
+    writeFileSync(join(directory, 'own.lock', 'notes'), 'mine');
+    expect((await source.client(['backup', join(directory, 'own')])).stderr).toContain(
+      'FILE_EXISTS',
+    );
+    expect(readFileSync(join(directory, 'own.lock', 'notes'), 'utf8')).toBe('mine');
+    const file = join(directory, 'busy.kvs');
+    const lock = await takeLock(`${file}.lock`, file);
+    expect((await source.client(['backup', file])).stderr).toContain('IN_USE');
+    await lock.close();
+    expect(await run(source, 'backup', file)).toMatchObject({ records: 1 });
+  },
+);
 
-test('large causal values, and a namespace made after an interruption, come back', async () => {
+longTest('large causal values, and a namespace made after an interruption, come back', async () => {
   const [source, target] = [await startCluster(1), await startCluster(1)];
   const [from, to] = [await clientOf(source), await clientOf(target)];
   await from.admin.createNamespace('photos', Mode.Causal);
@@ -140,7 +146,7 @@ test('large causal values, and a namespace made after an interruption, come back
   expect(await (await to.namespace('later')).get('key')).not.toBeNull();
 });
 
-test('a backup has one instant while clients write and a server dies', async () => {
+longTest('a backup has one instant while clients write and a server dies', async () => {
   // Three servers have one log.
   const source = newCluster(temporaryDirectory());
   await source.start(3);
@@ -197,32 +203,35 @@ test('a backup has one instant while clients write and a server dies', async () 
   expect(await others(client)).toEqual(records);
 });
 
-test('an interrupted backup goes on, and a damaged or incomplete one is not restored', async () => {
-  const source = await startCluster(1);
-  const client = await clientOf(source);
-  const writes = Array.from({ length: 5000 }, (_, index) =>
-    client.set(`key ${index}`, 'x'.repeat(200)),
-  );
-  await Promise.all(writes);
-  const file = join(temporaryDirectory(), 'all.kvs');
-  const whole = await run(source, 'backup', file);
-  const bytes = readFileSync(file);
+longTest(
+  'an interrupted backup goes on, and a damaged or incomplete one is not restored',
+  async () => {
+    const source = await startCluster(1);
+    const client = await clientOf(source);
+    const writes = Array.from({ length: 5000 }, (_, index) =>
+      client.set(`key ${index}`, 'x'.repeat(200)),
+    );
+    await Promise.all(writes);
+    const file = join(temporaryDirectory(), 'all.kvs');
+    const whole = await run(source, 'backup', file);
+    const bytes = readFileSync(file);
 
-  // As if it had been killed in the middle of a block.
-  truncateSync(file, Math.floor(bytes.length / 2));
-  const incomplete = await source.client(['restore', file]);
-  expect(incomplete.stderr).toMatch(/BAD_BACKUP: .*run the same `kvs-client backup` to go on/);
-  // Written later: it must not come into what was read at the instant of the first part.
-  await client.set('key 0', 'later');
-  await client.set('later', 'later');
-  expect(await run(source, 'backup', file)).toMatchObject({ records: whole['records'] });
-  expect(readFileSync(file).includes('later')).toBe(false);
+    // As if it had been killed in the middle of a block.
+    truncateSync(file, Math.floor(bytes.length / 2));
+    const incomplete = await source.client(['restore', file]);
+    expect(incomplete.stderr).toMatch(/BAD_BACKUP: .*run the same `kvs-client backup` to go on/);
+    // Written later: it must not come into what was read at the instant of the first part.
+    await client.set('key 0', 'later');
+    await client.set('later', 'later');
+    expect(await run(source, 'backup', file)).toMatchObject({ records: whole['records'] });
+    expect(readFileSync(file).includes('later')).toBe(false);
 
-  bytes[Math.floor(bytes.length / 2)]! ^= 1;
-  writeFileSync(file, bytes);
-  const damaged = await source.client(['restore', file, '--existing', 'replace']);
-  expect(damaged.stderr).toMatch(
-    /BAD_BACKUP: the file is damaged at byte \d+; nothing was written/,
-  );
-  expect(Buffer.from((await client.get('key 0'))?.value ?? []).toString()).toBe('later');
-});
+    bytes[Math.floor(bytes.length / 2)]! ^= 1;
+    writeFileSync(file, bytes);
+    const damaged = await source.client(['restore', file, '--existing', 'replace']);
+    expect(damaged.stderr).toMatch(
+      /BAD_BACKUP: the file is damaged at byte \d+; nothing was written/,
+    );
+    expect(Buffer.from((await client.get('key 0'))?.value ?? []).toString()).toBe('later');
+  },
+);

@@ -9,6 +9,7 @@ import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluste
 import { type CausalSession, connect, MemberState, Mode } from '../../src/client/index.js';
 
 import { clientOf, isRefused, startCluster, temporaryDirectory } from './support.js';
+import { longTest } from '../support/suite.js';
 
 jest.setTimeout(120_000);
 
@@ -59,7 +60,7 @@ describe('a causal namespace', () => {
     }
   });
 
-  test('takes writes on one replica that is alone, and all have them afterwards', async () => {
+  longTest('takes writes on one replica that is alone, and all have them afterwards', async () => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
     await client.admin.createNamespace('carts', Mode.Causal);
@@ -102,7 +103,7 @@ describe('a causal namespace', () => {
     }
   });
 
-  test('waits for what only a dead server had, until that is given up', async () => {
+  longTest('waits for what only a dead server had, until that is given up', async () => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
     await client.admin.createNamespace('carts', Mode.Causal);

@@ -21,6 +21,7 @@ import {
 } from '../../src/client/index.js';
 import { type Daemon, LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from './support.js';
+import { longTest } from '../support/suite.js';
 
 jest.setTimeout(180_000);
 
@@ -109,7 +110,7 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   expect(await config.set('c', '4')).toMatchObject({ revision: revision + 1 });
 });
 
-test('a watch delivers every change once while its primary is killed', async () => {
+longTest('a watch delivers every change once while its primary is killed', async () => {
   const { cluster, kvs, config } = await start();
   const seen: number[] = [];
   const stop = new AbortController();
@@ -271,7 +272,7 @@ test('a lock passes on when its holder is killed, in the order of arrival', asyn
   expect((await config.get('report'))?.value.toString()).toBe('1');
 });
 
-test('a process that is ended while it waits for a lock leaves the queue', async () => {
+longTest('a process that is ended while it waits for a lock leaves the queue', async () => {
   const { cluster, config } = await start();
   const lock = await config.lock('job');
   const env = { ...process.env, KVS_LEADER: cluster.leaderAddress, KVS_NAMESPACE: 'config' };
@@ -286,37 +287,40 @@ test('a process that is ended while it waits for a lock leaves the queue', async
   await lock.release();
 });
 
-test('a signal ends `watch --exec` and the shell only after their command, and frees the lock', async () => {
-  const { cluster, config } = await start();
-  await config.set('k', 'v');
-  const env = { ...process.env, KVS_LEADER: cluster.leaderAddress, KVS_NAMESPACE: 'config' };
-  const script =
-    'trap "sleep 0.2; echo stopped; exit" TERM INT; echo running; while :; do sleep 0.1; done';
-  const watch = ['watch', '--key', 'k', '--snapshot', '--exec', script];
-  const lines = `lock job --ttl 1h -- sh -c '${script}'\nset next line\n`;
-  for (const [argv, name, end] of [
-    [watch, 'SIGTERM', [null, 'SIGTERM']],
-    [watch, 'SIGINT', [130, null]],
-    [['shell'], 'SIGTERM', [null, 'SIGTERM']],
-  ] as const) {
-    const file = join(temporaryDirectory(), 'output');
-    const output = openSync(file, 'w');
-    const child = spawn(process.execPath, [CLIENT, ...argv], {
-      env,
-      stdio: ['pipe', output, 'ignore'],
-    });
-    closeSync(output);
-    afterTest(() => void child.kill());
-    child.stdin?.end(lines);
-    await waitFor('the command', 20_000, () => readFileSync(file, 'utf8').includes('running'));
-    child.kill(name);
-    expect(await once(child, 'exit')).toEqual(end);
-    expect(readFileSync(file, 'utf8')).toContain('stopped');
-  }
-  expect(await keysOf(config.scan())).toEqual(['k']);
-});
+longTest(
+  'a signal ends `watch --exec` and the shell only after their command, and frees the lock',
+  async () => {
+    const { cluster, config } = await start();
+    await config.set('k', 'v');
+    const env = { ...process.env, KVS_LEADER: cluster.leaderAddress, KVS_NAMESPACE: 'config' };
+    const script =
+      'trap "sleep 0.2; echo stopped; exit" TERM INT; echo running; while :; do sleep 0.1; done';
+    const watch = ['watch', '--key', 'k', '--snapshot', '--exec', script];
+    const lines = `lock job --ttl 1h -- sh -c '${script}'\nset next line\n`;
+    for (const [argv, name, end] of [
+      [watch, 'SIGTERM', [null, 'SIGTERM']],
+      [watch, 'SIGINT', [130, null]],
+      [['shell'], 'SIGTERM', [null, 'SIGTERM']],
+    ] as const) {
+      const file = join(temporaryDirectory(), 'output');
+      const output = openSync(file, 'w');
+      const child = spawn(process.execPath, [CLIENT, ...argv], {
+        env,
+        stdio: ['pipe', output, 'ignore'],
+      });
+      closeSync(output);
+      afterTest(() => void child.kill());
+      child.stdin?.end(lines);
+      await waitFor('the command', 20_000, () => readFileSync(file, 'utf8').includes('running'));
+      child.kill(name);
+      expect(await once(child, 'exit')).toEqual(end);
+      expect(readFileSync(file, 'utf8')).toContain('stopped');
+    }
+    expect(await keysOf(config.scan())).toEqual(['k']);
+  },
+);
 
-test('what ordered and other strong namespaces export can be imported again', async () => {
+longTest('what ordered and other strong namespaces export can be imported again', async () => {
   const { cluster, kvs } = await start();
   await kvs.admin.createNamespace('carts', Mode.Strong);
   for (const name of ['config', 'carts']) {
@@ -330,7 +334,7 @@ test('what ordered and other strong namespaces export can be imported again', as
   }
 });
 
-test('locks need no namespace: the first one creates it', async () => {
+longTest('locks need no namespace: the first one creates it', async () => {
   const { cluster, kvs, config } = await start();
   const lock = await kvs.lock('job', { waitMs: 0 });
   expect(lock.namespace).toBe('locks');
@@ -355,7 +359,7 @@ test('locks need no namespace: the first one creates it', async () => {
   for (const place of [own, ...places]) await place.release();
 });
 
-test('holders and waiters notice when their keys are taken from them', async () => {
+longTest('holders and waiters notice when their keys are taken from them', async () => {
   const { kvs, config } = await start();
   const queue = { prefix: 'lock/job/' };
   // Renewals are too rare to reveal anything.
@@ -438,7 +442,7 @@ test('the keys of a lease disappear together when it is not renewed', async () =
   expect(await config.count()).toBe(0);
 });
 
-test('a reader may read and watch its keys, and a writer may write them', async () => {
+longTest('a reader may read and watch its keys, and a writer may write them', async () => {
   const certsDir = join(temporaryDirectory(), 'certs');
   await createCa(certsDir);
   await createNode(['127.0.0.1'], certsDir);
@@ -519,7 +523,7 @@ test('a reader may read and watch its keys, and a writer may write them', async 
   expect(results).toMatchObject([[{ modified: 1, value: Buffer.alloc(0) }]]);
 });
 
-test('a backup and an export have the history', async () => {
+longTest('a backup and an export have the history', async () => {
   const { cluster, config } = await start();
   const lease = await config.lease(60_000);
   await config.set('service', 'up', { lease: lease.id });

@@ -17,6 +17,7 @@ import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { KeyValueServiceClient } from '../../src/wire/gen/kvs/v1/kv.js';
 import { LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest, PATIENT, temporaryDirectory } from './support.js';
+import { longTest } from '../support/suite.js';
 
 jest.setTimeout(180_000);
 
@@ -106,45 +107,56 @@ test('users may do what was granted, at every server, until it is revoked', asyn
   }
 });
 
-test('unary calls and frames of every kind need the right permission for their key', async () => {
-  const cluster = await start(1, 'reader', 'writer', 'nobody');
-  const root = await clientAt(cluster, 0, { user: 'root' });
-  await root.set('k', 'v');
-  await root.admin.grantAccess('reader', { prefix: 'k', read: true });
-  await root.admin.grantAccess('writer', { prefix: 'k', write: true });
-  const { listen } = cluster.servers[0]!;
-  const { certsDir = '' } = cluster.clientOptions;
-  const key = Buffer.from('k');
-  const anonymous = { client: Buffer.alloc(0), clientSequence: 0 };
-  const write = { key, value: key, delete: false, condition: 0, ifVersion: 0, ttlMs: 0, lease: 0 };
-  type Done = (error: ServiceError | null) => void;
-  const calls: Record<
-    string,
-    ['read' | 'write', (client: KeyValueServiceClient, done: Done) => unknown]
-  > = {
-    get: ['read', (client, done) => client.get({ key, confirm: false }, done)],
-    confirmedGet: ['read', (client, done) => client.get({ key, confirm: true }, done)],
-    getR: ['read', (client, done) => client.getR({ keys: [key] }, done)],
-    set: ['write', (client, done) => client.set({ ...write, ...anonymous }, done)],
-    setR: ['write', (client, done) => client.setR({ writes: [write], ...anonymous }, done)],
-    delete: ['write', (client, done) => client.delete({ ...write, ...anonymous }, done)],
-  };
-  const { PERMISSION_DENIED, OK } = status;
-  for (const user of ['reader', 'writer', 'nobody']) {
-    const credentials = credentialsOf({ certsDir, user }).channel(listen);
-    const client = new KeyValueServiceClient(listen, credentials, channelOptions());
-    afterTest(() => client.close());
-    for (const [name, [right, call]] of Object.entries(calls)) {
-      const code = await new Promise<status>((resolve) => {
-        call(client, (error) => resolve(error === null ? OK : error.code));
-      });
-      const isGranted = user === (right === 'read' ? 'reader' : 'writer');
-      expect([user, name, code]).toEqual([user, name, isGranted ? OK : PERMISSION_DENIED]);
+longTest(
+  'unary calls and frames of every kind need the right permission for their key',
+  async () => {
+    const cluster = await start(1, 'reader', 'writer', 'nobody');
+    const root = await clientAt(cluster, 0, { user: 'root' });
+    await root.set('k', 'v');
+    await root.admin.grantAccess('reader', { prefix: 'k', read: true });
+    await root.admin.grantAccess('writer', { prefix: 'k', write: true });
+    const { listen } = cluster.servers[0]!;
+    const { certsDir = '' } = cluster.clientOptions;
+    const key = Buffer.from('k');
+    const anonymous = { client: Buffer.alloc(0), clientSequence: 0 };
+    const write = {
+      key,
+      value: key,
+      delete: false,
+      condition: 0,
+      ifVersion: 0,
+      ttlMs: 0,
+      lease: 0,
+    };
+    type Done = (error: ServiceError | null) => void;
+    const calls: Record<
+      string,
+      ['read' | 'write', (client: KeyValueServiceClient, done: Done) => unknown]
+    > = {
+      get: ['read', (client, done) => client.get({ key, confirm: false }, done)],
+      confirmedGet: ['read', (client, done) => client.get({ key, confirm: true }, done)],
+      getR: ['read', (client, done) => client.getR({ keys: [key] }, done)],
+      set: ['write', (client, done) => client.set({ ...write, ...anonymous }, done)],
+      setR: ['write', (client, done) => client.setR({ writes: [write], ...anonymous }, done)],
+      delete: ['write', (client, done) => client.delete({ ...write, ...anonymous }, done)],
+    };
+    const { PERMISSION_DENIED, OK } = status;
+    for (const user of ['reader', 'writer', 'nobody']) {
+      const credentials = credentialsOf({ certsDir, user }).channel(listen);
+      const client = new KeyValueServiceClient(listen, credentials, channelOptions());
+      afterTest(() => client.close());
+      for (const [name, [right, call]] of Object.entries(calls)) {
+        const code = await new Promise<status>((resolve) => {
+          call(client, (error) => resolve(error === null ? OK : error.code));
+        });
+        const isGranted = user === (right === 'read' ? 'reader' : 'writer');
+        expect([user, name, code]).toEqual([user, name, isGranted ? OK : PERMISSION_DENIED]);
+      }
     }
-  }
-});
+  },
+);
 
-test('nobody can number the writes of another user', async () => {
+longTest('nobody can number the writes of another user', async () => {
   const cluster = await start(1, 'ann', 'eve');
   const root = await clientAt(cluster, 0, { user: 'root' });
   await root.admin.grantAccess('ann', { prefix: 'ann', write: true });
@@ -172,7 +184,7 @@ test('nobody can number the writes of another user', async () => {
   expect(await write('eve', 'eve', 'z')).toBe(first);
 });
 
-test('secrets appear in no log, metric, error or list of processes', async () => {
+longTest('secrets appear in no log, metric, error or list of processes', async () => {
   const cluster = await start(1);
   const root = await clientAt(cluster, 0, { user: 'root' });
   const token = await root.admin.createToken('app');
@@ -214,7 +226,7 @@ test('secrets appear in no log, metric, error or list of processes', async () =>
   }
 });
 
-test('no other certificate can take over the identity of a server', async () => {
+longTest('no other certificate can take over the identity of a server', async () => {
   const cluster = await start(1);
   const { certsDir = '' } = cluster.clientOptions;
   const other = temporaryDirectory();
@@ -227,140 +239,146 @@ test('no other certificate can take over the identity of a server', async () => 
   await waitFor('the refusal', 30_000, () => /WRONG_CERTIFICATE/.test(thief.logTail()));
 });
 
-test('all certificates are replaced under load, the CA included, without a failure', async () => {
-  const cluster = await start(3);
-  const { certsDir = '' } = cluster.clientOptions;
-  // Slow machines take long to replace a server.
-  const patient = { ...cluster.clientOptions, timeoutMs: 30_000 };
-  const failures: unknown[] = [];
-  const clients = { isOver: false };
-  afterTest(() => {
-    clients.isOver = true;
-  });
-  let done = 0;
-  const load = async (): Promise<void> => {
-    while (!clients.isOver) {
-      try {
-        // Each round has connections of its own.
-        const client = await connect(patient);
-        for (let at = 0; at < 50; at += 1) await client.set(`key${at}`, String(done));
-        client.close();
-        done += 1;
-      } catch (error) {
-        failures.push(error);
+longTest(
+  'all certificates are replaced under load, the CA included, without a failure',
+  async () => {
+    const cluster = await start(3);
+    const { certsDir = '' } = cluster.clientOptions;
+    // Slow machines take long to replace a server.
+    const patient = { ...cluster.clientOptions, timeoutMs: 30_000 };
+    const failures: unknown[] = [];
+    const clients = { isOver: false };
+    afterTest(() => {
+      clients.isOver = true;
+    });
+    let done = 0;
+    const load = async (): Promise<void> => {
+      while (!clients.isOver) {
+        try {
+          // Each round has connections of its own.
+          const client = await connect(patient);
+          for (let at = 0; at < 50; at += 1) await client.set(`key${at}`, String(done));
+          client.close();
+          done += 1;
+        } catch (error) {
+          failures.push(error);
+        }
       }
+    };
+    const steady = await connect(patient);
+    afterTest(() => steady.close());
+    const loads = [load(), load()];
+    const rounds = async (count: number): Promise<void> => {
+      const wanted = done + count;
+      await waitFor('the load to go on', 60_000, () => done >= wanted || failures.length > 0);
+      await steady.set('steady', String(done));
+    };
+    await rounds(2);
+    await createCa(certsDir, { force: true });
+    // A certificate of the new CA is accepted where the new `ca.crt` is in use.
+    const fresh = temporaryDirectory();
+    await createClient('root', fresh, { caDir: certsDir });
+    const accepts = async (address: string): Promise<boolean> => {
+      const options = { leader: address, certsDir: fresh, user: 'root', timeoutMs: 1000 };
+      const client = await connect(options).catch(() => null);
+      client?.close();
+      return client !== null;
+    };
+    for (const { listen } of cluster.daemons) {
+      await waitFor('the new CA to be trusted', 30_000, () => accepts(listen));
     }
-  };
-  const steady = await connect(patient);
-  afterTest(() => steady.close());
-  const loads = [load(), load()];
-  const rounds = async (count: number): Promise<void> => {
-    const wanted = done + count;
-    await waitFor('the load to go on', 60_000, () => done >= wanted || failures.length > 0);
-    await steady.set('steady', String(done));
-  };
-  await rounds(2);
-  await createCa(certsDir, { force: true });
-  // A certificate of the new CA is accepted where the new `ca.crt` is in use.
-  const fresh = temporaryDirectory();
-  await createClient('root', fresh, { caDir: certsDir });
-  const accepts = async (address: string): Promise<boolean> => {
-    const options = { leader: address, certsDir: fresh, user: 'root', timeoutMs: 1000 };
-    const client = await connect(options).catch(() => null);
-    client?.close();
-    return client !== null;
-  };
-  for (const { listen } of cluster.daemons) {
-    await waitFor('the new CA to be trusted', 30_000, () => accepts(listen));
-  }
-  await rounds(2);
-  await createNode([HOST], certsDir, { force: true });
-  await createClient('root', certsDir, { force: true });
-  await rounds(2);
-  expect(await retireCas(certsDir)).toBe(1);
-  await rounds(2);
-  const [first] = cluster.servers;
-  const { listen } = first!;
-  await first!.stop();
-  first!.spawn(['--listen', listen]);
-  await first!.ready();
-  await rounds(2);
-  clients.isOver = true;
-  await Promise.all(loads);
-  expect(failures).toEqual([]);
-});
+    await rounds(2);
+    await createNode([HOST], certsDir, { force: true });
+    await createClient('root', certsDir, { force: true });
+    await rounds(2);
+    expect(await retireCas(certsDir)).toBe(1);
+    await rounds(2);
+    const [first] = cluster.servers;
+    const { listen } = first!;
+    await first!.stop();
+    first!.spawn(['--listen', listen]);
+    await first!.ready();
+    await rounds(2);
+    clients.isOver = true;
+    await Promise.all(loads);
+    expect(failures).toEqual([]);
+  },
+);
 
-test('the documented steps lock out the thief of a token, a client key, a node key and the CA key', async () => {
-  const cluster = await start(1, 'ann');
-  const { certsDir = '' } = cluster.clientOptions;
-  const leader = cluster.daemons.find((daemon) => !cluster.servers.includes(daemon))!.listen;
-  const root = await clientAt(cluster, 0, { user: 'root' });
-  const refuses = (client: KvsClient): Promise<unknown> =>
-    waitFor('the refusal', 20_000, async () => (await outcome(client.get('k'))) !== 'OK');
-  const serves = (client: KvsClient): Promise<unknown> =>
-    waitFor('an answer', 20_000, async () => (await outcome(client.get('k'))) === 'OK');
+longTest(
+  'the documented steps lock out the thief of a token, a client key, a node key and the CA key',
+  async () => {
+    const cluster = await start(1, 'ann');
+    const { certsDir = '' } = cluster.clientOptions;
+    const leader = cluster.daemons.find((daemon) => !cluster.servers.includes(daemon))!.listen;
+    const root = await clientAt(cluster, 0, { user: 'root' });
+    const refuses = (client: KvsClient): Promise<unknown> =>
+      waitFor('the refusal', 20_000, async () => (await outcome(client.get('k'))) !== 'OK');
+    const serves = (client: KvsClient): Promise<unknown> =>
+      waitFor('an answer', 20_000, async () => (await outcome(client.get('k'))) === 'OK');
 
-  // An undefined argument must not mean "all keys", "never expires" or "all tokens".
-  for (const user of ['app', 'ann']) await root.admin.grantAccess(user, { read: true });
-  const stolen = await root.admin.createToken('app');
-  const absent = undefined as never;
-  const mistakes = [
-    root.admin.grantAccess('eve', { prefix: absent, read: true }),
-    root.admin.grantAccess('eve', { namespace: absent, read: true }),
-    root.admin.createToken('eve', { ttlMs: absent }),
-    root.admin.revokeToken('app', { id: absent }),
-    root.admin.revokeToken('app', { id: '' }),
-    root.admin.revokeToken('app', absent),
-  ].map(outcome);
-  expect(new Set(await Promise.all(mistakes))).toEqual(new Set(['INVALID']));
-  expect(await outcome(root.admin.grantAccess('eve', { admin: true, prefix: 'a' }))).toBe(
-    'AMBIGUOUS',
-  );
+    // An undefined argument must not mean "all keys", "never expires" or "all tokens".
+    for (const user of ['app', 'ann']) await root.admin.grantAccess(user, { read: true });
+    const stolen = await root.admin.createToken('app');
+    const absent = undefined as never;
+    const mistakes = [
+      root.admin.grantAccess('eve', { prefix: absent, read: true }),
+      root.admin.grantAccess('eve', { namespace: absent, read: true }),
+      root.admin.createToken('eve', { ttlMs: absent }),
+      root.admin.revokeToken('app', { id: absent }),
+      root.admin.revokeToken('app', { id: '' }),
+      root.admin.revokeToken('app', absent),
+    ].map(outcome);
+    expect(new Set(await Promise.all(mistakes))).toEqual(new Set(['INVALID']));
+    expect(await outcome(root.admin.grantAccess('eve', { admin: true, prefix: 'a' }))).toBe(
+      'AMBIGUOUS',
+    );
 
-  const fresh = await root.admin.createToken('app');
-  const options = { leader, certsDir, timeoutMs: 1000 };
-  const [former, next, ann] = await Promise.all([
-    connect({ ...options, token: stolen }),
-    connect({ ...options, token: fresh }),
-    connect({ ...options, user: 'ann' }),
-  ]);
-  for (const client of [former, next, ann]) {
-    afterTest(() => client.close());
-    await serves(client);
-  }
-  const { tokens } = (await root.admin.listUsers()).find(({ name }) => name === 'app')!;
-  await root.admin.revokeToken('app', { id: tokens[0]!.id });
-  await refuses(former);
-  await root.admin.revokeAccess('ann', { all: true });
-  await refuses(ann);
-  expect(await outcome(next.get('k'))).toBe('OK');
+    const fresh = await root.admin.createToken('app');
+    const options = { leader, certsDir, timeoutMs: 1000 };
+    const [former, next, ann] = await Promise.all([
+      connect({ ...options, token: stolen }),
+      connect({ ...options, token: fresh }),
+      connect({ ...options, user: 'ann' }),
+    ]);
+    for (const client of [former, next, ann]) {
+      afterTest(() => client.close());
+      await serves(client);
+    }
+    const { tokens } = (await root.admin.listUsers()).find(({ name }) => name === 'app')!;
+    await root.admin.revokeToken('app', { id: tokens[0]!.id });
+    await refuses(former);
+    await root.admin.revokeAccess('ann', { all: true });
+    await refuses(ann);
+    expect(await outcome(next.get('k'))).toBe('OK');
 
-  // The thief uses the key of a node, and leaves a token behind.
-  const loot = temporaryDirectory();
-  for (const type of ['crt', 'key'])
-    cpSync(join(certsDir, `node.${type}`), join(loot, `client.node.${type}`));
-  cpSync(join(certsDir, 'ca.crt'), join(loot, 'ca.crt'));
-  const thief = await connect({ ...options, certsDir: loot });
-  afterTest(() => thief.close());
-  const backDoor = await connect({ ...options, token: await thief.admin.createToken('root') });
-  afterTest(() => backDoor.close());
-  await createCa(certsDir, { force: true });
-  cpSync(join(certsDir, 'ca.crt'), join(loot, 'ca.crt'));
-  await createNode([HOST], certsDir, { force: true });
-  for (const user of ['root', 'ann']) await createClient(user, certsDir, { force: true });
-  await retireCas(certsDir);
-  await waitFor(
-    'the refusal',
-    20_000,
-    async () => (await outcome(thief.admin.listUsers())) !== 'OK',
-  );
-  await refuses(thief);
-  await serves(backDoor);
-  await waitFor(
-    'the revocation',
-    20_000,
-    async () => (await outcome(root.admin.revokeToken('root'))) === 'OK',
-  );
-  await refuses(backDoor);
-  await serves(next);
-});
+    // The thief uses the key of a node, and leaves a token behind.
+    const loot = temporaryDirectory();
+    for (const type of ['crt', 'key'])
+      cpSync(join(certsDir, `node.${type}`), join(loot, `client.node.${type}`));
+    cpSync(join(certsDir, 'ca.crt'), join(loot, 'ca.crt'));
+    const thief = await connect({ ...options, certsDir: loot });
+    afterTest(() => thief.close());
+    const backDoor = await connect({ ...options, token: await thief.admin.createToken('root') });
+    afterTest(() => backDoor.close());
+    await createCa(certsDir, { force: true });
+    cpSync(join(certsDir, 'ca.crt'), join(loot, 'ca.crt'));
+    await createNode([HOST], certsDir, { force: true });
+    for (const user of ['root', 'ann']) await createClient(user, certsDir, { force: true });
+    await retireCas(certsDir);
+    await waitFor(
+      'the refusal',
+      20_000,
+      async () => (await outcome(thief.admin.listUsers())) !== 'OK',
+    );
+    await refuses(thief);
+    await serves(backDoor);
+    await waitFor(
+      'the revocation',
+      20_000,
+      async () => (await outcome(root.admin.revokeToken('root'))) === 'OK',
+    );
+    await refuses(backDoor);
+    await serves(next);
+  },
+);

@@ -25,6 +25,7 @@ import { MemberState, tableOf, type View } from '../../src/core/view/view.js';
 import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
 import { openStorage, type Storage } from '../../src/storage/storage.js';
 import { bytes, meta, noFatal, temporaryDirectory, view } from './support.js';
+import { sweep } from '../support/suite.js';
 
 const SETTINGS = {
   log: { segmentBytes: 64 * 1024, retainBytes: 0 },
@@ -221,7 +222,7 @@ async function checkCrash(path: string, source: Storage, held: Held): Promise<vo
   await storage.close();
 }
 
-test.each([1, 2, 3, 4, 5, 6, 7, 8])(
+test.each([1, 2, 3, 4, 5, 6, 7, 8].slice(0, sweep(8)))(
   'a crash loses nothing and adds nothing, seed %i',
   async (seed) => {
     const random = new Prng(seed);

@@ -2,4 +2,6 @@
 // belongs to the change under test. `PROPERTY_SEED=n` draws others; a failure prints its seed.
 import { configureGlobal } from 'fast-check';
 
-configureGlobal({ seed: Number(process.env.PROPERTY_SEED ?? 1) });
+import { sweep } from './suite.js';
+
+configureGlobal({ seed: Number(process.env.PROPERTY_SEED ?? 1), numRuns: sweep(100) });

@@ -30,6 +30,7 @@ import { recordsOf } from '../../src/wire/received-step.js';
 import { readPeerRequest, writePeerMessage } from '../../src/wire/peer-codec.js';
 import { fieldOf, fieldsOf, varintOf } from './fields.js';
 import { answer, messages, operation, some } from './support.js';
+import { sweep } from '../support/suite.js';
 
 const MOST = Number.MAX_SAFE_INTEGER;
 const CLIENT = 'a client of 16 b';
@@ -258,7 +259,7 @@ describe('frames by hand are written as the generated code writes them', () => {
         for (const each of sent) writePeerMessage(out, each);
         expect(out.take()).toEqual(sendOf(sent));
       }),
-      { numRuns: 300 },
+      { numRuns: sweep(300) },
     );
   });
 
@@ -343,7 +344,7 @@ describe('frames by hand are read as the generated code reads them', () => {
         fc.property(frames, (bytes) => {
           expect(outcome(hot, bytes)).toEqual({ value: generated(bytes) });
         }),
-        { numRuns: 300 },
+        { numRuns: sweep(300) },
       );
     });
 
@@ -356,7 +357,7 @@ describe('frames by hand are read as the generated code reads them', () => {
           // Entries that changed places are refused by both.
           expect(outcome(hot, mixed)).toEqual(generatedOutcome(generated, mixed));
         }),
-        { numRuns: 300 },
+        { numRuns: sweep(300) },
       );
     });
 
@@ -374,7 +375,7 @@ describe('frames by hand are read as the generated code reads them', () => {
           compared += 1;
           expect(got).toEqual(generatedOutcome(generated, hurt));
         }),
-        { numRuns: 1000 },
+        { numRuns: sweep(1000) },
       );
       expect(compared).toBeGreaterThan(0);
     });
@@ -393,7 +394,7 @@ describe('frames by hand are read as the generated code reads them', () => {
           if (got === null || !isWhole(bytes, message)) return;
           expect(got).toEqual(generatedOutcome(generated, bytes));
         }),
-        { numRuns: 2000 },
+        { numRuns: sweep(2000) },
       );
     });
 

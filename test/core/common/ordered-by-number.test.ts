@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 import { array, assert, constantFrom, integer, property, record } from 'fast-check';
 
 import { OrderedByNumber } from '../../../src/core/common/ordered-by-number.js';
+import { sweep } from '../../support/suite.js';
 
 const step = record({
   does: constantFrom('add', 'add', 'next', 'next', 'delete', 'deleteBelow', 'keepLast'),
@@ -38,5 +39,5 @@ test('a numbered list holds what a map would hold, in order', () => {
     }
     expect(made.entries()).toEqual([...model].toSorted(([a], [b]) => a - b));
   };
-  assert(property(array(step, { maxLength: 400, size: 'max' }), check), { numRuns: 100 });
+  assert(property(array(step, { maxLength: 400, size: 'max' }), check), { numRuns: sweep(100) });
 });

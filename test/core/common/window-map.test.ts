@@ -2,6 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { array, assert, constantFrom, integer, oneof, property, record } from 'fast-check';
 
 import { WindowMap } from '../../../src/core/common/window-map.js';
+import { sweep } from '../../support/suite.js';
 
 /** Near each other, as numbers of requests are, or anywhere. */
 const near = integer({ min: 1, max: 60 });
@@ -41,7 +42,7 @@ describe('a map of recent numbers', () => {
       for (const number of model.keys()) expect(made.get(number)).toBe(model.get(number));
       expect(sorted(made.entries())).toEqual(sorted(model));
     };
-    assert(property(array(step, { maxLength: 200, size: 'max' }), check), { numRuns: 200 });
+    assert(property(array(step, { maxLength: 200, size: 'max' }), check), { numRuns: sweep(200) });
   });
 
   test('keeps up with a stream of numbers of which one stays open', () => {

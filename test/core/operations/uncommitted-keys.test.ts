@@ -7,6 +7,7 @@ import {
   type PreparedKey,
   UncommittedKeys,
 } from '../../../src/core/operations/uncommitted-keys.js';
+import { sweep } from '../../support/suite.js';
 
 const { Add, Set, Delete, Commit, Digest } = EntryKind;
 
@@ -57,5 +58,5 @@ test('prepared keys are known until they are committed, however many there are',
       }
     }
   };
-  assert(property(array(step, { maxLength: 600, size: 'max' }), check), { numRuns: 200 });
+  assert(property(array(step, { maxLength: 600, size: 'max' }), check), { numRuns: sweep(200) });
 });

@@ -7,6 +7,7 @@ import type { Key } from '../../../src/core/common/ids.js';
 import { only, type Step } from '../../../src/core/common/ordered.js';
 import type { Cluster } from '../cluster.js';
 import { ALL, answerOf, asked, ordered, put, stateOf, transaction } from './namespace.js';
+import { sweep } from '../../support/suite.js';
 
 /** Names like those of other rows, and the longest ones. */
 const KEYS = ['a', 'ab', 'a\0', '\0', '\0\0', '\0\0h', '\0\0s', '\0\x01', '\0\xff', '\xff', 'hot'];
@@ -95,35 +96,38 @@ class Model {
   }
 }
 
-test.each([1, 2, 3, 4, 5, 6])('the history is that of the model, seed %i', (seed) => {
-  const random = new Prng(seed);
-  const limits = { ms: random.pick([2000, 1e12]), bytes: random.pick([1e5, 1e12]) };
-  const cluster = ordered(limits);
-  const model = new Model(cluster, random);
-  let incarnation = 1;
-  for (let step = 0; step < 200; step += 1) {
-    const what = random.whole(0, 100);
-    if (what < 50) model.change(['hot']);
-    else if (what < 80) {
-      const keys = [...KEYS, ...LONG].filter(() => random.chance(0.25));
-      if (keys.length > 0) model.change(keys);
-    } else if (what < 84) cluster.pass(random.pick([100, 1500]));
-    else if (what < 86) {
-      const { revision, compacted } = stateOf(cluster);
-      const request = { type: 'compact', revision: Math.max(compacted, revision - 20) } as const;
-      answerOf(cluster, 1, asked(request));
-    } else if (what < 87) {
-      incarnation += 1;
-      cluster.restart(1, incarnation);
-      cluster.register();
-      cluster.pass(3000);
-    } else if (what < 95) model.readBack();
-    else model.watch();
-  }
-  cluster.pass(3000);
-  expect(stateOf(cluster).revision).toBe(model.states.length - 1);
-  const [one, other] = [1, 2].map((at) => cluster.node(at).store.page(0, '', 1e6).records);
-  expect(one?.map(({ key, version }) => [key, version])).toEqual(
-    other?.map(({ key, version }) => [key, version]),
-  );
-});
+test.each([1, 2, 3, 4, 5, 6].slice(0, sweep(6)))(
+  'the history is that of the model, seed %i',
+  (seed) => {
+    const random = new Prng(seed);
+    const limits = { ms: random.pick([2000, 1e12]), bytes: random.pick([1e5, 1e12]) };
+    const cluster = ordered(limits);
+    const model = new Model(cluster, random);
+    let incarnation = 1;
+    for (let step = 0; step < 200; step += 1) {
+      const what = random.whole(0, 100);
+      if (what < 50) model.change(['hot']);
+      else if (what < 80) {
+        const keys = [...KEYS, ...LONG].filter(() => random.chance(0.25));
+        if (keys.length > 0) model.change(keys);
+      } else if (what < 84) cluster.pass(random.pick([100, 1500]));
+      else if (what < 86) {
+        const { revision, compacted } = stateOf(cluster);
+        const request = { type: 'compact', revision: Math.max(compacted, revision - 20) } as const;
+        answerOf(cluster, 1, asked(request));
+      } else if (what < 87) {
+        incarnation += 1;
+        cluster.restart(1, incarnation);
+        cluster.register();
+        cluster.pass(3000);
+      } else if (what < 95) model.readBack();
+      else model.watch();
+    }
+    cluster.pass(3000);
+    expect(stateOf(cluster).revision).toBe(model.states.length - 1);
+    const [one, other] = [1, 2].map((at) => cluster.node(at).store.page(0, '', 1e6).records);
+    expect(one?.map(({ key, version }) => [key, version])).toEqual(
+      other?.map(({ key, version }) => [key, version]),
+    );
+  },
+);

@@ -9,6 +9,7 @@ import { NewestKeys } from '../../../src/core/ordered/newest-keys.js';
 import { NewestReader } from '../../../src/core/ordered/newest-reader.js';
 import type { NamedRow } from '../../../src/core/ordered/range-reader.js';
 import { rowOf } from './namespace.js';
+import { sweep } from '../../support/suite.js';
 
 function versionOf(key: string, modified: number, isDeleted = false): KeyVersion {
   const value = isDeleted ? null : Uint8Array.of(modified % 256);
@@ -54,7 +55,7 @@ test('all namespaces together have one limit of memory', () => {
 
 test('ranges are as in a model, whatever was loaded, changed and left out', () => {
   let fromRuns = 0;
-  for (let seed = 1; seed <= 5; seed += 1) {
+  for (let seed = 1; seed <= sweep(5); seed += 1) {
     const random = new Prng(seed);
     // With little memory, parts are removed all the time.
     const keys = new NewestKeys<KeyVersion>(random.pick([2000, 20_000, 1e9]));

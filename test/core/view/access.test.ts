@@ -22,6 +22,7 @@ import {
   type Namespace,
   storedRange,
 } from '../../../src/core/view/namespace.js';
+import { sweep } from '../../support/suite.js';
 
 const { Add, Get, ConfirmedGet, GetR, Set, Delete, SetR, Scan, Count, Keep } = OperationKind;
 const { Follow } = OperationKind;
@@ -100,7 +101,7 @@ describe('a watch of hashed keys', () => {
         if (number === other || (other === 0 && isNamed(key)) || number >= FIRST_ORDERED) return;
         expect(isInRange(stored, storedRange(keyIn(number, ''), { start, end }))).toBe(false);
       }),
-      { numRuns: 2000 },
+      { numRuns: sweep(2000) },
     );
   });
 });
@@ -122,7 +123,7 @@ describe('a key', () => {
         expect(mayCarryOut(users, 'ann', operation(Add, stored))).toBe(mayRead && mayWrite);
         expect(mayCarryOut(users, 'bob', operation(Get, stored))).toBe(false);
       }),
-      { numRuns: 2000 },
+      { numRuns: sweep(2000) },
     );
   });
 
@@ -136,7 +137,7 @@ describe('a key', () => {
         expect(may(GetR)).toBe(keys.every((key) => isCovered(all, Right.Read, key)));
         expect(may(SetR)).toBe(keys.every((key) => isCovered(all, Right.Write, key)));
       }),
-      { numRuns: 2000 },
+      { numRuns: sweep(2000) },
     );
   });
 });
@@ -159,7 +160,7 @@ describe('a range of keys', () => {
           if (mayCount && returned(prefix, prefix, key)) expect(mayRead).toBe(true);
         }
       }),
-      { numRuns: 5000 },
+      { numRuns: sweep(5000) },
     );
   });
 
@@ -173,7 +174,7 @@ describe('a range of keys', () => {
         expect(mayCarryOut(users, 'ann', operation(Scan, prefix, { prefix }))).toBe(wanted);
         expect(mayCarryOut(users, 'ann', operation(Count, prefix))).toBe(wanted);
       }),
-      { numRuns: 2000 },
+      { numRuns: sweep(2000) },
     );
   });
 

@@ -11,6 +11,7 @@ import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { keyOf } from '../../../src/storage/engine/rows.js';
 import { StoredRows } from '../../../src/storage/engine/stored-rows.js';
 import { bytes, noFatal, temporaryDirectory } from '../support.js';
+import { sweep } from '../../support/suite.js';
 
 const BUCKETS = [0, 1, 65_535];
 const KEYS = ['a', 'ab', 'b', 'c', '\xff', 'z'];
@@ -128,7 +129,7 @@ describe('the engine, while drains run', () => {
           }
           await again.close();
         }),
-        { numRuns: 25 },
+        { numRuns: sweep(25) },
       );
       expect(underWay).toBeGreaterThan(0);
     });

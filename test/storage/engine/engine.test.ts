@@ -19,6 +19,7 @@ import {
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 
 import { Child, bytes, meta, noFatal, temporaryDirectory, view } from '../support.js';
+import { sweep } from '../../support/suite.js';
 
 function open(directory: string): Promise<Engine> {
   return Engine.open(directory, DEFAULT_ENGINE_SETTINGS, { onFatal: noFatal });
@@ -217,7 +218,7 @@ describe('the engine', () => {
         await expectExactCounts(engine, BUCKETS);
         await engine.close();
       }),
-      { numRuns: 30 },
+      { numRuns: sweep(30) },
     );
   });
 

@@ -4,6 +4,7 @@ import * as fc from 'fast-check';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { NOWHERE } from '../../../src/storage/engine/place-table.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
+import { sweep } from '../../support/suite.js';
 
 const LIMIT_BYTES = 4000;
 const BUCKETS = [0, 1, 65_535];
@@ -121,7 +122,7 @@ describe('rows in memory', () => {
           }
         }
       }),
-      { numRuns: 100 },
+      { numRuns: sweep(100) },
     );
   });
 

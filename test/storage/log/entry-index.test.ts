@@ -3,6 +3,7 @@ import { array, assert, constantFrom, integer, nat, property, record } from 'fas
 
 import { EntryIndex } from '../../../src/storage/log/entry-index.js';
 import type { RecordHead } from '../../../src/storage/codec/record-codec.js';
+import { sweep } from '../../support/suite.js';
 
 const LOGS = 3;
 /** Records that end what is known of entries, or some of it. */
@@ -106,7 +107,7 @@ describe('the index of a log', () => {
         const index = indexOf(heads, 0, heads.length);
         expect(contents(index)).toEqual(logs.map((log) => entryByEntry(heads, log)));
       }),
-      { numRuns: 2000 },
+      { numRuns: sweep(2000) },
     );
   });
 });
@@ -142,7 +143,7 @@ describe('the index of a log that is read in two parts', () => {
         expect(contents(index)).toEqual(contents(whole));
         expect(formerContents(index)).toEqual(formerContents(whole));
       }),
-      { numRuns: 2000 },
+      { numRuns: sweep(2000) },
     );
   });
 

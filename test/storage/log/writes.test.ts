@@ -10,6 +10,7 @@ import { Log } from '../../../src/storage/log/log.js';
 import type { StorageError } from '../../../src/storage/storage-error.js';
 import { type Fault, MemoryFiles } from '../memory-files.js';
 import { entry, logged, noFatal } from '../support.js';
+import { sweep } from '../../support/suite.js';
 
 const KIB = 1024;
 
@@ -140,7 +141,7 @@ describe('zeros ahead', () => {
           seen.zeros += files.zeros;
         },
       ),
-      { numRuns: 30 },
+      { numRuns: sweep(30) },
     );
     expect(Math.min(seen.writes, seen.zeros)).toBeGreaterThan(0);
   });

@@ -3,12 +3,15 @@ import { describe, expect, test } from '@jest/globals';
 import { tellFailure } from '../../../src/tools/sim/report.js';
 import { run } from '../../../src/tools/sim/run.js';
 import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
+import { sweep } from '../../support/suite.js';
 
 describe('a simulated cluster', () => {
-  test('does the same again from the same seed', () => {
-    for (const seed of [1, 2, 3]) {
+  test('keeps every promise, and does the same again from the same seed', () => {
+    for (let seed = 1; seed <= sweep(3); seed++) {
       const first = run(seed);
       const second = run(seed);
+      expect(first.violations.length === 0 ? '' : tellFailure(first, '')).toBe('');
+      expect(first.history.calls.length).toBeGreaterThan(10);
       expect(second.hash).toBe(first.hash);
       expect(second.events).toBe(first.events);
       expect(second.history.calls.map((call) => call.describe())).toEqual(
@@ -16,14 +19,6 @@ describe('a simulated cluster', () => {
       );
     }
     expect(run(1).hash).not.toBe(run(2).hash);
-  });
-
-  test('keeps every promise through ten seeds of faults', () => {
-    for (let seed = 1; seed <= 10; seed++) {
-      const outcome = run(seed);
-      expect(outcome.violations.length === 0 ? '' : tellFailure(outcome, '')).toBe('');
-      expect(outcome.history.calls.length).toBeGreaterThan(10);
-    }
   });
 
   test('that is sabotaged is caught, and the report tells how to see it again', () => {

@@ -11,6 +11,7 @@ import { encodeFields, type HeaderFields } from '../../../src/transport/http2/hp
 import { type Serve, ServerConnection } from '../../../src/transport/http2/server-connection.js';
 import { undo, until } from '../support.js';
 import { headers, played } from './played.js';
+import { sweep } from '../../support/suite.js';
 
 const OK = encodeFields([['grpc-status', '0']]);
 
@@ -67,7 +68,7 @@ describe('a connection', () => {
         for (const bytes of frames) push(bytes);
         expect(written.length).toBeGreaterThanOrEqual(0);
       }),
-      { numRuns: 1000 },
+      { numRuns: sweep(1000) },
     );
   });
 

@@ -1,0 +1,49 @@
+// The shortest way through a takeover, on each shared store. standbys.test.ts has the other faults.
+import { expect, jest, test } from '@jest/globals';
+
+import { Mode } from '../../../src/client/index.js';
+import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
+import { KubeApiServer } from '../../../src/tools/harness/kube-api-server.js';
+import { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
+import { afterTest, clientOf, PATIENT, temporaryDirectory } from '../support.js';
+import { describeWith } from './shared.js';
+
+jest.setTimeout(240_000);
+
+/** A stall of the test machine must start no takeover. */
+const SLOW_TAKEOVER = ['--down-after', '3s'];
+
+async function startEtcd(): Promise<EtcdCluster> {
+  const etcd = await EtcdCluster.start({ directory: temporaryDirectory(), members: 1 });
+  afterTest(() => etcd.stop());
+  return etcd;
+}
+
+async function expectTakeover(...storeOptions: string[]): Promise<void> {
+  const leaderOptions = [...PATIENT, ...SLOW_TAKEOVER, '--replicas', '1', ...storeOptions];
+  const cluster = new LocalCluster({ directory: temporaryDirectory(), leaders: 2, leaderOptions });
+  afterTest(() => cluster.killAll());
+  await cluster.start(1);
+  const { clusterId } = await cluster.settled(1);
+  await (await cluster.activeLeader()).kill();
+  await cluster.activeLeader();
+  const client = await clientOf(cluster, 60_000);
+  await client.admin.createNamespace('after', Mode.Strong);
+  await (await client.namespace('after')).set('k', 'v');
+  expect((await client.view()).clusterId).toBe(clusterId);
+}
+
+describeWith('etcd')('with the view in etcd', () => {
+  test('a standby takes over from a killed view leader', async () => {
+    await expectTakeover('--view-store', (await startEtcd()).url());
+  });
+});
+
+describeWith('etcd', 'kube-apiserver')('with the view in Kubernetes', () => {
+  test('a standby takes over from a killed view leader', async () => {
+    const etcd = await startEtcd();
+    const api = await KubeApiServer.start({ directory: temporaryDirectory(), etcd });
+    afterTest(() => api.kill());
+    await expectTakeover('--view-store', api.url(), '--kubeconfig', api.kubeconfig);
+  });
+});
