@@ -6,7 +6,7 @@ import type { SettingsAnswer, SettingsChange } from '../core/view-leader/cluster
 import { TOGETHER_MS } from '../core/view-leader/deaths.js';
 import type { Ordinal } from '../core/common/ids.js';
 import type { Usage } from '../core/common/shares.js';
-import { type LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
+import type { LeaderMessage, ViewUpdate } from '../core/protocol/messages.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
 import type { NamespaceAnswer, NamespaceCommands } from '../core/view-leader/namespace-commands.js';
 import type {
@@ -235,7 +235,7 @@ export class LeaderDriver {
 
   /** Calls `watcher` with the current view, then with each change, until it is unsubscribed. */
   watch(watcher: (update: ViewUpdate) => void): () => void {
-    watcher(new ViewUpdate(this.durable, null));
+    watcher({ type: 'viewUpdate', view: this.durable, delta: null });
     this.watchers.add(watcher);
     return () => this.watchers.delete(watcher);
   }
@@ -279,7 +279,7 @@ export class LeaderDriver {
   /** Sends a view that is stored. */
   publish(delta: ViewDelta, view: View): void {
     this.durable = view;
-    const update = new ViewUpdate(null, delta);
+    const update: ViewUpdate = { type: 'viewUpdate', view: null, delta };
     for (const reply of this.streams.keys()) reply(update);
     for (const watcher of this.watchers) watcher(update);
   }

@@ -3,7 +3,7 @@ import { performance } from 'node:perf_hooks';
 import type { Entry } from '../core/protocol/entry.js';
 import type { ServerSettings } from '../core/protocol/server-context.js';
 import type { BucketId, LogId, Key, Ordinal, Sequence } from '../core/common/ids.js';
-import { type LeaderMessage, type PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
+import type { LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
 import {
   isRead,
   type Operation,
@@ -167,7 +167,7 @@ export class Driver implements Outbox {
   /** Called when the view leader has accepted the registration of this process. */
   registered(view: View): void {
     this.machine.registered(view.epoch);
-    this.receiveView(new ViewUpdate(view, null));
+    this.receiveView({ type: 'viewUpdate', view, delta: null });
   }
 
   receiveView(update: ViewUpdate): void {

@@ -1,14 +1,13 @@
-import {
+import type {
   CausalAck,
-  CausalBehind,
   CausalDigest,
   CausalMark,
   CausalPull,
   CausalPush,
   CausalRecords,
   CausalStamps,
-  type KeyStamp,
-  type Starts,
+  KeyStamp,
+  Starts,
 } from '../core/protocol/causal-messages.js';
 import { type CausalRecord, soundClock } from '../core/protocol/causal-record.js';
 import { type Context } from '../core/common/session-context.js';
@@ -48,55 +47,40 @@ function recordFromWire(record: wire.CausalRecord): CausalRecord {
 }
 
 export function pushToWire(message: CausalPush): wire.CausalPush {
-  const { bucket, since, upTo, leaving, push, isConfirmed: confirmed, starts } = message;
-  const records = message.records.map(recordToWire);
-  return { bucket, since, upTo, leaving, records, push, confirmed, starts };
+  return { ...message, records: message.records.map(recordToWire) };
 }
 
 export function pushFromWire(message: wire.CausalPush): CausalPush {
-  const { bucket, since, upTo, leaving, push, confirmed, starts = NO_STARTS } = message;
-  const records = message.records.map(recordFromWire);
-  return new CausalPush(bucket, since, upTo, leaving, records, push, confirmed, starts);
+  const { records, starts = NO_STARTS } = message;
+  return { type: 'causalPush', ...message, records: records.map(recordFromWire), starts };
 }
 
 export function ackToWire(message: CausalAck): wire.CausalAck {
-  const { bucket, epoch, bucketEpoch, asks, push, starts } = message;
-  const [known, former] = [vectorToWire(message.known), [...message.former]];
-  return { bucket, known, epoch, bucketEpoch, former, asks, push, starts };
+  return { ...message, known: vectorToWire(message.known), former: [...message.former] };
 }
 
 export function ackFromWire(message: wire.CausalAck): CausalAck {
-  const { bucket, epoch, bucketEpoch, former, asks, push, starts = NO_STARTS } = message;
-  const known = vectorFromWire(message.known);
-  return new CausalAck(bucket, known, epoch, bucketEpoch, former, asks, push, starts);
+  const { known, starts = NO_STARTS } = message;
+  return { type: 'causalAck', ...message, known: vectorFromWire(known), starts };
 }
 
 export function markToWire(mark: CausalMark): wire.CausalMark {
-  const { epoch, upTo, underWay, wallMs, asks, isConfirmed: confirmed, starts, used } = mark;
-  const [keyLow, keyHigh] = mark.key;
-  const each = Array.from(underWay, ([bucket, number]) => ({ bucket, number }));
-  return { epoch, upTo, underWay: each, wallMs, asks, confirmed, starts, used, keyLow, keyHigh };
+  const underWay = Array.from(mark.underWay, ([bucket, number]) => ({ bucket, number }));
+  return { ...mark, underWay, keyLow: mark.key[0], keyHigh: mark.key[1] };
 }
 
 export function markFromWire(mark: wire.CausalMark): CausalMark {
-  const { epoch, upTo, underWay, wallMs, asks, confirmed, starts = NO_STARTS, used } = mark;
-  const key = [mark.keyLow, mark.keyHigh] as const;
-  const each = underWay.map(({ bucket, number }) => [bucket, number] as const);
-  return new CausalMark(epoch, upTo, new Map(each), wallMs, asks, confirmed, starts, used, key);
+  const { keyLow, keyHigh, starts = NO_STARTS, ...rest } = mark;
+  const underWay = new Map(mark.underWay.map(({ bucket, number }) => [bucket, number]));
+  return { type: 'causalMark', ...rest, underWay, starts, key: [keyLow, keyHigh] };
 }
 
-export function behindFromWire({ bucket }: wire.CausalBehind): CausalBehind {
-  return new CausalBehind(bucket);
+export function digestToWire({ after, end, leaves, ...rest }: CausalDigest): wire.CausalDigest {
+  return { ...rest, after: fromBinary(after), end: fromBinary(end), leaves: [...leaves] };
 }
 
-export function digestToWire(message: CausalDigest): wire.CausalDigest {
-  const { bucket, round, after, end, leaves } = message;
-  return { bucket, round, after: fromBinary(after), end: fromBinary(end), leaves: [...leaves] };
-}
-
-export function digestFromWire(message: wire.CausalDigest): CausalDigest {
-  const { bucket, round, after, end, leaves } = message;
-  return new CausalDigest(bucket, round, toBinary(after), toBinary(end), leaves);
+export function digestFromWire({ after, end, ...rest }: wire.CausalDigest): CausalDigest {
+  return { type: 'causalDigest', ...rest, after: toBinary(after), end: toBinary(end) };
 }
 
 function stampToWire({ key, ...stamp }: KeyStamp): wire.KeyStamp {
@@ -108,72 +92,57 @@ function stampFromWire({ key, clock, ...stamp }: wire.KeyStamp): KeyStamp {
 }
 
 export function stampsToWire(message: CausalStamps): wire.CausalStamps {
-  const { bucket, round, after, end, known, horizon, former, leaves, stamps } = message;
   return {
-    bucket,
-    round,
-    after: fromBinary(after),
-    end: fromBinary(end),
-    known: vectorToWire(known),
-    horizon,
-    former: [...former],
-    leaves: [...leaves],
-    stamps: stamps.map(stampToWire),
+    ...message,
+    after: fromBinary(message.after),
+    end: fromBinary(message.end),
+    known: vectorToWire(message.known),
+    former: [...message.former],
+    leaves: [...message.leaves],
+    stamps: message.stamps.map(stampToWire),
   };
 }
 
 export function stampsFromWire(message: wire.CausalStamps): CausalStamps {
-  const { bucket, round, known, horizon, former, leaves } = message;
-  return new CausalStamps(
-    bucket,
-    round,
-    toBinary(message.after),
-    toBinary(message.end),
-    vectorFromWire(known),
-    soundClock(horizon),
-    former,
-    leaves,
-    message.stamps.map(stampFromWire),
-  );
-}
-
-export function pullToWire(message: CausalPull): wire.CausalPull {
-  const { bucket, round, part, wanted, records, known, horizon, gone } = message;
   return {
-    bucket,
-    round,
-    part,
-    gone: gone.map((stamp) => stampToWire({ ...stamp, origin: 0 })),
-    wanted: wanted.map(fromBinary),
-    records: records.map(recordToWire),
-    last: known !== null,
-    known: known === null ? [] : vectorToWire(known),
-    horizon,
-    starts: message.starts,
+    type: 'causalStamps',
+    ...message,
+    after: toBinary(message.after),
+    end: toBinary(message.end),
+    known: vectorFromWire(message.known),
+    horizon: soundClock(message.horizon),
+    stamps: message.stamps.map(stampFromWire),
   };
 }
 
-export function pullFromWire(message: wire.CausalPull): CausalPull {
-  const { bucket, round, part, wanted, records, last, known, horizon, gone } = message;
-  return new CausalPull(
-    bucket,
-    round,
-    part,
-    wanted.map(toBinary),
-    records.map(recordFromWire),
-    last ? vectorFromWire(known) : null,
-    soundClock(horizon),
-    gone.map(stampFromWire),
-    message.starts ?? NO_STARTS,
-  );
+export function pullToWire({ known, ...message }: CausalPull): wire.CausalPull {
+  return {
+    ...message,
+    gone: message.gone.map((stamp) => stampToWire({ ...stamp, origin: 0 })),
+    wanted: message.wanted.map(fromBinary),
+    records: message.records.map(recordToWire),
+    last: known !== null,
+    known: known === null ? [] : vectorToWire(known),
+  };
+}
+
+export function pullFromWire({ last, ...message }: wire.CausalPull): CausalPull {
+  return {
+    type: 'causalPull',
+    ...message,
+    gone: message.gone.map(stampFromWire),
+    wanted: message.wanted.map(toBinary),
+    records: message.records.map(recordFromWire),
+    known: last ? vectorFromWire(message.known) : null,
+    horizon: soundClock(message.horizon),
+    starts: message.starts ?? NO_STARTS,
+  };
 }
 
 export function recordsToWire(message: CausalRecords): wire.CausalRecords {
-  const { bucket, round, part, keys, records } = message;
-  return { bucket, round, part, keys, records: records.map(recordToWire) };
+  return { ...message, records: message.records.map(recordToWire) };
 }
 
 export function recordsFromWire(message: wire.CausalRecords): CausalRecords {
-  const { bucket, round, part, keys, records } = message;
-  return new CausalRecords(bucket, round, part, keys, records.map(recordFromWire));
+  return { type: 'causalRecords', ...message, records: message.records.map(recordFromWire) };
 }

@@ -1,19 +1,10 @@
-import {
-  Heartbeat,
-  type LeaderMessage,
-  PaceReport,
-  Reconfigure,
-} from '../core/protocol/messages.js';
+import { Heartbeat, type LeaderMessage } from '../core/protocol/messages.js';
 import { required } from './binary.js';
 import type { HeartbeatRequest } from './gen/kvs/v1/leader.js';
 
 export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
   if (message.type === 'paceReport') return { message: { $case: 'paceReport', value: message } };
-  if (message.type === 'reconfigure') {
-    const { log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict } = message;
-    const value = { log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict };
-    return { message: { $case: 'reconfigure', value } };
-  }
+  if (message.type === 'reconfigure') return { message: { $case: 'reconfigure', value: message } };
   const { ordinal, incarnation, epoch, records, bytes, primaryRecords, leaving } = message;
   const transfers = message.transfers.map((count) => ({ ...count }));
   return {
@@ -47,14 +38,8 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
 
 export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage {
   const { $case, value } = required(request.message, 'message');
-  if ($case === 'paceReport') {
-    const { server, epoch, lagMs, othersMs, windows, keptUpMs } = value;
-    return new PaceReport(server, epoch, lagMs, othersMs, windows, keptUpMs);
-  }
-  if ($case === 'reconfigure') {
-    const { log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict } = value;
-    return new Reconfigure(log, bucketEpoch, admit, recordsSent, recordsTaken, bytesSent, evict);
-  }
+  if ($case === 'paceReport') return { type: $case, ...value };
+  if ($case === 'reconfigure') return { type: $case, ...value };
   return Heartbeat.of({
     ordinal: value.ordinal,
     incarnation: value.incarnation,

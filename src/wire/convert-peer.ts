@@ -1,30 +1,13 @@
+import { Code } from '../core/common/codes.js';
 import {
-  Beacon,
-  BeaconAnswer,
-  Decide,
-  DecideAck,
-  DecisionQuery,
-  DigestReport,
-  LearnProbe,
-  LearnState,
   type PeerMessage,
   Prepare,
   PrepareAck,
-  PrepareRefused,
-  Pulse,
-  PulseAnswer,
   type RefusedBecause,
-  SnapshotAck,
-  SnapshotChunk,
-  Tail,
-  TailRequest,
-  Vote,
-  VoteRequest,
 } from '../core/protocol/messages.js';
-import { Code } from '../core/common/codes.js';
-import * as causal from './convert-causal.js';
 import { fromBinary, required, toBinary, WireError } from './binary.js';
-import { entryFromWire, entryToWire, runOf, metaFromWire, metaToWire } from './convert-entry.js';
+import * as causal from './convert-causal.js';
+import { entryFromWire, entryToWire, metaFromWire, metaToWire, runOf } from './convert-entry.js';
 import {
   codeFromWire,
   recordFromWire,
@@ -35,272 +18,135 @@ import {
 import { viewUpdateFromWire, viewUpdateToWire } from './convert-view.js';
 import type * as wire from './gen/kvs/v1/peer.js';
 
+/**
+ * Messages between servers have the same field names in `core` and in `peer.proto`. Only fields of
+ * another type are converted here: keys, client ids, maps, entries and records.
+ */
+
 type Wire = NonNullable<wire.PeerMessage['message']>;
+type Kind = PeerMessage['type'];
+type MessageOf = { [M in PeerMessage as M['type']]: M };
+type WireOf = { [W in Wire as W['$case']]: W['value'] };
 
-export function peerMessageToWire(message: PeerMessage): wire.PeerMessage {
-  return { message: toWire(message) };
+/** The two conversions of one kind of message. */
+interface Converter<K extends Kind> {
+  toWire(message: MessageOf[K]): WireOf[K];
+  fromWire(value: WireOf[K]): MessageOf[K];
 }
 
-/** Converts a message whose ranges `check.ts` has verified. */
-export function peerMessageFromWire(message: wire.PeerMessage): PeerMessage {
-  return fromWire(required(message.message, 'kind that this server knows'));
-}
-
-function toWire(message: PeerMessage): Wire {
-  switch (message.type) {
-    case 'prepare':
-      return { $case: 'prepare', value: prepareToWire(message) };
-    case 'prepareAck':
-      return { $case: 'prepareAck', value: message };
-    case 'prepareRefused':
-      return { $case: 'prepareRefused', value: message };
-    case 'tailRequest':
-      return { $case: 'tailRequest', value: message };
-    case 'tail':
-      return { $case: 'tail', value: tailToWire(message) };
-    case 'beacon':
-      return { $case: 'beacon', value: message };
-    case 'beaconAnswer':
-      return { $case: 'beaconAnswer', value: { ...message, full: message.isFull } };
-    case 'pulse':
-      return { $case: 'pulse', value: message };
-    case 'pulseAnswer':
-      return { $case: 'pulseAnswer', value: message };
-    case 'learnProbe':
-      return { $case: 'learnProbe', value: message };
-    case 'learnState':
-      return { $case: 'learnState', value: message };
-    case 'snapshotChunk':
-      return { $case: 'snapshotChunk', value: chunkToWire(message) };
-    case 'snapshotAck':
-      return { $case: 'snapshotAck', value: message };
-    case 'voteRequest':
-      return {
-        $case: 'voteRequest',
-        value: {
-          ...transaction(message),
-          resolvedBelow: message.resolvedBelow,
-          log: message.log,
-          participants: [...message.participants],
-          writes: message.writes.map(writeToWire),
-          identity: message.identity,
-        },
-      };
-    case 'vote': {
-      const { yes, version, code, detail } = message;
-      const value = { ...transaction(message), yes, version, code: code as number, detail };
-      return { $case: 'vote', value };
-    }
-    case 'decide': {
-      const { commit, version } = message;
-      return { $case: 'decide', value: { ...transaction(message), commit, version } };
-    }
-    case 'decideAck':
-      return { $case: 'decideAck', value: transaction(message) };
-    case 'decisionQuery': {
-      const participants = [...message.participants];
-      return { $case: 'decisionQuery', value: { ...transaction(message), participants } };
-    }
-    case 'digestReport':
-      return { $case: 'digestReport', value: message };
-    case 'causalPush':
-      return { $case: 'causalPush', value: causal.pushToWire(message) };
-    case 'causalAck':
-      return { $case: 'causalAck', value: causal.ackToWire(message) };
-    case 'causalMark':
-      return { $case: 'causalMark', value: causal.markToWire(message) };
-    case 'causalBehind':
-      return { $case: 'causalBehind', value: message };
-    case 'causalDigest':
-      return { $case: 'causalDigest', value: causal.digestToWire(message) };
-    case 'causalStamps':
-      return { $case: 'causalStamps', value: causal.stampsToWire(message) };
-    case 'causalPull':
-      return { $case: 'causalPull', value: causal.pullToWire(message) };
-    case 'causalRecords':
-      return { $case: 'causalRecords', value: causal.recordsToWire(message) };
-    case 'viewUpdate':
-      return { $case: 'viewUpdate', value: viewUpdateToWire(message) };
-  }
-}
-
-function fromWire({ $case, value }: Wire): PeerMessage {
-  switch ($case) {
-    case 'prepare':
-      return prepareFromWire(value);
-    case 'prepareAck':
-      return new PrepareAck(value.log, value.ballot, value.upTo, value.commitPoint);
-    case 'prepareRefused':
-      return refusedFromWire(value);
-    case 'tailRequest': {
-      const { log, ballot, after, last, lastBallot } = value;
-      return new TailRequest(log, ballot, after, last, lastBallot);
-    }
-    case 'tail':
-      return tailFromWire(value);
-    case 'beacon':
-      return new Beacon(value.epoch, value.sentMs);
-    case 'beaconAnswer':
-      return new BeaconAnswer(value.epoch, value.sentMs, value.full);
-    case 'pulse':
-      return new Pulse(value.sentMs);
-    case 'pulseAnswer':
-      return new PulseAnswer(value.sentMs, value.isWorking);
-    case 'learnProbe':
-      return new LearnProbe(value.log, value.ballot);
-    case 'learnState': {
-      const { log, ballot, commitPoint, commitBallot, transfer, taken, last } = value;
-      return new LearnState(log, ballot, commitPoint, commitBallot, transfer, taken, last);
-    }
-    case 'snapshotChunk':
-      return chunkFromWire(value);
-    case 'snapshotAck':
-      return ackFromWire(value);
-    case 'digestReport':
-      return new DigestReport(value.bucket, value.sequence, value.digest);
-    case 'causalPush':
-      return causal.pushFromWire(value);
-    case 'causalAck':
-      return causal.ackFromWire(value);
-    case 'causalMark':
-      return causal.markFromWire(value);
-    case 'causalBehind':
-      return causal.behindFromWire(value);
-    case 'causalDigest':
-      return causal.digestFromWire(value);
-    case 'causalStamps':
-      return causal.stampsFromWire(value);
-    case 'causalPull':
-      return causal.pullFromWire(value);
-    case 'causalRecords':
-      return causal.recordsFromWire(value);
-    case 'viewUpdate':
-      return viewUpdateFromWire(value);
-    case 'voteRequest':
-    case 'vote':
-    case 'decide':
-    case 'decideAck':
-    case 'decisionQuery':
-      return transactionFromWire({ $case, value } as TransactionWire);
-  }
-}
-
-type TransactionWire = Extract<
-  Wire,
-  { $case: 'voteRequest' | 'vote' | 'decide' | 'decideAck' | 'decisionQuery' }
->;
-
-function transactionFromWire({ $case, value }: TransactionWire): PeerMessage {
-  const client = toBinary(value.client);
-  const { clientSequence, coordinatorBucket, bucket } = value;
-  switch ($case) {
-    case 'voteRequest':
-      return new VoteRequest(
-        client,
-        clientSequence,
-        value.resolvedBelow,
-        coordinatorBucket,
-        bucket,
-        value.log,
-        value.participants,
-        value.writes.map(writeFromWire),
-        value.identity,
-      );
-    case 'vote':
-      return new Vote(
-        client,
-        clientSequence,
-        coordinatorBucket,
-        bucket,
-        value.yes,
-        value.version,
-        value.yes ? Code.Ok : codeFromWire(value.code),
-        value.detail,
-      );
-    case 'decide': {
-      const { commit, version } = value;
-      return new Decide(client, clientSequence, coordinatorBucket, bucket, commit, version);
-    }
-    case 'decideAck':
-      return new DecideAck(client, clientSequence, coordinatorBucket, bucket);
-    case 'decisionQuery': {
-      const { participants } = value;
-      return new DecisionQuery(client, clientSequence, coordinatorBucket, bucket, participants);
-    }
-  }
-}
-
-function transaction(message: VoteRequest | Vote | Decide | DecideAck | DecisionQuery): {
-  client: Buffer;
-  clientSequence: number;
-  coordinatorBucket: number;
-  bucket: number;
-} {
-  const { clientSequence, coordinatorBucket, bucket } = message;
-  return { client: fromBinary(message.client), clientSequence, coordinatorBucket, bucket };
-}
-
-function prepareToWire(message: Prepare): wire.Prepare {
+/** Returns the converter of a message whose fields all have the same types on the wire. */
+function plain<K extends Kind>(type: K) {
   return {
-    log: message.log,
-    ballot: message.ballot,
-    previousSequence: message.previousSequence,
-    previousBallot: message.previousBallot,
-    commitPoint: message.commitPoint,
-    settle: message.settle,
-    entries: (message.run?.entries ?? []).map(entryToWire),
+    toWire: (message: MessageOf[K]) => message,
+    fromWire: (value: WireOf[K]) => ({ type, ...value }),
   };
 }
 
-function prepareFromWire(value: wire.Prepare): Prepare {
-  return new Prepare(
-    value.log,
-    value.ballot,
-    value.previousSequence,
-    value.previousBallot,
-    value.commitPoint,
-    value.settle,
-    runOf(value.entries.map(entryFromWire), value.previousSequence),
-  );
+const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
+  prepare: {
+    toWire: ({ run, ...rest }) => ({ ...rest, entries: run?.entries.map(entryToWire) ?? [] }),
+    fromWire: ({ log, ballot, previousSequence, previousBallot, commitPoint, settle, entries }) => {
+      const run = runOf(entries.map(entryFromWire), previousSequence);
+      return new Prepare(log, ballot, previousSequence, previousBallot, commitPoint, settle, run);
+    },
+  },
+  prepareAck: {
+    toWire: (message) => message,
+    fromWire: ({ log, ballot, upTo, commitPoint }) =>
+      new PrepareAck(log, ballot, upTo, commitPoint),
+  },
+  prepareRefused: {
+    toWire: (message) => message,
+    fromWire: (value) => ({
+      type: 'prepareRefused',
+      ...value,
+      reason: value.reason as RefusedBecause,
+    }),
+  },
+  tailRequest: plain('tailRequest'),
+  tail: {
+    toWire: ({ run, ...rest }) => ({ ...rest, entries: run?.entries.map(entryToWire) ?? [] }),
+    fromWire: ({ entries, ...rest }) => {
+      const run = runOf(entries.map(entryFromWire), (entries[0]?.sequence ?? 1) - 1);
+      return { type: 'tail', ...rest, run };
+    },
+  },
+  beacon: plain('beacon'),
+  beaconAnswer: plain('beaconAnswer'),
+  pulse: plain('pulse'),
+  pulseAnswer: plain('pulseAnswer'),
+  learnProbe: plain('learnProbe'),
+  learnState: plain('learnState'),
+  snapshotChunk: {
+    toWire: ({ records, meta, ...rest }) => ({
+      ...rest,
+      records: records.map(recordToWire),
+      ...(meta !== null && { meta: metaToWire(meta) }),
+    }),
+    fromWire: (value) => {
+      const meta = value.meta === undefined ? null : metaFromWire(value.meta);
+      checkState(value.index, meta !== null);
+      return { type: 'snapshotChunk', ...value, records: value.records.map(recordFromWire), meta };
+    },
+  },
+  snapshotAck: plain('snapshotAck'),
+  digestReport: plain('digestReport'),
+  voteRequest: {
+    toWire: (message) => ({
+      ...message,
+      client: fromBinary(message.client),
+      participants: [...message.participants],
+      writes: message.writes.map(writeToWire),
+    }),
+    fromWire: (value) => ({
+      type: 'voteRequest',
+      ...value,
+      client: toBinary(value.client),
+      writes: value.writes.map(writeFromWire),
+    }),
+  },
+  vote: {
+    toWire: (vote) => ({ ...vote, client: fromBinary(vote.client), code: vote.code as number }),
+    fromWire: (value) => {
+      const code = value.yes ? Code.Ok : codeFromWire(value.code);
+      return { type: 'vote', ...value, client: toBinary(value.client), code };
+    },
+  },
+  decide: {
+    toWire: (message) => ({ ...message, client: fromBinary(message.client) }),
+    fromWire: (value) => ({ type: 'decide', ...value, client: toBinary(value.client) }),
+  },
+  decideAck: {
+    toWire: (message) => ({ ...message, client: fromBinary(message.client) }),
+    fromWire: (value) => ({ type: 'decideAck', ...value, client: toBinary(value.client) }),
+  },
+  decisionQuery: {
+    toWire: ({ client, participants, ...rest }) => {
+      return { ...rest, client: fromBinary(client), participants: [...participants] };
+    },
+    fromWire: (value) => ({ type: 'decisionQuery', ...value, client: toBinary(value.client) }),
+  },
+  causalPush: { toWire: causal.pushToWire, fromWire: causal.pushFromWire },
+  causalAck: { toWire: causal.ackToWire, fromWire: causal.ackFromWire },
+  causalMark: { toWire: causal.markToWire, fromWire: causal.markFromWire },
+  causalBehind: plain('causalBehind'),
+  causalDigest: { toWire: causal.digestToWire, fromWire: causal.digestFromWire },
+  causalStamps: { toWire: causal.stampsToWire, fromWire: causal.stampsFromWire },
+  causalPull: { toWire: causal.pullToWire, fromWire: causal.pullFromWire },
+  causalRecords: { toWire: causal.recordsToWire, fromWire: causal.recordsFromWire },
+  viewUpdate: { toWire: viewUpdateToWire, fromWire: viewUpdateFromWire },
+};
+
+export function peerMessageToWire(message: PeerMessage): wire.PeerMessage {
+  const converter: Converter<Kind> = CONVERTERS[message.type];
+  return { message: { $case: message.type, value: converter.toWire(message) } as Wire };
 }
 
-function tailToWire(message: Tail): wire.Tail {
-  const { log, ballot, last, lastBallot, promised, isTruncated, run, clockMs } = message;
-  const entries = (run?.entries ?? []).map(entryToWire);
-  const end = { last, lastBallot, promised, truncated: isTruncated };
-  return { log, ballot, ...end, entries, clockMs };
-}
-
-function tailFromWire(value: wire.Tail): Tail {
-  const { log, ballot, last, lastBallot, promised, truncated, clockMs } = value;
-  const entries = value.entries.map(entryFromWire);
-  const run = runOf(entries, (entries[0]?.sequence ?? 1) - 1);
-  return new Tail(log, ballot, last, lastBallot, promised, truncated, run, clockMs);
-}
-
-function refusedFromWire(value: wire.PrepareRefused): PrepareRefused {
-  const reason = value.reason as RefusedBecause;
-  return new PrepareRefused(value.log, value.ballot, value.bucketEpoch, value.have, reason);
-}
-
-function ackFromWire(ack: wire.SnapshotAck): SnapshotAck {
-  const { log, ballot, transfer, index, taken, delayMs } = ack;
-  return new SnapshotAck(log, ballot, transfer, index, taken, delayMs);
-}
-
-function chunkToWire(message: SnapshotChunk): wire.SnapshotChunk {
-  const { log, ballot, transfer, index, last, meta, total } = message;
-  const records = message.records.map(recordToWire);
-  const body = { log, ballot, transfer, index, last, records, total };
-  return meta === null ? body : { ...body, meta: metaToWire(meta) };
-}
-
-function chunkFromWire(value: wire.SnapshotChunk): SnapshotChunk {
-  const { log, ballot, transfer, index, last, total } = value;
-  const records = value.records.map(recordFromWire);
-  const meta = value.meta === undefined ? null : metaFromWire(value.meta);
-  checkState(index, meta !== null);
-  return new SnapshotChunk(log, ballot, transfer, index, last, records, meta, total);
+/** Converts a message whose ranges `check.ts` has verified. */
+export function peerMessageFromWire({ message }: wire.PeerMessage): PeerMessage {
+  const { $case, value } = required(message, 'kind that this server knows');
+  const converter: Converter<Kind> = CONVERTERS[$case];
+  return converter.fromWire(value);
 }
 
 /** Throws WireError if the first chunk of a snapshot lacks the state of its log. */

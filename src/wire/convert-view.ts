@@ -1,4 +1,4 @@
-import { ViewUpdate } from '../core/protocol/messages.js';
+import type { ViewUpdate } from '../core/protocol/messages.js';
 import { Right, type User } from '../core/view/access.js';
 import { Mode } from '../core/view/namespace.js';
 import { usableWeight } from '../core/view-leader/registration.js';
@@ -202,6 +202,6 @@ export function viewUpdateToWire(update: ViewUpdate): wire.ViewUpdate {
 export function viewUpdateFromWire(message: wire.ViewUpdate): ViewUpdate {
   const { $case, value } = required(message.update, 'view');
   return $case === 'view'
-    ? new ViewUpdate(viewFromWire(value), null)
-    : new ViewUpdate(null, deltaFromWire(value));
+    ? { type: 'viewUpdate', view: viewFromWire(value), delta: null }
+    : { type: 'viewUpdate', view: null, delta: deltaFromWire(value) };
 }

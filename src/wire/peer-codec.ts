@@ -6,7 +6,7 @@ import {
   type PeerMessage,
   Prepare,
   PrepareAck,
-  SnapshotChunk,
+  type SnapshotChunk,
 } from '../core/protocol/messages.js';
 import type { StoredRecord } from '../core/common/operation.js';
 import { decoded, WireError } from './binary.js';
@@ -309,7 +309,7 @@ function readChunk(input: ProtobufReader): SnapshotChunk | null {
   }
   if (log > MOST.log || index > MOST.index) return null;
   checkState(index, meta !== null);
-  return new SnapshotChunk(log, ballot, transfer, index, last, records, meta, total);
+  return { type: 'snapshotChunk', log, ballot, transfer, index, last, records, meta, total };
 }
 
 function readRecord(input: ProtobufReader): StoredRecord | null {

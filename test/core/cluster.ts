@@ -10,12 +10,7 @@ import type {
   Sequence,
   Version,
 } from '../../src/core/common/ids.js';
-import {
-  type LeaderMessage,
-  type PeerMessage,
-  type ReplicaMeta,
-  ViewUpdate,
-} from '../../src/core/protocol/messages.js';
+import type { LeaderMessage, PeerMessage, ReplicaMeta } from '../../src/core/protocol/messages.js';
 import {
   ConditionKind,
   type ConditionalWrite,
@@ -333,7 +328,7 @@ export class Cluster {
     for (const ordinal of to) {
       const node = this.node(ordinal);
       node.machine.registered(view.epoch);
-      node.machine.peer(0, new ViewUpdate(view, null), this.now, node);
+      node.machine.peer(0, { type: 'viewUpdate', view, delta: null }, this.now, node);
     }
     this.settle();
   }
@@ -341,7 +336,7 @@ export class Cluster {
   /** Hand a view to one server, and let nothing follow from it yet. */
   deliver(view: View, to: Ordinal): void {
     const node = this.node(to);
-    node.machine.peer(0, new ViewUpdate(view, null), this.now, node);
+    node.machine.peer(0, { type: 'viewUpdate', view, delta: null }, this.now, node);
     // Adopted when it is durable.
     node.finishWork();
   }

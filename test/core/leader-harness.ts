@@ -8,8 +8,8 @@ import {
   type BucketCount,
   Heartbeat,
   type HeldCopy,
-  Reconfigure,
   type TransferCount,
+  reconfigure,
 } from '../../src/core/protocol/messages.js';
 import type { RegisterAnswer, Registrant } from '../../src/core/view-leader/registration.js';
 import type { OperatorCommands } from '../../src/core/view-leader/operator-commands.js';
@@ -216,7 +216,14 @@ export class LeaderHarness implements LeaderOutbox {
     if (learner === undefined) return;
     const records = 10 * row.buckets.length;
     const bytes = 10 * records;
-    const request = new Reconfigure(row.log, row.epoch, learner, records, records, bytes, 0);
+    const request = reconfigure({
+      log: row.log,
+      bucketEpoch: row.epoch,
+      admit: learner,
+      recordsSent: records,
+      recordsTaken: records,
+      bytesSent: bytes,
+    });
     this.leader.step(row.replicas[0]!, request, this.now, this);
   }
 

@@ -3,7 +3,7 @@ import { EventEmitter } from 'node:events';
 import { status } from '@grpc/grpc-js';
 import { expect, test } from '@jest/globals';
 
-import { ViewUpdate } from '../../src/core/protocol/messages.js';
+import type { ViewUpdate } from '../../src/core/protocol/messages.js';
 import { LEADER_SERVICE, leaderService } from '../../src/leader/service.js';
 import { VIEW_WATCHES } from '../../src/leader/watches.js';
 import { type Identity, TRUSTED, userCalled } from '../../src/transport/security/identity.js';
@@ -19,7 +19,7 @@ function serve() {
   const view = { ...viewOf(1, rowOf(1, [1]), [1]), users: new Map([userOf('ann')]) };
   const watchers = new Set<(update: ViewUpdate) => void>();
   const watch = (watcher: (update: ViewUpdate) => void): (() => void) => {
-    watcher(new ViewUpdate(view, null));
+    watcher({ type: 'viewUpdate', view, delta: null });
     watchers.add(watcher);
     return () => watchers.delete(watcher);
   };
@@ -44,7 +44,7 @@ function serve() {
 test('an update is converted and encoded once for all who watch, without users', () => {
   const { view, watchers, open } = serve();
   const watches = [userCalled('ann', ''), userCalled('bob', ''), TRUSTED].map(open);
-  const update = new ViewUpdate({ ...view, epoch: 2 }, null);
+  const update: ViewUpdate = { type: 'viewUpdate', view: { ...view, epoch: 2 }, delta: null };
   for (const watcher of watchers) watcher(update);
   const [first, ...others] = watches.map(({ heard }) => heard);
   expect(first!.map((one) => viewUpdateFromWire(one.update!).view?.epoch)).toEqual([1, 2]);

@@ -10,7 +10,6 @@ import { pino } from 'pino';
 
 import { Admin } from '../../src/client/admin.js';
 import { ViewSource } from '../../src/client/view-source.js';
-import { ViewUpdate } from '../../src/core/protocol/messages.js';
 import type { View } from '../../src/core/view/view.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { LeaderLink } from '../../src/server/leader-link.js';
@@ -71,7 +70,9 @@ class Fake {
       }),
       heartbeat: (call: never) => stream(call),
       watchView: (call: never) => {
-        stream(call, { update: viewUpdateToWire(new ViewUpdate(this.view, null)) });
+        stream(call, {
+          update: viewUpdateToWire({ type: 'viewUpdate', view: this.view, delta: null }),
+        });
       },
     });
     this.address = await listener.listen(address);

@@ -77,8 +77,16 @@ describe('to the view leader', () => {
         })
         .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),
       fc
-        .tuple(small, whole, small, whole, whole, whole, small)
-        .map((fields): message.LeaderMessage => new message.Reconfigure(...fields)),
+        .record({
+          log,
+          bucketEpoch: whole,
+          admit: small,
+          evict: small,
+          recordsSent: whole,
+          recordsTaken: whole,
+          bytesSent: whole,
+        })
+        .map(message.reconfigure),
     );
     fc.assert(
       fc.property(sent, (one) => {

@@ -5,7 +5,6 @@ import * as fc from 'fast-check';
 
 import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import { compareContents } from '../support/equality.js';
-import * as causal from '../../src/core/protocol/causal-messages.js';
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import * as message from '../../src/core/protocol/messages.js';
 import { Mode } from '../../src/core/view/namespace.js';
@@ -59,12 +58,12 @@ const body = fc.record({
 
 const entry = fc.constantFrom(...Object.values(EntryKind)).chain((kind) => {
   const value = kind === EntryKind.Set || kind === EntryKind.Add ? bytes : fc.constant(null);
-  const transaction = carriesBody(kind) ? body : fc.constant(null);
+  const carried = carriesBody(kind) ? body : fc.constant(null);
   const replaced = fc.oneof(
     fc.constant([]),
     some(fc.record({ key: binary, value: bytes, version: whole })),
   );
-  const content = [binary, value, transaction, replaced] as const;
+  const content = [binary, value, carried, replaced] as const;
   return fc
     .tuple(whole, whole, whole, whole, whole, client, whole, whole, ...content)
     .map(([sequence, ballot, version, previous, atMs, id, number, resolvedBelow, ...rest]) =>
@@ -265,51 +264,85 @@ const writeStamp = fc.record({
 
 type Made = message.PeerMessage;
 
+type Kind = Made['type'];
+type FieldsOf<K extends Kind> = Omit<Extract<Made, { type: K }>, 'type'>;
+
+function of<K extends Kind>(
+  type: K,
+  fields: { [F in keyof FieldsOf<K>]: fc.Arbitrary<FieldsOf<K>[F]> },
+): fc.Arbitrary<Made> {
+  return fc.record(fields).map((made) => ({ type, ...made }) as unknown as Made);
+}
+
+const flag = fc.boolean();
+const sentMs = fc.double({ noNaN: true, min: 0, max: 1e12 });
+const causalRecords = some(causalRecord);
+const role = { log: small, ballot: whole };
+const round = { bucket: small, round: whole };
+const range = { ...round, after: binary, end: binary };
+const transaction = { client, clientSequence: whole, coordinatorBucket: small, bucket: small };
+const chunk = { ...role, transfer: whole, last: flag, records: some(stored), total: whole };
+
 /** One of each kind; a kind that is missing here is a type error. */
-export const messages: Record<Made['type'], fc.Arbitrary<Made>> = {
-  causalPush: fc
-    .tuple(small, whole, whole, fc.boolean(), some(causalRecord), whole, fc.boolean(), starts)
-    .map((fields) => new causal.CausalPush(...fields)),
-  causalAck: fc
-    .tuple(small, vector, epoch, epoch, some(server), fc.boolean(), whole, starts)
-    .map((fields) => new causal.CausalAck(...fields)),
-  causalMark: fc
-    .tuple(
-      epoch,
-      whole,
-      some(fc.tuple(small, whole)).map((list) => new Map(list)),
-      epoch,
-      fc.boolean(),
-      fc.boolean(),
-      starts,
-      whole,
-      fc.tuple(small, small),
-    )
-    .map((fields) => new causal.CausalMark(...fields)),
-  causalBehind: small.map((bucket) => new causal.CausalBehind(bucket)),
-  causalDigest: fc
-    .tuple(small, whole, binary, binary, some(whole))
-    .map((fields) => new causal.CausalDigest(...fields)),
-  causalStamps: fc
-    .tuple(small, whole, binary, binary, vector, clock, some(server), some(fc.nat(63)), some(stamp))
-    .map((fields) => new causal.CausalStamps(...fields)),
-  causalPull: fc
-    .tuple(
-      small,
-      whole,
-      small,
-      some(binary),
-      some(causalRecord),
-      fc.option(vector),
-      clock,
-      some(gone),
-      starts,
-    )
-    .map((fields) => new causal.CausalPull(...fields)),
-  causalRecords: fc
-    .tuple(small, whole, small, small, some(causalRecord))
-    .map((fields) => new causal.CausalRecords(...fields)),
-  digestReport: fc.tuple(small, whole, text).map((fields) => new message.DigestReport(...fields)),
+export const messages: Record<Kind, fc.Arbitrary<Made>> = {
+  causalPush: of('causalPush', {
+    bucket: small,
+    since: whole,
+    upTo: whole,
+    leaving: flag,
+    records: causalRecords,
+    push: whole,
+    isConfirmed: flag,
+    starts,
+  }),
+  causalAck: of('causalAck', {
+    bucket: small,
+    known: vector,
+    epoch,
+    bucketEpoch: epoch,
+    former: some(server),
+    asks: flag,
+    push: whole,
+    starts,
+  }),
+  causalMark: of('causalMark', {
+    epoch,
+    upTo: whole,
+    underWay: some(fc.tuple(small, whole)).map((list) => new Map(list)),
+    wallMs: epoch,
+    asks: flag,
+    isConfirmed: flag,
+    starts,
+    used: whole,
+    key: fc.tuple(small, small),
+  }),
+  causalBehind: of('causalBehind', { bucket: small }),
+  causalDigest: of('causalDigest', { ...range, leaves: some(whole) }),
+  causalStamps: of('causalStamps', {
+    ...range,
+    known: vector,
+    horizon: clock,
+    former: some(server),
+    leaves: some(fc.nat(63)),
+    stamps: some(stamp),
+  }),
+  causalPull: of('causalPull', {
+    ...round,
+    part: small,
+    wanted: some(binary),
+    records: causalRecords,
+    known: fc.option(vector),
+    horizon: clock,
+    gone: some(gone),
+    starts,
+  }),
+  causalRecords: of('causalRecords', {
+    ...round,
+    part: small,
+    keys: small,
+    records: causalRecords,
+  }),
+  digestReport: of('digestReport', { bucket: small, sequence: whole, digest: text }),
   prepare: fc
     .tuple(small, whole, small, whole, whole, fc.boolean(), some(entry))
     .map(([bucket, ballot, previous, previousBallot, commit, settle, list]) => {
@@ -319,71 +352,70 @@ export const messages: Record<Made['type'], fc.Arbitrary<Made>> = {
   prepareAck: fc
     .tuple(small, whole, whole, whole)
     .map((fields) => new message.PrepareAck(...fields)),
-  prepareRefused: fc
-    .tuple(small, whole, epoch, whole, fc.constantFrom(...Object.values(message.RefusedBecause)))
-    .map((fields) => new message.PrepareRefused(...fields)),
-  tailRequest: fc
-    .tuple(small, whole, whole, whole, whole)
-    .map((fields) => new message.TailRequest(...fields)),
-  tail: fc
-    .tuple(small, whole, whole, whole, whole, fc.boolean(), some(entry), whole)
-    .map(([bucket, ballot, last, lastBallot, promised, isTruncated, list, clockMs]) => {
-      const run = runAfter(4, list);
-      return new message.Tail(
-        bucket,
-        ballot,
-        last,
-        lastBallot,
-        promised,
-        isTruncated,
-        run,
-        clockMs,
-      );
-    }),
-  beacon: fc.tuple(epoch, fc.double({ noNaN: true, min: 0, max: 1e12 })).map((fields) => {
-    return new message.Beacon(...fields);
+  prepareRefused: of('prepareRefused', {
+    ...role,
+    bucketEpoch: epoch,
+    have: whole,
+    reason: fc.constantFrom(...Object.values(message.RefusedBecause)),
   }),
-  beaconAnswer: fc
-    .tuple(epoch, fc.double({ noNaN: true, min: 0, max: 1e12 }), fc.boolean())
-    .map((fields) => new message.BeaconAnswer(...fields)),
-  pulse: fc.double({ noNaN: true, min: 0, max: 1e12 }).map((ms) => new message.Pulse(ms)),
-  pulseAnswer: fc
-    .tuple(fc.double({ noNaN: true, min: 0, max: 1e12 }), fc.boolean())
-    .map((fields) => new message.PulseAnswer(...fields)),
-  learnProbe: fc.tuple(small, whole).map((fields) => new message.LearnProbe(...fields)),
-  learnState: fc
-    .tuple(small, whole, whole, whole, whole, whole, whole)
-    .map((fields) => new message.LearnState(...fields)),
-  snapshotChunk: fc
-    .tuple(small, whole, whole, fc.nat(2), fc.boolean(), some(stored), meta, whole)
-    .map(([bucket, ballot, transfer, index, last, records, first, total]) => {
-      const state = index === 0 ? first : null;
-      const head = [bucket, ballot, transfer, index, last] as const;
-      return new message.SnapshotChunk(...head, records, state, total);
+  tailRequest: of('tailRequest', { ...role, after: whole, last: whole, lastBallot: whole }),
+  tail: of('tail', {
+    ...role,
+    last: whole,
+    lastBallot: whole,
+    promised: whole,
+    isTruncated: flag,
+    run: some(entry).map((list) => runAfter(4, list)),
+    clockMs: whole,
+  }),
+  beacon: of('beacon', { epoch, sentMs }),
+  beaconAnswer: of('beaconAnswer', { epoch, sentMs, isFull: flag }),
+  pulse: of('pulse', { sentMs }),
+  pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),
+  learnProbe: of('learnProbe', role),
+  learnState: of('learnState', {
+    ...role,
+    commitPoint: whole,
+    commitBallot: whole,
+    transfer: whole,
+    taken: whole,
+    last: whole,
+  }),
+  snapshotChunk: fc.oneof(
+    of('snapshotChunk', { ...chunk, index: fc.constant(0), meta }),
+    of('snapshotChunk', { ...chunk, index: fc.constantFrom(1, 2), meta: fc.constant(null) }),
+  ),
+  snapshotAck: of('snapshotAck', {
+    ...role,
+    transfer: whole,
+    index: small,
+    taken: whole,
+    delayMs: small,
+  }),
+  voteRequest: of('voteRequest', {
+    ...transaction,
+    resolvedBelow: whole,
+    log,
+    participants: some(small),
+    writes: some(write),
+    identity: text,
+  }),
+  vote: fc.oneof(
+    of('vote', {
+      ...transaction,
+      yes: fc.constant(true),
+      version: whole,
+      code: fc.constant(Code.Ok),
+      detail: text,
     }),
-  snapshotAck: fc
-    .tuple(small, whole, whole, small, whole, small)
-    .map((fields) => new message.SnapshotAck(...fields)),
-  voteRequest: fc
-    .tuple(client, whole, whole, small, small, log, some(small), some(write))
-    .map((fields) => new message.VoteRequest(...fields)),
-  vote: fc
-    .tuple(client, whole, small, small, fc.boolean(), whole, code, text)
-    .map(([id, number, from, to, yes, version, why, detail]) => {
-      return new message.Vote(id, number, from, to, yes, version, yes ? Code.Ok : why, detail);
-    }),
-  decide: fc
-    .tuple(client, whole, small, small, fc.boolean(), whole)
-    .map((fields) => new message.Decide(...fields)),
-  decideAck: fc
-    .tuple(client, whole, small, small)
-    .map((fields) => new message.DecideAck(...fields)),
-  decisionQuery: fc
-    .tuple(client, whole, small, small, some(small))
-    .map((fields) => new message.DecisionQuery(...fields)),
+    of('vote', { ...transaction, yes: fc.constant(false), version: whole, code, detail: text }),
+  ),
+  decide: of('decide', { ...transaction, commit: flag, version: whole }),
+  decideAck: of('decideAck', transaction),
+  decisionQuery: of('decisionQuery', { ...transaction, participants: some(small) }),
   viewUpdate: fc.oneof(
-    view.map((made) => new message.ViewUpdate(made, null)),
-    delta.map((made) => new message.ViewUpdate(null, made)),
+    of('viewUpdate', { view, delta: fc.constant(null) }),
+    of('viewUpdate', { view: fc.constant(null), delta }),
   ),
 };
 

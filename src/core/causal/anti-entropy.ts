@@ -1,6 +1,6 @@
 import type { CausalBucket } from './bucket.js';
 import { type CausalGossip, holdersOf } from './gossip.js';
-import { CausalAck } from '../protocol/causal-messages.js';
+import type { CausalAck } from '../protocol/causal-messages.js';
 import type { RecordComparison } from './record-comparison.js';
 import type { PeerStarts } from './peer-starts.js';
 import type { ServerContext } from '../protocol/server-context.js';
@@ -55,7 +55,17 @@ export class AntiEntropy {
     const known = new Map(bucket.known);
     const { view, outbox } = this.host;
     const starts = this.starts.to(to);
-    const ack = new CausalAck(bucket.id, known, view.epoch, epoch, former, asks, push, starts);
+    const ack: CausalAck = {
+      type: 'causalAck',
+      bucket: bucket.id,
+      known,
+      epoch: view.epoch,
+      bucketEpoch: epoch,
+      former,
+      asks,
+      push,
+      starts,
+    };
     outbox.sendAfter(to, ack);
   }
 

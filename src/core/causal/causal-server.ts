@@ -9,10 +9,10 @@ import type { HashKey } from '../common/keyed-hash.js';
 import { CausalGossip, holdersOf } from './gossip.js';
 import { Tombstones } from './tombstones.js';
 import { LearnerAdmission } from './learner-admission.js';
-import {
-  type CausalAck,
+import type {
+  CausalAck,
   CausalMark,
-  type CausalMessage,
+  CausalMessage,
   CausalPush,
 } from '../protocol/causal-messages.js';
 import { causalHalf } from '../protocol/causal-record.js';
@@ -238,17 +238,18 @@ export class CausalServer {
     const asks = !this.clocks.hasReadingOf(to);
     const { isComplete } = this.confirmation;
     const [starts, used] = [this.starts.to(to), this.proofs.usedBy(to)];
-    return new CausalMark(
-      view.epoch,
+    return {
+      type: 'causalMark',
+      epoch: view.epoch,
       upTo,
       underWay,
       wallMs,
       asks,
-      isComplete,
+      isConfirmed: isComplete,
       starts,
       used,
-      this.secret,
-    );
+      key: this.secret,
+    };
   }
 
   private onStarted(server: Ordinal): void {
@@ -457,7 +458,17 @@ export class CausalServer {
       // We left the bucket and have nothing for it, unless we lack the newest view.
       const knows = epoch <= this.host.view.epoch;
       if (bucket === undefined && knows && former.includes(self)) {
-        this.host.send(from, new CausalPush(id, 0, 0, true, [], 0, true, this.starts.to(from)));
+        this.host.send(from, {
+          type: 'causalPush',
+          bucket: id,
+          since: 0,
+          upTo: 0,
+          leaving: true,
+          records: [],
+          push: 0,
+          isConfirmed: true,
+          starts: this.starts.to(from),
+        });
       }
       return;
     }

@@ -1,11 +1,5 @@
 import type { CausalBucket } from './bucket.js';
-import {
-  type CausalAck,
-  CausalBehind,
-  type CausalMark,
-  CausalPush,
-  type Starts,
-} from '../protocol/causal-messages.js';
+import type { CausalAck, CausalMark, Starts } from '../protocol/causal-messages.js';
 import { hasCausal } from '../view/namespace.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
@@ -341,7 +335,7 @@ export class CausalGossip {
     if (own === null) {
       peer.sent = durable;
       this.batches.get(to)?.buckets.delete(bucket.id);
-      host.send(to, new CausalBehind(bucket.id));
+      host.send(to, { type: 'causalBehind', bucket: bucket.id });
       return;
     }
     peer.sent = own.upTo;
@@ -363,10 +357,17 @@ export class CausalGossip {
     peer.push = this.lastPush;
     const [isConfirmed, starts] = [this.callbacks.isConfirmed(bucket), this.callbacks.startsTo(to)];
     const { upTo, records } = own;
-    host.send(
-      to,
-      new CausalPush(bucket.id, since, upTo, ends, records, peer.push, isConfirmed, starts),
-    );
+    host.send(to, {
+      type: 'causalPush',
+      bucket: bucket.id,
+      since,
+      upTo,
+      leaving: ends,
+      records,
+      push: peer.push,
+      isConfirmed,
+      starts,
+    });
   }
 
   /**
@@ -375,7 +376,7 @@ export class CausalGossip {
    */
   private showRest(bucket: CausalBucket, to: Ordinal, { known }: Peer): void {
     if (!this.isLeaving(bucket.id) || covers(known, bucket.known)) return;
-    this.host.send(to, new CausalBehind(bucket.id));
+    this.host.send(to, { type: 'causalBehind', bucket: bucket.id });
   }
 
   /** Call when the server waits for a mark, because it needs our clock. */

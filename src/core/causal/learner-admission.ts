@@ -1,6 +1,5 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalGossip } from './gossip.js';
-import { CausalBehind } from '../protocol/causal-messages.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import { covers, type Vector } from '../common/version-vector.js';
@@ -39,7 +38,7 @@ export class LearnerAdmission {
     const isCopied = isHeard && !this.isGossiped(id, known, need.known);
     if (now - need.toldMs < (isCopied ? this.host.settings.resendMs : GOSSIP_MS)) return false;
     need.toldMs = now;
-    this.host.send(learner, new CausalBehind(id));
+    this.host.send(learner, { type: 'causalBehind', bucket: id });
     return false;
   }
 

@@ -1,13 +1,13 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalChange, Gone } from '../protocol/causal-change.js';
 import { holdersOf } from './gossip.js';
-import {
+import type {
   CausalDigest,
-  type CausalMessage,
+  CausalMessage,
   CausalPull,
   CausalRecords,
   CausalStamps,
-  type KeyStamp,
+  KeyStamp,
 } from '../protocol/causal-messages.js';
 import {
   digestsOf,
@@ -158,10 +158,18 @@ export class RecordComparison {
       const leaves = differs.flatMap((isDifferent, leaf) => (isDifferent ? [leaf] : []));
       const stamps = range.stamps.filter(({ key }) => differs[leafOf(key)]);
       const { id } = bucket;
-      host.outbox.sendAfter(
-        from,
-        new CausalStamps(id, round, after, range.end, known, horizon, former, leaves, stamps),
-      );
+      host.outbox.sendAfter(from, {
+        type: 'causalStamps',
+        bucket: id,
+        round,
+        after,
+        end: range.end,
+        known,
+        horizon,
+        former,
+        leaves,
+        stamps,
+      });
     });
   }
 
@@ -204,7 +212,14 @@ export class RecordComparison {
       this.callbacks.change(bucket, { records, gone, known: known ?? NOTHING_SEEN, horizon });
     }
     const found = recordsOf(bucket, wanted, host.store, PART_BYTES);
-    const answer = new CausalRecords(bucket.id, round, part, found.keys, found.records);
+    const answer: CausalRecords = {
+      type: 'causalRecords',
+      bucket: bucket.id,
+      round,
+      part,
+      keys: found.keys,
+      records: found.records,
+    };
     host.outbox.sendAfter(from, answer);
   }
 
@@ -289,7 +304,14 @@ export class RecordComparison {
       round.range = range;
       round.attempts = 0;
       const leaves = digestsOf(range.stamps);
-      this.ask(round, new CausalDigest(bucket, round.round, after, range.end, leaves));
+      this.ask(round, {
+        type: 'causalDigest',
+        bucket,
+        round: round.round,
+        after,
+        end: range.end,
+        leaves,
+      });
     });
   }
 
@@ -309,7 +331,18 @@ export class RecordComparison {
     const { id, horizon } = bucket;
     const { round: number, part } = round;
     const starts = this.starts.to(round.with);
-    const pull = new CausalPull(id, number, part, keys, records, known, horizon, dropped, starts);
+    const pull: CausalPull = {
+      type: 'causalPull',
+      bucket: id,
+      round: number,
+      part,
+      wanted: keys,
+      records,
+      known,
+      horizon,
+      gone: dropped,
+      starts,
+    };
     this.ask(round, pull);
   }
 

@@ -15,40 +15,36 @@ export interface Starts {
  * Gossip: writes that the sender accepted for the bucket, with numbers above `since`, up to `upTo`.
  * If a write was superseded by one of another server, that one is sent in its place.
  */
-export class CausalPush {
-  readonly type = 'causalPush';
-  constructor(
-    readonly bucket: BucketId,
-    readonly since: number,
-    readonly upTo: number,
-    /** The sender no longer holds the bucket, and accepts no more writes for it. */
-    readonly leaving: boolean,
-    readonly records: readonly CausalRecord[],
-    /** The sender's pushes are numbered in the order in which they leave. */
-    readonly push: number,
-    /** False if the writes are provisional: see `Confirmation`. */
-    readonly isConfirmed: boolean,
-    readonly starts: Starts,
-  ) {}
+export interface CausalPush {
+  readonly type: 'causalPush';
+  readonly bucket: BucketId;
+  readonly since: number;
+  readonly upTo: number;
+  /** The sender no longer holds the bucket, and accepts no more writes for it. */
+  readonly leaving: boolean;
+  readonly records: readonly CausalRecord[];
+  /** The sender's pushes are numbered in the order in which they leave. */
+  readonly push: number;
+  /** False if the writes are provisional: see `Confirmation`. */
+  readonly isConfirmed: boolean;
+  readonly starts: Starts;
 }
 
 /** Writes of the bucket that are durable at the sender. */
-export class CausalAck {
-  readonly type = 'causalAck';
-  constructor(
-    readonly bucket: BucketId,
-    readonly known: Vector,
-    /** Epoch of the sender's view, and of its row. */
-    readonly epoch: Epoch,
-    readonly bucketEpoch: Epoch,
-    /** Servers that left the replica set, and may still have writes for the sender. */
-    readonly former: readonly Ordinal[],
-    /** Requests a `CausalAck` from the receiver. */
-    readonly asks: boolean,
-    /** The push that this acknowledges; 0: none. */
-    readonly push: number,
-    readonly starts: Starts,
-  ) {}
+export interface CausalAck {
+  readonly type: 'causalAck';
+  readonly bucket: BucketId;
+  readonly known: Vector;
+  /** Epoch of the sender's view, and of its row. */
+  readonly epoch: Epoch;
+  readonly bucketEpoch: Epoch;
+  /** Servers that left the replica set, and may still have writes for the sender. */
+  readonly former: readonly Ordinal[];
+  /** Requests a `CausalAck` from the receiver. */
+  readonly asks: boolean;
+  /** The push that this acknowledges; 0: none. */
+  readonly push: number;
+  readonly starts: Starts;
 }
 
 /**
@@ -56,30 +52,28 @@ export class CausalAck {
  * in the view of that epoch. One such message replaces one for each bucket. It counts once the
  * receiver has the writes that were still under way, in each of these buckets up to that number.
  */
-export class CausalMark {
-  readonly type = 'causalMark';
-  constructor(
-    readonly epoch: Epoch,
-    readonly upTo: number,
-    readonly underWay: ReadonlyMap<BucketId, number>,
-    /** The sender's wall clock: see `ServerClocks`. */
-    readonly wallMs: number,
-    /** The sender does not know the receiver's wall clock, and requests a mark. */
-    readonly asks: boolean,
-    /** False if some writes of the sender may be provisional: see `Confirmation`. */
-    readonly isConfirmed: boolean,
-    readonly starts: Starts,
-    /** Highest number that the sender has seen the receiver use. */
-    readonly used: number,
-    /** Key with which the sender signs contexts. */
-    readonly key: HashKey,
-  ) {}
+export interface CausalMark {
+  readonly type: 'causalMark';
+  readonly epoch: Epoch;
+  readonly upTo: number;
+  readonly underWay: ReadonlyMap<BucketId, number>;
+  /** The sender's wall clock: see `ServerClocks`. */
+  readonly wallMs: number;
+  /** The sender does not know the receiver's wall clock, and requests a mark. */
+  readonly asks: boolean;
+  /** False if some writes of the sender may be provisional: see `Confirmation`. */
+  readonly isConfirmed: boolean;
+  readonly starts: Starts;
+  /** Highest number that the sender has seen the receiver use. */
+  readonly used: number;
+  /** Key with which the sender signs contexts. */
+  readonly key: HashKey;
 }
 
 /** Requests a comparison, because the receiver lacks older writes than the sender remembers. */
-export class CausalBehind {
-  readonly type = 'causalBehind';
-  constructor(readonly bucket: BucketId) {}
+export interface CausalBehind {
+  readonly type: 'causalBehind';
+  readonly bucket: BucketId;
 }
 
 /**
@@ -87,15 +81,13 @@ export class CausalBehind {
  * up to `end`; '' for the end of the bucket. A bucket is compared range by range, in key order, so
  * that no message grows with the bucket.
  */
-export class CausalDigest {
-  readonly type = 'causalDigest';
-  constructor(
-    readonly bucket: BucketId,
-    readonly round: number,
-    readonly after: Key,
-    readonly end: Key,
-    readonly leaves: readonly number[],
-  ) {}
+export interface CausalDigest {
+  readonly type: 'causalDigest';
+  readonly bucket: BucketId;
+  readonly round: number;
+  readonly after: Key;
+  readonly end: Key;
+  readonly leaves: readonly number[];
 }
 
 /** The stamp of a key. */
@@ -104,52 +96,46 @@ export interface KeyStamp extends Stamp {
 }
 
 /** Step 2: stamps of the sender's records in the leaves that differ, and its version vector. */
-export class CausalStamps {
-  readonly type = 'causalStamps';
-  constructor(
-    readonly bucket: BucketId,
-    readonly round: number,
-    /** The range, which may end earlier than that of the digest. */
-    readonly after: Key,
-    readonly end: Key,
-    readonly known: Vector,
-    /** Records with clocks up to this may have been deleted, and their tombstones dropped. */
-    readonly horizon: number,
-    readonly former: readonly Ordinal[],
-    readonly leaves: readonly number[],
-    readonly stamps: readonly KeyStamp[],
-  ) {}
+export interface CausalStamps {
+  readonly type: 'causalStamps';
+  readonly bucket: BucketId;
+  readonly round: number;
+  /** The range, which may end earlier than that of the digest. */
+  readonly after: Key;
+  readonly end: Key;
+  readonly known: Vector;
+  /** Records with clocks up to this may have been deleted, and their tombstones dropped. */
+  readonly horizon: number;
+  readonly former: readonly Ordinal[];
+  readonly leaves: readonly number[];
+  readonly stamps: readonly KeyStamp[];
 }
 
 /** Step 3: keys that the sender wants, and records that the receiver lacks. */
-export class CausalPull {
-  readonly type = 'causalPull';
-  constructor(
-    readonly bucket: BucketId,
-    readonly round: number,
-    readonly part: number,
-    readonly wanted: readonly Key[],
-    readonly records: readonly CausalRecord[],
-    /** Version vector of the sender at the start; only in the last part of the last range. */
-    readonly known: Vector | null,
-    readonly horizon: number,
-    /** Records that the receiver has and the sender has dropped, because they were deleted. */
-    readonly gone: readonly Gone[],
-    readonly starts: Starts,
-  ) {}
+export interface CausalPull {
+  readonly type: 'causalPull';
+  readonly bucket: BucketId;
+  readonly round: number;
+  readonly part: number;
+  readonly wanted: readonly Key[];
+  readonly records: readonly CausalRecord[];
+  /** Version vector of the sender at the start; only in the last part of the last range. */
+  readonly known: Vector | null;
+  readonly horizon: number;
+  /** Records that the receiver has and the sender has dropped, because they were deleted. */
+  readonly gone: readonly Gone[];
+  readonly starts: Starts;
 }
 
 /** Step 4: the wanted records. Both servers have them durably before the next part is requested. */
-export class CausalRecords {
-  readonly type = 'causalRecords';
-  constructor(
-    readonly bucket: BucketId,
-    readonly round: number,
-    readonly part: number,
-    /** Number of wanted keys that were looked up. It is limited by the size of the message. */
-    readonly keys: number,
-    readonly records: readonly CausalRecord[],
-  ) {}
+export interface CausalRecords {
+  readonly type: 'causalRecords';
+  readonly bucket: BucketId;
+  readonly round: number;
+  readonly part: number;
+  /** Number of wanted keys that were looked up. It is limited by the size of the message. */
+  readonly keys: number;
+  readonly records: readonly CausalRecord[];
 }
 
 export type CausalMessage =

@@ -53,118 +53,100 @@ export type RefusedBecause = (typeof RefusedBecause)[keyof typeof RefusedBecause
  * after `have` are missing; up to there the logs are equal. Ended: the End entries of this log and
  * of the others in its `LogRow.ending` are committed.
  */
-export class PrepareRefused {
-  readonly type = 'prepareRefused';
-  constructor(
-    readonly log: LogId,
-    readonly ballot: Ballot,
-    readonly bucketEpoch: Epoch,
-    readonly have: Sequence,
-    readonly reason: RefusedBecause,
-  ) {}
+export interface PrepareRefused {
+  readonly type: 'prepareRefused';
+  readonly log: LogId;
+  readonly ballot: Ballot;
+  readonly bucketEpoch: Epoch;
+  readonly have: Sequence;
+  readonly reason: RefusedBecause;
 }
 
 /**
  * From a server that has restarted to the other replicas of a log: requests the end of their logs.
  * See `replication/log-check.ts`.
  */
-export class TailRequest {
-  readonly type = 'tailRequest';
-  constructor(
-    readonly log: LogId,
-    /** Ballot of the sender as a primary. From a secondary, only the bucket epoch in it counts. */
-    readonly ballot: Ballot,
-    /** Entries after this one are wanted, if the sender lacks any. */
-    readonly after: Sequence,
-    /** The last entry of the sender's log, and its ballot. */
-    readonly last: Sequence,
-    readonly lastBallot: Ballot,
-  ) {}
+export interface TailRequest {
+  readonly type: 'tailRequest';
+  readonly log: LogId;
+  /** Ballot of the sender as a primary. From a secondary, only the bucket epoch in it counts. */
+  readonly ballot: Ballot;
+  /** Entries after this one are wanted, if the sender lacks any. */
+  readonly after: Sequence;
+  /** The last entry of the sender's log, and its ballot. */
+  readonly last: Sequence;
+  readonly lastBallot: Ballot;
 }
 
 /** Answer to a `TailRequest`. */
-export class Tail {
-  readonly type = 'tail';
-  constructor(
-    readonly log: LogId,
-    /** Ballot of the request. */
-    readonly ballot: Ballot,
-    /** The last entry that the receiver must have, and its ballot. */
-    readonly last: Sequence,
-    readonly lastBallot: Ballot,
-    /** The highest ballot that the sender had accepted before. */
-    readonly promised: Ballot,
-    /** The sender's log no longer has the entries that are wanted. */
-    readonly isTruncated: boolean,
-    /** Some of the entries that are wanted, from the first one on. */
-    readonly run: EntryRun | null,
-    /** Clock of the log at the sender, ms. */
-    readonly clockMs: number,
-  ) {}
+export interface Tail {
+  readonly type: 'tail';
+  readonly log: LogId;
+  /** Ballot of the request. */
+  readonly ballot: Ballot;
+  /** The last entry that the receiver must have, and its ballot. */
+  readonly last: Sequence;
+  readonly lastBallot: Ballot;
+  /** The highest ballot that the sender had accepted before. */
+  readonly promised: Ballot;
+  /** The sender's log no longer has the entries that are wanted. */
+  readonly isTruncated: boolean;
+  /** Some of the entries that are wanted, from the first one on. */
+  readonly run: EntryRun | null;
+  /** Clock of the log at the sender, ms. */
+  readonly clockMs: number;
 }
 
 /** Primary to secondary: requests a renewal of the lease; see `replication/primary-lease.ts`. */
-export class Beacon {
-  readonly type = 'beacon';
-  constructor(
-    readonly epoch: Epoch,
-    /** Sender's monotonic clock, ms. */
-    readonly sentMs: number,
-  ) {}
+export interface Beacon {
+  readonly type: 'beacon';
+  readonly epoch: Epoch;
+  /** Sender's monotonic clock, ms. */
+  readonly sentMs: number;
 }
 
-export class BeaconAnswer {
-  readonly type = 'beaconAnswer';
-  constructor(
-    readonly epoch: Epoch,
-    readonly sentMs: number,
-    /** The sender's disk has no room for more data. */
-    readonly isFull: boolean,
-  ) {}
+export interface BeaconAnswer {
+  readonly type: 'beaconAnswer';
+  readonly epoch: Epoch;
+  readonly sentMs: number;
+  /** The sender's disk has no room for more data. */
+  readonly isFull: boolean;
 }
 
 /** Measures how long a commit waits for the receiver; see `replication/pace-monitor.ts`. */
-export class Pulse {
-  readonly type = 'pulse';
-  constructor(
-    /** Sender's monotonic clock, ms. */
-    readonly sentMs: number,
-  ) {}
+export interface Pulse {
+  readonly type: 'pulse';
+  /** Sender's monotonic clock, ms. */
+  readonly sentMs: number;
 }
 
 /** Sent when all that the sender had logged before the pulse is durable. */
-export class PulseAnswer {
-  readonly type = 'pulseAnswer';
-  constructor(
-    readonly sentMs: number,
-    /** The CPU load of the sender may explain a late answer. */
-    readonly isWorking: boolean,
-  ) {}
+export interface PulseAnswer {
+  readonly type: 'pulseAnswer';
+  readonly sentMs: number;
+  /** The CPU load of the sender may explain a late answer. */
+  readonly isWorking: boolean;
 }
 
 /** Primary to learner: requests a `LearnState`. */
-export class LearnProbe {
-  readonly type = 'learnProbe';
-  constructor(
-    readonly log: LogId,
-    readonly ballot: Ballot,
-  ) {}
+export interface LearnProbe {
+  readonly type: 'learnProbe';
+  readonly log: LogId;
+  readonly ballot: Ballot;
 }
 
-export class LearnState {
-  readonly type = 'learnState';
-  constructor(
-    readonly log: LogId,
-    readonly ballot: Ballot,
-    readonly commitPoint: Sequence,
-    readonly commitBallot: Ballot,
-    /** Number under which the learner will take one snapshot, should it need one. */
-    readonly transfer: number,
-    /** Records that it received by snapshots in the running view change. */
-    readonly taken: number,
-    /** Its last entry, committed or not. */
-    readonly last: Sequence,
-  ) {}
+export interface LearnState {
+  readonly type: 'learnState';
+  readonly log: LogId;
+  readonly ballot: Ballot;
+  readonly commitPoint: Sequence;
+  readonly commitBallot: Ballot;
+  /** Number under which the learner will take one snapshot, should it need one. */
+  readonly transfer: number;
+  /** Records that it received by snapshots in the running view change. */
+  readonly taken: number;
+  /** Its last entry, committed or not. */
+  readonly last: Sequence;
 }
 
 export interface DedupResult {
@@ -233,45 +215,39 @@ export interface ReplicaMeta {
   readonly causal: CausalMeta | null;
 }
 
-export class SnapshotChunk {
-  readonly type = 'snapshotChunk';
-  constructor(
-    readonly log: LogId,
-    readonly ballot: Ballot,
-    /** Number that the learner offered in its `LearnState`. */
-    readonly transfer: number,
-    readonly index: number,
-    readonly last: boolean,
-    readonly records: readonly StoredRecord[],
-    /** A piece of the state beside the records; null after the last one. See `piecesOf`. */
-    readonly meta: ReplicaMeta | null,
-    /** Records in this chunk and all earlier ones, which the learner must hold then (V4). */
-    readonly total: number,
-  ) {}
+export interface SnapshotChunk {
+  readonly type: 'snapshotChunk';
+  readonly log: LogId;
+  readonly ballot: Ballot;
+  /** Number that the learner offered in its `LearnState`. */
+  readonly transfer: number;
+  readonly index: number;
+  readonly last: boolean;
+  readonly records: readonly StoredRecord[];
+  /** A piece of the state beside the records; null after the last one. See `piecesOf`. */
+  readonly meta: ReplicaMeta | null;
+  /** Records in this chunk and all earlier ones, which the learner must hold then (V4). */
+  readonly total: number;
 }
 
-export class SnapshotAck {
-  readonly type = 'snapshotAck';
-  constructor(
-    readonly log: LogId,
-    readonly ballot: Ballot,
-    readonly transfer: number,
-    readonly index: number,
-    /** Records that the learner holds after the last chunk. If all arrived, they are installed. */
-    readonly taken: number,
-    /** Delay of the learner's event loop, in whole ms. The sender yields to its clients. */
-    readonly delayMs: number,
-  ) {}
+export interface SnapshotAck {
+  readonly type: 'snapshotAck';
+  readonly log: LogId;
+  readonly ballot: Ballot;
+  readonly transfer: number;
+  readonly index: number;
+  /** Records that the learner holds after the last chunk. If all arrived, they are installed. */
+  readonly taken: number;
+  /** Delay of the learner's event loop, in whole ms. The sender yields to its clients. */
+  readonly delayMs: number;
 }
 
 /** Replica to primary: digest of the sender's records at that entry. */
-export class DigestReport {
-  readonly type = 'digestReport';
-  constructor(
-    readonly bucket: BucketId,
-    readonly sequence: Sequence,
-    readonly digest: string,
-  ) {}
+export interface DigestReport {
+  readonly type: 'digestReport';
+  readonly bucket: BucketId;
+  readonly sequence: Sequence;
+  readonly digest: string;
 }
 
 /** Identity of a transaction: the client and its request number. */
@@ -281,80 +257,68 @@ export interface TransactionId {
 }
 
 /** Coordinator to a participant's primary: requests a vote on these writes. */
-export class VoteRequest {
-  readonly type = 'voteRequest';
-  constructor(
-    readonly client: ClientId,
-    readonly clientSequence: number,
-    readonly resolvedBelow: number,
-    readonly coordinatorBucket: BucketId,
-    readonly bucket: BucketId,
-    /** The log that has the keys. If its buckets got other logs meanwhile, the answer is no. */
-    readonly log: LogId,
-    readonly participants: readonly BucketId[],
-    readonly writes: readonly ConditionalWrite[],
-    /** See `Operation.identity`. Only the participant has the owners of the leases in `writes`. */
-    readonly identity = '',
-  ) {}
+export interface VoteRequest {
+  readonly type: 'voteRequest';
+  readonly client: ClientId;
+  readonly clientSequence: number;
+  readonly resolvedBelow: number;
+  readonly coordinatorBucket: BucketId;
+  readonly bucket: BucketId;
+  /** The log that has the keys. If its buckets got other logs meanwhile, the answer is no. */
+  readonly log: LogId;
+  readonly participants: readonly BucketId[];
+  readonly writes: readonly ConditionalWrite[];
+  /** See `Operation.identity`. Only the participant has the owners of the leases in `writes`. */
+  readonly identity: string;
 }
 
-export class Vote {
-  readonly type = 'vote';
-  constructor(
-    readonly client: ClientId,
-    readonly clientSequence: number,
-    readonly coordinatorBucket: BucketId,
-    readonly bucket: BucketId,
-    readonly yes: boolean,
-    /** Least version that the commit may have; set for a yes. */
-    readonly version: Version,
-    /** Reason for a no. */
-    readonly code: Code,
-    readonly detail: string,
-  ) {}
+export interface Vote {
+  readonly type: 'vote';
+  readonly client: ClientId;
+  readonly clientSequence: number;
+  readonly coordinatorBucket: BucketId;
+  readonly bucket: BucketId;
+  readonly yes: boolean;
+  /** Least version that the commit may have; set for a yes. */
+  readonly version: Version;
+  /** Reason for a no. */
+  readonly code: Code;
+  readonly detail: string;
 }
 
-export class Decide {
-  readonly type = 'decide';
-  constructor(
-    readonly client: ClientId,
-    readonly clientSequence: number,
-    readonly coordinatorBucket: BucketId,
-    readonly bucket: BucketId,
-    readonly commit: boolean,
-    readonly version: Version,
-  ) {}
+export interface Decide {
+  readonly type: 'decide';
+  readonly client: ClientId;
+  readonly clientSequence: number;
+  readonly coordinatorBucket: BucketId;
+  readonly bucket: BucketId;
+  readonly commit: boolean;
+  readonly version: Version;
 }
 
-export class DecideAck {
-  readonly type = 'decideAck';
-  constructor(
-    readonly client: ClientId,
-    readonly clientSequence: number,
-    readonly coordinatorBucket: BucketId,
-    readonly bucket: BucketId,
-  ) {}
+export interface DecideAck {
+  readonly type: 'decideAck';
+  readonly client: ClientId;
+  readonly clientSequence: number;
+  readonly coordinatorBucket: BucketId;
+  readonly bucket: BucketId;
 }
 
 /** Participant with an unresolved intent to the coordinator's bucket: requests the decision. */
-export class DecisionQuery {
-  readonly type = 'decisionQuery';
-  constructor(
-    readonly client: ClientId,
-    readonly clientSequence: number,
-    readonly coordinatorBucket: BucketId,
-    readonly bucket: BucketId,
-    readonly participants: readonly BucketId[],
-  ) {}
+export interface DecisionQuery {
+  readonly type: 'decisionQuery';
+  readonly client: ClientId;
+  readonly clientSequence: number;
+  readonly coordinatorBucket: BucketId;
+  readonly bucket: BucketId;
+  readonly participants: readonly BucketId[];
 }
 
 /** A view, whole or as a delta; from the view leader, or from a peer that is ahead. */
-export class ViewUpdate {
-  readonly type = 'viewUpdate';
-  constructor(
-    readonly view: View | null,
-    readonly delta: ViewDelta | null,
-  ) {}
+export interface ViewUpdate {
+  readonly type: 'viewUpdate';
+  readonly view: View | null;
+  readonly delta: ViewDelta | null;
 }
 
 export type PeerMessage =
@@ -481,36 +445,40 @@ export class Heartbeat {
 }
 
 /** Primary to view leader: compare-and-set on the bucket's epoch; `admit` has caught up. */
-export class Reconfigure {
-  readonly type = 'reconfigure';
-  constructor(
-    readonly log: LogId,
-    readonly bucketEpoch: Epoch,
-    readonly admit: Ordinal,
-    /** Counts of this server, and of the learner. */
-    readonly recordsSent: number,
-    readonly recordsTaken: number,
-    readonly bytesSent: number,
-    /** A replica that lost entries of the log and cannot get them back: it leaves the set. */
-    readonly evict: Ordinal,
-  ) {}
+export interface Reconfigure {
+  readonly type: 'reconfigure';
+  readonly log: LogId;
+  readonly bucketEpoch: Epoch;
+  readonly admit: Ordinal;
+  /** Counts of this server, and of the learner. */
+  readonly recordsSent: number;
+  readonly recordsTaken: number;
+  readonly bytesSent: number;
+  /** A replica that lost entries of the log and cannot get them back: it leaves the set. */
+  readonly evict: Ordinal;
+}
+
+/** Creates a proposal. The counts that are not given are 0, and so are `admit` and `evict`. */
+export function reconfigure(
+  fields: Pick<Reconfigure, 'log' | 'bucketEpoch'> & Partial<Reconfigure>,
+): Reconfigure {
+  const counts = { recordsSent: 0, recordsTaken: 0, bytesSent: 0 };
+  return { type: 'reconfigure', admit: 0, evict: 0, ...counts, ...fields };
 }
 
 /** Server to view leader: `server` lags behind the other replicas, or keeps up on probation. */
-export class PaceReport {
-  readonly type = 'paceReport';
-  constructor(
-    readonly server: Ordinal,
-    /** Epoch of the sender's view. */
-    readonly epoch: Epoch,
-    /** Time that the sender waited for the server, and for the others; 0: it keeps up. */
-    readonly lagMs: number,
-    readonly othersMs: number,
-    /** Number of consecutive windows, of a second or more, in which it was far behind. */
-    readonly windows: number,
-    /** Time since the server last lagged. */
-    readonly keptUpMs: number,
-  ) {}
+export interface PaceReport {
+  readonly type: 'paceReport';
+  readonly server: Ordinal;
+  /** Epoch of the sender's view. */
+  readonly epoch: Epoch;
+  /** Time that the sender waited for the server, and for the others; 0: it keeps up. */
+  readonly lagMs: number;
+  readonly othersMs: number;
+  /** Number of consecutive windows, of a second or more, in which it was far behind. */
+  readonly windows: number;
+  /** Time since the server last lagged. */
+  readonly keptUpMs: number;
 }
 
 export type LeaderMessage = Heartbeat | Reconfigure | PaceReport;

@@ -1,7 +1,7 @@
 import { hasCausal } from '../view/namespace.js';
 import type { ReplicationContext } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
-import { Beacon, BeaconAnswer } from '../protocol/messages.js';
+import type { Beacon, BeaconAnswer } from '../protocol/messages.js';
 import { MemberState } from '../view/view.js';
 import type { Primary } from './primary.js';
 
@@ -29,7 +29,7 @@ export class BeaconSender {
   /** Returns the answer of a secondary to its primary. */
   answerTo({ sentMs }: Beacon): BeaconAnswer {
     const { view, room, self } = this.host;
-    return new BeaconAnswer(view.epoch, sentMs, room.isFull(self));
+    return { type: 'beaconAnswer', epoch: view.epoch, sentMs, isFull: room.isFull(self) };
   }
 
   send(primaries: ReadonlySet<Primary>): void {
@@ -46,7 +46,8 @@ export class BeaconSender {
     if (hasCausal(view)) for (const ordinal of view.members.keys()) peers.add(ordinal);
     peers.add(this.neighbour());
     peers.delete(self);
-    for (const ordinal of peers) outbox.send(ordinal, new Beacon(view.epoch, now));
+    for (const ordinal of peers)
+      outbox.send(ordinal, { type: 'beacon', epoch: view.epoch, sentMs: now });
   }
 
   /** The next server that is up, in a ring. Views spread along it to servers of other logs (V3). */

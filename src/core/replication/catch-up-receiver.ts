@@ -2,13 +2,7 @@ import type { ReplicaState } from './replica-state.js';
 import { keepCommitted } from './lineage.js';
 import type { ReplicationContext } from './replication-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
-import {
-  type ReplicaMeta,
-  type LearnProbe,
-  LearnState,
-  SnapshotAck,
-  type SnapshotChunk,
-} from '../protocol/messages.js';
+import type { ReplicaMeta, LearnProbe, SnapshotChunk } from '../protocol/messages.js';
 import { wholeOf } from '../protocol/meta-pieces.js';
 
 /**
@@ -50,10 +44,16 @@ export class CatchUpReceiver {
     this.offered = transfer;
     this.from = from;
     const taken = this.takenIn === host.view.change.number ? this.taken : 0;
-    host.outbox.sendAfter(
-      from,
-      new LearnState(id, message.ballot, commitPoint, commitBallot, transfer, taken, last),
-    );
+    host.outbox.sendAfter(from, {
+      type: 'learnState',
+      log: id,
+      ballot: message.ballot,
+      commitPoint,
+      commitBallot,
+      transfer,
+      taken,
+      last,
+    });
   }
 
   onChunk(message: SnapshotChunk, host: ReplicationContext): void {
@@ -150,10 +150,15 @@ export class CatchUpReceiver {
     const { log, ballot, transfer, index } = message;
     this.taken = records;
     this.takenIn = host.view.change.number;
-    host.outbox.sendAfter(
-      this.from,
-      new SnapshotAck(log, ballot, transfer, index, records, delayOf(host)),
-    );
+    host.outbox.sendAfter(this.from, {
+      type: 'snapshotAck',
+      log,
+      ballot,
+      transfer,
+      index,
+      taken: records,
+      delayMs: delayOf(host),
+    });
   }
 
   /** True when the store holds as many records as were sent. */
@@ -163,7 +168,15 @@ export class CatchUpReceiver {
 
   private acknowledge(message: SnapshotChunk, host: ReplicationContext, taken = 0): void {
     const { log, ballot, transfer, index } = message;
-    host.send(this.from, new SnapshotAck(log, ballot, transfer, index, taken, delayOf(host)));
+    host.send(this.from, {
+      type: 'snapshotAck',
+      log,
+      ballot,
+      transfer,
+      index,
+      taken,
+      delayMs: delayOf(host),
+    });
   }
 
   private promise(ballot: number): void {

@@ -2,14 +2,13 @@ import { EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
 import type { ReplicationContext } from './replication-context.js';
-import { type Ballot, type BucketId, type Epoch, NOBODY, type Ordinal } from '../common/ids.js';
+import { type Ballot, type BucketId, type Epoch, type Ordinal } from '../common/ids.js';
 import type { ReplicaState } from './replica-state.js';
 import {
-  LearnProbe,
   type LearnState,
-  Reconfigure,
   type SnapshotAck,
-  SnapshotChunk,
+  type SnapshotChunk,
+  reconfigure,
 } from '../protocol/messages.js';
 import { pieceBytes, piecesOf } from '../protocol/meta-pieces.js';
 import { sizeOf, type StoredRecord } from '../common/operation.js';
@@ -79,7 +78,11 @@ export class CatchUpSender {
     follower.needsSnapshot = false;
     follower.probes += 1;
     follower.sentMs = host.now;
-    host.send(follower.ordinal, new LearnProbe(primary.state.id, primary.ballot));
+    host.send(follower.ordinal, {
+      type: 'learnProbe',
+      log: primary.state.id,
+      ballot: primary.ballot,
+    });
   }
 
   /** Aborts the catch-up of this follower. */
@@ -205,7 +208,14 @@ export class CatchUpSender {
       const bytesSent = follower.bytesSent + causalSent.bytes;
       const { epoch } = primary;
       host.outbox.toLeader(
-        new Reconfigure(state.id, epoch, ordinal, recordsSent, recordsTaken, bytesSent, NOBODY),
+        reconfigure({
+          log: state.id,
+          bucketEpoch: epoch,
+          admit: ordinal,
+          recordsSent,
+          recordsTaken,
+          bytesSent,
+        }),
       );
     }
   }
@@ -372,7 +382,7 @@ export class CatchUpSender {
     follower.mode = 'probe';
     follower.sentMs = host.now;
     const { state, epoch } = primary;
-    host.outbox.toLeader(new Reconfigure(state.id, epoch, NOBODY, 0, 0, 0, NOBODY));
+    host.outbox.toLeader(reconfigure({ log: state.id, bucketEpoch: epoch }));
   }
 
   /** Reads and sends the next chunk, unless `roomOf` chunks are under way. */
@@ -461,7 +471,17 @@ export class CatchUpSender {
     transfer.index += 1;
     transfer.total += records.length;
     const { isWhole, total } = transfer;
-    return new SnapshotChunk(state.id, ballot, number, index, isWhole, records, meta, total);
+    return {
+      type: 'snapshotChunk',
+      log: state.id,
+      ballot,
+      transfer: number,
+      index,
+      last: isWhole,
+      records,
+      meta,
+      total,
+    };
   }
 
   /** Next bucket with records. The log has what is written to the empty ones from now on. */

@@ -4,7 +4,6 @@ import {
   type LearnProbe,
   type PeerMessage,
   type Prepare,
-  PrepareRefused,
   RefusedBecause,
   type SnapshotChunk,
   type TailRequest,
@@ -57,7 +56,14 @@ export class EarlyMessages {
     if (newestView.epoch < epoch && from !== self) {
       const { log, ballot } = message;
       const have = newestView.epoch;
-      this.host.send(from, new PrepareRefused(log, ballot, have, 0, RefusedBecause.Behind));
+      this.host.send(from, {
+        type: 'prepareRefused',
+        log,
+        ballot,
+        bucketEpoch: have,
+        have: 0,
+        reason: RefusedBecause.Behind,
+      });
     }
     return true;
   }

@@ -9,7 +9,7 @@ import {
   type Ordinal,
   type Sequence,
 } from '../common/ids.js';
-import { Reconfigure, Tail, TailRequest } from '../protocol/messages.js';
+import { type Tail, type TailRequest, reconfigure } from '../protocol/messages.js';
 import { logRun } from './secondary.js';
 import { type LogRow, learnersOf, MemberState } from '../view/view.js';
 
@@ -193,7 +193,14 @@ export class LogCheck {
       // A secondary needs the entries of its primary also if its own log seems more complete.
       const isShort = !this.leads && this.tails.has(server) && !this.isWaiting;
       const end = isShort ? { last: after, lastBallot: 0 } : { last, lastBallot };
-      host.send(server, new TailRequest(state.id, ballot, after, end.last, end.lastBallot));
+      host.send(server, {
+        type: 'tailRequest',
+        log: state.id,
+        ballot,
+        after,
+        last: end.last,
+        lastBallot: end.lastBallot,
+      });
     }
   }
 
@@ -214,7 +221,9 @@ export class LogCheck {
     const { state, host, row } = this;
     if (!this.leads) return;
     const admit = this.isAlone ? source : NOBODY;
-    host.outbox.toLeader(new Reconfigure(state.id, row.epoch, admit, 0, 0, 0, host.self));
+    host.outbox.toLeader(
+      reconfigure({ log: state.id, bucketEpoch: row.epoch, admit, evict: host.self }),
+    );
   }
 }
 
@@ -244,7 +253,17 @@ export function answerTail(
   const after = isPrefix ? Math.max(request.after, request.last) : request.after;
   const answer = (isTruncated: boolean, run: EntryRun | null): void => {
     const clockMs = clock.at(host.now);
-    host.send(from, new Tail(id, ballot, last, lastBallot, promised, isTruncated, run, clockMs));
+    host.send(from, {
+      type: 'tail',
+      log: id,
+      ballot,
+      last,
+      lastBallot,
+      promised,
+      isTruncated,
+      run,
+      clockMs,
+    });
   };
   if (after >= last || !isAhead(end, request)) {
     answer(false, null);

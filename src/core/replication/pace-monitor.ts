@@ -1,6 +1,6 @@
 import type { ReplicationContext } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
-import { PaceReport, Pulse, PulseAnswer } from '../protocol/messages.js';
+import type { Pulse, PulseAnswer } from '../protocol/messages.js';
 import type { Primary } from './primary.js';
 import { medianOf, RoundTrips } from './round-trips.js';
 import { isSlow } from '../view/slow-members.js';
@@ -117,7 +117,7 @@ export class PaceMonitor {
 
   onPulse(from: Ordinal, { sentMs }: Pulse): void {
     const isWorking = this.host.isWorking && !this.isDistant;
-    this.host.outbox.sendAfter(from, new PulseAnswer(sentMs, isWorking));
+    this.host.outbox.sendAfter(from, { type: 'pulseAnswer', sentMs, isWorking });
   }
 
   onAnswer(from: Ordinal, answer: PulseAnswer): void {
@@ -184,7 +184,7 @@ export class PaceMonitor {
     else this.owed -= 1;
     this.pulsedMs = now;
     this.windowPulses += 1;
-    const pulse = new Pulse(now);
+    const pulse: Pulse = { type: 'pulse', sentMs: now };
     for (const { ordinal, trips } of this.mates.values()) {
       trips.sent(now, this.awakeMs, this.stalledMs);
       outbox.send(ordinal, pulse);
@@ -278,7 +278,15 @@ export class PaceMonitor {
       if (medianMs === null && mate.trips.recentMs(now) >= view.parameters.slowAfterMs)
         mate.laggedMs = now;
       const keptUpMs = Math.round(now - mate.laggedMs);
-      outbox.toLeader(new PaceReport(mate.ordinal, view.epoch, 0, 0, 0, keptUpMs));
+      outbox.toLeader({
+        type: 'paceReport',
+        server: mate.ordinal,
+        epoch: view.epoch,
+        lagMs: 0,
+        othersMs: 0,
+        windows: 0,
+        keptUpMs,
+      });
     }
   }
 
@@ -315,6 +323,14 @@ export class PaceMonitor {
     mate.laggedMs = now;
     mate.reportedIn = view.epoch;
     const [lag, others] = [Math.max(1, Math.round(lagMs)), Math.round(othersMs)];
-    outbox.toLeader(new PaceReport(mate.ordinal, view.epoch, lag, others, mate.windowsBehind, 0));
+    outbox.toLeader({
+      type: 'paceReport',
+      server: mate.ordinal,
+      epoch: view.epoch,
+      lagMs: lag,
+      othersMs: others,
+      windows: mate.windowsBehind,
+      keptUpMs: 0,
+    });
   }
 }

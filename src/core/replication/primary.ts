@@ -9,7 +9,6 @@ import {
   ballotEpoch,
   type Epoch,
   makeBallot,
-  NOBODY,
   type Ordinal,
   type Sequence,
 } from '../common/ids.js';
@@ -19,9 +18,9 @@ import {
   Prepare,
   type PrepareAck,
   type PrepareRefused,
-  Reconfigure,
   RefusedBecause,
   type TailRequest,
+  reconfigure,
 } from '../protocol/messages.js';
 import type { LogOperations } from './log-operations.js';
 import { follows } from '../view/log-layout.js';
@@ -316,7 +315,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const committed = { last: commitPoint, lastBallot: commitBallot };
     const end = commitPoint < this.inherited.last ? this.inherited : committed;
     answerTail(state, from, message, end, host, () => {
-      host.outbox.toLeader(new Reconfigure(state.id, this.epoch, NOBODY, 0, 0, 0, from));
+      host.outbox.toLeader(reconfigure({ log: state.id, bucketEpoch: this.epoch, evict: from }));
     });
     host.markDirty(this);
   }

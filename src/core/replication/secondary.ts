@@ -3,7 +3,7 @@ import { type Entry, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import type { ReplicationContext } from './replication-context.js';
 import type { Ordinal, Sequence } from '../common/ids.js';
-import { type Prepare, PrepareAck, PrepareRefused, RefusedBecause } from '../protocol/messages.js';
+import { type Prepare, PrepareAck, RefusedBecause } from '../protocol/messages.js';
 import { rowOf } from '../view/log-layout.js';
 
 /**
@@ -52,7 +52,7 @@ export function refuse(
 ): void {
   const { log, ballot } = message;
   const bucketEpoch = rowOf(host.view, log)?.epoch ?? 0;
-  host.send(to, new PrepareRefused(log, ballot, bucketEpoch, have, reason));
+  host.send(to, { type: 'prepareRefused', log, ballot, bucketEpoch, have, reason });
 }
 
 /** Entries applied in one step. Each may replace a record that must be read from the disk. */

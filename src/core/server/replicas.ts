@@ -8,9 +8,8 @@ import {
   type ReplicaMeta,
   type HeldCopy,
   type Prepare,
-  PrepareRefused,
   RefusedBecause,
-  Tail,
+  type Tail,
   type TailRequest,
 } from '../protocol/messages.js';
 import { Serving, type ServedPrimary } from '../operations/serving.js';
@@ -211,7 +210,14 @@ export class Replicas {
     const row = rowOf(host.view, log);
     if (row !== undefined) this.onEnded(firstEnding(row));
     else if (Array.from(this.running.logs.values()).some((one) => follows(one, log))) {
-      host.send(from, new PrepareRefused(log, ballot, 0, 0, RefusedBecause.Ended));
+      host.send(from, {
+        type: 'prepareRefused',
+        log,
+        ballot,
+        bucketEpoch: 0,
+        have: 0,
+        reason: RefusedBecause.Ended,
+      });
     }
   }
 
@@ -319,7 +325,18 @@ export class Replicas {
     const replica = this.byLog.get(log);
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
     else if (row.replicas[0] !== from) return;
-    else if (replica === undefined) host.send(from, new Tail(log, ballot, 0, 0, 0, false, null, 0));
+    else if (replica === undefined)
+      host.send(from, {
+        type: 'tail',
+        log,
+        ballot,
+        last: 0,
+        lastBallot: 0,
+        promised: 0,
+        isTruncated: false,
+        run: null,
+        clockMs: 0,
+      });
     else answerTail(replica.state, from, message, endOf(replica.state), host);
   }
 

@@ -2,7 +2,7 @@ import type { ReplicaState } from '../replication/replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
-import { type Difference, DigestReport } from '../protocol/messages.js';
+import type { Difference, DigestReport } from '../protocol/messages.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import { ChangePhase, isUp, learnersOf } from '../view/view.js';
 
@@ -149,7 +149,7 @@ export class Scrub {
     const replicas = host.view.rows[bucket]?.replicas ?? [];
     if (!replicas.includes(host.self)) return;
     if (replicas[0] !== host.self) {
-      host.sendToPrimary(bucket, new DigestReport(bucket, sequence, digest));
+      host.sendToPrimary(bucket, { type: 'digestReport', bucket, sequence, digest });
       return;
     }
     const round = this.round(bucket, sequence);

@@ -1,5 +1,5 @@
 import type { Epoch, Ordinal } from '../common/ids.js';
-import { ViewUpdate } from '../protocol/messages.js';
+import type { ViewUpdate } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { canFollow } from '../view/later-view.js';
 import { applyDelta, type View } from '../view/view.js';
@@ -53,6 +53,6 @@ export class ViewExchange {
     const last = this.shown.get(to);
     if (last?.epoch === view.epoch && now - last.atMs < settings.resendMs) return;
     this.shown.set(to, { epoch: view.epoch, atMs: now });
-    this.host.send(to, new ViewUpdate(view, null));
+    this.host.send(to, { type: 'viewUpdate', view, delta: null });
   }
 }

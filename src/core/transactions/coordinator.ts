@@ -2,14 +2,7 @@ import { transactionKey } from '../replication/replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, Epoch, Key, LogId, Version } from '../common/ids.js';
-import {
-  Decide,
-  type DecideAck,
-  type DecisionQuery,
-  type TransactionId,
-  type Vote,
-  VoteRequest,
-} from '../protocol/messages.js';
+import type { DecideAck, DecisionQuery, TransactionId, Vote } from '../protocol/messages.js';
 import {
   changesOf,
   type ConditionalWrite,
@@ -188,10 +181,15 @@ export class Coordinator {
     // the intent is left over, and can be aborted.
     const { committed, version } = verdict === 'resolved' ? ABORTED : verdict;
     const { bucket, coordinatorBucket } = message;
-    this.host.sendToPrimary(
+    this.host.sendToPrimary(bucket, {
+      type: 'decide',
+      client,
+      clientSequence,
+      coordinatorBucket,
       bucket,
-      new Decide(client, clientSequence, coordinatorBucket, bucket, committed, version),
-    );
+      commit: committed,
+      version,
+    });
   }
 
   onConfirmed(message: DecideAck): void {
@@ -326,20 +324,18 @@ export class Coordinator {
     const { id, parts, votes, requests } = transaction;
     for (const [bucket, { log, writes }] of parts) {
       if (votes.has(bucket)) continue;
-      this.host.sendToPrimary(
+      this.host.sendToPrimary(bucket, {
+        type: 'voteRequest',
+        client: id.client,
+        clientSequence: id.clientSequence,
+        resolvedBelow: id.resolvedBelow,
+        coordinatorBucket: transaction.home,
         bucket,
-        new VoteRequest(
-          id.client,
-          id.clientSequence,
-          id.resolvedBelow,
-          transaction.home,
-          bucket,
-          log,
-          transaction.participants,
-          writes,
-          requests[0]?.operation.identity ?? '',
-        ),
-      );
+        log,
+        participants: transaction.participants,
+        writes,
+        identity: requests[0]?.operation.identity ?? '',
+      });
     }
   }
 
@@ -368,10 +364,15 @@ export class Coordinator {
 
   private tellOne(transaction: Transaction, bucket: BucketId): void {
     const { id, home, commit, version } = transaction;
-    this.host.sendToPrimary(
+    this.host.sendToPrimary(bucket, {
+      type: 'decide',
+      client: id.client,
+      clientSequence: id.clientSequence,
+      coordinatorBucket: home,
       bucket,
-      new Decide(id.client, id.clientSequence, home, bucket, commit, version),
-    );
+      commit,
+      version,
+    });
   }
 
   private outcome(transaction: Transaction, key: Key): Result {

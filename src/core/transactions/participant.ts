@@ -10,13 +10,7 @@ import {
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
-import {
-  type Decide,
-  DecideAck,
-  DecisionQuery,
-  Vote,
-  type VoteRequest,
-} from '../protocol/messages.js';
+import type { Decide, DecideAck, VoteRequest } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
 import { isNamed, namespaceOf, placedPart } from '../view/namespace.js';
 import { type ConditionalWrite, lockOf, type Operation } from '../common/operation.js';
@@ -224,10 +218,14 @@ export class Participant {
     if (body === null) return;
     const { coordinatorBucket, participants } = body;
     const place = this.placeIn(held.intent);
-    this.host.sendToPrimary(
+    this.host.sendToPrimary(coordinatorBucket, {
+      type: 'decisionQuery',
+      client,
+      clientSequence,
       coordinatorBucket,
-      new DecisionQuery(client, clientSequence, coordinatorBucket, place, participants),
-    );
+      bucket: place,
+      participants,
+    });
   }
 
   get quiet(): boolean {
@@ -368,10 +366,17 @@ export class Participant {
     detail: string,
   ): void {
     const { client, clientSequence, coordinatorBucket, bucket } = of;
-    this.host.sendToPrimary(
+    this.host.sendToPrimary(coordinatorBucket, {
+      type: 'vote',
+      client,
+      clientSequence,
       coordinatorBucket,
-      new Vote(client, clientSequence, coordinatorBucket, bucket, yes, version, code, detail),
-    );
+      bucket,
+      yes,
+      version,
+      code,
+      detail,
+    });
   }
 
   /** True when this log has the bucket. */
@@ -389,10 +394,13 @@ export class Participant {
     bucket: BucketId,
   ): void {
     const { client, clientSequence, coordinatorBucket } = of;
-    this.host.sendToPrimary(
+    this.host.sendToPrimary(coordinatorBucket, {
+      type: 'decideAck',
+      client,
+      clientSequence,
       coordinatorBucket,
-      new DecideAck(client, clientSequence, coordinatorBucket, bucket),
-    );
+      bucket,
+    });
   }
 }
 

@@ -7,11 +7,11 @@ import { Deaths } from './deaths.js';
 import { type DetectorSettings, FailureDetector } from './failure-detector.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import { FoundingGuard } from './founding-guard.js';
-import {
-  type BucketCount,
-  type Heartbeat,
-  type LeaderMessage,
-  type Reconfigure,
+import type {
+  BucketCount,
+  Heartbeat,
+  LeaderMessage,
+  Reconfigure,
   ViewUpdate,
 } from '../protocol/messages.js';
 import { NamespaceCommands } from './namespace-commands.js';
@@ -327,7 +327,7 @@ export class ViewLeader {
   updateFor(epoch: Epoch): ViewUpdate {
     const last = this.lastDelta;
     if (last?.fromEpoch !== epoch) return this.wholeView();
-    if (this.newest?.delta !== last) this.newest = new ViewUpdate(null, last);
+    if (this.newest?.delta !== last) this.newest = { type: 'viewUpdate', view: null, delta: last };
     return this.newest;
   }
 
@@ -356,7 +356,7 @@ export class ViewLeader {
   /** Returns the same object for all servers that are behind, so that it is encoded once. */
   private wholeView(): ViewUpdate {
     const { view } = this.draft;
-    if (this.whole?.view !== view) this.whole = new ViewUpdate(view, null);
+    if (this.whole?.view !== view) this.whole = { type: 'viewUpdate', view, delta: null };
     return this.whole;
   }
 

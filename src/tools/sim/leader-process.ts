@@ -9,7 +9,7 @@ import {
   type LeaderSettings,
   ViewLeader,
 } from '../../core/view-leader/view-leader.js';
-import { type LeaderMessage, ViewUpdate } from '../../core/protocol/messages.js';
+import type { LeaderMessage } from '../../core/protocol/messages.js';
 import type { HistoryLimits, Mode } from '../../core/view/namespace.js';
 import type { Steering } from '../../core/view-leader/operator-commands.js';
 import type { RegisterAnswer, Registrant } from '../../core/view-leader/registration.js';
@@ -305,7 +305,8 @@ export class LeaderProcess implements ElectionOutbox {
     if (!leaders.store.has(view))
       leaders.report(`epoch ${view.epoch} is published, but not stored`);
     if (view.epoch > leaders.view.epoch) leaders.view = view;
-    for (const server of this.connected) this.send(server, new ViewUpdate(null, delta));
+    for (const server of this.connected)
+      this.send(server, { type: 'viewUpdate', view: null, delta });
   }
 
   /** Uses no random numbers, so that runs do not depend on the number and time of attempts. */

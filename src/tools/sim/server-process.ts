@@ -1,12 +1,7 @@
 import type { CausalChange } from '../../core/protocol/causal-change.js';
 import type { Entry } from '../../core/protocol/entry.js';
 import type { BucketId, LogId, Key, Ordinal, Sequence } from '../../core/common/ids.js';
-import {
-  type LeaderMessage,
-  type PeerMessage,
-  SnapshotChunk,
-  ViewUpdate,
-} from '../../core/protocol/messages.js';
+import type { LeaderMessage, PeerMessage } from '../../core/protocol/messages.js';
 import { type Operation, readdressed, type Result } from '../../core/common/operation.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { DamagedBucket } from '../../core/protocol/outbox.js';
@@ -171,7 +166,7 @@ export class ServerProcess implements Outbox {
   /** Called when the view leader has accepted the registration. */
   registered(view: View): void {
     this.machine.registered(view.epoch);
-    this.receive(0, new ViewUpdate(view, null));
+    this.receive(0, { type: 'viewUpdate', view, delta: null });
   }
 
   /** `start`: start number of the sender. A stream of a newer start ends the older one. */
@@ -208,10 +203,10 @@ export class ServerProcess implements Outbox {
   private shortened(message: PeerMessage): PeerMessage {
     const { shortChunks } = this.world;
     if (shortChunks === 0 || message.type !== 'snapshotChunk') return message;
-    const { log, ballot, transfer, index, last, records, meta, total } = message;
+    const { records } = message;
     if (records.length === 0 || !this.random.chance(shortChunks)) return message;
     const short = records.slice(0, -1);
-    return new SnapshotChunk(log, ballot, transfer, index, last, short, meta, total);
+    return { ...message, records: short };
   }
 
   persist(record: LogRecord): void {

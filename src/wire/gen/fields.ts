@@ -968,9 +968,9 @@ export const FIELDS = {
     last: [3, 'uint64'],
     lastBallot: [4, 'uint64'],
     promised: [5, 'uint64'],
-    truncated: [6, 'bool'],
+    isTruncated: [6, 'bool'],
     entries: [7, 'Entry', 'repeated'],
-    clockMs: [70, 'uint64'],
+    clockMs: [8, 'uint64'],
   },
   Beacon: {
     epoch: [1, 'uint64'],
@@ -979,7 +979,7 @@ export const FIELDS = {
   BeaconAnswer: {
     epoch: [1, 'uint64'],
     sentMs: [2, 'double'],
-    full: [3, 'bool'],
+    isFull: [3, 'bool'],
   },
   Pulse: {
     sentMs: [1, 'double'],
@@ -1120,7 +1120,7 @@ export const FIELDS = {
     leaving: [4, 'bool'],
     records: [5, 'CausalRecord', 'repeated'],
     push: [6, 'uint64'],
-    confirmed: [7, 'bool'],
+    isConfirmed: [7, 'bool'],
     starts: [8, 'Starts'],
   },
   CausalAck: {
@@ -1139,7 +1139,7 @@ export const FIELDS = {
     underWay: [3, 'UnderWay', 'repeated'],
     wallMs: [60, 'double'],
     asks: [61, 'bool'],
-    confirmed: [4, 'bool'],
+    isConfirmed: [4, 'bool'],
     starts: [5, 'Starts'],
     used: [6, 'uint64'],
     keyLow: [7, 'uint32'],

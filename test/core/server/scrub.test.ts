@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { DigestReport, Heartbeat } from '../../../src/core/protocol/messages.js';
+import { type DigestReport, Heartbeat } from '../../../src/core/protocol/messages.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
@@ -58,7 +58,12 @@ describe('comparison of replicas', () => {
     cluster.node(3).store.remove(0, 'b');
     const { machine, alarms } = cluster.node(1);
     while (alarms.length === 0) cluster.pass(100);
-    const report = new DigestReport(0, alarms[0]!.sequence, 'newer records');
+    const report: DigestReport = {
+      type: 'digestReport',
+      bucket: 0,
+      sequence: alarms[0]!.sequence,
+      digest: 'newer records',
+    };
     machine.peer(4, report, cluster.now, cluster.node(1));
     expect(alarms.map(({ server }) => server)).toEqual([3]);
     machine.peer(2, report, cluster.now, cluster.node(1));

@@ -12,7 +12,7 @@ import {
   RESOURCES,
   Shares,
 } from '../../../src/core/common/shares.js';
-import { type Heartbeat, VoteRequest } from '../../../src/core/protocol/messages.js';
+import type { Heartbeat } from '../../../src/core/protocol/messages.js';
 import { DEDUP_AGE_MS } from '../../../src/core/protocol/request-results.js';
 import { DEFAULT_SERVER_SETTINGS } from '../../../src/core/protocol/server-context.js';
 import { WaitingVotes } from '../../../src/core/transactions/waiting-votes.js';
@@ -199,7 +199,18 @@ const FILLS: Record<ResourceName, () => void> = {
     const votes = new WaitingVotes(Shares.of('votes'));
     for (const user of ['eve', 'ann']) {
       for (let at = 0; at < 200; at += 1) {
-        votes.add(user + at, new VoteRequest(clientIdOf(user, 'c'), at, 0, 0, 0, 0, [], []));
+        votes.add(user + at, {
+          type: 'voteRequest',
+          client: clientIdOf(user, 'c'),
+          clientSequence: at,
+          resolvedBelow: 0,
+          coordinatorBucket: 0,
+          bucket: 0,
+          log: 0,
+          participants: [],
+          writes: [],
+          identity: '',
+        });
       }
     }
     const ofAnn = votes.take().map(({ client }) => client === clientIdOf('ann', 'c'));

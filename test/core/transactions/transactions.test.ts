@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import { EntryRun } from '../../../src/core/protocol/entry-run.js';
 import { Entry, EntryKind } from '../../../src/core/protocol/entry.js';
-import { VoteRequest } from '../../../src/core/protocol/messages.js';
+import type { VoteRequest } from '../../../src/core/protocol/messages.js';
 import { ConditionKind, readdressed } from '../../../src/core/common/operation.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { Code } from '../../../src/core/common/codes.js';
@@ -243,7 +243,18 @@ describe('setr', () => {
   test('a vote that nobody counts locks nothing', () => {
     const cluster = two();
     const node = cluster.node(1);
-    const stray = new VoteRequest('test-client-0001', 99, 0, 0, 0, LOG, [0, 1], [write('a')]);
+    const stray: VoteRequest = {
+      type: 'voteRequest',
+      client: 'test-client-0001',
+      clientSequence: 99,
+      resolvedBelow: 0,
+      coordinatorBucket: 0,
+      bucket: 0,
+      log: LOG,
+      participants: [0, 1],
+      writes: [write('a')],
+      identity: '',
+    };
     node.machine.peer(2, stray, cluster.now, node);
     cluster.settle();
     expect(cluster.run(1, cluster.get('a'))).toMatchObject({ code: Code.Ok, found: false });

@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { Reconfigure } from '../../../src/core/protocol/messages.js';
+import { reconfigure } from '../../../src/core/protocol/messages.js';
 import { ChangePhase, learnersOf } from '../../../src/core/view/view.js';
 import { founded, type LeaderHarness } from '../leader-harness.js';
 
@@ -79,7 +79,14 @@ describe('a counted view change (V4)', () => {
     const harness = planned();
     start(harness);
     const row = harness.logs().find((one) => learnersOf(one).length > 0)!;
-    const short = new Reconfigure(row.log, row.epoch, learnersOf(row)[0]!, 10, 9, 100, 0);
+    const short = reconfigure({
+      log: row.log,
+      bucketEpoch: row.epoch,
+      admit: learnersOf(row)[0]!,
+      recordsSent: 10,
+      recordsTaken: 9,
+      bytesSent: 100,
+    });
     harness.leader.step(row.replicas[0]!, short, harness.now, harness);
     harness.pass(1000);
     expect(harness.view.logs.get(row.log)).toBe(row);

@@ -3,7 +3,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import type { LogId } from '../../../src/core/common/ids.js';
-import { Reconfigure } from '../../../src/core/protocol/messages.js';
+import { reconfigure } from '../../../src/core/protocol/messages.js';
 import { Mode } from '../../../src/core/view/namespace.js';
 import { ChangePhase, learnersOf, type LogRow, tableOf } from '../../../src/core/view/view.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
@@ -106,7 +106,7 @@ describe('a log whose buckets are to part', () => {
     harness.pass(2000);
     expect(sets(harness)).toEqual(Array(4).fill('1,2,3'));
     const { ending, epoch } = harness.logs()[0]!;
-    const eviction = new Reconfigure(ending![0]!.log, epoch, 0, 0, 0, 0, 3);
+    const eviction = reconfigure({ log: ending![0]!.log, bucketEpoch: epoch, evict: 3 });
     harness.leader.step(primary, eviction, harness.now, harness);
     harness.pass(500);
     expect(sets(harness)).toEqual(Array(4).fill('1,2'));

@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { Reconfigure } from '../../../src/core/protocol/messages.js';
+import { reconfigure } from '../../../src/core/protocol/messages.js';
 import { learnersOf, MemberState } from '../../../src/core/view/view.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
 
@@ -113,13 +113,13 @@ describe('epochs', () => {
       const { leader, now } = harness;
       leader.step(
         row.replicas[0]!,
-        new Reconfigure(log, row.epoch - 1, learner, 0, 0, 0, 0),
+        reconfigure({ log, bucketEpoch: row.epoch - 1, admit: learner }),
         now,
         harness,
       );
       leader.step(
         row.replicas[1]!,
-        new Reconfigure(log, row.epoch, learner, 0, 0, 0, 0),
+        reconfigure({ log, bucketEpoch: row.epoch, admit: learner }),
         now,
         harness,
       );

@@ -7,7 +7,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 import { Inbound } from '../../../src/server/inbound.js';
 import type { Driver } from '../../../src/server/driver.js';
 import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
-import { Beacon, type PeerMessage } from '../../../src/core/protocol/messages.js';
+import type { Beacon, PeerMessage } from '../../../src/core/protocol/messages.js';
 import { PeerLink, servePeer } from '../../../src/transport/streams/peer-link.js';
 import { PEER_METHODS, type PeerHandlers } from '../../../src/transport/methods.js';
 import { Setting, settingsOf, windowUpdate } from '../../../src/transport/http2/frame.js';
@@ -224,7 +224,8 @@ describe('messages between servers', () => {
     const heard: Heard[] = [];
     const link = new PeerLink(await listen(peers(heard)), SENDER, 5);
     undo.push(() => link.close());
-    for (let epoch = 1; epoch <= 2000; epoch += 1) link.send(new Beacon(epoch, epoch));
+    for (let epoch = 1; epoch <= 2000; epoch += 1)
+      link.send({ type: 'beacon', epoch, sentMs: epoch });
     link.flush();
     await until(() => heard.length === 2000);
     expect(heard.map(({ from, message }) => [from, (message as Beacon).epoch])).toEqual(
@@ -246,7 +247,7 @@ describe('messages between servers', () => {
     const link = new PeerLink(`127.0.0.1:${(proxy.address() as AddressInfo).port}`, SENDER, 5);
     undo.push(() => link.close());
     const sender = setInterval(() => {
-      link.send(new Beacon(1, 1));
+      link.send({ type: 'beacon', epoch: 1, sentMs: 1 });
       link.flush();
     }, 50);
     undo.push(() => clearInterval(sender));
@@ -317,7 +318,7 @@ describe('messages between servers', () => {
     const address = await first.listen('127.0.0.1:0');
     const link = new PeerLink(address, SENDER, 5);
     undo.push(() => link.close());
-    link.send(new Beacon(1, 1));
+    link.send({ type: 'beacon', epoch: 1, sentMs: 1 });
     link.flush();
     await until(() => before.length > 0);
     first.cut();
@@ -325,7 +326,7 @@ describe('messages between servers', () => {
     await listen(peers(after), address);
     let epoch = 1;
     await until(() => {
-      link.send(new Beacon((epoch += 1), 1));
+      link.send({ type: 'beacon', epoch: (epoch += 1), sentMs: 1 });
       link.flush();
       return after.length > 0;
     });

@@ -1,7 +1,6 @@
 import { CausalServer } from '../../../core/causal/causal-server.js';
 import { CausalBucket } from '../../../core/causal/bucket.js';
 import { CausalClock } from '../../../core/causal/clock.js';
-import { CausalStamps } from '../../../core/protocol/causal-messages.js';
 import { STEPS } from '../../../core/common/session-context.js';
 import { RecordComparison } from '../../../core/causal/record-comparison.js';
 import { CausalWrites } from '../../../core/causal/writes.js';
@@ -79,9 +78,7 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     causal: CLIENTS,
     install: () =>
       wrap(RecordComparison.prototype, 'onStamps', (original, _, [from, message, bucket]) => {
-        const { bucket: id, round, after, known, horizon, former, leaves, stamps } = message;
-        const all = [id, round, after, '', known, horizon, former, leaves, stamps] as const;
-        return original(from, new CausalStamps(...all), bucket);
+        return original(from, { ...message, end: '' }, bucket);
       }),
   },
 ];

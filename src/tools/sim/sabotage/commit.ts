@@ -1,7 +1,6 @@
 import { ReplicaState } from '../../../core/replication/replica-state.js';
 import { Coordinator } from '../../../core/transactions/coordinator.js';
 import { KeyLocks } from '../../../core/transactions/key-locks.js';
-import { Decide } from '../../../core/protocol/messages.js';
 import { SnapshotReads } from '../../../core/operations/snapshot-reads.js';
 import { unmetIn } from '../../../core/common/condition.js';
 import { changesOf, OperationKind } from '../../../core/common/operation.js';
@@ -66,8 +65,8 @@ export const COMMIT: readonly Sabotage[] = [
           return;
         }
         const { client, clientSequence, bucket, coordinatorBucket } = query;
-        const abort = new Decide(client, clientSequence, coordinatorBucket, bucket, false, 0);
-        self['host'].sendToPrimary(bucket, abort);
+        const id = { client, clientSequence, bucket, coordinatorBucket };
+        self['host'].sendToPrimary(bucket, { type: 'decide', ...id, commit: false, version: 0 });
       }),
   },
   {

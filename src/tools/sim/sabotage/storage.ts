@@ -1,7 +1,6 @@
 import { toBytes } from '../../checkers/history.js';
 import { BeaconSender } from '../../../core/replication/beacon-sender.js';
 import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
-import { BeaconAnswer, SnapshotChunk } from '../../../core/protocol/messages.js';
 import { DamagedBucket } from '../../../core/protocol/outbox.js';
 import { Scrub } from '../../../core/server/scrub.js';
 import { SimulatedStore } from '../store.js';
@@ -34,19 +33,7 @@ export const STORAGE: readonly Sabotage[] = [
     faults: [changeView],
     install: () =>
       wrap(CatchUpReceiver.prototype, 'onChunk', (original, _, [message, host]) => {
-        const { log: bucket, ballot, transfer, index, last, records, meta, total } = message;
-        const kept = index === 0 ? meta : null;
-        const short = new SnapshotChunk(
-          bucket,
-          ballot,
-          transfer,
-          index,
-          last,
-          records,
-          kept,
-          total,
-        );
-        return original(short, host);
+        return original(message.index === 0 ? message : { ...message, meta: null }, host);
       }),
   },
   {
@@ -54,8 +41,8 @@ export const STORAGE: readonly Sabotage[] = [
     seedFrom: 8,
     breaks: 'D2: a server whose disk has no room does not say so to its primaries',
     install: () =>
-      wrap(BeaconSender.prototype, 'answerTo', (_, self, [beacon]) => {
-        return new BeaconAnswer(self['host'].view.epoch, beacon.sentMs, false);
+      wrap(BeaconSender.prototype, 'answerTo', (original, _, [beacon]) => {
+        return { ...original(beacon), isFull: false };
       }),
   },
   {

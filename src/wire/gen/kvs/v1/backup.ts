@@ -49,7 +49,7 @@ export interface BackupNamespace {
  * the next part begins, or the file.
  */
 export interface BackupPart {
-  /** Its buckets: their writes are in one log. Earlier versions wrote the first one and the number. */
+  /** Its buckets: their writes are in one log. */
   buckets: number[];
   /** The snapshot on the primary that the records are read from. */
   snapshot: number;

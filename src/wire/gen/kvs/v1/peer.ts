@@ -200,10 +200,10 @@ export interface Tail {
   /** The highest ballot that the sender had accepted before. */
   promised: number;
   /** The sender's log does not go back to the entries that are wanted. */
-  truncated: boolean;
+  isTruncated: boolean;
   /** Some of the entries that are wanted, from the first one on. */
   entries: Entry[];
-  /** What the clock of the log shows at the sender; 0: an earlier build, which does not say. */
+  /** Clock of the log at the sender, in milliseconds. */
   clockMs: number;
 }
 
@@ -217,7 +217,7 @@ export interface BeaconAnswer {
   epoch: number;
   sentMs: number;
   /** The sender's disk has no room for more data. */
-  full: boolean;
+  isFull: boolean;
 }
 
 /** Measures how long a commit waits for the receiver. */
@@ -424,7 +424,7 @@ export interface CausalPush {
   /** The sender's pushes are numbered in the order in which they leave. */
   push: number;
   /** False while the sender has not confirmed that it has all its own earlier writes. */
-  confirmed: boolean;
+  isConfirmed: boolean;
   starts: Starts | undefined;
 }
 
@@ -458,7 +458,7 @@ export interface CausalMark {
   /** The receiver is to send a mark, since the sender does not know its wall clock. */
   asks: boolean;
   /** False while the sender has not confirmed that it has all its own earlier writes. */
-  confirmed: boolean;
+  isConfirmed: boolean;
   starts:
     | Starts
     | undefined;
@@ -485,7 +485,7 @@ export interface CausalDigest {
   bucket: number;
   round: number;
   leaves: number[];
-  /** The range begins after this key. Absent in messages of earlier builds, which are not answered. */
+  /** The range begins after this key. */
   after: Buffer;
   /** The last key of the range; empty: the end of the bucket. */
   end: Buffer;
@@ -2168,7 +2168,7 @@ export const TailRequest: MessageFns<TailRequest> = {
 };
 
 function createBaseTail(): Tail {
-  return { log: 0, ballot: 0, last: 0, lastBallot: 0, promised: 0, truncated: false, entries: [], clockMs: 0 };
+  return { log: 0, ballot: 0, last: 0, lastBallot: 0, promised: 0, isTruncated: false, entries: [], clockMs: 0 };
 }
 
 export const Tail: MessageFns<Tail> = {
@@ -2188,14 +2188,14 @@ export const Tail: MessageFns<Tail> = {
     if (message.promised !== 0) {
       writer.uint32(40).uint64(message.promised);
     }
-    if (message.truncated !== false) {
-      writer.uint32(48).bool(message.truncated);
+    if (message.isTruncated !== false) {
+      writer.uint32(48).bool(message.isTruncated);
     }
     for (const v of message.entries) {
       Entry.encode(v!, writer.uint32(58).fork()).join();
     }
     if (message.clockMs !== 0) {
-      writer.uint32(560).uint64(message.clockMs);
+      writer.uint32(64).uint64(message.clockMs);
     }
     return writer;
   },
@@ -2258,7 +2258,7 @@ export const Tail: MessageFns<Tail> = {
               break;
             }
 
-            message.truncated = reader.bool();
+            message.isTruncated = reader.bool();
             continue;
           }
           case 7: {
@@ -2269,8 +2269,8 @@ export const Tail: MessageFns<Tail> = {
             message.entries.push(Entry.decode(reader, reader.uint32()));
             continue;
           }
-          case 70: {
-            if (tag !== 560) {
+          case 8: {
+            if (tag !== 64) {
               break;
             }
 
@@ -2299,7 +2299,7 @@ export const Tail: MessageFns<Tail> = {
     message.last = object.last ?? 0;
     message.lastBallot = object.lastBallot ?? 0;
     message.promised = object.promised ?? 0;
-    message.truncated = object.truncated ?? false;
+    message.isTruncated = object.isTruncated ?? false;
     message.entries = object.entries?.map((e) => Entry.fromPartial(e)) || [];
     message.clockMs = object.clockMs ?? 0;
     return message;
@@ -2374,7 +2374,7 @@ export const Beacon: MessageFns<Beacon> = {
 };
 
 function createBaseBeaconAnswer(): BeaconAnswer {
-  return { epoch: 0, sentMs: 0, full: false };
+  return { epoch: 0, sentMs: 0, isFull: false };
 }
 
 export const BeaconAnswer: MessageFns<BeaconAnswer> = {
@@ -2385,8 +2385,8 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     if (message.sentMs !== 0) {
       writer.uint32(17).double(message.sentMs);
     }
-    if (message.full !== false) {
-      writer.uint32(24).bool(message.full);
+    if (message.isFull !== false) {
+      writer.uint32(24).bool(message.isFull);
     }
     return writer;
   },
@@ -2425,7 +2425,7 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
               break;
             }
 
-            message.full = reader.bool();
+            message.isFull = reader.bool();
             continue;
           }
         }
@@ -2447,7 +2447,7 @@ export const BeaconAnswer: MessageFns<BeaconAnswer> = {
     const message = createBaseBeaconAnswer();
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
-    message.full = object.full ?? false;
+    message.isFull = object.isFull ?? false;
     return message;
   },
 };
@@ -4453,7 +4453,7 @@ export const Starts: MessageFns<Starts> = {
 };
 
 function createBaseCausalPush(): CausalPush {
-  return { bucket: 0, since: 0, upTo: 0, leaving: false, records: [], push: 0, confirmed: false, starts: undefined };
+  return { bucket: 0, since: 0, upTo: 0, leaving: false, records: [], push: 0, isConfirmed: false, starts: undefined };
 }
 
 export const CausalPush: MessageFns<CausalPush> = {
@@ -4476,8 +4476,8 @@ export const CausalPush: MessageFns<CausalPush> = {
     if (message.push !== 0) {
       writer.uint32(48).uint64(message.push);
     }
-    if (message.confirmed !== false) {
-      writer.uint32(56).bool(message.confirmed);
+    if (message.isConfirmed !== false) {
+      writer.uint32(56).bool(message.isConfirmed);
     }
     if (message.starts !== undefined) {
       Starts.encode(message.starts, writer.uint32(66).fork()).join();
@@ -4551,7 +4551,7 @@ export const CausalPush: MessageFns<CausalPush> = {
               break;
             }
 
-            message.confirmed = reader.bool();
+            message.isConfirmed = reader.bool();
             continue;
           }
           case 8: {
@@ -4585,7 +4585,7 @@ export const CausalPush: MessageFns<CausalPush> = {
     message.leaving = object.leaving ?? false;
     message.records = object.records?.map((e) => CausalRecord.fromPartial(e)) || [];
     message.push = object.push ?? 0;
-    message.confirmed = object.confirmed ?? false;
+    message.isConfirmed = object.isConfirmed ?? false;
     message.starts = (object.starts !== undefined && object.starts !== null)
       ? Starts.fromPartial(object.starts)
       : undefined;
@@ -4755,7 +4755,7 @@ function createBaseCausalMark(): CausalMark {
     underWay: [],
     wallMs: 0,
     asks: false,
-    confirmed: false,
+    isConfirmed: false,
     starts: undefined,
     used: 0,
     keyLow: 0,
@@ -4780,8 +4780,8 @@ export const CausalMark: MessageFns<CausalMark> = {
     if (message.asks !== false) {
       writer.uint32(488).bool(message.asks);
     }
-    if (message.confirmed !== false) {
-      writer.uint32(32).bool(message.confirmed);
+    if (message.isConfirmed !== false) {
+      writer.uint32(32).bool(message.isConfirmed);
     }
     if (message.starts !== undefined) {
       Starts.encode(message.starts, writer.uint32(42).fork()).join();
@@ -4856,7 +4856,7 @@ export const CausalMark: MessageFns<CausalMark> = {
               break;
             }
 
-            message.confirmed = reader.bool();
+            message.isConfirmed = reader.bool();
             continue;
           }
           case 5: {
@@ -4913,7 +4913,7 @@ export const CausalMark: MessageFns<CausalMark> = {
     message.underWay = object.underWay?.map((e) => UnderWay.fromPartial(e)) || [];
     message.wallMs = object.wallMs ?? 0;
     message.asks = object.asks ?? false;
-    message.confirmed = object.confirmed ?? false;
+    message.isConfirmed = object.isConfirmed ?? false;
     message.starts = (object.starts !== undefined && object.starts !== null)
       ? Starts.fromPartial(object.starts)
       : undefined;
