@@ -5,13 +5,11 @@ import { access, constants, mkdir, open, readFile, readdir, rename } from 'node:
 import { join } from 'node:path';
 import process from 'node:process';
 
+import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
 import { MAX_INCARNATION } from '../core/common/ids.js';
 import { checkPlatform, realFiles } from './log/files.js';
 import { type DirectoryLock, takeLock } from './lock.js';
 import { remedyFor, StorageError, systemCode, toError } from './storage-error.js';
-
-/** The kind of process that owns a directory. */
-export type DirectoryKind = 'server' | 'viewleader';
 
 /** Identity of the owner of a data directory (V7). */
 export interface DirectoryIdentity {
@@ -25,7 +23,6 @@ export interface DirectoryIdentity {
   readonly incarnation: number;
 }
 
-const FORMAT = 7;
 const IDENTITY = 'identity.json';
 const LOCK = 'lock';
 /** Directory of a server's state engine. */
@@ -37,16 +34,15 @@ const MAY_BE_THERE = new Set([LOCK, `${IDENTITY}.new`, 'lost+found']);
 export class DataDirectory {
   private constructor(
     readonly path: string,
-    private readonly kind: DirectoryKind,
     private readonly lock: DirectoryLock,
     private current: DirectoryIdentity,
   ) {}
 
   /**
    * Opens or creates the directory and counts the opening durably, so that a restarted process
-   * outranks its former instance. Throws StorageError.
+   * outranks its former instance. Throws StorageError or UnknownFormat.
    */
-  static async open(path: string, kind: DirectoryKind): Promise<DataDirectory> {
+  static async open(path: string): Promise<DataDirectory> {
     try {
       checkPlatform(process.platform);
       await mkdir(path, { recursive: true });
@@ -55,7 +51,7 @@ export class DataDirectory {
       const lock = await takeLock(join(path, LOCK), path);
       try {
         await checkFiles(join(path, ENGINE));
-        const directory = new DataDirectory(path, kind, lock, await readIdentity(path, kind));
+        const directory = new DataDirectory(path, lock, await readIdentity(path));
         await directory.countOpening();
         return directory;
       } catch (error) {
@@ -94,7 +90,7 @@ export class DataDirectory {
 
   private async store(identity: DirectoryIdentity): Promise<void> {
     const { id, clusterId, ordinal, incarnation } = identity;
-    const fields = { format: FORMAT, kind: this.kind, id, cluster_id: clusterId };
+    const fields = { format: FORMATS['data directory'], id, cluster_id: clusterId };
     const text = JSON.stringify({ ...fields, ordinal, incarnation }, null, 2);
     const file = join(this.path, IDENTITY);
     const handle = await open(`${file}.new`, 'w');
@@ -131,7 +127,7 @@ async function checkFiles(path: string): Promise<void> {
   for (const name of await readdir(path)) accessSync(join(path, name), constants.R_OK);
 }
 
-async function readIdentity(path: string, kind: DirectoryKind): Promise<DirectoryIdentity> {
+async function readIdentity(path: string): Promise<DirectoryIdentity> {
   let text: string;
   try {
     text = await readFile(join(path, IDENTITY), 'utf8');
@@ -139,26 +135,14 @@ async function readIdentity(path: string, kind: DirectoryKind): Promise<Director
     if (systemCode(error) !== 'ENOENT') throw error;
     return { id: randomUUID(), clusterId: '', ordinal: 0, incarnation: 0 };
   }
-  return parseIdentity(path, kind, text);
+  return parseIdentity(path, text);
 }
 
-function parseIdentity(path: string, kind: DirectoryKind, text: string): DirectoryIdentity {
+function parseIdentity(path: string, text: string): DirectoryIdentity {
   const fields = parseObject(path, text);
-  const format = fields['format'];
-  if (typeof format === 'number' && format !== FORMAT) {
-    const message =
-      `${path}/${IDENTITY} has format ${format}; this kvs reads format ${FORMAT}. ` +
-      'Nothing was changed. Start the kvs that wrote it.';
-    throw new StorageError('UNKNOWN_FORMAT', message);
-  }
-  if (format !== FORMAT) throw damagedIdentity(path, 'format is missing');
-  if (fields['kind'] !== kind) {
-    const message =
-      `${path} is the directory of a ${String(fields['kind'])}, not of a ${kind}. ` +
-      'Nothing was changed. Name the right directory.';
-    throw new StorageError('NOT_A_DATA_DIRECTORY', message);
-  }
-  const { id, cluster_id: clusterId, ordinal, incarnation } = fields;
+  const { format, id, cluster_id: clusterId, ordinal, incarnation } = fields;
+  if (typeof format !== 'number') throw damagedIdentity(path, 'format is missing');
+  checkFormat('data directory', path, format);
   if (typeof id !== 'string' || id === '') throw damagedIdentity(path, 'id is not a text');
   if (typeof clusterId !== 'string') throw damagedIdentity(path, 'cluster_id is not a text');
   if (!isCount(ordinal)) throw damagedIdentity(path, 'ordinal is not a number');
@@ -189,8 +173,8 @@ function damagedIdentity(path: string, what: string): StorageError {
   );
 }
 
-function explained(path: string, error: unknown): StorageError {
-  if (error instanceof StorageError) return error;
+function explained(path: string, error: unknown): Error {
+  if (error instanceof StorageError || error instanceof UnknownFormat) return error;
   const cause = toError(error);
   const code = systemCode(error);
   if (code === 'EEXIST' || code === 'ENOTDIR') {

@@ -3,7 +3,6 @@
  * - NOT_A_DATA_DIRECTORY: the path is a file, or a directory of something else
  * - NO_ACCESS: the file system refuses to read or write there
  * - DAMAGED: what is on the disk is not what was written (D7)
- * - UNKNOWN_FORMAT: written by another version of kvs
  * - EXHAUSTED: the directory was opened more often than a ballot can count
  * - UNSUPPORTED: this platform cannot make files durable
  * - FAILED: a write, flush or read failed; the process must not go on (design: Replication, 6)
@@ -13,7 +12,6 @@ export type StorageErrorCode =
   | 'NOT_A_DATA_DIRECTORY'
   | 'NO_ACCESS'
   | 'DAMAGED'
-  | 'UNKNOWN_FORMAT'
   | 'EXHAUSTED'
   | 'UNSUPPORTED'
   | 'FAILED';

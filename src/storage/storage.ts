@@ -7,7 +7,6 @@ import type { LogRecord } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import type { View } from '../core/view/view.js';
-import { checkFormerView } from './codec/record-codec.js';
 import { DataDirectory, ENGINE } from './data-directory.js';
 import type { DirectoryIdentity } from './data-directory.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
@@ -50,7 +49,7 @@ const COMPACT_BYTES = 16 * 1024 * 1024;
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
 
-/** Opens the storage of a server in `path`. Throws StorageError; see its codes. */
+/** Opens the storage of a server in `path`. Throws StorageError or UnknownFormat. */
 export async function openStorage(
   path: string,
   settings: StorageSettings,
@@ -63,7 +62,7 @@ export async function openStorage(
   };
   const opened: { close(): Promise<void> }[] = [];
   try {
-    const directory = await DataDirectory.open(path, 'server');
+    const directory = await DataDirectory.open(path);
     opened.push(directory);
     const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal });
     opened.push(store);
@@ -75,7 +74,7 @@ export async function openStorage(
     if (store.recordBytes === 0 && !store.saved.isKnown) await checkNew(path, log);
     await store.saved.makeKnown();
     const view = store.saved.loadView();
-    return new Storage(directory, log, store, await store.saved.loadMetas(view), view);
+    return new Storage(directory, log, store, await store.saved.loadMetas(), view);
   } catch (error) {
     for (const part of opened.toReversed()) await part.close();
     throw error;
@@ -156,7 +155,7 @@ export class Storage {
     const found: Replacement[] = [];
     for (const position of log.index.milestonesFrom(replayFrom)) {
       const record = await log.recordAt(position);
-      if (record !== null) found.push(...replacementsIn(position, record, store.saved.end));
+      found.push(...replacementsIn(position, record, store.saved.end));
     }
     return found;
   }
@@ -164,7 +163,6 @@ export class Storage {
   /** Visits every record that the checkpoint may lack, in order. May be called again. */
   async replay(visitor: (position: number, record: LogRecord) => void): Promise<void> {
     await this.log.visit(this.replayFrom, (position, record) => {
-      checkFormerView(record, this.view);
       visitor(position, record);
       const isBehind = this.store.overlayBytes > REPLAY_OVERLAY_BYTES;
       return isBehind ? this.store.settled() : undefined;

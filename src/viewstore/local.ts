@@ -6,6 +6,7 @@ import { crc32 } from 'node:zlib';
 
 import { ClassicLevel } from 'classic-level';
 
+import { UnknownFormat } from '../core/common/formats.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { EpochMark } from './epoch-mark.js';
 import type { StoredValue, ViewStore } from './port.js';
@@ -48,7 +49,7 @@ export class LocalViewStore implements ViewStore {
     private readonly mark: EpochMark,
   ) {}
 
-  /** Throws ViewStoreError. */
+  /** Throws ViewStoreError or UnknownFormat. */
   static async open(path: string, name = path): Promise<LocalViewStore> {
     await checkFiles(path).catch((error: unknown) => {
       throw openError(path, { cause: error });
@@ -93,7 +94,7 @@ export class LocalViewStore implements ViewStore {
   private async load(): Promise<void> {
     let version = 0;
     for await (const [key, row] of this.database.iterator()) {
-      if (key !== ROW) throw this.damaged('it has the format of another version of kvs');
+      if (key !== ROW) throw new UnknownFormat('view store', this.name, null);
       if (row.length < HEAD_BYTES || row.readUInt32LE(0) !== crc32(row.subarray(CHECKSUM_BYTES))) {
         throw this.damaged('it fails its checksum');
       }

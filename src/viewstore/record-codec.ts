@@ -2,6 +2,7 @@
 import { Buffer } from 'node:buffer';
 import { gunzipSync, gzipSync } from 'node:zlib';
 
+import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
 import { NO_RECORD, type StoreRecord } from '../core/election/record.js';
 import type { Found } from '../core/election/store-link.js';
 import type { View } from '../core/view/view.js';
@@ -10,7 +11,6 @@ import { asBuffer } from '../wire/binary.js';
 import { decodeView, encodeView } from '../wire/convert-view.js';
 import type { StoredValue } from './port.js';
 
-const FORMAT = 1;
 const NEWLINE = 10;
 const MOST_VIEW_BYTES = 256 * 1024 * 1024;
 
@@ -24,34 +24,35 @@ export const FULL_RECORD_BYTES = 640 * 1024;
 const packed = new WeakMap<View, Buffer>();
 
 export function encodeRecord({ view, ...head }: StoreRecord): Buffer {
-  const line = Buffer.from(`${JSON.stringify({ format: FORMAT, ...head })}\n`);
+  const line = Buffer.from(`${JSON.stringify({ format: FORMATS['view store'], ...head })}\n`);
   if (view === null) return line;
   const body = packed.get(view) ?? gzipSync(encodeView(view), { level: 1 });
   packed.set(view, body);
   return Buffer.concat([line, body]);
 }
 
-/** Decodes what was read from the store `name`. Throws KvsError. */
+/** Decodes what was read from the store `name`. Throws KvsError or UnknownFormat. */
 export function decodeRecord(value: StoredValue | null, name: string): Found {
   if (value === null) return { version: null, record: NO_RECORD };
   try {
-    return { version: value.version, record: recordOf(asBuffer(value.bytes)) };
+    return { version: value.version, record: recordOf(asBuffer(value.bytes), name) };
   } catch (error) {
+    if (error instanceof UnknownFormat) throw error;
     const why = error instanceof SyntaxError ? 'it is not a view of kvs' : (error as Error).message;
     throw KvsError.ofProcess(
       'DAMAGED',
       `the value in ${name} cannot be read: ${why}; nothing was changed`,
-      'check --view-store and the version of kvs; if the value is damaged, delete it and ' +
-        'start with --recover',
+      'check --view-store; if the value is damaged, delete it and start with --recover',
       error,
     );
   }
 }
 
-function recordOf(bytes: Buffer): StoreRecord {
+function recordOf(bytes: Buffer, name: string): StoreRecord {
   const end = bytes.indexOf(NEWLINE) + 1;
   const { format, ...head } = JSON.parse(bytes.toString('utf8', 0, end));
-  if (format !== FORMAT) throw new Error(`it has format ${format}, and this build reads ${FORMAT}`);
+  if (typeof format !== 'number') throw new Error('it is not a view of kvs');
+  checkFormat('view store', name, format);
   for (const [field, usual] of Object.entries(NO_RECORD)) {
     const isFit =
       typeof head[field] === typeof usual && Array.isArray(head[field]) === Array.isArray(usual);

@@ -44,7 +44,6 @@ export function described(range: FieldRange, type: string): string {
   switch (range.kind) {
     case 'whole':
     case 'real':
-      if (range.most === Infinity) return 'any number';
       return `${numeral(range.least)} to ${numeral(range.most)}`;
     case 'signed':
       return `-(${numeral(range.most)}) to ${numeral(range.most)}`;

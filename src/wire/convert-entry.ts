@@ -3,8 +3,8 @@ import { Entry, EntryKind, type TransactionBody } from '../core/protocol/entry.j
 import { EntryRun } from '../core/protocol/entry-run.js';
 import type { Sequence } from '../core/common/ids.js';
 import type { ReplicaMeta } from '../core/protocol/messages.js';
-import { asBuffer, fromBinary, required, toBinary, WireError } from './binary.js';
-import type * as wire from './gen/kvs/v1/peer.js';
+import { asBuffer, decoded, fromBinary, required, toBinary, WireError } from './binary.js';
+import * as wire from './gen/kvs/v1/peer.js';
 
 const KINDS = new Set<number>(Object.values(EntryKind));
 
@@ -112,6 +112,15 @@ function bodyFromWire(body: wire.TransactionBody): TransactionBody {
     detail: body.detail,
     ...(body.refusal > 0 && { refusal: body.refusal as number as Code }),
   };
+}
+
+export function encodeReplicaMeta(meta: ReplicaMeta): Uint8Array {
+  return wire.ReplicaMeta.encode(metaToWire(meta)).finish();
+}
+
+/** Throws WireError. */
+export function decodeReplicaMeta(bytes: Uint8Array): ReplicaMeta {
+  return metaFromWire(decoded(wire.ReplicaMeta, bytes));
 }
 
 export function metaToWire(meta: ReplicaMeta): wire.ReplicaMeta {

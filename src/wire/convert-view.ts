@@ -1,7 +1,6 @@
 import type { ViewUpdate } from '../core/protocol/messages.js';
 import { Right, type User } from '../core/view/access.js';
 import { Mode } from '../core/view/namespace.js';
-import { usableWeight } from '../core/view-leader/registration.js';
 import type { LogRow, Member, View, ViewChange, ViewDelta } from '../core/view/view.js';
 import { ChangePhase, MemberState, tableOf } from '../core/view/view.js';
 import { decoded, fromBinary, required, toBinary, WireError } from './binary.js';
@@ -15,7 +14,7 @@ export function memberFromWire(member: wire.Member): Member {
   const state = Object.values(MemberState).find((known) => known === (member.state as number));
   if (state === undefined) throw new WireError(`a member has the unknown state ${member.state}`);
   const { slowness, ...more } = member;
-  return { ...more, weight: usableWeight(member.weight), state, ...(slowness && { slowness }) };
+  return { ...more, state, ...(slowness && { slowness }) };
 }
 
 function rowToWire(row: LogRow): wire.LogRow {
@@ -49,7 +48,7 @@ function changeFromWire(change: wire.ViewChange): ViewChange {
   return { ...change, phase };
 }
 
-/** Encodes a view, as messages have it, for the disk. */
+/** Encodes a view for the disk and the view store, as messages have it. */
 export function encodeView(view: View): Uint8Array {
   return wire.View.encode(viewToWire(view)).finish();
 }

@@ -11,7 +11,7 @@ import {
 import type { StoredRecord } from '../core/common/operation.js';
 import { decoded, WireError } from './binary.js';
 import { checkNext, checkRanges } from './check.js';
-import { metaFromWire, metaToWire, runOf } from './convert-entry.js';
+import { decodeReplicaMeta, encodeReplicaMeta, runOf } from './convert-entry.js';
 import { checkState, peerMessageFromWire, peerMessageToWire } from './convert-peer.js';
 import { encodedRun, ENTRIES, readEntries, readRun } from './entry-codec.js';
 import * as wire from './gen/kvs/v1/peer.js';
@@ -86,8 +86,7 @@ function writePrepare(out: ProtobufWriter, message: Prepare): void {
 
 function writeChunk(out: ProtobufWriter, message: SnapshotChunk): void {
   const { records } = message;
-  const meta = message.meta === null ? null : wire.ReplicaMeta.encode(metaToWire(message.meta));
-  const metaBytes = meta?.finish() ?? null;
+  const metaBytes = message.meta === null ? null : encodeReplicaMeta(message.meta);
   let guess = CHUNK_BYTES + (metaBytes?.length ?? 0);
   for (const { key, value } of records) guess += RECORD_BYTES + key.length + value.length;
   out.reserve(OVERHEAD_BYTES);
@@ -296,7 +295,7 @@ function readChunk(input: ProtobufReader): SnapshotChunk | null {
         const metaEnd = input.lengthEnd();
         const bytes = input.buffer.subarray(input.at, metaEnd);
         checkRanges('ReplicaMeta', bytes);
-        meta = metaFromWire(decoded(wire.ReplicaMeta, bytes));
+        meta = decodeReplicaMeta(bytes);
         input.at = metaEnd;
         break;
       }

@@ -128,15 +128,13 @@ const KEYS = many(LIMITS.getrKeys, KEY, Code.TooLarge);
 const LEAVES = 64;
 
 const VIEW = {
-  // Earlier versions accepted any registration, so a view may contain such a member.
   Member: {
     ordinal: SERVER,
     id: TEXT,
     address: TEXT,
     zone: TEXT,
     machine: NAME,
-    // A value outside the range of `RegisterRequest.weight` counts as 1.
-    weight: { kind: 'real', least: -Infinity, most: Infinity },
+    weight: { kind: 'real', ...WEIGHTS },
     state: NAMED,
     incarnation: NUMBER,
     shard: whole(0, LIMITS.servers),

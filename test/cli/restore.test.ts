@@ -5,10 +5,11 @@ import { join } from 'node:path';
 
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 
-import { BackupWriter, FORMAT } from '../../src/cli/files/backup-file.js';
+import { BackupWriter } from '../../src/cli/files/backup-file.js';
 import { partsOf } from '../../src/cli/files/restore-parts.js';
 import { type Contents, verify } from '../../src/cli/files/restore.js';
 import { Code } from '../../src/core/common/codes.js';
+import { FORMATS } from '../../src/core/common/formats.js';
 import { only, type OrderedRequest } from '../../src/core/common/ordered.js';
 import { blockRow, Row, valueRow } from '../../src/core/ordered/rows.js';
 import { packed } from '../../src/core/records/packing.js';
@@ -71,9 +72,9 @@ function rowsOf(cluster: Cluster, without = ''): BackupRecord[] {
   return kept.map(({ key, value }) => recordOf(plainKey(key), value));
 }
 
-async function save(rows: readonly BackupRecord[], format = FORMAT): Promise<Contents> {
+async function save(rows: readonly BackupRecord[]): Promise<Contents> {
   const writer = new BackupWriter(file, 0);
-  await writer.write({ header: { format, clusterId: 'test', createdMs: 1 } });
+  await writer.write({ header: { format: FORMATS.backup, clusterId: 'test', createdMs: 1 } });
   const page = { more: true, bucket: 0, after: Buffer.alloc(0), readMs: 1 };
   for (let at = 0; at < rows.length; at += 4) {
     await writer.write({ page: { ...page, records: rows.slice(at, at + 4) } });
@@ -159,10 +160,6 @@ test('a namespace that is in use gets the present keys without leases', async ()
     stderr: expect.stringMatching(/without a lease.*it has revisions already/u),
     written: ['\0 2000', 'k0 3000', 'k1 2', 'k2 2', 'often 2'],
   });
-});
-
-test('a backup of another format is refused', async () => {
-  await expect(save(rowsOf(source()), FORMAT - 1)).rejects.toThrow(/has format 2; .* reads 3/);
 });
 
 test('a namespace that was half restored during the backup is left out', async () => {

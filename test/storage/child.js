@@ -82,7 +82,7 @@ async function changeEngine() {
 
 async function holdDirectory() {
   const { DataDirectory } = await import(new URL('data-directory.js', built));
-  const directory = await DataDirectory.open(path, 'server');
+  const directory = await DataDirectory.open(path);
   process.stdout.write(`${directory.identity.incarnation}\n`);
   setInterval(() => undefined, 1000);
 }

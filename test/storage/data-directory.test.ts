@@ -3,6 +3,7 @@ import { join } from 'node:path';
 
 import { describe, expect, test } from '@jest/globals';
 
+import { FORMATS } from '../../src/core/common/formats.js';
 import { MAX_INCARNATION } from '../../src/core/common/ids.js';
 import { DataDirectory } from '../../src/storage/data-directory.js';
 import type { StorageError } from '../../src/storage/storage-error.js';
@@ -10,7 +11,7 @@ import { Child, temporaryDirectory } from './support.js';
 
 async function refusal(path: string): Promise<StorageError> {
   try {
-    const directory = await DataDirectory.open(path, 'server');
+    const directory = await DataDirectory.open(path);
     await directory.close();
   } catch (error) {
     return error as StorageError;
@@ -26,8 +27,7 @@ async function withIdentity(fields: unknown): Promise<string> {
 }
 
 const WHOLE = {
-  format: 7,
-  kind: 'server',
+  format: FORMATS['data directory'],
   id: '5ba0b4a7-55a5-4c8a-8f8d-0f6b4fd2a1d1',
   cluster_id: 'c',
   ordinal: 3,
@@ -37,13 +37,13 @@ const WHOLE = {
 describe('a data directory', () => {
   test('an empty one is a new server; each opening is a new incarnation', async () => {
     const path = join(await temporaryDirectory(), 'deeper', 'data');
-    const first = await DataDirectory.open(path, 'server');
+    const first = await DataDirectory.open(path);
     const { id } = first.identity;
     expect(first.identity).toEqual({ id, clusterId: '', ordinal: 0, incarnation: 1 });
     expect(id).toMatch(/^[0-9a-f-]{36}$/);
     await first.join('cluster', 7);
     await first.close();
-    const second = await DataDirectory.open(path, 'server');
+    const second = await DataDirectory.open(path);
     expect(second.identity).toEqual({ id, clusterId: 'cluster', ordinal: 7, incarnation: 2 });
     await second.close();
   });
@@ -52,7 +52,7 @@ describe('a data directory', () => {
     const path = await temporaryDirectory();
     await mkdir(join(path, 'lock'));
     await writeFile(join(path, 'identity.json.new'), '{"form');
-    const directory = await DataDirectory.open(path, 'server');
+    const directory = await DataDirectory.open(path);
     expect(directory.identity.incarnation).toBe(1);
     await directory.close();
   });
@@ -67,7 +67,7 @@ describe('a data directory', () => {
     expect(error.message).toMatch(/in use.*Nothing was changed.*Stop that process/);
     expect(await readFile(join(path, 'identity.json'), 'utf8')).toBe(before);
     expect(await child.kill()).toEqual(['1']);
-    const directory = await DataDirectory.open(path, 'server');
+    const directory = await DataDirectory.open(path);
     expect(directory.identity.incarnation).toBe(2);
     await expect(refusal(path)).resolves.toMatchObject({ code: 'IN_USE' });
     await directory.close();
@@ -78,13 +78,10 @@ describe('a data directory', () => {
     ['an empty file', '', 'DAMAGED'],
     ['no object', 'null', 'DAMAGED'],
     ['no format', { ...WHOLE, format: undefined }, 'DAMAGED'],
-    ['an earlier format', { ...WHOLE, format: 6 }, 'UNKNOWN_FORMAT'],
-    ['a later format', { ...WHOLE, format: 8 }, 'UNKNOWN_FORMAT'],
     ['no id', { ...WHOLE, id: '' }, 'DAMAGED'],
     ['no cluster', { ...WHOLE, cluster_id: undefined }, 'DAMAGED'],
     ['no ordinal', { ...WHOLE, ordinal: -1 }, 'DAMAGED'],
     ['no incarnation', { ...WHOLE, incarnation: '8' }, 'DAMAGED'],
-    ['the view leader as its owner', { ...WHOLE, kind: 'viewleader' }, 'NOT_A_DATA_DIRECTORY'],
     ['too many openings', { ...WHOLE, incarnation: MAX_INCARNATION }, 'EXHAUSTED'],
   ])('an identity with %s is refused and kept', async (_, fields, code) => {
     const path = await withIdentity(fields);

@@ -63,7 +63,6 @@ function outside({ number, type, range }: Field): Buffer[] {
       // The encodings of -2^53 and 2^53, and the largest of all.
       return [2n ** 54n - 1n, 2n ** 54n, 2n ** 64n - 1n].map((value) => whole(number, value));
     case 'real':
-      if (range.most === Infinity) return [real(number, Number.NaN)];
       return [range.least - 0.001, range.most * 2, Infinity, -Infinity, Number.NaN].map((value) =>
         real(number, value),
       );

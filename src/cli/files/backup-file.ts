@@ -1,14 +1,9 @@
 import type { FileHandle } from 'node:fs/promises';
 import { crc32 } from 'node:zlib';
 
+import { checkFormat } from '../../core/common/formats.js';
 import { BackupBlock } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
-
-/**
- * Format number of the file, which `proto/kvs/v1/backup.proto` describes. Rows of ordered
- * namespaces are as in `core/ordered/rows.ts`.
- */
-export const FORMAT = 3;
 
 /** Size of the length and checksum before each block. */
 const HEAD_BYTES = 8;
@@ -67,7 +62,10 @@ export class BackupWriter {
   }
 }
 
-/** Yields the blocks of a file from the position `start` on, in order. Throws BadBackup. */
+/**
+ * Yields the blocks of a file from the position `start` on, in order. `proto/kvs/v1/backup.proto`
+ * describes the file. Throws BadBackup or UnknownFormat.
+ */
 export async function* blocksOf(file: FileHandle, start = 0): AsyncGenerator<Placed> {
   let rest: Buffer = Buffer.alloc(0);
   let at = start;
@@ -83,8 +81,10 @@ export async function* blocksOf(file: FileHandle, start = 0): AsyncGenerator<Pla
       if (rest.length < end) break;
       const bytes = rest.subarray(HEAD_BYTES, end);
       if (crc32(bytes) !== rest.readUInt32LE(4)) throw damaged(at);
+      const block = decoded(bytes, at);
+      if (block.header !== undefined) checkFormat('backup', 'the file', block.header.format);
       at += end;
-      yield { block: decoded(bytes, at - end), bytes, start: at - end, end: at };
+      yield { block, bytes, start: at - end, end: at };
       rest = rest.subarray(end);
     }
   }

@@ -3,10 +3,11 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { type KvsClient, Mode, type View } from '../../client/index.js';
 import { type LogCursor, type LogSnapshot, SnapshotGone } from '../../client/log-snapshot.js';
+import { FORMATS } from '../../core/common/formats.js';
 import { type DirectoryLock, takeLock } from '../../storage/lock.js';
 import { asBuffer } from '../../wire/binary.js';
 import type { BackupPage, BackupPart, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
-import { BackupWriter, BadBackup, blocksOf, FORMAT } from './backup-file.js';
+import { BackupWriter, BadBackup, blocksOf } from './backup-file.js';
 import { CommandError, Exit } from '../exit-code.js';
 
 /** Limits of one page of a causal namespace: records, and bytes of their keys and values. */
@@ -86,7 +87,7 @@ export class Backup {
   /** Resolves to false if it was interrupted. */
   async run(): Promise<boolean> {
     const { clusterId } = this.view;
-    const header = { format: FORMAT, clusterId, createdMs: Date.now() };
+    const header = { format: FORMATS.backup, clusterId, createdMs: Date.now() };
     if (this.bytes === 0) await this.writer.write({ header });
     // Repeats if namespaces with buckets of their own were created meanwhile.
     for (let rows = -1; rows !== this.view.rows.length; this.view = await this.client.view()) {
@@ -227,9 +228,6 @@ export class Backup {
           throw refused(`${path} is a backup of another cluster`);
         }
         if (block.end !== undefined) throw refused(`${path} is a complete backup already`);
-        if (isFirst && header?.format !== FORMAT) {
-          throw refused(`an earlier version of kvs began ${path}, and this one cannot continue it`);
-        }
         if (part !== undefined) {
           const { position: at } = writer;
           this.begun = { part, at, next: null, recordsBefore: this.records };

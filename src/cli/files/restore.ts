@@ -4,7 +4,7 @@ import type { FileHandle } from 'node:fs/promises';
 import { type KvsClient, KvsError, Mode, type OrderedNamespace } from '../../client/index.js';
 import { FIRST_ORDERED } from '../../core/view/namespace.js';
 import type { BackupHeader, BackupNamespace, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
-import { BadBackup, blocksOf, FORMAT, UNFINISHED } from './backup-file.js';
+import { BadBackup, blocksOf, UNFINISHED } from './backup-file.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { durationText } from '../output.js';
 import { type Keys, keysIn } from '../ordered-keys.js';
@@ -24,7 +24,7 @@ export interface Contents {
   readonly ordered: ReadonlyMap<number, SavedSpace>;
 }
 
-/** Reads the whole file and resolves to a summary. Throws BadBackup. */
+/** Reads the whole file and resolves to a summary. Throws BadBackup or UnknownFormat. */
 export async function verify(file: FileHandle): Promise<Contents> {
   let header: BackupHeader | undefined;
   const ordered = new Map<number, SavedSpace>();
@@ -34,9 +34,6 @@ export async function verify(file: FileHandle): Promise<Contents> {
     const { block, end } = placed;
     header ??= block.header;
     if (header === undefined) throw notOne('this is not a backup of kvs');
-    if (header.format !== FORMAT) {
-      throw notOne(`the backup has format ${header.format}; this program reads ${FORMAT}`);
-    }
     for (const record of block.page?.records ?? []) {
       records += 1;
       const { namespace } = record;

@@ -144,8 +144,6 @@ export class RecordComparison {
 
   onDigest(from: Ordinal, message: CausalDigest, bucket: CausalBucket): void {
     const { after, end, round } = message;
-    // An earlier build sent this. It compares whole buckets, and our answers would overload it.
-    if (after === '') return;
     const { horizon } = bucket;
     const known = bucket.isHurt ? NOTHING_SEEN : bucket.stored();
     const former = Array.from(bucket.former);

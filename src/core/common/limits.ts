@@ -1,7 +1,4 @@
-/**
- * Largest number of buckets. Earlier builds used the number itself for a log. Records of causal
- * namespaces are stored under the numbers above it.
- */
+/** Largest number of buckets. Records of causal namespaces are stored under higher numbers. */
 export const MOST_BUCKETS = 2 ** 15 - 1;
 
 /** Limits that every entrance enforces and names in its refusal (U3). */

@@ -5,9 +5,6 @@ import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
 import { bare } from '../records/stored-value.js';
 import { isOrdered } from '../view/namespace.js';
 
-/** Stands for an intent that cannot be found, because an earlier build did not log its place. */
-const UNKNOWN: Sequence = -1;
-
 /**
  * A version that an entry wrote or replaced. Both are in one list until `shown` separates them, so
  * that ranges of keys, and with them permissions, and limits of bytes apply to both.
@@ -20,7 +17,7 @@ interface LoggedVersion extends KeyVersion {
 export function intentFor({ kind, transaction, previous }: Entry): Sequence {
   if (kind !== EntryKind.Resolve || transaction?.commit !== true) return 0;
   const sequence: number = previous;
-  return sequence === 0 ? UNKNOWN : sequence;
+  return sequence;
 }
 
 /** Returns the records that a committed entry wrote or deleted. `intent`: see `intentFor`. */

@@ -104,23 +104,19 @@ export function strongHalf(half: BucketId): BucketId {
 const HALF = MOST_BUCKETS + 1;
 
 const HEADER_BYTES = 51;
-/** Header of records from before clients chose the clock: without `origin` and `ended`. */
-const OLD_HEADER_BYTES = 39;
 const SEEN_BYTES = 12;
-/** Bits of the first byte. */
-const Flag = { deleted: 1, hasOrigin: 2 } as const;
 
 /**
- * Encodes a record for the state store. Layout of the value: flags (1 byte), clock (8), writer (4),
- * number (8), expires (8), epoch (8), servers in `past` (2), origin (4), ended (8), for each server
- * its ordinal (4) and number (8), then the value.
+ * Encodes a record for the state store. Layout of the value: deleted (1 byte), clock (8),
+ * writer (4), number (8), expires (8), epoch (8), servers in `past` (2), origin (4), ended (8), for
+ * each server its ordinal (4) and number (8), then the value.
  */
 export function toStored(record: CausalRecord): StoredRecord {
   const { key, value, clock, writer, number, past, epoch, expires, origin, ended } = record;
   const start = HEADER_BYTES + past.size * SEEN_BYTES;
   const bytes = new Uint8Array(start + (value?.length ?? 0));
   const view = new DataView(bytes.buffer);
-  view.setUint8(0, Flag.hasOrigin + (value === null ? Flag.deleted : 0));
+  view.setUint8(0, value === null ? 1 : 0);
   view.setFloat64(1, clock);
   view.setUint32(9, writer);
   view.setFloat64(13, number);
@@ -141,25 +137,22 @@ export function toStored(record: CausalRecord): StoredRecord {
 
 export function fromStored({ key, value: bytes }: StoredRecord): CausalRecord {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  const flags = view.getUint8(0);
-  const hasOrigin = (flags & Flag.hasOrigin) !== 0;
   const past = new Map<Ordinal, number>();
-  const header = hasOrigin ? HEADER_BYTES : OLD_HEADER_BYTES;
-  const start = header + view.getUint16(37) * SEEN_BYTES;
-  for (let at = header; at < start; at += SEEN_BYTES) {
+  const start = HEADER_BYTES + view.getUint16(37) * SEEN_BYTES;
+  for (let at = HEADER_BYTES; at < start; at += SEEN_BYTES) {
     past.set(view.getUint32(at), view.getFloat64(at + 4));
   }
   return {
     key,
-    value: (flags & Flag.deleted) !== 0 ? null : bytes.subarray(start),
+    value: view.getUint8(0) !== 0 ? null : bytes.subarray(start),
     clock: soundClock(view.getFloat64(1)),
-    origin: hasOrigin ? view.getUint32(39) : 0,
+    origin: view.getUint32(39),
     writer: view.getUint32(9),
     number: view.getFloat64(13),
     expires: view.getFloat64(21),
     epoch: view.getFloat64(29),
     past,
-    ended: hasOrigin ? view.getFloat64(43) : 0,
+    ended: view.getFloat64(43),
   };
 }
 

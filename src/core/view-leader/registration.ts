@@ -6,11 +6,6 @@ import { candidates, type Member, type View } from '../view/view.js';
 /** Weights that a server may have. The share of a server is its weight by the sum of all. */
 export const WEIGHTS = { least: 0.001, most: 1_000_000 } as const;
 
-/** The weight, or 1 in place of one that earlier versions accepted and placement cannot use. */
-export function usableWeight(weight: number): number {
-  return weight >= WEIGHTS.least && weight <= WEIGHTS.most ? weight : 1;
-}
-
 /** What a server sends when it registers. */
 export interface Registrant extends FailureDomains {
   readonly id: string;

@@ -57,25 +57,11 @@ export class ByteWriter {
     this.at += text.length;
   }
 
-  /** Writes any string as UTF-8. */
-  text(text: string): void {
-    const bytes = Buffer.byteLength(text, 'utf8');
-    this.u32(bytes);
-    this.reserve(bytes);
-    this.buffer.write(text, this.at, bytes, 'utf8');
-    this.at += bytes;
-  }
-
   bytes(bytes: Uint8Array): void {
     this.u32(bytes.length);
     this.reserve(bytes.length);
     this.buffer.set(bytes, this.at);
     this.at += bytes.length;
-  }
-
-  optionalBytes(bytes: Uint8Array | null): void {
-    this.boolean(bytes !== null);
-    if (bytes !== null) this.bytes(bytes);
   }
 
   list<T>(items: readonly T[], write: (item: T) => void): void {
@@ -141,12 +127,6 @@ export class ByteReader {
     return this.buffer.toString('latin1', start, start + length);
   }
 
-  text(): string {
-    const length = this.u32();
-    const start = this.take(length);
-    return this.buffer.toString('utf8', start, start + length);
-  }
-
   bytes(): Uint8Array {
     const length = this.u32();
     const start = this.take(length);
@@ -160,14 +140,6 @@ export class ByteReader {
     const length = this.u32();
     const start = this.take(length);
     return this.buffer.subarray(start, start + length);
-  }
-
-  optionalBytes(): Uint8Array | null {
-    return this.boolean() ? this.bytes() : null;
-  }
-
-  skipRest(): void {
-    this.at = this.buffer.length;
   }
 
   list<T>(read: () => T): T[] {

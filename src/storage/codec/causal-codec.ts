@@ -4,9 +4,6 @@ import type { Ordinal } from '../../core/common/ids.js';
 import type { CausalMeta } from '../../core/protocol/messages.js';
 import type { ByteReader, ByteWriter } from './bytes.js';
 
-/** First format with the horizon of a causal half, and whether it is whole. */
-const HORIZONS = 5;
-
 export function writeCausalMeta(out: ByteWriter, causal: CausalMeta): void {
   writeVector(out, causal.known);
   out.list(causal.former, (server) => out.u32(server));
@@ -17,16 +14,16 @@ export function writeCausalMeta(out: ByteWriter, causal: CausalMeta): void {
   out.boolean(causal.whole);
 }
 
-export function readCausalMeta(input: ByteReader, format: number): CausalMeta {
-  const known = readVector(input);
-  const former = input.list(() => input.u32());
-  const unsafe = input.list(() => readCausalRecord(input));
-  const [number, clock] = [input.number(), input.number()];
-  // Older formats have no horizon. The clock is at least as late as any tombstone.
-  const hasHorizon = format >= HORIZONS;
-  const horizon = hasHorizon ? input.number() : clock;
-  const whole = hasHorizon && input.boolean();
-  return { known, former, unsafe, number, clock, horizon, whole };
+export function readCausalMeta(input: ByteReader): CausalMeta {
+  return {
+    known: readVector(input),
+    former: input.list(() => input.u32()),
+    unsafe: input.list(() => readCausalRecord(input)),
+    number: input.number(),
+    clock: input.number(),
+    horizon: input.number(),
+    whole: input.boolean(),
+  };
 }
 
 export function writeCausal(out: ByteWriter, change: CausalChange): void {
@@ -46,7 +43,7 @@ export function writeCausal(out: ByteWriter, change: CausalChange): void {
   out.list(change.whole === null ? [] : [change.whole], (whole) => out.boolean(whole));
 }
 
-export function readCausal(input: ByteReader, format: number): CausalChange {
+export function readCausal(input: ByteReader): CausalChange {
   return {
     records: input.list(() => readCausalRecord(input)),
     gone: input.list(() => ({
@@ -59,7 +56,7 @@ export function readCausal(input: ByteReader, format: number): CausalChange {
     horizon: input.number(),
     former: input.list(() => input.list(() => input.u32()))[0] ?? null,
     dropped: input.boolean(),
-    whole: format < HORIZONS ? null : (input.list(() => input.boolean())[0] ?? null),
+    whole: input.list(() => input.boolean())[0] ?? null,
   };
 }
 

@@ -1,47 +1,27 @@
 import type { Buffer } from 'node:buffer';
 
-import {
-  Entry,
-  EntryKind,
-  type EntryWrite,
-  type TransactionBody,
-} from '../../core/protocol/entry.js';
-import { MOST_BUCKETS } from '../../core/common/limits.js';
 import type { BucketId, LogId, Sequence } from '../../core/common/ids.js';
-import type { ReplicaMeta, DedupResult, DedupRow, Origin } from '../../core/protocol/messages.js';
+import { EntryRun } from '../../core/protocol/entry-run.js';
+import type { ReplicaMeta, DedupResult, DedupRow } from '../../core/protocol/messages.js';
 import type { LogRecord } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
-import type { Namespace } from '../../core/view/namespace.js';
-import type { View, ViewDelta } from '../../core/view/view.js';
-import { EntryRun } from '../../core/protocol/entry-run.js';
-import { WireError } from '../../wire/binary.js';
-import { encodedRun, readEntries } from '../../wire/entry-codec.js';
-import { ByteReader, ByteWriter } from './bytes.js';
-import { StorageError } from '../storage-error.js';
-import { readCausal, readCausalMeta, writeCausal, writeCausalMeta } from './causal-codec.js';
-import { readFormerView } from './former-view.js';
+import type { View } from '../../core/view/view.js';
+import { decodeReplicaMeta, encodeReplicaMeta } from '../../wire/convert-entry.js';
 import { decodeDelta, decodeView, encodeDelta, encodeView } from '../../wire/convert-view.js';
+import { encodedRun, readEntries } from '../../wire/entry-codec.js';
+import { StorageError } from '../storage-error.js';
+import { ByteReader, ByteWriter } from './bytes.js';
+import { readCausal, readCausalMeta, writeCausal, writeCausalMeta } from './causal-codec.js';
 
 /**
- * First byte of every record. A change of the layout below needs a new number, and so does an entry
- * that earlier builds would skip. 2: may contain a commit. 3: a record has a run of entries, as
- * messages have them; before, it had one. 4: logs that buckets share, and rows. 5: the horizon of a
- * causal half, and whether it is whole. 6: buckets are grouped into logs; views as messages have
- * them. 7: logs know from which ones they went on. 8: the history of ordered namespaces is in
- * blocks.
+ * The records of a server's log and of its checkpoints. Entries, views and the state of a replica
+ * are stored as the protobuf of their messages. A change of a layout needs new numbers in
+ * `core/common/formats.ts`.
  */
-const FORMAT = 8;
-/** Last number of a result: the bucket in the high half, the participants in the low. */
-const BUCKET_UNIT = 2 ** 16;
-const RUNS = 3;
-const GROUPED = 6;
-const WITH_ORIGINS = 7;
-const IN_BLOCKS = 8;
-const OLDEST_FORMAT = 1;
-const KINDS: ReadonlySet<number> = new Set(Object.values(EntryKind));
 
+/** Types of records by their first byte. */
 const TYPES = [
-  '',
+  undefined,
   'entries',
   'cut',
   'installed',
@@ -50,13 +30,11 @@ const TYPES = [
   'viewDelta',
   'causal',
   'regrouped',
-  // Copies of rows, which earlier builds wrote. They are skipped.
-  'rows',
-] as const satisfies readonly ('' | 'rows' | LogRecord['type'])[];
+] as const satisfies readonly (LogRecord['type'] | undefined)[];
 
 /** Fields of a record for the log's index; cheap to read. Fields that do not apply are 0. */
 export interface RecordHead {
-  readonly type: LogRecord['type'] | 'rows';
+  readonly type: LogRecord['type'];
   /** The log, or the bucket of a causal change. */
   readonly of: PlaceId;
   /**
@@ -70,9 +48,8 @@ export interface RecordHead {
 }
 
 const NONE: readonly LogId[] = [];
-const NOTHING = new Uint8Array(0);
 
-/** Layout: format, type, log or bucket (u32), sequence (8 bytes), then what the type adds. */
+/** Layout: type, log or bucket (u32), sequence (8 bytes), then what the type adds. */
 export function writeRecord(out: ByteWriter, record: LogRecord): void {
   if (record.type === 'entries') {
     // No object is made for the head, because most records have this type.
@@ -122,7 +99,6 @@ function readBuckets(input: ByteReader): BucketId[] {
 }
 
 function writeHead(out: ByteWriter, type: number, of: PlaceId, sequence: Sequence): void {
-  out.u8(FORMAT);
   out.u8(type);
   out.u32(of);
   out.number(sequence);
@@ -160,139 +136,75 @@ function headWith(
   return { type, of, sequence, last: sequence, former };
 }
 
-/** Decodes the head of a record. Throws StorageError for another format. */
+/** Decodes the head of a record. Throws StorageError if `writeRecord` did not write it. */
 export function readHead(payload: Buffer): RecordHead {
-  return readHeadOf(new ByteReader(payload));
+  try {
+    return readHeadOf(new ByteReader(payload));
+  } catch (error) {
+    throw undecodable(error);
+  }
 }
 
-/**
- * Decodes a record; null if it has no meaning any more. Throws StorageError if `writeRecord` did
- * not write it.
- */
-export function readRecord(payload: Buffer): LogRecord | null {
-  const format = payload[0] ?? 0;
+function readHeadOf(input: ByteReader): RecordHead {
+  const type = TYPES[input.u8()];
+  if (type === undefined) throw new RangeError('the type is unknown');
+  const [of, sequence] = [input.u32(), input.number()];
+  const last = type === 'entries' ? input.number() : sequence;
+  const former = type === 'regrouped' ? input.list(() => input.u32()) : NONE;
+  return { type, of, sequence, last, former };
+}
+
+/** Decodes a record. Throws StorageError if `writeRecord` did not write it. */
+export function readRecord(payload: Buffer): LogRecord {
   return decode(payload, (input) => {
     const { type, of, sequence, former } = readHeadOf(input);
     const [log, bucket]: [number, number] = [of, of];
-    if (format < GROUPED && (type === 'view' || type === 'viewDelta')) {
-      input.skipRest();
-      return { type: 'viewDelta', delta: formerDelta(sequence) };
-    }
-    if (format < GROUPED && !UNCHANGED.has(type)) throw notStopped();
     switch (type) {
       case 'entries': {
         const commitPoint = input.number();
-        const isOne = format < RUNS;
-        const entries = isOne ? [readEntry(input)] : entriesOf(input.passage());
+        const entries = readEntries(input.passage()) ?? [];
+        if (entries.length === 0) throw new RangeError('there are no entries');
         return { type, log, run: EntryRun.of(entries), commitPoint };
       }
       case 'cut':
         return { type, log, sequence };
       case 'installed':
-        return { type, log, meta: readMeta(input, format) };
+        return { type, log, meta: readMeta(input) };
       case 'dropped':
         return { type, log, buckets: readBuckets(input) };
       case 'regrouped': {
         const successors = input.list(() => ({ log: input.u32(), buckets: readBuckets(input) }));
         return { type, former, successors };
       }
-      case 'rows':
-        input.skipRest();
-        return null;
       case 'causal':
-        return { type, bucket, change: readCausal(input, format) };
+        return { type, bucket, change: readCausal(input) };
       case 'view':
-        return { type, view: readView(input, format) };
-      case 'viewDelta': {
-        const delta = decodeDelta(input.passage());
-        checkNamespaces(delta.namespaces?.values() ?? [], format);
-        return { type, delta };
-      }
+        return { type, view: decodeView(input.passage()) };
+      case 'viewDelta':
+        return { type, delta: decodeDelta(input.passage()) };
     }
   });
 }
 
-/** Encodes the view of a checkpoint. */
-export function encodeStoredView(view: View): Buffer {
-  const out = new ByteWriter();
-  out.u8(FORMAT);
-  out.bytes(encodeView(view));
-  return out.written();
-}
-
-/** Decodes the view of a checkpoint, also of earlier builds. */
+/** Decodes the view of a checkpoint. Throws StorageError. */
 export function decodeStoredView(payload: Buffer): View {
-  return decode(payload, (input) => {
-    const format = input.u8();
-    checkFormat(format);
-    if (format < GROUPED) return readFormerView(input);
-    return readView(input, format);
-  });
+  try {
+    return decodeView(payload);
+  } catch (error) {
+    throw undecodable(error);
+  }
 }
 
-function readView(input: ByteReader, format: number): View {
-  const view = decodeView(input.passage());
-  checkNamespaces(view.namespaces.values(), format);
-  return view;
-}
-
-/** Throws StorageError if there are ordered namespaces in a form that is not read any more. */
-function checkNamespaces(namespaces: Iterable<Namespace>, format: number): void {
-  if (format >= IN_BLOCKS) return;
-  const all = Array.from(namespaces);
-  const ordered = all.filter(({ history, deleted }) => history !== undefined && !deleted);
-  if (ordered.length === 0) return;
-  const names = ordered.map(({ name }) => name).join(', ');
-  throw new StorageError(
-    'UNKNOWN_FORMAT',
-    `An earlier kvs wrote the ordered namespaces of this data directory (${names}), and this one ` +
-      'cannot read them. Nothing was changed. Start all servers with that kvs, and run ' +
-      '`kvs-client backup FILE`. Then start a new cluster with this kvs, and run ' +
-      '`kvs-client restore FILE`.',
-  );
-}
-
-/** Stands for a view that an earlier build logged. It follows no other view. */
-function formerDelta(toEpoch: number): ViewDelta {
-  const same = { parameters: null, members: [], rows: [], change: null };
-  const lists = { namespaces: null, users: null };
-  return { clusterId: '', fromEpoch: -1, toEpoch, ...same, ...lists, reason: '', atMs: 0 };
-}
-
-/**
- * Throws StorageError if the record is a view of an earlier build that is needed, because the
- * checkpoint has an older one.
- */
-export function checkFormerView(record: LogRecord, checkpoint: View | null): void {
-  if (record.type !== 'viewDelta' || record.delta.fromEpoch >= 0) return;
-  if (record.delta.toEpoch > (checkpoint?.epoch ?? 0)) throw notStopped();
-}
-
-/** Records whose layout is the same in all formats from 3 on. */
-const UNCHANGED: ReadonlySet<string> = new Set(['entries', 'cut', 'causal', 'rows']);
-
-function notStopped(): StorageError {
-  return new StorageError(
-    'UNKNOWN_FORMAT',
-    'The data directory is of an earlier kvs that was not stopped in order. Nothing was changed. ' +
-      'Start that kvs once, stop it with SIGTERM, then start this one.',
-  );
-}
-
-/** Encodes a bucket's meta as the engine stores it. */
+/** Encodes the state of a replica for a checkpoint. */
 export function encodeMeta(meta: ReplicaMeta): Buffer {
   const out = new ByteWriter();
-  out.u8(FORMAT);
   writeMeta(out, meta);
   return out.written();
 }
 
+/** Throws StorageError. */
 export function decodeMeta(payload: Buffer): ReplicaMeta {
-  return decode(payload, (input) => {
-    const format = input.u8();
-    checkFormat(format);
-    return readMeta(input, format);
-  });
+  return decode(payload, readMeta);
 }
 
 function decode<T>(payload: Buffer, read: (input: ByteReader) => T): T {
@@ -302,134 +214,41 @@ function decode<T>(payload: Buffer, read: (input: ByteReader) => T): T {
     if (!input.ended) throw new RangeError('bytes are left over');
     return value;
   } catch (error) {
-    if (error instanceof StorageError) throw error;
-    throw new StorageError('DAMAGED', 'A stored record cannot be decoded.', { cause: error });
+    throw undecodable(error);
   }
 }
 
-function readHeadOf(input: ByteReader): RecordHead {
-  const format = input.u8();
-  checkFormat(format);
-  const number = input.u8();
-  const type = TYPES[number];
-  if (type === undefined || type === '') {
-    throw new StorageError('UNKNOWN_FORMAT', `A stored record is of unknown type ${number}.`);
-  }
-  const [of, sequence] = [input.u32(), input.number()];
-  const last = type === 'entries' && format >= RUNS ? input.number() : sequence;
-  return { type, of, sequence, last, former: type === 'regrouped' ? formerIn() : NONE };
-
-  /** In earlier formats, one log was divided. */
-  function formerIn(): LogId[] {
-    return format < GROUPED ? [Number(of)] : input.list(() => input.u32());
-  }
-}
-
-/** The checksum was right, so an unreadable run was written by a later version of kvs. */
-function entriesOf(bytes: Buffer): readonly Entry[] {
-  try {
-    const entries = readEntries(bytes);
-    if (entries !== null && entries.length > 0) return entries;
-  } catch (error) {
-    if (!(error instanceof WireError)) throw error;
-  }
-  throw new StorageError(
-    'UNKNOWN_FORMAT',
-    'A stored entry is of a kind that this kvs does not know. Nothing was changed. ' +
-      'Start the kvs that wrote it.',
+function undecodable(cause: unknown): StorageError {
+  return new StorageError(
+    'DAMAGED',
+    'A stored record cannot be decoded. Move this data directory away and start the server with ' +
+      'an empty one: it copies from its replicas.',
+    { cause },
   );
 }
 
-function checkFormat(format: number): void {
-  if (format >= OLDEST_FORMAT && format <= FORMAT) return;
-  throw new StorageError(
-    'UNKNOWN_FORMAT',
-    `A stored record has format ${format}; this kvs reads ${OLDEST_FORMAT} to ${FORMAT}. ` +
-      'Nothing was changed. Start the kvs that wrote it.',
-  );
-}
-
-/** Entries as messages have them. */
-function writeEntries(out: ByteWriter, entries: readonly Entry[]): void {
-  out.bytes(entries.length === 0 ? NOTHING : encodedRun(EntryRun.of(entries)));
-}
-
-function readAll(input: ByteReader, format: number): readonly Entry[] {
-  if (format < GROUPED) return input.list(() => readEntry(input));
-  const bytes = input.passage();
-  return bytes.length === 0 ? [] : entriesOf(bytes);
-}
-
-/** Reads an entry as earlier builds stored it. */
-function readEntry(input: ByteReader): Entry {
-  const kind = input.u8();
-  if (!KINDS.has(kind)) {
-    throw new StorageError('UNKNOWN_FORMAT', `A stored entry is of unknown kind ${kind}.`);
-  }
-  const entry = Entry.draft(kind as EntryKind, input.number(), input.number());
-  entry.version = input.number();
-  entry.previous = input.number();
-  entry.atMs = input.number();
-  entry.client = input.binary();
-  entry.clientSequence = input.number();
-  entry.resolvedBelow = input.number();
-  entry.key = input.binary();
-  entry.value = input.optionalBytes();
-  entry.transaction = input.boolean() ? readTransaction(input) : null;
-  return entry;
-}
-
-function readTransaction(input: ByteReader): TransactionBody {
-  // Earlier builds named the log here. Number `MOST_BUCKETS` was shared, also by bucket 0.
-  const readBucket = (): BucketId => input.u32() % MOST_BUCKETS;
-  return {
-    coordinatorBucket: readBucket(),
-    participants: input.list(readBucket),
-    writes: input.list((): EntryWrite => ({ key: input.binary(), value: input.optionalBytes() })),
-    commit: input.boolean(),
-    detail: input.text(),
-  };
-}
-
+/**
+ * Writes the state as a snapshot carries it, then the fields that are never sent. The table of
+ * results has a layout of its own, because each checkpoint encodes up to `DEDUP_LIMITS.results` of
+ * them without yielding, and the generated code takes 2 µs for each.
+ */
 function writeMeta(out: ByteWriter, meta: ReplicaMeta): void {
+  out.bytes(encodeReplicaMeta({ ...meta, dedup: [] }));
   writeBuckets(out, meta.buckets);
-  out.number(meta.sequence);
-  out.number(meta.ballot);
-  out.number(meta.version);
-  out.number(meta.clockMs);
   out.number(meta.life);
   out.list(meta.dedup, (row) => writeDedupRow(out, row));
-  writeEntries(out, meta.intents);
-  writeEntries(out, meta.decisions);
-  out.list(meta.causal === null ? [] : [meta.causal], (causal) => writeCausalMeta(out, causal));
-  out.list(meta.origins, ({ log, first, last, buckets }) => {
-    out.u32(log);
-    out.number(first);
-    out.number(last);
-    writeBuckets(out, buckets);
-  });
+  out.boolean(meta.causal !== null);
+  if (meta.causal !== null) writeCausalMeta(out, meta.causal);
 }
 
-function readMeta(input: ByteReader, format: number): ReplicaMeta {
+function readMeta(input: ByteReader): ReplicaMeta {
   return {
-    // Earlier builds had none: see `Storage`.
-    buckets: format < GROUPED ? [] : readBuckets(input),
-    sequence: input.number(),
-    ballot: input.number(),
-    version: input.number(),
-    clockMs: input.number(),
+    ...decodeReplicaMeta(input.passage()),
+    buckets: readBuckets(input),
     life: input.number(),
     dedup: input.list(() => readDedupRow(input)),
-    intents: readAll(input, format),
-    decisions: readAll(input, format),
-    causal: input.list(() => readCausalMeta(input, format))[0] ?? null,
-    origins: format < WITH_ORIGINS ? [] : input.list(() => readOrigin(input)),
+    causal: input.boolean() ? readCausalMeta(input) : null,
   };
-}
-
-function readOrigin(input: ByteReader): Origin {
-  const [log, first, last] = [input.u32(), input.number(), input.number()];
-  return { log, first, last, buckets: readBuckets(input) };
 }
 
 function writeDedupRow(out: ByteWriter, row: DedupRow): void {
@@ -442,8 +261,8 @@ function writeDedupRow(out: ByteWriter, row: DedupRow): void {
     out.number(result.previous);
     out.boolean(result.found);
     out.boolean(result.committed);
-    // Before logs were shared, the high half was 0.
-    out.u32(result.participants + result.bucket * BUCKET_UNIT);
+    out.u32(result.participants);
+    out.u32(result.bucket);
   });
 }
 
@@ -458,8 +277,7 @@ function readDedupRow(input: ByteReader): DedupRow {
 
 function readResult(input: ByteReader): readonly [number, DedupResult] {
   const [clientSequence, version, previous] = [input.number(), input.number(), input.number()];
-  const [found, committed, last] = [input.boolean(), input.boolean(), input.u32()];
-  const bucket = Math.floor(last / BUCKET_UNIT);
-  const participants = last % BUCKET_UNIT;
+  const [found, committed] = [input.boolean(), input.boolean()];
+  const [participants, bucket] = [input.u32(), input.u32()];
   return [clientSequence, { version, previous, found, committed, participants, bucket }];
 }

@@ -3,14 +3,9 @@ import type { Buffer } from 'node:buffer';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
+import { encodeView } from '../../wire/convert-view.js';
 import { ByteWriter, readNumber } from '../codec/bytes.js';
-import {
-  decodeMeta,
-  decodeStoredView,
-  encodeMeta,
-  encodeStoredView,
-} from '../codec/record-codec.js';
-import { StorageError } from '../storage-error.js';
+import { decodeMeta, decodeStoredView, encodeMeta } from '../codec/record-codec.js';
 import type { Database } from './open.js';
 import {
   ALL_METAS,
@@ -26,12 +21,6 @@ import {
 
 /** Metas that a checkpoint encodes in one turn of the event loop. */
 const METAS_AT_ONCE = 256;
-
-/** Size of the row with the start of the replay and the end of the log. */
-const STATE_BYTES = 16;
-const ROWS_IN_LOG =
-  'An earlier kvs was killed here and left data in a form that this kvs does not read. Nothing ' +
-  'was changed. Start the earlier kvs once and stop it with SIGTERM, then start this one.';
 
 /**
  * The last checkpoint without the records: the states of the replicated logs, the view, and how the
@@ -64,18 +53,14 @@ export class Checkpoint {
     state.number(replayFrom);
     state.number(logEnd);
     put(REPLAY_KEY, encodeBytes(REPLAY_KEY, state.written()));
-    if (view !== null) put(VIEW_KEY, encodeBytes(VIEW_KEY, encodeStoredView(view)));
+    if (view !== null) put(VIEW_KEY, encodeBytes(VIEW_KEY, encodeView(view)));
     return { batch, bytes };
   }
 
-  async loadMetas(view: View | null): Promise<Map<PlaceId, ReplicaMeta>> {
+  async loadMetas(): Promise<Map<PlaceId, ReplicaMeta>> {
     const metas = new Map<PlaceId, ReplicaMeta>();
     for await (const [key, row] of this.database.iterator(ALL_METAS)) {
-      const place: number = placeOf(key);
-      const meta = decodeMeta(decodeBytes(key, row));
-      // Earlier builds did not store the buckets of a log.
-      const buckets = meta.buckets.length > 0 ? meta.buckets : view?.logs.get(place)?.buckets;
-      metas.set(place, { ...meta, buckets: buckets ?? [] });
+      metas.set(placeOf(key), decodeMeta(decodeBytes(key, row)));
     }
     return metas;
   }
@@ -86,16 +71,10 @@ export class Checkpoint {
     return decodeStoredView(decodeBytes(VIEW_KEY, row));
   }
 
-  /**
-   * Returns the start of the replay as of the last checkpoint; 0 if there was none. Throws
-   * StorageError if an earlier kvs left rows in the log that it did not write here.
-   */
+  /** Returns the start of the replay as of the last checkpoint; 0 if there was none. */
   loadReplayFrom(): number {
     const row = this.database.getSync(REPLAY_KEY);
-    if (row === undefined) return 0;
-    const state = decodeBytes(REPLAY_KEY, row);
-    if (state.length > STATE_BYTES) throw new StorageError('UNKNOWN_FORMAT', ROWS_IN_LOG);
-    return readNumber(state);
+    return row === undefined ? 0 : readNumber(decodeBytes(REPLAY_KEY, row));
   }
 
   /** End of the log when the last checkpoint was made; 0 if there was none. */

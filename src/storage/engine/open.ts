@@ -5,7 +5,6 @@ import type { ClassicLevel } from 'classic-level';
 
 import type { BucketId } from '../../core/common/ids.js';
 import {
-  ALL_FORMER_COUNTS,
   ALL_RECORDS,
   LAST_KEY,
   OPEN_KEY,
@@ -142,7 +141,6 @@ async function recount(database: Database, before: StoredCounts): Promise<Stored
 }
 
 async function loadCounts(database: Database): Promise<StoredCounts> {
-  await moveFormerCounts(database);
   const counts = new Map<BucketId, CountsRow>();
   const rows = database.iterator({ ...ALL_RECORDS, highWaterMarkBytes: 0 });
   for (let row = await rows.next(); row !== undefined; row = await rows.next()) {
@@ -153,15 +151,4 @@ async function loadCounts(database: Database): Promise<StoredCounts> {
   }
   await rows.close();
   return counts;
-}
-
-/** Moves the counts that an earlier build wrote to their present place, in one step. */
-async function moveFormerCounts(database: Database): Promise<void> {
-  const batch = database.batch();
-  for await (const [former, row] of database.iterator(ALL_FORMER_COUNTS)) {
-    const key = countsKey(bucketOf(former));
-    batch.put(key, encodeCounts(key, decodeCounts(former, row))).del(former);
-  }
-  if (batch.length > 0) await batch.write({ sync: true });
-  else await batch.close();
 }

@@ -16,8 +16,6 @@ import { damageOf, StorageError } from '../storage-error.js';
 /** First byte of a row's key. */
 const RECORD = 'd';
 const META = 'm';
-/** Earlier builds had the counts of all buckets here. */
-const FORMER_COUNTS = 'c';
 const RECORD_PREFIX = RECORD.charCodeAt(0);
 
 export const VIEW_KEY = Buffer.from('v');
@@ -71,18 +69,15 @@ export function isCounts(rowKey: Buffer): boolean {
   return rowKey.length === RECORD_KEY_HEADER;
 }
 
-/** Buckets of causal namespaces, and logs of earlier builds, have sixteen bits. */
 export function metaKey(place: PlaceId): Buffer {
-  const number: number = place;
-  if (number < BUCKETS) return bucketKey(META, number);
   const key = Buffer.allocUnsafe(5);
   key[0] = META.charCodeAt(0);
-  key.writeUInt32BE(number, 1);
+  key.writeUInt32BE(place, 1);
   return key;
 }
 
 export function placeOf(rowKey: Buffer): PlaceId {
-  return rowKey.length === 5 ? rowKey.readUInt32BE(1) : rowKey.readUInt16BE(1);
+  return rowKey.readUInt32BE(1);
 }
 
 /** Returns the range of row keys of a bucket's records. */
@@ -116,7 +111,6 @@ export function rangeAfter(bucket: BucketId, after: Key, isReverse = false): Ite
 }
 
 /** Ranges of row keys: all rows of one kind. */
-export const ALL_FORMER_COUNTS = rangeOf(FORMER_COUNTS);
 export const ALL_METAS = rangeOf(META);
 export const ALL_RECORDS = rangeOf(RECORD);
 

@@ -53,7 +53,6 @@ export class EntryIndex {
       }
       return;
     }
-    if (head.type === 'rows') return;
     if (head.type === 'installed' || head.type === 'dropped' || head.type === 'regrouped') {
       this.milestones.push(position);
     }

@@ -191,7 +191,7 @@ export class Log {
       const payload = reader.inWindow(position) ?? (await this.retained(reader, position));
       if (payload === null) return null;
       const record = readRecord(payload);
-      if (record?.type !== 'entries') continue;
+      if (record.type !== 'entries') continue;
       const { run } = record;
       for (const entry of run.entries.slice(first - run.first, last - run.first + 1)) {
         if (bytes >= limitBytes) break;
@@ -214,15 +214,13 @@ export class Log {
     for (let position = from; position < this.durableEnd;) {
       const payload = reader.inWindow(position) ?? (await reader.payload(position));
       if (payload === null) throw new StorageError('FAILED', 'the log was cut while it was read');
-      const record = readRecord(payload);
-      const wait = record === null ? undefined : visitor(position, record);
+      const wait = visitor(position, readRecord(payload));
       position += FRAME_HEADER_BYTES + payload.length;
       if (wait !== undefined) await wait;
     }
   }
 
-  /** Reads the record at a position; null if it has no meaning any more. */
-  async recordAt(position: number): Promise<LogRecord | null> {
+  async recordAt(position: number): Promise<LogRecord> {
     const payload = await this.reader(CATCH_UP_WINDOW_BYTES).payload(position);
     if (payload === null) throw new StorageError('FAILED', 'the log was cut while it was read');
     return readRecord(payload);

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer';
 
+import { checkFormat, FORMATS } from '../../core/common/formats.js';
 import { readNumber } from '../codec/bytes.js';
 import { checksum, mix } from '../codec/checksum.js';
 import { StorageError } from '../storage-error.js';
@@ -30,12 +31,11 @@ export const SEGMENT_HEADER_BYTES = 32;
 export const FRAME_HEADER_BYTES = 16;
 
 const MAGIC = 'KVSLOG';
-const FORMAT = 1;
 
 export function encodeHeader(header: SegmentHeader): Buffer {
   const bytes = Buffer.alloc(SEGMENT_HEADER_BYTES);
   bytes.write(MAGIC, 0, 'latin1');
-  bytes.writeUInt16BE(FORMAT, 6);
+  bytes.writeUInt16BE(FORMATS.log, 6);
   bytes.writeDoubleBE(header.number, 8);
   bytes.writeDoubleBE(header.base, 16);
   bytes.writeUInt32BE(header.salt, 24);
@@ -43,21 +43,14 @@ export function encodeHeader(header: SegmentHeader): Buffer {
   return bytes;
 }
 
-/** Throws StorageError naming `path` when the header is damaged or of another format. */
+/** Throws StorageError if the header is damaged, or UnknownFormat. Both name `path`. */
 export function decodeHeader(bytes: Buffer, path: string): SegmentHeader {
   const whole =
     bytes.length >= SEGMENT_HEADER_BYTES &&
     bytes.toString('latin1', 0, 6) === MAGIC &&
     bytes.readUInt32BE(28) === checksum(bytes.subarray(0, 28));
   if (!whole) throw damagedLog(path, 0, 'the segment header is not valid');
-  const format = bytes.readUInt16BE(6);
-  if (format !== FORMAT) {
-    throw new StorageError(
-      'UNKNOWN_FORMAT',
-      `${path} has log format ${format}; this kvs reads format ${FORMAT}. ` +
-        'Nothing was changed. Start the kvs that wrote it.',
-    );
-  }
+  checkFormat('log', path, bytes.readUInt16BE(6));
   return {
     number: readNumber(bytes, 8),
     base: readNumber(bytes, 16),

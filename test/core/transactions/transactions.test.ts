@@ -1,7 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
-import { EntryRun } from '../../../src/core/protocol/entry-run.js';
-import { Entry, EntryKind } from '../../../src/core/protocol/entry.js';
+import { EntryKind } from '../../../src/core/protocol/entry.js';
 import type { VoteRequest } from '../../../src/core/protocol/messages.js';
 import { ConditionKind, readdressed } from '../../../src/core/common/operation.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
@@ -9,7 +8,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { entriesIn, text } from '../cluster.js';
 import { LOG, rowOf, viewOf, withBuckets } from '../views.js';
-import { resolving, two, value, write } from './two-logs.js';
+import { resolving, two, write } from './two-logs.js';
 
 const keys = Array.from({ length: 12 }, (_, index) => `key-${index}`);
 
@@ -152,41 +151,6 @@ describe('setr', () => {
     cluster.lost = () => false;
     cluster.pass(1000);
     expect(cluster.results.get(request)?.code).toBe(Code.Ok);
-  });
-
-  test('one that an earlier build began, with an intent of its own, is ended', () => {
-    const cluster = two();
-    const participants = [0, 1];
-    const log = (bucket: number, kind: EntryKind, key: string, sequence: number): void => {
-      const commit = kind === EntryKind.Decision;
-      const writes = commit ? [] : [{ key, value }];
-      const body = { coordinatorBucket: 0, participants, writes, commit, detail: '' };
-      const entry = Entry.of({
-        kind,
-        sequence,
-        ballot: 1,
-        version: 1,
-        client: 'test-client-0001',
-        clientSequence: 99,
-        transaction: body,
-      });
-      for (const node of cluster.nodes.values()) {
-        const run = EntryRun.of([entry]);
-        node.log.push({ type: 'entries', log: LOG + bucket, run, commitPoint: 0 });
-      }
-    };
-    log(0, EntryKind.Intent, 'a', 1);
-    log(0, EntryKind.Decision, '', 2);
-    log(1, EntryKind.Intent, 'b', 1);
-    const { view } = cluster.node(1).machine;
-    for (const server of [1, 2, 3]) cluster.restart(server, 2);
-    cluster.adopt({ ...view, epoch: 2 });
-    cluster.pass(3000);
-    expect(cluster.run(3, cluster.getr(['a', 'b']))?.records).toHaveLength(2);
-    for (const key of ['a', 'b']) expect(text(cluster.run(1, cluster.get(key)))).toBe('x');
-    const dirty = cluster.node(1).machine.takeDirty();
-    expect(dirty.get(LOG)).toMatchObject({ intents: [], decisions: [] });
-    expect(dirty.get(LOG + 1)).toMatchObject({ intents: [] });
   });
 
   test('a damaged record that a commit of one bucket meets is noted, and nothing ends (D7)', () => {

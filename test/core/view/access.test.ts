@@ -183,7 +183,7 @@ describe('a range of keys', () => {
       { namespace: 0, prefix: '', right: Right.Read },
       { namespace: 1, prefix: '', right: Right.Read },
     ]);
-    // Clients of earlier versions send no prefix.
+    // These scans have no prefix.
     expect(mayCarryOut(users, 'ann', operation(Scan, ''))).toBe(true);
     expect(mayCarryOut(users, 'ann', operation(Scan, keyIn(1, '')))).toBe(false);
     expect(mayCarryOut(users, 'ann', operation(Count, '\xff\xff'))).toBe(false);

@@ -182,41 +182,19 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
   fc.record({ type: fc.constant('viewDelta' as const), delta }),
 );
 
-type EntriesRecord = LogRecord & { readonly type: 'entries' };
-
 function encode(each: LogRecord): Buffer {
   const out = new ByteWriter(16);
   writeRecord(out, each);
   return out.written();
 }
 
-/** The record as formats 1 and 2 had it: one entry, field by field. */
-function oneEntry({ log: id, run: { entries }, commitPoint }: EntriesRecord): Buffer {
-  const out = new ByteWriter(16);
-  const one = entries[0]!;
-  out.u8(1);
-  out.u8(1);
-  out.u32(id);
-  out.number(one.sequence);
-  out.number(commitPoint);
-  out.u8(one.kind);
-  for (const field of ['sequence', 'ballot', 'version', 'previous', 'atMs'] as const) {
-    out.number(one[field]);
-  }
-  out.binary(one.client);
-  out.number(one.clientSequence);
-  out.number(one.resolvedBelow);
-  out.binary(one.key);
-  out.optionalBytes(one.value);
-  out.boolean(false);
-  return out.written();
-}
-
-function refused(part: Buffer): unknown {
+/** Returns the code of the refusal; null if the bytes were decoded. */
+function refused(part: Buffer, read: (payload: Buffer) => unknown = readRecord): string | null {
   try {
-    return readRecord(part);
+    read(part);
+    return null;
   } catch (error) {
-    return (error as { code: string }).code;
+    return (error as { code?: string }).code ?? String(error);
   }
 }
 
@@ -247,29 +225,28 @@ describe('the record codec', () => {
     expect(first).toEqual(logged(1, 1, 'value'));
   });
 
-  test('refuses what is too short, too long, or of another format or type', () => {
+  test('refuses what is too short, too long, or of an unknown type', () => {
     const payload = encode(logged(1, 1));
     for (let length = 0; length < payload.length; length++) {
       expect(refused(payload.subarray(0, length))).toBe('DAMAGED');
     }
     expect(refused(Buffer.concat([payload, Buffer.from([0])]))).toBe('DAMAGED');
-    expect(refused(Buffer.concat([Buffer.from([9]), payload.subarray(1)]))).toBe('UNKNOWN_FORMAT');
-    expect(refused(Buffer.from([1, 77]))).toBe('UNKNOWN_FORMAT');
+    expect(refused(Buffer.concat([Buffer.from([9]), payload.subarray(1)]))).toBe('DAMAGED');
   });
 
-  test('skips rows that earlier builds copied to the log', () => {
-    const copied = Buffer.concat([
-      encode({ type: 'dropped', buckets: [], log: 7 }),
-      Buffer.from('some rows'),
-    ]);
-    copied[1] = 9;
-    expect(readHead(copied)).toMatchObject({ type: 'rows', of: 7 });
-    expect(readRecord(copied)).toBeNull();
+  test('decodes changed bytes, or refuses them as damaged', () => {
+    fc.assert(
+      fc.property(record, fc.nat(), fc.nat(255), (each, at, byte) => {
+        const payload = encode(each);
+        payload[at % payload.length] = byte;
+        for (const read of [readRecord, readHead]) {
+          expect(refused(payload, read) ?? 'DAMAGED').toBe('DAMAGED');
+        }
+      }),
+    );
   });
 
-  test('reads what the first formats wrote; an entry of a kind to come is refused', () => {
-    const now = logged(1, 1);
-    expect(readRecord(oneEntry(now as EntriesRecord))).toEqual(now);
+  test('refuses an entry of an unknown kind', () => {
     const strange = Entry.of({
       kind: 99 as EntryKind,
       sequence: 1,
@@ -283,6 +260,6 @@ describe('the record codec', () => {
       run: EntryRun.of([strange]),
       commitPoint: 0,
     });
-    expect(refused(later)).toBe('UNKNOWN_FORMAT');
+    expect(refused(later)).toBe('DAMAGED');
   });
 });

@@ -13,8 +13,6 @@ import {
   encodeCounts,
   recordKey,
   recordRange,
-  REPLAY_KEY,
-  encodeBytes,
 } from '../../../src/storage/engine/rows.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 
@@ -302,32 +300,6 @@ describe('the engine', () => {
     }
   });
 
-  test('finds the counts where an earlier build had them', async () => {
-    const directory = await temporaryDirectory();
-    const engine = await open(directory);
-    await engine.ingest(1, [record('a', 'one')], true);
-    await engine.ingest(65_535, [record('b', 'two'), record('c', 'three')], true);
-    await engine.close();
-    await raw(directory, async (rows) => {
-      for (const [id, records, size] of [
-        [1, 1, 4],
-        [65_535, 2, 10],
-      ] as const) {
-        const former = Buffer.from([0x63, id >>> 8, id & 0xff]);
-        await rows.put(former, encodeCounts(former, { records, bytes: size, clearing: false }));
-        await rows.del(countsKey(id));
-      }
-    });
-    // The second start finds them in their present place.
-    for (let start = 1; start <= 2; start += 1) {
-      const again = await open(directory);
-      expect(again.counts(1)).toEqual({ records: 1, bytes: 4 });
-      expect(again.counts(65_535)).toEqual({ records: 2, bytes: 10 });
-      expect((await everything(again, 65_535)).map((each) => each.key)).toEqual(['b', 'c']);
-      await again.close();
-    }
-  });
-
   test('does not take a record for the counts of a bucket', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
@@ -463,7 +435,7 @@ describe('the engine', () => {
     await engine.close();
 
     const again = await open(copy);
-    expect(await again.saved.loadMetas(null)).toEqual(new Map([[2, meta(1000)]]));
+    expect(await again.saved.loadMetas()).toEqual(new Map([[2, meta(1000)]]));
     expect(again.saved.loadView()).toEqual(view(4));
     expect(again.saved.loadReplayFrom()).toBe(12_345);
     await again.close();
@@ -476,17 +448,6 @@ describe('the engine', () => {
     const rowsOnly = await open(copy);
     expect(await everything(rowsOnly, 2, 300)).toHaveLength(1000);
     await rowsOnly.close();
-  });
-
-  test('refuses to start where an earlier kvs left rows in the log', async () => {
-    const directory = await temporaryDirectory();
-    await (await open(directory)).close();
-    await raw(directory, (rows) => rows.put(REPLAY_KEY, encodeBytes(REPLAY_KEY, Buffer.alloc(24))));
-    const engine = await open(directory);
-    expect(() => engine.saved.loadReplayFrom()).toThrow(
-      /Start the earlier kvs once and stop it with/,
-    );
-    await engine.close();
   });
 
   test('what waits in memory is known, and gone when it is written', async () => {

@@ -1,0 +1,38 @@
+/**
+ * The one format of each kind of stored data. Raise a number with every change of that layout,
+ * because no other format is read.
+ */
+export const FORMATS = {
+  /** In `identity.json`. It also covers the rows of the state engine. */
+  'data directory': 8,
+  /** In the header of each segment. It also covers the records, entries and views in the log. */
+  log: 2,
+  /** In the first line of the stored value. */
+  'view store': 2,
+  /** In the first block of the file. It also covers the rows of `core/ordered/rows.ts`. */
+  backup: 3,
+} as const;
+
+export type StoredKind = keyof typeof FORMATS;
+
+/** Stored data was written by another version of kvs. It was neither read nor changed. */
+export class UnknownFormat extends Error {
+  override readonly name = 'UnknownFormat';
+  readonly code = 'UNKNOWN_FORMAT';
+  readonly hint: string;
+
+  /** `place`: a path or URL. `found`: null if the data has no format number. */
+  constructor(kind: StoredKind, place: string, found: number | null) {
+    const format = found === null ? `an unknown ${kind} format` : `${kind} format ${found}`;
+    super(`${place} has ${format}, and this kvs reads only ${FORMATS[kind]}; nothing was changed`);
+    this.hint =
+      kind === 'backup'
+        ? 'use the version of kvs that wrote it'
+        : 'start the version of kvs that wrote it, or restore a backup into a new cluster';
+  }
+}
+
+/** Throws UnknownFormat unless `found` is the format of that kind. */
+export function checkFormat(kind: StoredKind, place: string, found: number): void {
+  if (found !== FORMATS[kind]) throw new UnknownFormat(kind, place, found);
+}
