@@ -6,7 +6,6 @@ import type {
   KvsClient,
   OrderedNamespace,
   OrderedValue,
-  Outcome,
   RecordRead,
   SetOptions,
   SetrWrite,
@@ -15,9 +14,9 @@ import type {
   WriteOptions,
   Written,
 } from '../client/index.js';
-import type { Action, Condition, LeaseId, Revision, Selection } from '../client/index.js';
-import { Code } from '../core/common/codes.js';
-import { KvsError } from '../runtime/kvs-error.js';
+import type { LeaseId, Revision, Selection } from '../client/index.js';
+import type { WrittenKey } from '../client/ordered/ordered-types.js';
+import { writeKeys } from '../client/ordered/write-keys.js';
 import { CommandError } from './exit-code.js';
 
 type Records = AsyncGenerator<{
@@ -89,12 +88,12 @@ class OrderedKeys implements Keys {
     { ttlMs, lease = 0, ...conditions }: SetOptions & WithLease = {},
   ): Promise<Written> {
     if (ttlMs !== undefined) throw refusedOption('--ttl', 'use `lease grant` and `set --lease`');
-    return this.written(await this.write([{ key, value, ...conditions }], lease));
+    return this.written(await writeKeys(this.space, [{ key, value, ...conditions }], { lease }));
   }
 
   async delete(key: Bytes, options: WriteOptions = {}): Promise<Deleted> {
-    const outcome = await this.write([{ key, delete: true, ...options }]);
-    return { deleted: (outcome.results[0]?.length ?? 0) > 0, ...this.written(outcome) };
+    const written = await writeKeys(this.space, [{ key, delete: true, ...options }], {});
+    return { deleted: written.previous > 0, ...this.written(written) };
   }
 
   async add(key: Bytes, amount?: number, options?: AddOptions): Promise<Sum> {
@@ -103,7 +102,7 @@ class OrderedKeys implements Keys {
   }
 
   async setr(writes: readonly SetrWrite[]): Promise<Committed & { readonly revision: Revision }> {
-    const { revision } = await this.write(writes);
+    const { revision } = await writeKeys(this.space, writes, {});
     const { epoch } = this.place;
     return { txid: String(revision), version: revision, revision, participants: 1, epoch };
   }
@@ -121,27 +120,9 @@ class OrderedKeys implements Keys {
     return this.space.count(selection);
   }
 
-  private async write(writes: readonly SetrWrite[], lease = 0): Promise<Outcome> {
-    const outcome = await this.space.transact({
-      if: writes.flatMap(conditionsOf),
-      do: writes.map(({ key, value }): Action => {
-        return value === undefined ? { delete: key } : { set: key, value, lease };
-      }),
-    });
-    if (outcome.succeeded) return outcome;
-    const why = writes.length === 1 ? 'the key has another version' : 'a key has another version';
-    throw KvsError.ofCode(Code.ConditionNotMet, why);
-  }
-
-  private written({ revision, results }: Outcome): Written & { readonly revision: Revision } {
-    const previous = results[0]?.[0]?.modified ?? 0;
+  private written({ revision, previous }: WrittenKey): Written & { readonly revision: Revision } {
     return { version: revision, previous, revision, ...this.place };
   }
-}
-
-function conditionsOf({ key, ifAbsent = false, ifVersion }: SetrWrite): Condition[] {
-  if (ifAbsent || ifVersion === 0) return [{ key, exists: false }];
-  return ifVersion === undefined ? [] : [{ key, modified: ifVersion }];
 }
 
 function recordOf({ key, value, modified }: OrderedValue): {

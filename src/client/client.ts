@@ -28,11 +28,11 @@ import {
   type AskKey,
   OrderedNamespace,
   progressFor,
-  type WriteUnder,
 } from './ordered/ordered-namespace.js';
 import { untilAnswered } from './ordered/until.js';
 import { type AskSpace, NamespaceHandles } from './ordered/namespace-handles.js';
 import { rangeOf } from './ordered/requests.js';
+import { writeKeys } from './ordered/write-keys.js';
 import type { ReadRangeOptions, Selection, WatchSelection } from './ordered/ordered-types.js';
 import { NO_VIEW, type View } from '../core/view/view.js';
 import { credentialsOf } from '../transport/security/credentials.js';
@@ -60,7 +60,7 @@ import { CausalSession, contextOf } from './causal-session.js';
 import { PendingResult } from './pending-result.js';
 import { conditionalWrite } from './conditions.js';
 import { BucketReads, type ExportedRecord } from './bucket-reads.js';
-import type { LockSpace } from './ordered/lock.js';
+import type { Lock, LockSpace } from './ordered/lock.js';
 import { Locks } from './ordered/locks.js';
 import { locationOf } from './location.js';
 import { LockedWrites } from './locked-writes.js';
@@ -131,11 +131,8 @@ export class KvsClient extends Locks {
     const askKey: AskKey = (kind, key, value, read) => {
       return this.ask(this.operation(kind, key, value, { context: factory.viewContext }), read);
     };
-    const writeUnder: WriteUnder = async (writes, lock) =>
-      this.transactions.commit(writes, await this.locked.partOf(lock));
     this.orderedSpaces =
-      orderedSpaces ??
-      new NamespaceHandles({ ask, askKey, writeUnder }, timeoutMs, views, this.admin);
+      orderedSpaces ?? new NamespaceHandles({ ask, askKey }, timeoutMs, views, this.admin);
   }
 
   /**
@@ -175,8 +172,8 @@ export class KvsClient extends Locks {
       if (options !== NOTHING) check('options', options, SET_OPTIONS);
       const { under } = options;
       if (under !== undefined) {
-        const change = conditionalWrite({ ...options, value }, this.keyOf(key));
-        return this.locked.write(key, change, under);
+        // A write without a value would delete the key.
+        return this.writeUnder(under, { ...options, key, value: valueFrom(value) });
       }
       const { Set } = OperationKind;
       const operation = this.operation(Set, this.keyOf(key), valueFrom(value), options);
@@ -191,9 +188,7 @@ export class KvsClient extends Locks {
       checkCount(arguments.length, 2);
       if (options !== NOTHING) check('options', options, DELETE_OPTIONS);
       const { under } = options;
-      if (under !== undefined) {
-        return this.locked.write(key, conditionalWrite(options, this.keyOf(key)), under);
-      }
+      if (under !== undefined) return this.writeUnder(under, { ...options, key });
       const operation = this.operation(OperationKind.Delete, this.keyOf(key), null, options);
       return this.ask(operation, this.toDeleted);
     } catch (error) {
@@ -233,11 +228,14 @@ export class KvsClient extends Locks {
     checkCount(arguments.length, 2);
     check('writes', writes, SETR_WRITES);
     check('options', options, SETR_OPTIONS);
+    if (this.space?.history !== undefined) {
+      const { epoch } = await this.views.current();
+      const { revision } = await writeKeys(this.orderedSpaces.of(this.space), writes, options);
+      return { txid: String(revision), version: revision, participants: 1, epoch };
+    }
     const list = writes.map((write) => conditionalWrite(write, this.keyOf(write.key)));
     const lock = options.under === undefined ? null : await this.locked.partOf(options.under);
-    const committed = await this.transactions.commit(list, lock);
-    // The revision of an ordered namespace is not in the answer.
-    return this.isOrdered ? { ...committed, version: 0 } : committed;
+    return this.transactions.commit(list, lock);
   }
 
   /**
@@ -423,6 +421,19 @@ export class KvsClient extends Locks {
     this.router.close();
     this.orderedSpaces.close();
     this.views.close();
+  }
+
+  /** Sets a key under a lock, or deletes it if the write has no value. */
+  private async writeUnder(under: Lock, write: SetrWrite): Promise<Deleted> {
+    const { key, value } = write;
+    if (this.space?.history === undefined) {
+      return this.locked.write(key, conditionalWrite(write, this.keyOf(key)), under);
+    }
+    const { epoch, bucket, primary: server } = await this.locate(key);
+    const space = this.orderedSpaces.of(this.space);
+    const { revision: version, previous } = await writeKeys(space, [write], { under });
+    const deleted = value === undefined && previous > 0;
+    return { version, previous, deleted, epoch, bucket, server };
   }
 
   /** `send`: sends each request, perhaps several times. */

@@ -2,7 +2,6 @@ import { Code } from '../core/common/codes.js';
 import { sumOf, toDecimal } from '../core/common/decimal.js';
 import type { Key } from '../core/common/ids.js';
 import { type ConditionalWrite, ConditionKind, KEPT_TTL } from '../core/common/operation.js';
-import type { Namespace } from '../core/view/namespace.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Lock } from './ordered/lock.js';
 import { lockIn, type Transactions } from './transactions.js';
@@ -11,12 +10,11 @@ import type { ViewSource } from './view-source.js';
 
 /** The client whose keys are written. */
 interface Keys {
-  readonly isOrdered: boolean;
   get(key: Bytes): Promise<Value | null>;
   locate(key: Bytes): Promise<Location>;
 }
 
-/** Writes of single keys that only take effect while a lock is held, as transactions of both. */
+/** Writes of single hashed keys that only take effect while a lock is held, as transactions of both. */
 export class LockedWrites {
   constructor(
     private readonly client: Keys,
@@ -25,9 +23,14 @@ export class LockedWrites {
     private readonly timeoutMs: number,
   ) {}
 
-  /** Returns the first part of a transaction that depends on the lock. */
+  /**
+   * Returns the first part of a transaction that depends on the lock. Throws if the namespace of the
+   * lock was deleted, or is in another cluster (I1).
+   */
   async partOf(lock: Lock): Promise<ConditionalWrite> {
-    const { number } = await spaceOf(lock, this.views);
+    const { origin } = lock;
+    origin.assertCluster(this.views.clusterId, 'the lock', 'take a lock in the cluster of the keys');
+    const { number } = await this.views.numbered(origin.namespace);
     return lockIn(number, lock);
   }
 
@@ -38,11 +41,9 @@ export class LockedWrites {
     const isFree = isDelete && change.condition === ConditionKind.None;
     const before = isFree ? ((await client.get(key))?.version ?? 0) : change.ifVersion;
     const { bucket, primary: server } = await client.locate(key);
-    const committed = await this.transactions.commit([change], await this.partOf(lock));
-    // The revision of an ordered namespace is not in the answer.
-    const version = client.isOrdered ? 0 : committed.version;
+    const { version, epoch } = await this.transactions.commit([change], await this.partOf(lock));
     const deleted = isDelete && before > 0;
-    return { version, epoch: committed.epoch, previous: before, deleted, bucket, server };
+    return { version, epoch, previous: before, deleted, bucket, server };
   }
 
   /** Adds to the value that it reads, and begins again if another write came between. */
@@ -64,14 +65,8 @@ export class LockedWrites {
   }
 }
 
-/** Returns the namespace of a lock. Throws if it was deleted, or is in another cluster (I1). */
-export function spaceOf({ origin }: Lock, views: ViewSource): Promise<Namespace> {
-  origin.assertCluster(views.clusterId, 'the lock', 'take a lock in the cluster of the keys');
-  return views.numbered(origin.namespace);
-}
-
 /** Repeats a read and a conditional write while other writes come between. Throws CONFLICT. */
-export async function untilUndisturbed<T>(
+async function untilUndisturbed<T>(
   timeoutMs: number,
   attempt: () => Promise<T>,
 ): Promise<T> {
@@ -83,7 +78,7 @@ export async function untilUndisturbed<T>(
       if (!(error instanceof KvsError && error.code === 'CONDITION_NOT_MET')) throw error;
     }
   } while (performance.now() < endMs);
-  const hint = 'nothing was changed; try again, or keep the lock and the keys in one namespace';
+  const hint = 'nothing was changed; try again, or keep the lock and the key in one ordered namespace';
   throw KvsError.ofCode(Code.Conflict, 'other writes came between each read and its write', hint);
 }
 

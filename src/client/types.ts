@@ -44,11 +44,11 @@ export type RecordRead = Pick<Value, 'value' | 'version'>;
 
 /** The result of a write. */
 export interface Written {
-  /** 0 for a write to an ordered namespace under a lock. */
   readonly version: Version;
   /**
    * Version that was replaced; 0 if there was none, if a retry was recognised, or if a `set` under
-   * a lock had no condition. In a causal namespace: the version on the replica that answered.
+   * a lock had a hashed key and no condition. In a causal namespace: the version on the replica
+   * that answered.
    */
   readonly previous: Version;
   readonly epoch: number;

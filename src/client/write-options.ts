@@ -6,8 +6,9 @@ import type { ValueOptions, WriteOptions } from './types.js';
 /** For a `setr` or a transaction. */
 export interface LockOption {
   /**
-   * Write only while this lock is held; otherwise the error is `LOCK_LOST`. A `delete` also reads
-   * the key, to answer whether it existed.
+   * Write only while this lock is held; otherwise the error is `LOCK_LOST`. Hashed keys take any
+   * lock, and an ordered namespace only its own. A `delete` of a hashed key also reads the key, to
+   * answer whether it existed.
    */
   readonly under?: Lock;
 }

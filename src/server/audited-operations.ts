@@ -9,7 +9,6 @@ import { LIMITS } from '../core/common/limits.js';
 import {
   changesOf,
   ConditionKind,
-  isGuard,
   isOfBucket,
   isWrite,
   keysOf,
@@ -116,7 +115,7 @@ export function recordDeletion(log: AuditLog, view: View, deletion: IndirectDele
 function writtenBy(operation: Operation, result: Result): readonly Key[] {
   const { key: space, writes, ordered } = operation;
   // The first key of a transaction is among its writes, too. A lock is not written.
-  if (writes !== null) return changesOf(operation).flatMap((one) => (isGuard(one) ? [] : one.key));
+  if (writes !== null) return changesOf(operation).map(({ key }) => key);
   if (ordered === null) return [operation.key];
   const isRestore = ordered.type === 'restore';
   const keys = isRestore ? versionsOf(ordered).map(({ key }) => key) : keysOfSteps(ordered, result);

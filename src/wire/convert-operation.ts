@@ -37,18 +37,16 @@ export function writeToWire(write: ConditionalWrite): wire.Write {
     condition: write.condition as number,
     ifVersion: write.ifVersion,
     ttlMs: write.ttlMs ?? 0,
-    lease: write.lease ?? 0,
   };
 }
 
 export function writeFromWire(write: wire.Write): ConditionalWrite {
-  const { ifVersion, ttlMs, lease } = write;
+  const { ifVersion, ttlMs } = write;
   const key = toBinary(write.key);
   const value = write.delete ? null : write.value;
   const condition = conditionFromWire(write.condition);
   const plain = { key, value, condition, ifVersion };
-  const ending = ttlMs > 0 ? { ...plain, ttlMs } : plain;
-  return lease > 0 ? { ...ending, lease } : ending;
+  return ttlMs > 0 ? { ...plain, ttlMs } : plain;
 }
 
 export function recordToWire(record: AnsweredRecord): wire.Record {

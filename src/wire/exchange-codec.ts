@@ -72,7 +72,7 @@ export function writeOperation(
   const isHot = ordered === null || ordered.type === 'read' || ordered.type === 'changes';
   const isRare = operation.snapshot > 0 || operation.prefix !== '' || operation.keysOnly || !isHot;
   const isPlain = operation.reads === null && operation.stamp === null && !operation.isReverse;
-  const hasEnds = writes?.some(({ ttlMs = 0, lease = 0 }) => ttlMs + lease > 0) ?? false;
+  const hasEnds = writes?.some(({ ttlMs = 0 }) => ttlMs > 0) ?? false;
   if (!isPlain || isRare || hasEnds || !isBrief(operation.context)) {
     const { hops } = operation;
     const addressed = readdressed(operation, bucketEpoch, timeoutMs, hops);

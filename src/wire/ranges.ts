@@ -232,7 +232,7 @@ const CONDITIONAL = { condition: NAMED_OR_NONE, ifVersion: NUMBER } as const;
 const NUMBERED = { client: CLIENT, clientSequence: NUMBER } as const;
 
 const OPERATIONS = {
-  Write: { key: KEY, value: VALUE, ...CONDITIONAL, ttlMs: whole(0, KEPT_TTL), lease: NUMBER },
+  Write: { key: KEY, value: VALUE, ...CONDITIONAL, ttlMs: whole(0, KEPT_TTL) },
   // The vector of a bucket also has entries for provisional writes, above all ordinals.
   Seen: { server: whole(1, 2 ** 32 - 1), number: NUMBER },
   Proof: { server: SERVER, epoch: EPOCH, tag: NUMBER },
@@ -502,7 +502,6 @@ const PEERS = {
     participants: PARTICIPANTS,
     writes: many(LIMITS.setrWrites),
     log: LOG,
-    identity: size(0, LIMITS.userNameBytes),
   },
   Vote: { ...TRANSACTION, version: NUMBER, code: NAMED_OR_NONE, detail: TEXT },
   Decide: { ...TRANSACTION, version: NUMBER },

@@ -132,23 +132,27 @@ longTest('a watch delivers every change once while its primary is killed', async
   expect(seen).toEqual(Array.from({ length: last }, (_, at) => at + 1));
 });
 
-test('every strong write can depend on a lock', async () => {
+test('a lock fences all hashed keys and its own ordered namespace', async () => {
   const { kvs, config } = await start();
   await kvs.admin.createNamespace('reports', Mode.Strong, {});
   const spaces = [kvs, await kvs.namespace('reports'), await kvs.namespace('config')];
-  const lock = await kvs.lock('nightly');
+  const lock = await config.lock('nightly');
   for (const keys of spaces) {
     expect(await keys.set('last', '1', { under: lock })).toMatchObject({ previous: 0 });
-    await keys.set('last', '2', { under: lock });
+    const written = await keys.set('last', '2', { under: lock });
     const { value, version } = (await keys.get('last'))!;
-    expect(value.toString()).toBe('2');
+    expect([value.toString(), written.version]).toEqual(['2', version]);
     const old = { ifVersion: version - 1, under: lock };
     expect(await codeOf(keys.set('last', '3', old))).toBe('CONDITION_NOT_MET');
     const writes = [
       { key: 'a', value: '1' },
       { key: 'b', value: '1' },
     ];
-    await keys.setr(writes, { under: lock });
+    const committed = await keys.setr(writes, { under: lock });
+    expect(await keys.get('b')).toMatchObject({ version: committed.version });
+    for (const invalid of [[], [...writes, { key: 'a', delete: true }]]) {
+      expect(await codeOf(keys.setr(invalid))).toBe('INVALID');
+    }
     // As many keys as without a lock.
     const many = Array.from({ length: 256 }, (_, at) => ({ key: `many/${at}`, value: '1' }));
     await keys.setr(many, { under: lock });
@@ -162,7 +166,7 @@ test('every strong write can depend on a lock', async () => {
     expect(await codeOf(keys.add('many/0', 2 ** 53 - 1, { under: lock }))).toBe('CANNOT_ADD');
   }
   // A value keeps its end when something is added, also under a lock.
-  const [, reports] = spaces as [KvsClient, KvsClient];
+  const [, reports, ordered] = spaces as [KvsClient, KvsClient, KvsClient];
   await reports.set('brief', '1', { ttlMs: 600_000, under: lock });
   await reports.add('brief', 1, { ttlIfNew: 1_200_000, under: lock });
   await reports.add('long', 1, { ttlIfNewMs: 1_200_000, under: lock });
@@ -170,10 +174,13 @@ test('every strong write can depend on a lock', async () => {
   const ends = await Promise.all(['brief', 'part', 'long', 'sum'].map((key) => reports.ttl(key)));
   const minutes = ends.map((ms) => Math.ceil((ms ?? 0) / 60_000));
   expect(minutes).toEqual([10, 10, 20, 0]);
-  expect(await config.set('b', '2', { under: lock })).toEqual({ revision: 0, previous: 0 });
-  const { modified: previous, writes } = (await config.get('b'))!;
-  expect(writes).toBe(2);
-  expect(await config.delete('b', { under: lock })).toEqual({ revision: 0, previous });
+  expect(await codeOf(ordered.set('b', '2', { ttlMs: 1000, under: lock }))).toBe('INVALID');
+  const { revision } = await config.set('b', '2', { under: lock });
+  expect(await config.get('b')).toMatchObject({ modified: revision, writes: 2 });
+  expect(await config.delete('b', { under: lock })).toEqual({
+    revision: revision + 1,
+    previous: revision,
+  });
   const lease = await config.lease(60_000);
   const leased = { under: lock, lease: lease.id };
   await config.set('b', '3', leased);
@@ -182,12 +189,7 @@ test('every strong write can depend on a lock', async () => {
   expect(await config.get('b')).toBeNull();
   expect(await codeOf(config.set('b', '4', leased))).toBe('LEASE_ENDED');
   expect(await config.timeToLive(lease.id)).toBeNull();
-  const near = await config.lock('near');
-  for (const [key, options] of Object.entries({
-    free: {},
-    near: { under: near },
-    far: { under: lock },
-  })) {
+  for (const [key, options] of Object.entries({ free: {}, locked: { under: lock } })) {
     const add = () => config.add(key, -1, { ...options, ttlIfNew: 60_000 });
     const sums = await Promise.all([add(), add(), add()]);
     expect(new Set(sums.map(({ value }) => value))).toEqual(new Set([-1, -2, -3]));
@@ -196,35 +198,22 @@ test('every strong write can depend on a lock', async () => {
   }
   expect(await codeOf(config.add('a', 2 ** 53 - 1))).toBe('CANNOT_ADD');
   const either = { if: [{ key: 'a', exists: false }], do: [], else: [{ delete: 'free' }] };
-  expect(await config.transact(either, { under: near })).toMatchObject({ succeeded: false });
-  const far = (transaction: Parameters<typeof config.transact>[0]) =>
-    config.transact(transaction, { under: lock });
-  expect(await far(either)).toEqual({ succeeded: false, revision: 0, results: [[]] });
-  // Each of these sees an empty range at first, and only one may fill it.
-  const empty = [{ prefix: 'one/', exists: false }];
-  const rivals = await Promise.all(
-    [1, 2, 3].map((at) => far({ if: empty, do: [{ set: `one/${at}`, value: '' }] })),
-  );
-  expect(rivals.filter(({ succeeded }) => succeeded)).toHaveLength(1);
-  await far({
-    if: [{ key: 'a', exists: true }],
-    do: [{ delete: 'far' }, { set: 'far', value: '' }],
-  });
-  expect(await config.get('far')).toMatchObject({ writes: 1, lease: 0 });
-  const put = { set: 'b', value: '' };
-  expect(await codeOf(far({ do: [{ ...put, lease: lease.id }] }))).toBe('LEASE_ENDED');
-  expect(await codeOf(far({ do: [put, put] }))).toBe('INVALID');
-  await far({ do: Array.from({ length: 256 }, (_, at) => ({ set: `all/${at}`, value: '' })) });
-  expect(await codeOf(far({ do: [{ deleteAll: { prefix: 'all/' } }] }))).toBe('TOO_LARGE');
-  await config.set('é', Buffer.alloc(2 ** 20));
-  const reads = Array.from({ length: 4 }, () => ({ get: 'é' }));
-  expect(await codeOf(far({ do: [put, ...reads] }))).toBe('TOO_LARGE');
-  expect((await config.delete('é', { under: lock })).previous).toBeGreaterThan(0);
-  await near.release();
-  expect(await codeOf(config.transact(either, { under: near }))).toBe('LOCK_LOST');
-  expect(await codeOf(config.add('near', 1, { under: near }))).toBe('LOCK_LOST');
+  expect(await config.transact(either, { under: lock })).toMatchObject({ succeeded: false });
+  // A lock of the namespace `locks` fences hashed keys, and no other ordered namespace.
+  const foreign = { under: await kvs.lock('nightly') };
+  await reports.set('other', '1', foreign);
+  const before = await config.revision();
+  const refusals = await Promise.all([
+    codeOf(config.set('a', '2', foreign)),
+    codeOf(ordered.set('a', '2', foreign)),
+    codeOf(ordered.delete('a', foreign)),
+    codeOf(ordered.add('a', 1, foreign)),
+    codeOf(ordered.setr([{ key: 'a', delete: true }], foreign)),
+  ]);
+  expect(new Set(refusals)).toEqual(new Set(['WRONG_NAMESPACE']));
+  expect(await config.revision()).toBe(before);
   await lock.release();
-  for (const late of [either, { do: [put] }]) expect(await codeOf(far(late))).toBe('LOCK_LOST');
+  expect(await codeOf(config.transact(either, { under: lock }))).toBe('LOCK_LOST');
   expect(await codeOf(config.set('b', 'late', { under: lock }))).toBe('LOCK_LOST');
   expect(await config.get('b')).toBeNull();
   for (const keys of spaces) {

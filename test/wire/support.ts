@@ -121,7 +121,6 @@ const write = fc.record(
     condition,
     ifVersion: whole,
     ttlMs: fc.integer({ min: 1, max: RANGES.Write.ttlMs.most }),
-    lease: fc.integer({ min: 1, max: RANGES.Write.lease.most }),
   },
   { requiredKeys: ['key', 'value', 'condition', 'ifVersion'] },
 );
@@ -398,7 +397,6 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     log,
     participants: some(small),
     writes: some(write),
-    identity: text,
   }),
   vote: fc.oneof(
     of('vote', {

@@ -74,7 +74,7 @@ export function lockNameIn(key: Buffer): Buffer {
  * key is deleted. Each process also watches its own key, because any client may delete it.
  */
 export class Lock {
-  /** The ordered namespace that has the lock. A write there can depend on it. */
+  /** The ordered namespace that has the lock. Writes there and to hashed keys can depend on it. */
   readonly namespace: string;
   /** Tells the namespace from others of that name, in this cluster or another one. */
   readonly origin: TokenScope;

@@ -5,12 +5,10 @@ import { Code } from '../../core/common/codes.js';
 import { keyIn, Mode, type Namespace, USUAL_HISTORY } from '../../core/view/namespace.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Admin } from '../admin.js';
-import { spaceOf } from '../locked-writes.js';
 import {
   type AskKey,
   type AskOrdered,
   OrderedNamespace,
-  type WriteUnder,
 } from './ordered-namespace.js';
 import type { ViewSource } from '../view-source.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
@@ -30,12 +28,8 @@ export class NamespaceHandles {
   private readonly onClose: (() => void)[] = [];
 
   constructor(
-    /** `askKey` and `writeUnder` get stored keys. */
-    private readonly asks: {
-      readonly ask: AskSpace;
-      readonly askKey: AskKey;
-      readonly writeUnder: WriteUnder;
-    },
+    /** `askKey` gets stored keys. */
+    private readonly asks: { readonly ask: AskSpace; readonly askKey: AskKey },
     private readonly timeoutMs: number,
     private readonly views: ViewSource,
     private readonly admin: Admin,
@@ -97,17 +91,11 @@ export class NamespaceHandles {
     };
     const askKey: AskKey = (kind, key, value, read) =>
       this.asks.askKey(kind, prefix + key, value, read);
-    const writeUnder: WriteUnder = async (writes, under) => {
-      const stored = writes.map((write) => ({ ...write, key: prefix + write.key }));
-      if (stored.length > 0) return this.asks.writeUnder(stored, under);
-      return this.of(await spaceOf(under, this.views)).transact({ do: [] }, { under });
-    };
     const space = new OrderedNamespace(
       ask,
       askKey,
       this.timeoutMs,
       name,
-      writeUnder,
       (call) => this.onClose.push(call),
       new WatchTokens(this.views.clusterId, number),
     );

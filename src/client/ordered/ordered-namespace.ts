@@ -1,12 +1,6 @@
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
-import {
-  type ConditionalWrite,
-  ConditionKind,
-  LOCK_LOST,
-  OperationKind,
-  type Result,
-} from '../../core/common/operation.js';
+import { OperationKind, type Result } from '../../core/common/operation.js';
 import {
   type Change,
   type KeyRange,
@@ -24,7 +18,6 @@ import { AMOUNT, BYTES, check, checkCount, keyFrom, valueFrom } from '../argumen
 import { addRequest, sumIn } from './add.js';
 import { recordsOf } from '../../wire/received-step.js';
 import { valueIn, watchedChange, writtenKey } from './answers.js';
-import { transactByCommit } from './by-commit.js';
 import {
   ended,
   Lease,
@@ -93,9 +86,6 @@ export type AskKey = <T>(
   read: (result: Result) => T,
 ) => Promise<T>;
 
-/** Commits writes under the lock of another namespace. Without any, only checks the lock. */
-export type WriteUnder = (writes: readonly ConditionalWrite[], lock: Lock) => Promise<unknown>;
-
 /** Sends a request, perhaps several times. */
 type Send = <T>(request: () => Promise<T>) => Promise<T>;
 
@@ -122,9 +112,8 @@ export class OrderedNamespace extends Locks {
   constructor(
     private readonly ask: AskOrdered,
     private readonly askKey: AskKey,
-    private readonly timeoutMs: number,
+    timeoutMs: number,
     readonly name = '',
-    private readonly writeUnder: WriteUnder = () => Promise.resolve(),
     /** Gets a function to call when the client is closed. */
     whenClosed: (call: () => void) => void = () => undefined,
     /** The origin of locks and cursors. Converts between revisions and the tokens of watches. */
@@ -158,9 +147,8 @@ export class OrderedNamespace extends Locks {
   }
 
   /**
-   * `lease`: the key is deleted when this lease ends. `under`: write only while the lock is held;
-   * otherwise the error is `LOCK_LOST`. With the lock of another namespace, `revision` and
-   * `previous` of the answer are 0.
+   * `lease`: the key is deleted when this lease ends. `under`: write only while this lock of the
+   * namespace is held; otherwise the error is `LOCK_LOST`.
    */
   async set(
     key: Bytes,
@@ -175,7 +163,6 @@ export class OrderedNamespace extends Locks {
     check('value', value, BYTES);
     check('options', options, PUT_OPTIONS);
     const { lease = 0, under } = options;
-    if (this.isFar(under)) return this.writeFar(keyFrom(key), valueFrom(value), lease, under);
     return this.write({ set: key, value, lease }, under);
   }
 
@@ -186,9 +173,7 @@ export class OrderedNamespace extends Locks {
     }
     check('key', key, BYTES);
     check('options', options, REMOVE_KEY_OPTIONS);
-    const { under } = options;
-    if (this.isFar(under)) return this.writeFar(keyFrom(key), null, 0, under);
-    return this.write({ delete: key }, under);
+    return this.write({ delete: key }, options.under);
   }
 
   /**
@@ -206,9 +191,8 @@ export class OrderedNamespace extends Locks {
   }
 
   /**
-   * Carries out `do` if all conditions hold, else `else`, in one step. `under`: if this lock is
-   * lost, neither branch runs and the error is `LOCK_LOST`. With the lock of another namespace,
-   * `revision` is 0, and constant other writes can cause `CONFLICT`: see docs/ordered.md.
+   * Carries out `do` if all conditions hold, else `else`, in one step. `under`: if this lock of the
+   * namespace is lost, neither branch runs and the error is `LOCK_LOST`.
    */
   async transact(transaction: Transaction, options: LockOption = NOTHING): Promise<Outcome> {
     checkCount(arguments.length, 2);
@@ -373,40 +357,15 @@ export class OrderedNamespace extends Locks {
 
   private carryOut(request: Request, lock: Lock | undefined): Promise<OrderedAnswer> {
     if (lock === undefined) return this.ask(request);
-    if (lock.origin.equals(this.tokens)) return this.ask({ ...request, under: heldLock(lock) });
-    return transactByCommit(
-      request,
-      this.ask,
-      (writes) => this.writeUnder(writes, lock),
-      this.timeoutMs,
-    );
+    // Only this primary can check a lock of its namespace in the same step as the write.
+    const hint = `take a lock of this namespace: \`(await kvs.ordered('${this.name}')).lock(name)\``;
+    lock.origin.assertEquals(this.tokens, 'the lock', hint);
+    return this.ask({ ...request, under: heldLock(lock) });
   }
 
   private async write(action: Action, under: Lock | undefined): Promise<WrittenKey> {
-    const conditions = under === undefined ? [] : [under.condition];
-    const { succeeded, revision, results } = await this.transact({ if: conditions, do: [action] });
-    if (!succeeded) throw lockLost();
-    return { revision, previous: results[0]?.[0]?.modified ?? 0 };
-  }
-
-  /**
-   * Writes a key under the lock of another namespace; null deletes it. Nothing is read afterwards:
-   * if that failed, a write that took effect would seem to have failed.
-   */
-  private async writeFar(
-    key: Key,
-    value: Uint8Array | null,
-    lease: LeaseId,
-    lock: Lock,
-  ): Promise<WrittenKey> {
-    const before = value === null ? await this.get(Buffer.from(key, 'latin1')) : null;
-    const write = { key, value, condition: ConditionKind.None, ifVersion: 0, lease };
-    await this.writeUnder([write], lock);
-    return { revision: 0, previous: before?.modified ?? 0 };
-  }
-
-  private isFar(lock: Lock | undefined): lock is Lock {
-    return lock !== undefined && !lock.origin.equals(this.tokens);
+    const { revision, results } = await this.carryOut(requestOf({ do: [action] }), under);
+    return { revision, previous: results[0]?.versions[0]?.modified ?? 0 };
   }
 
   private pages(options: ReadRangeOptions): OrderedPages {
@@ -463,8 +422,4 @@ export class OrderedNamespace extends Locks {
 /** Returns the longest time that a watch of a client with this timeout waits for a change, ms. */
 export function progressFor(timeoutMs: number): number {
   return Math.max(1, Math.min(PROGRESS_MS, Math.floor(timeoutMs / 2)));
-}
-
-function lockLost(): KvsError {
-  return KvsError.ofCode(Code.LockLost, LOCK_LOST);
 }

@@ -1,4 +1,3 @@
-import type { Code } from './codes.js';
 import type { Key, Sequence, Version } from './ids.js';
 import { ConditionKind, type ConditionalWrite } from './operation.js';
 
@@ -7,14 +6,6 @@ export interface Current {
   readonly exists: boolean;
   readonly version: Version;
   /** Entry that must commit before this state is certain; 0 when it is committed. */
-  readonly sequence: Sequence;
-}
-
-/** Why a write cannot take effect. */
-export interface Unmet {
-  readonly code: Code;
-  readonly detail: string;
-  /** Entry that must commit before this is certain; 0 when it is committed. */
   readonly sequence: Sequence;
 }
 
@@ -29,8 +20,6 @@ export function met(condition: ConditionKind, ifVersion: Version, current: Curre
     case ConditionKind.IfAbsent:
       return !current.exists;
     case ConditionKind.IfVersion:
-    case ConditionKind.IfUnchanged:
-    case ConditionKind.IfVersionAnew:
       return current.exists ? current.version === ifVersion : ifVersion === 0;
     case ConditionKind.IfHeld:
       // A lock is no condition on a record.

@@ -1,4 +1,4 @@
-import type { LeaseId, Lineage, OrderedAnswer, OrderedRequest } from './ordered.js';
+import type { Lineage, OrderedAnswer, OrderedRequest } from './ordered.js';
 import type { Context } from './session-context.js';
 import { LIMITS } from './limits.js';
 import type { Ballot, BucketId, ClientId, Epoch, Key, LogId, Ordinal, Version } from './ids.js';
@@ -28,17 +28,13 @@ export const OperationKind = {
 } as const;
 export type OperationKind = (typeof OperationKind)[keyof typeof OperationKind];
 
-/** The numbers are those of `ConditionKind` on the wire. Those from 3 on are only for a `setr`. */
+/** The numbers are those of `ConditionKind` on the wire. */
 export const ConditionKind = {
   None: 0,
   IfAbsent: 1,
   IfVersion: 2,
-  /** See `lockOf`. */
+  /** Only in a `setr`: see `lockOf`. */
   IfHeld: 3,
-  /** See `isGuard`. */
-  IfUnchanged: 4,
-  /** Like `IfVersion`, and the ordered key is created anew, as if it was deleted first. */
-  IfVersionAnew: 5,
 } as const;
 export type ConditionKind = (typeof ConditionKind)[keyof typeof ConditionKind];
 
@@ -56,8 +52,6 @@ export interface ConditionalWrite {
    * value ends when the one that it replaces would.
    */
   readonly ttlMs?: number;
-  /** In an ordered namespace: the key is deleted when this lease ends; absent or 0: none. */
-  readonly lease?: LeaseId;
 }
 
 export const KEPT_TTL = LIMITS.ttlMs + 1;
@@ -71,15 +65,7 @@ export function lockOf({ writes }: Pick<Operation, 'writes'>): ConditionalWrite 
   return first?.condition === ConditionKind.IfHeld ? first : null;
 }
 
-/**
- * True for a part of a `setr` that compares the version of an ordered key and does not change it.
- * The version of the empty key is the newest revision of its namespace.
- */
-export function isGuard({ condition }: ConditionalWrite): boolean {
-  return condition === ConditionKind.IfUnchanged;
-}
-
-/** Returns what a `setr` writes, and its guards. */
+/** Returns what a `setr` writes. All of these keys are hashed keys. */
 export function changesOf(operation: Pick<Operation, 'writes'>): readonly ConditionalWrite[] {
   const { writes } = operation;
   return (lockOf(operation) === null ? writes : writes?.slice(1)) ?? NO_WRITES;

@@ -5,10 +5,9 @@ import type { KeptSpace, OrderedLog } from '../ordered/ordered-log.js';
 import { type Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
 import { isTransaction } from '../records/history-block.js';
 import type { Primary } from '../replication/primary.js';
-import type { KeyLocks } from '../transactions/key-locks.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { bucketOf } from '../view/key-location.js';
-import { keyIn, placedPart } from '../view/namespace.js';
+import { keyIn } from '../view/namespace.js';
 import type { View } from '../view/view.js';
 
 /** Request of entries that the server logs by itself. */
@@ -16,9 +15,6 @@ export const NOBODY = { client: '', clientSequence: 0, resolvedBelow: 0 };
 
 /** The operations on a log, as far as ordered namespaces use them. */
 interface OrderedCallbacks {
-  /** Parks the operation if a distributed commit locks the key. Returns true if so. */
-  blocked(request: number, operation: Operation, key: Key): boolean;
-  readonly participant: { readonly locks: Pick<KeyLocks, 'holder'> };
   admitWrite(request: number, operation: Operation): boolean;
   unleased(request: number, operation: Operation): boolean;
   /** True if the primary holds the lease, or was confirmed after the request arrived. */
@@ -100,20 +96,12 @@ export class OrderedAccess implements OrderedLog {
     this.primary.keepTime();
   }
 
-  isLocked(prefix: Key): boolean {
-    return this.serving.participant.locks.holder(prefix) !== undefined;
-  }
-
   admitWrite(request: number, operation: Operation): boolean {
-    return this.serving.admitWrite(request, operation) && !this.isBlocked(request, operation);
+    return this.serving.admitWrite(request, operation);
   }
 
   unleased(request: number, operation: Operation): boolean {
-    return this.serving.unleased(request, operation) || this.isBlocked(request, operation);
-  }
-
-  private isBlocked(request: number, operation: Operation): boolean {
-    return this.serving.blocked(request, operation, placedPart(operation.key));
+    return this.serving.unleased(request, operation);
   }
 
   logRows(

@@ -1,5 +1,5 @@
 import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
-import { type Current, met, UNKNOWN, type Unmet, unmetIn } from '../common/condition.js';
+import { type Current, met, UNKNOWN, unmetIn } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
 import { RESOLVED } from '../protocol/request-results.js';
 import { Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
@@ -11,7 +11,7 @@ import { NOBODY, OrderedAccess } from './ordered-access.js';
 import { LogFeed } from './log-feed.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
-import { isNamed, isOrdered, placedPart } from '../view/namespace.js';
+import { isNamed } from '../view/namespace.js';
 import {
   changesOf,
   type ConditionalWrite,
@@ -75,7 +75,6 @@ export class Serving {
   private readonly pending = new UncommittedRequests();
   /** True while a read waits for answers to beacons. */
   private isConfirming = false;
-  private readonly bucketOf = (key: Key): BucketId => this.primary.state.bucketOf(key);
 
   constructor(
     private readonly primary: Primary,
@@ -276,9 +275,7 @@ export class Serving {
   private commit(request: number, operation: Operation): void {
     const { state } = this.primary;
     const asked = changesOf(operation);
-    // The lock is among these: a commit that is under way may delete it.
-    const named = operation.writes ?? [];
-    if (named.some(({ key }) => this.blocked(request, operation, key))) return;
+    if (asked.some(({ key }) => this.blocked(request, operation, key))) return;
     if (this.awaitsReader(request, operation, asked)) return;
     const excess = this.replaced.excessOf(asked);
     if (excess !== '') {
@@ -286,13 +283,7 @@ export class Serving {
       return;
     }
     this.endWhatIsDue(asked.map(({ key }) => key));
-    const ordered = this.unmetOrdered(asked, operation.identity);
-    if (ordered !== null && ordered.code !== Code.LeaseEnded) {
-      this.host.refuse(request, state.id, ordered.code, ordered.detail);
-      return;
-    }
-    // The end of a lease is committed before the refusal, because it was logged before.
-    const abort = this.abortOf(operation, asked) ?? ordered;
+    const abort = this.abortOf(operation, asked);
     const commit = abort === null;
     const writes = commit ? this.stored(asked) : [];
     const version = state.version + 1;
@@ -302,14 +293,13 @@ export class Serving {
     const entry = this.log(EntryKind.Commit, version, 0, operation, operation.key, null, body);
     this.waits.add(entry.sequence, request, operation, 'written');
     this.pending.add(entry);
-    this.noteOrdered(entry);
   }
 
   /** Returns the refusal because of the lock or a condition; null if there is none. */
   private abortOf(
     operation: Operation,
     asked: readonly ConditionalWrite[],
-  ): Pick<Unmet, 'code' | 'detail'> | null {
+  ): { readonly code: Code; readonly detail: string } | null {
     if (this.hasLost(operation)) return { code: Code.LockLost, detail: LOCK_LOST };
     const detail = unmetIn(asked, (key) => this.current(key));
     return detail === '' ? null : { code: Code.ConditionNotMet, detail };
@@ -324,11 +314,7 @@ export class Serving {
     if (kind === Delete || kind === Resolve || kind === Commit) this.deletes += 1;
     if (kind === EntryKind.Digest) this.host.onDigestEntry(this.primary.state, entry);
     this.feed.onCommitted(entry);
-    // Before the locks of the entry end, because requests that wait for them go on at once.
     this.ordered.onCommitted(entry);
-    if (kind === Resolve) {
-      this.ordered.outside.onResolved(entry, this.participant.intentOf(entry));
-    }
     this.scans.pages.onCommitted(entry);
     this.participant.onCommitted(entry);
     this.coordinator.onCommitted(entry);
@@ -448,12 +434,7 @@ export class Serving {
     this.log(kind, version, 0, NOBODY, '', null, null);
   }
 
-  private noteOrdered(entry: Entry): void {
-    this.ordered.outside.logged(entry, this.bucketOf);
-  }
-
   current(key: Key): Current {
-    if (isOrdered(key)) return this.ordered.outside.current(key, this.bucketOf(key));
     const prepared = this.preparedOf(key);
     if (prepared !== undefined) return prepared;
     const record = this.primary.state.recordOf(key, this.host.store);
@@ -509,9 +490,7 @@ export class Serving {
 
   /** True while a reader or back-pressure delays writes to the key. */
   held(key: Key): boolean {
-    return isOrdered(key)
-      ? this.ordered.outside.isReserved(key)
-      : this.holds.on(key, this.host.now) || this.replaced.delays(key);
+    return this.holds.on(key, this.host.now) || this.replaced.delays(key);
   }
 
   /** Parks the operation if a transaction locks `key`. Returns true if so. */
@@ -519,7 +498,7 @@ export class Serving {
     const holder = this.participant.locks.holder(key);
     if (holder === undefined) return false;
     this.participant.hasten(holder);
-    this.park(request, operation, 'a distributed commit holds the key', placedPart(key));
+    this.park(request, operation, 'a distributed commit holds the key', key);
     return true;
   }
 
@@ -543,17 +522,9 @@ export class Serving {
     if (operation.client !== '') this.pending.add(entry);
   }
 
-  unmetOrdered(writes: readonly ConditionalWrite[], user: string): Unmet | null {
-    return this.ordered.outside.unmet(writes, user, this.bucketOf);
-  }
-
   /** Returns what the log stores for the writes of a transaction. */
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[] {
-    const hashed = writes
-      .filter(({ key }) => !isOrdered(key))
-      .map((write) => this.storedWrite(write));
-    if (hashed.length === writes.length) return hashed;
-    return [...hashed, ...this.ordered.outside.rowsOf(writes, this.bucketOf)];
+    return writes.map((write) => this.storedWrite(write));
   }
 
   /** True when the operation names a lock that its client does not hold any more. */
@@ -570,7 +541,7 @@ export class Serving {
   ): boolean {
     const read = writes.find(({ key }) => this.held(key));
     if (read === undefined) return false;
-    this.park(request, operation, 'the key waits for other requests', placedPart(read.key));
+    this.park(request, operation, 'the key waits for other requests', read.key);
     return true;
   }
 

@@ -53,7 +53,7 @@ export class HistoryTrimmer {
   tick(spaces: readonly KeptSpace[]): void {
     const { now } = this.host;
     for (const space of spaces) {
-      if (now < (this.nextMs.get(space.prefix) ?? 0) || this.log.isLocked(space.prefix)) continue;
+      if (now < (this.nextMs.get(space.prefix) ?? 0)) continue;
       let hasMore = this.trim(space);
       for (let left = MOST_ENTRIES - 1; left > 0 && hasMore && this.isTooLarge(space); left -= 1) {
         hasMore = this.trim(space);

@@ -222,8 +222,6 @@ export class Leases {
   private setCheckpoints(table: Table): void {
     const { space, timers, unlogged } = table;
     const { now } = this.host;
-    // The intent of a distributed commit may have these rows, too.
-    if (this.log.isLocked(space.prefix)) return;
     const changed: [LeaseId, LeaseRow][] = [];
     for (let left = CHECKPOINTS_AT_ONCE; left > 0; left -= 1) {
       const lease = unlogged.due(now);

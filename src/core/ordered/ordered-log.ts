@@ -25,8 +25,6 @@ export interface OrderedLog {
   readonly servedMs: number;
   /** Logs the clock, unless a recent entry has it. Call while something waits for a time. */
   keepTime(): void;
-  /** True while a distributed commit may change the namespace. */
-  isLocked(prefix: Key): boolean;
   /** Returns false if the write was answered, refused, or waits. */
   admitWrite(request: number, operation: Operation): boolean;
   /** Parks a read that cannot be answered now. Returns true if it waits. */

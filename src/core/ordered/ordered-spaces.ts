@@ -19,7 +19,7 @@ import {
 } from '../common/ordered.js';
 import type { Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
-import { type Entry, EntryKind, type EntryWrite } from '../protocol/entry.js';
+import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -31,7 +31,6 @@ import { KeyOperations } from './key-operations.js';
 import { Leases } from './leases.js';
 import type { KeptSpace, OrderedLog } from './ordered-log.js';
 import { NewestReader } from './newest-reader.js';
-import { OutsideWrites } from './outside-writes.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
 import { Reservations } from './reservations.js';
@@ -68,7 +67,6 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly newest: NewestReader;
   private readonly reads: RangeReads;
   private readonly logged = new WindowMap<Logged>();
-  readonly outside: OutsideWrites;
   private readonly feed: ChangeFeed;
   private readonly leases: Leases;
   private readonly history: HistoryTrimmer;
@@ -90,7 +88,7 @@ export class OrderedSpaces implements SpaceWriter {
     );
     this.reader = new RangeReader(host, bareOf, this.rows, this.former);
     this.newest = new NewestReader(this.rows, this.reader, host.settings.rangeBytes);
-    this.reservations = new Reservations(host, log);
+    this.reservations = new Reservations(host);
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
@@ -101,12 +99,6 @@ export class OrderedSpaces implements SpaceWriter {
       this.leases.suspend(space);
       // Routes the waiting watchers anew, which refuses those of this namespace.
       this.feed.end();
-    });
-    this.outside = new OutsideWrites(this, log, {
-      users: () => host.view.users,
-      isClosed: (space) => this.restores.isUnderWay(space),
-      onChange: (prefix, change) => this.onChange(prefix, change),
-      goOn: (prefix) => this.goOn(prefix),
     });
   }
 
@@ -176,26 +168,15 @@ export class OrderedSpaces implements SpaceWriter {
 
   /** Call when the entry is committed, before its waiting requests are answered. */
   onCommitted(entry: Entry): void {
-    const { Commit, Set } = EntryKind;
-    const { key, kind } = entry;
-    if (kind !== Commit && (kind !== Set || !isOrdered(key))) return;
+    // Inherited entries are not noted: they commit before this primary reads any row.
     const logged = this.logged.get(entry.sequence);
-    const writes = entry.transaction?.writes ?? [entry];
-    if (logged === undefined) this.outside.onCommitted(writes);
-    else {
-      this.rows.onCommitted(writes);
-      if (logged.change !== null) this.onChange(logged.prefix, logged.change);
-      this.goOn(logged.prefix);
+    if (logged === undefined) return;
+    const { prefix, change } = logged;
+    this.rows.onCommitted(entry.transaction?.writes ?? [entry]);
+    if (change !== null) {
+      this.newest.onCommitted(prefix, change);
+      this.feed.onCommitted(prefix, change);
     }
-  }
-
-  private onChange(prefix: Key, change: Change): void {
-    this.newest.onCommitted(prefix, change);
-    this.feed.onCommitted(prefix, change);
-  }
-
-  /** Retries what waited for an entry. Call when all namespaces of the entry have their changes. */
-  private goOn(prefix: Key): void {
     this.host.guarded(() => this.leases.onCommitted(prefix));
   }
 

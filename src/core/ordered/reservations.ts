@@ -1,7 +1,6 @@
 import type { Space } from '../common/ordered.js';
 import type { Key } from '../common/ids.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import type { OrderedLog } from './ordered-log.js';
 
 /** A reservation ends after this time if its holder vanished, ms. */
 const HELD_MS = 5000;
@@ -20,7 +19,6 @@ export class Reservations {
 
   constructor(
     private readonly host: Pick<ServerContext, 'now' | 'isOpen'>,
-    private readonly log: Pick<OrderedLog, 'isLocked'>,
   ) {}
 
   /**
@@ -28,15 +26,8 @@ export class Reservations {
    * server's own work; 0: any other one.
    */
   isFreeFor({ prefix }: Space, holder: number): boolean {
-    if (this.log.isLocked(prefix)) return false;
     const held = this.held.get(prefix);
     return held === undefined || held.holder === holder || !this.isValid(held);
-  }
-
-  /** True while an operation has reserved the namespace. */
-  isReserved(prefix: Key): boolean {
-    const held = this.held.get(prefix);
-    return held !== undefined && this.isValid(held);
   }
 
   /** A holder may be refused while it waits, for example because it lost its permission. */

@@ -269,8 +269,6 @@ export interface VoteRequest {
   readonly participants: readonly BucketId[];
   readonly writes: readonly ConditionalWrite[];
   /** See `Operation.identity`. Only the participant has the owners of the leases in `writes`. */
-  readonly identity: string;
-}
 
 export interface Vote {
   readonly type: 'vote';

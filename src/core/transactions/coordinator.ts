@@ -127,7 +127,7 @@ export class Coordinator {
   }
 
   /** Why a transaction cannot take effect although all have agreed; `Code.Ok` if it can. */
-  private objection({ id, requests }: Transaction): {
+  private objection({ requests }: Transaction): {
     readonly code: Code;
     readonly detail: string;
   } {
@@ -140,10 +140,6 @@ export class Coordinator {
     // The decision is the moment at which the transaction takes effect, so the lock counts now.
     if (requests.some(({ operation }) => serving.hasLost(operation))) {
       return { code: Code.LockLost, detail: LOCK_LOST };
-    }
-    const key = transactionKey(id.client, id.clientSequence);
-    if (requests.some(({ operation }) => serving.participant.mayLoseLock(operation, key))) {
-      return { code: Code.Conflict, detail: 'another commit may delete the lock' };
     }
     return { code: Code.Ok, detail: '' };
   }
@@ -321,7 +317,7 @@ export class Coordinator {
 
   private askVotes(transaction: Transaction): void {
     transaction.toldMs = this.host.now;
-    const { id, parts, votes, requests } = transaction;
+    const { id, parts, votes } = transaction;
     for (const [bucket, { log, writes }] of parts) {
       if (votes.has(bucket)) continue;
       this.host.sendToPrimary(bucket, {
@@ -334,7 +330,6 @@ export class Coordinator {
         log,
         participants: transaction.participants,
         writes,
-        identity: requests[0]?.operation.identity ?? '',
       });
     }
   }

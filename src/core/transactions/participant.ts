@@ -1,5 +1,5 @@
 import { transactionKey } from '../replication/replica-state.js';
-import { met, type Unmet, unmetVersion } from '../common/condition.js';
+import { met, unmetVersion } from '../common/condition.js';
 import {
   type Entry,
   entryBytes,
@@ -12,8 +12,8 @@ import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
 import type { Decide, DecideAck, VoteRequest } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
-import { isNamed, namespaceOf, placedPart } from '../view/namespace.js';
-import { type ConditionalWrite, lockOf, type Operation } from '../common/operation.js';
+import { isNamed, namespaceOf } from '../view/namespace.js';
+import type { ConditionalWrite } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { ownerOf, Shares } from '../common/shares.js';
@@ -132,12 +132,6 @@ export class Participant {
     return commit ? this.serving.stored(claim.writes) : [];
   }
 
-  mayLoseLock(operation: Operation, transaction: string): boolean {
-    const lock = lockOf(operation);
-    const holder = lock === null ? undefined : this.locks.holder(lock.key);
-    return holder !== undefined && holder !== transaction;
-  }
-
   onDecide(message: Decide): void {
     const key = transactionKey(message.client, message.clientSequence);
     this.waiting.delete(key);
@@ -203,7 +197,7 @@ export class Participant {
 
   /** Retries what waits for the keys. Single operations first, or commits would starve them. */
   private letOthers(writes: readonly { readonly key: Key }[]): void {
-    const keys = writes.map(({ key }) => placedPart(key));
+    const keys = writes.map(({ key }) => key);
     this.host.parking.retry(this.primary.state.id, keys);
     this.judgeAgain();
   }
@@ -285,14 +279,11 @@ export class Participant {
     const excess = this.serving.replaced.excessOf(message.writes);
     if (excess !== '') return { code: Code.TooLarge, detail: excess };
     this.serving.endWhatIsDue(message.writes.map(({ key }) => key));
-    const unmet = this.serving.unmetOrdered(message.writes, message.identity);
-    // The abort is logged, so the client must retry with a new request, as after a conflict.
-    if (unmet?.code === Code.Unavailable) return { code: Code.Conflict, detail: unmet.detail };
     for (const write of message.writes) {
       const objection = this.objectionTo(write, transaction);
       if (objection !== null) return objection;
     }
-    return unmet === null ? null : this.whenCertain(unmet, transaction);
+    return null;
   }
 
   /** Returns the refusal if the client's user has used up a share of this log, or ''. */
@@ -308,22 +299,13 @@ export class Participant {
   ): { code: Code; detail: string } | null | 'wait' {
     const current = this.serving.current(write.key);
     if (met(write.condition, write.ifVersion, current)) return null;
-    const detail = unmetVersion(current, write.ifVersion);
-    return this.whenCertain(
-      { code: Code.ConditionNotMet, detail, sequence: current.sequence },
-      transaction,
-    );
-  }
-
-  private whenCertain(
-    { code, detail, sequence }: Unmet,
-    transaction: string,
-  ): { code: Code; detail: string } | 'wait' {
-    if (sequence > 0) {
+    if (current.sequence > 0) {
       return { code: Code.Conflict, detail: 'a write to one of the keys is under way' };
     }
     const sinceMs = this.confirming.get(transaction) ?? this.host.now;
-    if (this.primary.holdsLease || this.primary.confirmedMs > sinceMs) return { code, detail };
+    if (this.primary.holdsLease || this.primary.confirmedMs > sinceMs) {
+      return { code: Code.ConditionNotMet, detail: unmetVersion(current, write.ifVersion) };
+    }
     this.confirming.set(transaction, sinceMs);
     this.host.hastenBeacons();
     return 'wait';

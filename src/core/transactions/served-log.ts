@@ -1,4 +1,4 @@
-import type { Current, Unmet } from '../common/condition.js';
+import type { Current } from '../common/condition.js';
 import type { ClientId, Key, Version } from '../common/ids.js';
 import type { ConditionalWrite, Operation } from '../common/operation.js';
 import type { Entry, EntryKind, EntryWrite, TransactionBody } from '../protocol/entry.js';
@@ -8,8 +8,6 @@ import type { LogOperations } from '../replication/log-operations.js';
 interface OwnClaims {
   /** Writes of a transaction in this log. Call once when it is decided. */
   decideClaim(transaction: string, commit: boolean): readonly EntryWrite[];
-  /** True while another transaction may delete the lock that the operation names. */
-  mayLoseLock(operation: Operation, transaction: string): boolean;
 }
 
 /** The coordinator of a log, as its participant uses it. */
@@ -42,8 +40,6 @@ export interface ServedLog extends LogOperations {
   current(key: Key): Current;
   /** True while a reader or back-pressure delays writes to the key. */
   held(key: Key): boolean;
-  /** Returns why ordered namespaces do not take the writes, or null. */
-  unmetOrdered(writes: readonly ConditionalWrite[], user: string): Unmet | null;
   /** Returns what the log stores for the writes. */
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
   /** True when the operation names a lock that its client does not hold any more. */

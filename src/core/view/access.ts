@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { isGuard, isScan, type Operation, OperationKind } from '../common/operation.js';
+import { isScan, type Operation, OperationKind } from '../common/operation.js';
 import {
   type KeyRange,
   only,
@@ -145,10 +145,7 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
       return isGranted(grants, Right.Read, key) && isGranted(grants, Right.Write, key) ? null : key;
     case OperationKind.SetR:
       for (const write of operation.writes ?? []) {
-        // A guard comes with a write to its namespace, and every writer sees the newest revision.
-        if (isGuard(write) && plainKey(write.key) === '') continue;
-        const right = isGuard(write) ? Right.Read : Right.Write;
-        if (!isGranted(grants, right, write.key)) return write.key;
+        if (!isGranted(grants, Right.Write, write.key)) return write.key;
       }
       return null;
     case OperationKind.GetR:

@@ -2,9 +2,7 @@ import type { Version } from '../common/ids.js';
 import { DECIMAL_RANGE, fromDecimal } from '../common/decimal.js';
 import {
   changesOf,
-  type ConditionalWrite,
   ConditionKind,
-  isGuard,
   KEPT_TTL,
   keysOf,
   lockOf,
@@ -13,11 +11,8 @@ import {
   sizeOf,
 } from '../common/operation.js';
 import {
-  FIRST_ORDERED,
   isNamed,
   isOrdered,
-  keyIn,
-  placedPart,
   plainKey,
   SPACE_BYTES,
 } from './namespace.js';
@@ -67,7 +62,7 @@ export function objection(
       return keyObjection(operation.key);
     case OperationKind.Delete:
     case OperationKind.Set:
-      if (operation.condition >= ConditionKind.IfHeld) {
+      if (operation.condition === ConditionKind.IfHeld) {
         return invalid('only a setr has this condition');
       }
       return (
@@ -115,7 +110,7 @@ function hasForeignPart({ kind, ordered, reads, writes }: Operation): boolean {
   return ordered !== null && kind !== OrderedRead && kind !== OrderedWrite && kind !== Follow;
 }
 
-/** True for the kinds of operations that ordered namespaces have. */
+/** True for the kinds of operations that may name a key of an ordered namespace. */
 function isForOrdered({ kind, ttlMs }: Operation): boolean {
   const { Delete, Get, OrderedRead, OrderedWrite, Set, SetR } = OperationKind;
   if (kind === OrderedRead || kind === OrderedWrite || kind === Get || kind === SetR) return true;
@@ -154,21 +149,11 @@ function orderedObjection({
   if (kind === OperationKind.OrderedWrite && client === '') {
     return invalid('a transaction needs a client id and a request number');
   }
-  return transactionObjection(ordered);
-}
-
-/** Why a transaction of an ordered namespace is refused in any state, or null. */
-export function transactionObjection({
-  conditions,
-  success,
-  failure,
-}: Extract<OrderedRequest, { type: 'transact' }>): { code: Code; detail: string } | null {
+  const { conditions, success, failure } = ordered;
   if (conditions.length + success.length + failure.length > LIMITS.setrWrites) {
     return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions and steps`);
   }
-  // The limits of keys are the same in all ordered namespaces.
-  const prefix = keyIn(FIRST_ORDERED, '');
-  return stepsObjection(prefix, success) ?? stepsObjection(prefix, failure);
+  return stepsObjection(key, success) ?? stepsObjection(key, failure);
 }
 
 /** Returns the kind of the operation that carries the request. */
@@ -287,19 +272,20 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
   }
   if (operation.client === '') return invalid('a setr needs a client id and a request number');
   const keys = new Set<string>();
-  for (const write of writes) {
-    const { key, value, condition, ifVersion, ttlMs = 0, lease = 0 } = write;
+  for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
     if (condition === ConditionKind.IfHeld) return invalid('a setr depends on one lock at most');
+    if (isOrdered(key)) {
+      return invalid(
+        'a setr writes only hashed keys; write to an ordered namespace with a transaction, ' +
+          'under a lock of that namespace if it needs one',
+      );
+    }
     if (ttlMs !== 0 && ttlMs !== KEPT_TTL) {
-      const mayExpire = isNamed(key) && !isOrdered(key) && value !== null;
-      const refusal = ttlObjection(mayExpire, ttlMs);
+      const refusal = ttlObjection(isNamed(key) && value !== null, ttlMs);
       if (refusal !== null) return refusal;
     }
-    if (lease !== 0 && (!isOrdered(key) || value === null)) {
-      return invalid('only keys that are set in an ordered namespace can have a lease');
-    }
     const problem =
-      partObjection(write, writes) ?? valueObjection(value) ?? versionObjection(ifVersion);
+      keyObjection(key) ?? valueObjection(value) ?? versionObjection(ifVersion);
     if (problem !== null) return problem;
     if (keys.has(key)) return invalid('a key appears twice in the setr');
     keys.add(key);
@@ -309,25 +295,6 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
     return tooLarge(`the setr has ${bytes} bytes; the limit is ${LIMITS.setrBytes} (3 MiB)`);
   }
   return null;
-}
-
-/** Why the key of a part of a `setr` is refused, or does not go with its condition; or null. */
-function partObjection(
-  part: ConditionalWrite,
-  all: readonly ConditionalWrite[],
-): { code: Code; detail: string } | null {
-  const { key, value, condition } = part;
-  if (condition === ConditionKind.IfVersionAnew && (!isOrdered(key) || value === null)) {
-    return invalid('only keys that are set in an ordered namespace can be created anew');
-  }
-  if (!isGuard(part)) return keyObjection(key);
-  // Otherwise a client could lock a namespace in which it may not write.
-  const space = placedPart(key);
-  const isWritten = all.some((other) => !isGuard(other) && other.key.startsWith(space));
-  if (!isOrdered(key) || key.length < SPACE_BYTES || value !== null || !isWritten) {
-    return invalid('IF_UNCHANGED takes no value, and needs a write to the same ordered namespace');
-  }
-  return key === space ? null : keyObjection(key);
 }
 
 function invalid(detail: string): { code: Code; detail: string } {

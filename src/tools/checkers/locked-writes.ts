@@ -1,14 +1,18 @@
-import type { Version } from '../../core/common/ids.js';
+import type { Key, Version } from '../../core/common/ids.js';
 import type { Revision } from '../../core/common/ordered.js';
+import type { State } from './ordered-model.js';
 
 /** A write that the store accepted while its client named a lock. */
 interface Accepted {
   readonly client: string;
+  readonly lock: Key;
   /** Number of the holder: that of the transaction in which it took the lock. */
   readonly token: Revision;
   /** Version that the write gave to the key. */
   readonly version: Version;
   readonly begunMs: number;
+  /** Newest transaction that any client had seen when the write began. */
+  readonly floor: Revision;
 }
 
 /** The writes and reads of one hashed key that is only written under a lock (L1, D2). */
@@ -35,6 +39,14 @@ export class LockedWrites {
   read(client: string, floor: Version, version: Version): void {
     if (version >= floor) return;
     this.lost.push(`${client}: version ${floor} was acknowledged, and ${version} was read later`);
+  }
+
+  /** Checks that the writes which began after a transaction had their lock in its state. */
+  judgeAt(revision: Revision, state: State): void {
+    for (const { client, lock, token, version, floor } of this.accepted) {
+      if (floor !== revision || state.get(lock)?.created === token) continue;
+      this.lost.push(`${client}: holder ${token} began version ${version} after it lost the lock`);
+    }
   }
 
   /** Returns a sentence for each write of a holder that had lost the lock. */

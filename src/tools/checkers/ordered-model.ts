@@ -34,8 +34,6 @@ export interface OrderedCall {
   hasMore: boolean;
   /** A refusal proves that the request had no effect. */
   isRefused: boolean;
-  /** It took effect, but the answer does not say as which transaction. */
-  isAcknowledged: boolean;
   /** The transaction that it is in the order; 0: none. */
   took: Revision;
   /** For a write of a single key, whose answer only names this: the version that it replaced. */

@@ -90,7 +90,6 @@ export class OrderedHistory {
       answer: null,
       hasMore: false,
       isRefused: false,
-      isAcknowledged: false,
       took: 0,
       replaced: null,
     };
@@ -106,12 +105,6 @@ export class OrderedHistory {
     call.endedMs = nowMs;
     this.see(answer.revision, nowMs);
     this.leases.answered(call);
-  }
-
-  /** A write that was a part of a transaction on other keys, too, took effect. */
-  acknowledged(call: OrderedCall, nowMs: number): void {
-    call.isAcknowledged = true;
-    call.endedMs = nowMs;
   }
 
   /** A write of one key was answered. `replaced`: 0 if there was no version, or for a retry. */
@@ -204,6 +197,7 @@ export class OrderedHistory {
         continue;
       }
       this.queue.judge(revision, state);
+      this.locked.judgeAt(revision, state);
       const present = state;
       gets = gets.filter((one) => one.floor > revision || !isAsRead(one, present));
       for (const call of answers.get(revision) ?? []) {
@@ -218,7 +212,6 @@ export class OrderedHistory {
       this.violated('O1', `${client} read ${what} as ${where}`);
     }
     for (const call of this.calls) this.checkTime(call);
-    for (const call of this.calls) if (call.isAcknowledged) this.checkAcknowledged(call);
     for (const watched of this.watched) this.checkWatched(watched);
     this.leases.judge(state);
     for (const what of this.locked.judge()) this.violated('L1', what);
@@ -387,24 +380,6 @@ export class OrderedHistory {
       if (!gone.has(lease)) continue;
       this.violated('L1', `${client} read ${JSON.stringify(key)} of lease ${lease}, which ended`);
     }
-  }
-
-  /** D2, O1: checks that the write is in the order, and that later requests saw it. */
-  private checkAcknowledged({ client, took, endedMs }: OrderedCall): void {
-    if (took === 0) {
-      // It may be a transaction that no watcher saw.
-      if (this.changes.size < this.seen) return;
-      this.violated('D2', `${client}: an acknowledged write is in no transaction`);
-      return;
-    }
-    const isTooOld = ({ answer, begunMs, request }: OrderedCall): boolean => {
-      const isOfPast = request.type === 'read' && request.options.revision > 0;
-      return begunMs > endedMs && !isOfPast && (answer?.revision ?? took) < took;
-    };
-    const late = this.calls.find(isTooOld);
-    if (late === undefined) return;
-    const what = `${late.request.type} was answered as of ${late.answer?.revision}`;
-    this.violated('O1', `${late.client}: ${what}, after ${took} was acknowledged`);
   }
 
   /** W1: checks that a watcher got each change of its keys, and no other. */

@@ -310,7 +310,6 @@ export const FIELDS = {
     condition: [4, 'ConditionKind'],
     ifVersion: [5, 'uint64'],
     ttlMs: [6, 'uint64'],
-    lease: [7, 'uint64'],
   },
   Seen: {
     server: [1, 'uint32'],
@@ -1059,7 +1058,6 @@ export const FIELDS = {
     participants: [6, 'uint32', 'repeated'],
     writes: [7, 'Write', 'repeated'],
     log: [8, 'uint32'],
-    identity: [9, 'string'],
   },
   Vote: {
     client: [1, 'bytes'],
@@ -1207,7 +1205,7 @@ export const ENUMS = {
   ComparedField: [0, 1, 2, 3, 4, 5],
   Relation: [0, 1, 2, 3, 4],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14],
-  ConditionKind: [0, 1, 2, 3, 4, 5],
+  ConditionKind: [0, 1, 2, 3],
   ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 45, 46, 60],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
 } as const;

@@ -27,7 +27,7 @@ test('all clients share one timer, which keeps the process running until the las
   const never = () => new Promise<never>(() => undefined);
   const closes: (() => void)[] = [];
   const spaces = ['a', 'b'].map(
-    (name) => new OrderedNamespace(ask, never, 5000, name, never, (close) => closes.push(close)),
+    (name) => new OrderedNamespace(ask, never, 5000, name, (close) => closes.push(close)),
   );
   const before = timers();
   const leases = await Promise.all(spaces.map((space) => space.lease(60_000)));

@@ -4,7 +4,6 @@ import { expect, test } from '@jest/globals';
 import { TokenScope } from '../../../src/client/token-scope.js';
 import { Lock } from '../../../src/client/ordered/lock.js';
 import {
-  type AskKey,
   type AskOrdered,
   OrderedNamespace,
 } from '../../../src/client/ordered/ordered-namespace.js';
@@ -167,17 +166,27 @@ test('a watch of the empty key is refused, as in hashed namespaces', async () =>
   await expect(next).rejects.toMatchObject({ code: 'INVALID' });
 });
 
-test('a delete under the lock of another namespace reads the key that it deletes', async () => {
-  const read: string[] = [];
-  const askKey: AskKey = (_, key) => {
-    read.push(key);
-    return Promise.resolve(null as never);
+test.each([
+  ['WRONG_NAMESPACE', new TokenScope('', 1)],
+  ['WRONG_CLUSTER', new TokenScope('other', 0)],
+])('a write under a foreign lock fails with %s, and sends nothing', async (code, origin) => {
+  const sent: unknown[] = [];
+  const send = (request: unknown) => {
+    sent.push(request);
+    return Promise.reject(away);
   };
-  const under = Object.assign(Object.create(Lock.prototype) as Lock, {
-    origin: new TokenScope('', 1),
-  });
-  await new OrderedNamespace(() => Promise.reject(away), askKey, 5000).delete('ä', { under });
-  expect(read).toEqual(['\xc3\xa4']);
+  const space = new OrderedNamespace(send, send, 5000, 'config');
+  const under = Object.assign(Object.create(Lock.prototype) as Lock, { origin });
+  for (const write of [
+    () => space.set('a', '1', { under }),
+    () => space.delete('a', { under }),
+    () => space.add('a', 1, { under }),
+    () => space.transact({ do: [] }, { under }),
+  ]) {
+    const hint = expect.stringContaining("ordered('config')).lock(");
+    await expect(write()).rejects.toMatchObject({ code, outcome: 'not-done', hint });
+  }
+  expect(sent).toEqual([]);
 });
 
 test('observe reports a free lock in a namespace without any transaction', async () => {

@@ -217,7 +217,6 @@ describe('setr', () => {
       log: LOG,
       participants: [0, 1],
       writes: [write('a')],
-      identity: '',
     };
     node.machine.peer(2, stray, cluster.now, node);
     cluster.settle();

@@ -8,6 +8,7 @@ import {
 } from '../../../src/core/common/operation.js';
 import { only } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import { type Cluster, text } from '../cluster.js';
 import { answerOf, asked, PREFIX, put, transaction } from '../ordered/namespace.js';
 import { spread, value, write } from './two-logs.js';
@@ -116,6 +117,22 @@ describe('a write under a lock', () => {
     const crafted = Object.assign(set, { ordered: transaction([step]) });
     expect(cluster.run(1, crafted)?.code).toBe(Code.Invalid);
     expect(answerOf(cluster, 1, under(cluster, token, ['a']))?.code).toBe(Code.Ok);
+  });
+
+  test('is refused if it has a key of an ordered namespace, as is any such setr', () => {
+    const { cluster, near } = spread();
+    const token = take(cluster);
+    for (const key of [`${PREFIX}a`, keyIn(FIRST_ORDERED + 1, 'a')]) {
+      const locked = under(cluster, token, [near, key]);
+      const free = Object.assign(cluster.setr([write(near), write(key)]), {
+        context: locked.context,
+      });
+      for (const operation of [locked, free]) {
+        const detail = expect.stringContaining('under a lock of that namespace');
+        expect(cluster.run(1, operation)).toMatchObject({ code: Code.Invalid, detail });
+      }
+    }
+    expect(text(cluster.run(1, cluster.get(near)))).toBeNull();
   });
 
   test('names one lock, first, and something to write', () => {

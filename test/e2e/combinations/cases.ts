@@ -170,8 +170,8 @@ const CLIENT: Record<string, Case> = {
     await event();
     expect((await space.set(a, '3', { ifVersion: version })).previous).toBe(version);
   },
-  'KvsClient.set/under': async ({ kvs, own, a, event, reopen }) => {
-    const lock = await kvs.lock(own, { ttlMs: TTL_MS });
+  'KvsClient.set/under': async ({ space: former, own, a, event, reopen }) => {
+    const lock = await former.lock(own, { ttlMs: TTL_MS });
     await event();
     const { space } = await reopen();
     await space.set(a, '3', { under: lock });

@@ -10,18 +10,12 @@ import {
 import type { Key } from '../../../core/common/ids.js';
 import {
   answerAt,
-  type Comparison,
-  Field,
-  only,
   type OrderedRequest,
-  Relation,
   type Revision,
   type Step,
 } from '../../../core/common/ordered.js';
 import { NO_CONTEXT } from '../../../core/common/session-context.js';
-import type { TransactRequest } from '../../../core/ordered/evaluate.js';
-import { fixedWritesOf, readsFor } from '../../../core/ordered/fixed-writes.js';
-import { FIRST_ORDERED, isOrdered, keyIn, plainKey } from '../../../core/view/namespace.js';
+import { FIRST_ORDERED, keyIn } from '../../../core/view/namespace.js';
 import { changesNamespace, kindOf } from '../../../core/view/validate-operation.js';
 import { toBytes } from '../../checkers/history.js';
 import type { OrderedHistory } from '../../checkers/ordered.js';
@@ -31,7 +25,6 @@ import { CLIENTS } from '../network.js';
 import { answeredWithinMs } from '../settings.js';
 import type { World } from '../world.js';
 
-const NO_BYTES = new Uint8Array(0);
 /** A hashed key that is only written under the lock. */
 const LOCKED_KEY = 'written under the lock';
 
@@ -124,123 +117,30 @@ export class OrderedCaller {
   }
 
   /**
-   * Writes a hashed key and one of the namespace while the client has the lock. `done` gets the
-   * last answer.
+   * Writes hashed keys while the client has the lock. `others`: keys that are written with the
+   * checked one, so that more logs vote. `done` gets the last answer.
    */
   setUnder(
-    lock: Key,
-    token: Revision,
-    { key, value, lease }: Put,
+    lock: { readonly key: Key; readonly token: Revision },
+    others: readonly Key[],
     isCalm: boolean,
     done: (code: Code) => void,
   ): void {
     const { world, history, name: client } = this;
-    const begunMs = world.clock.now;
+    const { token } = lock;
+    const begun = { client, lock: lock.key, token, begunMs: world.clock.now, floor: history.seen };
     const { IfHeld, None } = ConditionKind;
+    const value = toBytes(`${client} ${token}`);
     const writes = [
-      { key: keyIn(FIRST_ORDERED, lock), value: null, condition: IfHeld, ifVersion: token },
-      { key: LOCKED_KEY, value: toBytes(`${client} ${token}`), condition: None, ifVersion: 0 },
-      { key: keyIn(FIRST_ORDERED, key), value, condition: None, ifVersion: 0, lease },
+      { key: keyIn(FIRST_ORDERED, lock.key), value: null, condition: IfHeld, ifVersion: token },
+      ...[LOCKED_KEY, ...others].map((key) => ({ key, value, condition: None, ifVersion: 0 })),
     ];
-    const onMore = ({ version }: Result): void => {
-      history.locked.wrote({ client, token, version, begunMs });
-    };
-    const { Created } = Field;
-    const held = { field: Created, relation: Relation.Equal, number: token, value: NO_BYTES };
-    this.commit(writes, [{ range: only(lock), ...held }], isCalm, onMore, done);
-  }
-
-  /**
-   * Writes a hashed key and then one of the namespace, so another log decides. `deleted`: a key
-   * that is deleted with that.
-   */
-  setBeside(
-    { key, value, lease }: Put,
-    deleted: Key | null,
-    isCalm: boolean,
-    done: () => void,
-  ): void {
-    const free = { condition: ConditionKind.None, ifVersion: 0 };
-    const writes = [
-      { key: `beside ${key}`, value, ...free },
-      ...(deleted === null ? [] : [{ key: keyIn(FIRST_ORDERED, deleted), value: null, ...free }]),
-      { key: keyIn(FIRST_ORDERED, key), value, ...free, lease },
-    ];
-    this.commit(writes, [], isCalm, ignore, done);
-  }
-
-  /** Writes a hashed key, and nothing in the namespace: the deleted key was never there. */
-  changeNothing(value: Uint8Array, isCalm: boolean, done: () => void): void {
-    const free = { condition: ConditionKind.None, ifVersion: 0 };
-    const writes = [
-      { key: 'beside nothing', value, ...free },
-      { key: keyIn(FIRST_ORDERED, 'never there'), value: null, ...free },
-    ];
-    const { attemptMs } = this.world.settings;
-    const forMs = this.patienceMs(isCalm);
-    this.repeat(this.commitOf(writes, attemptMs), forMs, ignore, done);
-  }
-
-  /**
-   * Makes one attempt of `client/ordered/by-commit.ts`. A hashed key takes the place of the lock,
-   * so another log decides. The transaction must name no lease, because the checker would take a
-   * refusal for the end of that lease.
-   */
-  byCommit(transaction: TransactRequest, isCalm: boolean, done: () => void): void {
-    this.call(readsFor(transaction), isCalm, ({ answer }) => {
-      const fixed = answer === null ? [] : fixedWritesOf(transaction, answer).writes;
-      const own = fixed.map((write) => ({ ...write, key: keyIn(FIRST_ORDERED, write.key) }));
-      const first = { key: 'beside', value: NO_BYTES, condition: ConditionKind.None, ifVersion: 0 };
-      if (own.length === 0) done();
-      else this.commitAs(transaction, [first, ...own], isCalm, ignore, done);
-    });
-  }
-
-  private commitOf(writes: readonly ConditionalWrite[], attemptMs: number): Operation {
-    const operation = this.operationOn('', OperationKind.SetR, null, attemptMs, null, writes);
-    return Object.assign(operation, { key: writes[0]!.key });
-  }
-
-  /** Writes keys of several namespaces, the last of them in the ordered one. */
-  private commit(
-    writes: readonly ConditionalWrite[],
-    conditions: readonly Comparison[],
-    isCalm: boolean,
-    onMore: (result: Result) => void,
-    done: (code: Code) => void,
-  ): void {
-    const own = writes.filter(({ key, condition }) => {
-      return isOrdered(key) && condition !== ConditionKind.IfHeld;
-    });
-    const success = own.map(({ key: stored, value, lease = 0 }): Step => {
-      const key = plainKey(stored);
-      if (value === null) return { type: 'delete', range: only(key) };
-      return { type: 'put', key, value, lease };
-    });
-    const request = { type: 'transact', conditions, success, failure: [] } as const;
-    this.commitAs(request, writes, isCalm, onMore, done);
-  }
-
-  /** Commits writes that must have the effect of `request` in the ordered namespace. */
-  private commitAs(
-    request: TransactRequest,
-    writes: readonly ConditionalWrite[],
-    isCalm: boolean,
-    onMore: (result: Result) => void,
-    done: (code: Code) => void,
-  ): void {
-    const { world, history } = this;
-    const { clock, settings } = world;
-    const call = history.begin(this.name, request, clock.now);
-    const operation = this.commitOf(writes, settings.attemptMs);
-    const forMs = this.patienceMs(isCalm);
-    this.repeat(operation, forMs, onMore, (result, sends) => {
-      const { code = Code.OutcomeUnknown } = result ?? {};
-      if (result?.code === Code.Ok) {
-        onMore(result);
-        history.acknowledged(call, clock.now);
-      } else history.refused(call, code, sends === 1 && CODES[code].noEffect, clock.now);
-      done(code);
+    const { attemptMs } = world.settings;
+    const operation = this.operationOn(lock.key, OperationKind.SetR, null, attemptMs, null, writes);
+    const onWritten = ({ version }: Result): void => history.locked.wrote({ ...begun, version });
+    this.repeat(operation, this.patienceMs(isCalm), onWritten, (result) => {
+      if (result?.code === Code.Ok) onWritten(result);
+      done(result?.code ?? Code.OutcomeUnknown);
     });
   }
 

@@ -74,9 +74,7 @@ export class OrderedClient {
     const { random, play } = this;
     const draw = random.real();
     if (draw < 0.1) this.useKey();
-    else if (draw < 0.15) {
-      this.caller.byCommit(this.transaction(false), play.isCalm(), () => this.next());
-    } else if (draw < 0.4) this.ask(this.perhapsUnderLock(this.transaction(true)));
+    else if (draw < 0.4) this.ask(this.perhapsUnderLock(this.transaction()));
     else if (draw < 0.5) this.ask(this.read(0));
     else if (draw < 0.65) this.ask(this.read(this.past()));
     else if (draw < 0.78) this.useLease();
@@ -109,16 +107,7 @@ export class OrderedClient {
       caller.get(key, play.isCalm(), () => this.next());
       return;
     }
-    const put = this.put(key);
-    const { value } = put;
-    const draw = random.real();
-    const next = (): void => this.next();
-    if (draw < 0.1) caller.changeNothing(value, play.isCalm(), next);
-    else if (draw < 0.4) {
-      const others = [...ORDERED_KEYS, LOCK, LOCK].filter((other) => other !== key);
-      const deleted = random.chance(0.5) ? null : random.pick(others);
-      caller.setBeside(put, deleted, play.isCalm(), next);
-    } else caller.set(key, value, play.isCalm(), () => this.next());
+    caller.set(key, this.put(key).value, play.isCalm(), () => this.next());
   }
 
   private past(): Revision {
@@ -161,8 +150,8 @@ export class OrderedClient {
     const { caller, lease, play, random, token } = this;
     // A client that has lost its lease writes on, as if it did not know.
     if (token > 0 && random.chance(lease > 0 ? 0.5 : 0.9)) {
-      const put = this.put(random.pick(ORDERED_KEYS));
-      caller.setUnder(LOCK, token, put, play.isCalm(), (code) => {
+      const others = random.chance(0.5) ? [] : [`beside ${random.pick(ORDERED_KEYS)}`];
+      caller.setUnder({ key: LOCK, token }, others, play.isCalm(), (code) => {
         if (code === Code.LockLost) this.token = 0;
         this.next();
       });
@@ -212,16 +201,16 @@ export class OrderedClient {
     return { ...transaction, under: { key: LOCK, created } };
   }
 
-  private transaction(hasLeases: boolean): TransactRequest {
+  private transaction(): TransactRequest {
     const { random } = this;
     const conditions = Array.from({ length: random.pick([0, 1, 1, 2]) }, () => this.condition());
     const isWrite = random.chance(0.85);
-    const success = this.branch(isWrite, hasLeases);
-    const failure = random.chance(0.5) ? [] : this.branch(isWrite && random.chance(0.5), hasLeases);
+    const success = this.branch(isWrite);
+    const failure = random.chance(0.5) ? [] : this.branch(isWrite && random.chance(0.5));
     return { type: 'transact', conditions, success, failure };
   }
 
-  private branch(isWrite: boolean, hasLeases: boolean): Step[] {
+  private branch(isWrite: boolean): Step[] {
     const { random } = this;
     const steps = Array.from({ length: random.whole(0, 2) }, (): Step => {
       const range = random.chance(0.6) ? only(random.pick(ORDERED_KEYS)) : this.range();
@@ -232,30 +221,25 @@ export class OrderedClient {
     const other = random.pick(ORDERED_KEYS);
     const counter = random.pick(random.chance(0.8) ? COUNTERS : ORDERED_KEYS);
     if (counter !== key && counter !== other && random.chance(0.4)) {
-      steps.splice(random.whole(0, steps.length), 0, this.add(counter, hasLeases));
+      steps.splice(random.whole(0, steps.length), 0, this.add(counter));
     }
-    const first = other === key ? [] : [this.put(other, hasLeases)];
-    return [...first, ...steps, this.put(key, hasLeases)];
+    const first = other === key ? [] : [this.put(other)];
+    return [...first, ...steps, this.put(key)];
   }
 
-  private add(key: Key, hasLeases: boolean): Step {
+  private add(key: Key): Step {
     const { index, random } = this;
     const step = { type: 'add', key, amount: random.pick([1, 1, 0, -3, 100]) } as const;
-    if (!hasLeases || random.chance(0.5)) return step;
+    if (random.chance(0.5)) return step;
     this.values += 1;
     const lease = index * ADD_LEASES + this.values;
     return { ...step, ifNew: { lease, ttlMs: random.pick(TTL_MS) } };
   }
 
-  private put(key: Key, hasLeases = true): Put {
+  private put(key: Key): Put {
     this.values += 1;
     const value = toBytes(`${this.index}.${this.values}`);
-    return {
-      type: 'put',
-      key,
-      value,
-      lease: hasLeases && this.random.chance(0.4) ? this.lease : 0,
-    };
+    return { type: 'put', key, value, lease: this.random.chance(0.4) ? this.lease : 0 };
   }
 
   /** Compares with what the client knows, so that about half of the conditions hold. */

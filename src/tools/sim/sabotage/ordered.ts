@@ -1,5 +1,4 @@
 import { answerAt, type Revision } from '../../../core/common/ordered.js';
-import { isGuard } from '../../../core/common/operation.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { ChangeFeed } from '../../../core/ordered/change-feed.js';
 import { Cohort } from '../../../core/watches/cohort.js';
@@ -7,7 +6,6 @@ import { FormerVersions } from '../../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../../core/ordered/history-trimmer.js';
 import { Leases } from '../../../core/ordered/leases.js';
 import { OrderedSpaces } from '../../../core/ordered/ordered-spaces.js';
-import { OutsideWrites } from '../../../core/ordered/outside-writes.js';
 import {
   ENDED_LEASE,
   leaseRow,
@@ -21,10 +19,7 @@ import { Watchers } from '../../../core/watches/watchers.js';
 import type { EntryWrite } from '../../../core/protocol/entry.js';
 import { recordsIn } from '../../../core/records/history-block.js';
 import { STAMP_BYTES } from '../../../core/records/stored-value.js';
-import { KeyLocks } from '../../../core/transactions/key-locks.js';
-import { isOrdered } from '../../../core/view/namespace.js';
 import { LockContender } from '../clients/lock-contender.js';
-import { OrderedCaller } from '../clients/ordered-caller.js';
 import { during, together, type Undo, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
@@ -278,15 +273,6 @@ export const ORDERED: readonly Sabotage[] = [
       }),
   },
   {
-    name: 'namespace-unlocked',
-    breaks: 'O1: an ordered namespace is written while a commit on its keys is under way',
-    ordered: CLIENTS,
-    install: () =>
-      wrap(KeyLocks.prototype, 'holder', (original, _, [key]) =>
-        isOrdered(key) ? undefined : original(key),
-      ),
-  },
-  {
     name: 'transaction-ignores-lock',
     breaks: 'L1: a transaction under a lost lock is carried out',
     ordered: CLIENTS,
@@ -300,21 +286,5 @@ export const ORDERED: readonly Sabotage[] = [
       wrap(Leases.prototype, 'provide', (original, _, [space, grant, owner]) =>
         original(space, { ...grant, ttlMs: 1 }, owner),
       ),
-  },
-  {
-    name: 'commit-without-guards',
-    breaks: 'O1: fixed writes take effect although what their transaction read has changed',
-    ordered: CLIENTS,
-    install: () =>
-      wrap(OrderedCaller.prototype, 'commitOf', (original, _, [writes, attemptMs]) => {
-        const unguarded = writes.filter((write) => !isGuard(write));
-        return original(unguarded, attemptMs);
-      }),
-  },
-  {
-    name: 'commit-unannounced',
-    breaks: 'W1: watchers miss what commits with other keys wrote',
-    ordered: CLIENTS,
-    install: () => wrap(OutsideWrites.prototype, 'onCommitted', () => undefined),
   },
 ];

@@ -75,16 +75,6 @@ export enum ConditionKind {
    * an ordered namespace, and `if_version` the revision that created that key.
    */
   CONDITION_KIND_IF_HELD = 3,
-  /**
-   * CONDITION_KIND_IF_UNCHANGED - Only in a setr, with `delete`, for an ordered namespace in which the setr writes another key.
-   * Like IF_VERSION, but the key is not changed. The version of the empty key is the newest revision.
-   */
-  CONDITION_KIND_IF_UNCHANGED = 4,
-  /**
-   * CONDITION_KIND_IF_VERSION_ANEW - Only in a setr, for a key of an ordered namespace. Like IF_VERSION, and the key is created anew,
-   * as if it was deleted first.
-   */
-  CONDITION_KIND_IF_VERSION_ANEW = 5,
 }
 
 export enum ResultCode {
@@ -130,7 +120,7 @@ export enum ResultCode {
   RESULT_CODE_STALE_CLOCK = 60,
 }
 
-/** One key of a setr. */
+/** One key of a setr. It is a hashed key: ordered namespaces have transactions of their own. */
 export interface Write {
   key: Buffer;
   value: Buffer;
@@ -142,8 +132,6 @@ export interface Write {
    * years: the value ends when the one that it replaces would.
    */
   ttlMs: number;
-  /** In an ordered namespace: the key is deleted when this lease ends. 0: none. */
-  lease: number;
 }
 
 /** All writes of a server to causal namespaces up to that number. */
@@ -418,15 +406,7 @@ export interface GetServerViewResponse {
 }
 
 function createBaseWrite(): Write {
-  return {
-    key: Buffer.alloc(0),
-    value: Buffer.alloc(0),
-    delete: false,
-    condition: 0,
-    ifVersion: 0,
-    ttlMs: 0,
-    lease: 0,
-  };
+  return { key: Buffer.alloc(0), value: Buffer.alloc(0), delete: false, condition: 0, ifVersion: 0, ttlMs: 0 };
 }
 
 export const Write: MessageFns<Write> = {
@@ -448,9 +428,6 @@ export const Write: MessageFns<Write> = {
     }
     if (message.ttlMs !== 0) {
       writer.uint32(48).uint64(message.ttlMs);
-    }
-    if (message.lease !== 0) {
-      writer.uint32(56).uint64(message.lease);
     }
     return writer;
   },
@@ -516,14 +493,6 @@ export const Write: MessageFns<Write> = {
             message.ttlMs = longToNumber(reader.uint64());
             continue;
           }
-          case 7: {
-            if (tag !== 56) {
-              break;
-            }
-
-            message.lease = longToNumber(reader.uint64());
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -547,7 +516,6 @@ export const Write: MessageFns<Write> = {
     message.condition = object.condition ?? 0;
     message.ifVersion = object.ifVersion ?? 0;
     message.ttlMs = object.ttlMs ?? 0;
-    message.lease = object.lease ?? 0;
     return message;
   },
 };

@@ -335,8 +335,6 @@ export interface VoteRequest {
   writes: Write[];
   /** The log that has the keys. If its buckets got other logs meanwhile, the answer is no. */
   log: number;
-  /** The user of the transaction, who must be allowed to use the leases that the writes name. */
-  identity: string;
 }
 
 export interface Vote {
@@ -3496,7 +3494,6 @@ function createBaseVoteRequest(): VoteRequest {
     participants: [],
     writes: [],
     log: 0,
-    identity: "",
   };
 }
 
@@ -3529,9 +3526,6 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     }
     if (message.log !== 0) {
       writer.uint32(64).uint32(message.log);
-    }
-    if (message.identity !== "") {
-      writer.uint32(74).string(message.identity);
     }
     return writer;
   },
@@ -3623,14 +3617,6 @@ export const VoteRequest: MessageFns<VoteRequest> = {
             message.log = reader.uint32();
             continue;
           }
-          case 9: {
-            if (tag !== 74) {
-              break;
-            }
-
-            message.identity = reader.string();
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3656,7 +3642,6 @@ export const VoteRequest: MessageFns<VoteRequest> = {
     message.participants = object.participants?.map((e) => e) || [];
     message.writes = object.writes?.map((e) => Write.fromPartial(e)) || [];
     message.log = object.log ?? 0;
-    message.identity = object.identity ?? "";
     return message;
   },
 };
