@@ -12,7 +12,7 @@ import { addLocationOptions, locationOptions } from './location.js';
 import { parseDuration, parseSize, setting, wholeNumber } from './options.js';
 
 const MEMORY_BYTES = { least: 64 * 2 ** 20, most: 8 * 2 ** 30 } as const;
-/** Share of the machine's memory that a server uses for records by default. */
+/** Share of the machine's memory that a server uses for caches by default. */
 const MEMORY_SHARE = 1 / 8;
 /**
  * Lets the heap grow to four times its live size between two major collections, which is the most
@@ -65,8 +65,8 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       setting(
         '--memory <size>',
-        'memory for records that were recently read or written, from 64MiB to 8GiB; default: an ' +
-          'eighth of what this machine or its control group has',
+        'memory for all caches together, from 64MiB to 8GiB; default: an eighth of what this ' +
+          'machine or its control group has',
       ).argParser(memorySize),
     )
     .addOption(

@@ -1,6 +1,7 @@
 import { randomInt } from 'node:crypto';
 import type { Gauge } from 'prom-client';
 
+import { divideMemory } from '../core/common/cache-budget.js';
 import type { Ordinal } from '../core/common/ids.js';
 import type { View } from '../core/view/view.js';
 import { DEFAULT_SERVER_SETTINGS } from '../core/protocol/server-context.js';
@@ -51,7 +52,7 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly weight: number;
   /** Interval between comparisons of replicas, each for one bucket. */
   readonly scrubIntervalMs: number;
-  /** Memory for records that were recently read or written. */
+  /** Memory for all caches together: see `divideMemory`. */
   readonly memoryBytes: number;
   /** With less free space on the disk, writes that need more are refused. */
   readonly minFreeBytes: number;
@@ -259,7 +260,8 @@ export class ServerProcess {
       this.guard.credentials,
     );
     const digestEveryMs = this.options.scrubIntervalMs;
-    const settings = { ...DEFAULT_SERVER_SETTINGS, heartbeatIntervalMs, digestEveryMs };
+    const { cacheBytes } = divideMemory(this.options.memoryBytes);
+    const settings = { ...DEFAULT_SERVER_SETTINGS, heartbeatIntervalMs, digestEveryMs, cacheBytes };
     const { storage, fail } = this;
     const driver = new Driver(
       { ordinal, incarnation, secret: [randomInt(1, 2 ** 32), randomInt(2 ** 32)] },

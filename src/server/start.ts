@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
 
+import { divideMemory } from '../core/common/cache-budget.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../storage/storage.js';
 import { parseAddresses } from '../transport/address.js';
 import { deferred } from '../runtime/deferred.js';
@@ -11,9 +12,10 @@ const LEADER_PORT = 7400;
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
   const leaders = parseAddresses(options.leader, LEADER_PORT);
   const { promise: failed, resolve: fail } = deferred<Error>();
+  const { rowBytes } = divideMemory(options.memoryBytes);
   const settings = {
     ...DEFAULT_STORAGE_SETTINGS,
-    engine: { ...DEFAULT_STORAGE_SETTINGS.engine, memoryBytes: options.memoryBytes },
+    engine: { ...DEFAULT_STORAGE_SETTINGS.engine, memoryBytes: rowBytes },
   };
   // Opens the storage while the rest of the program is loaded.
   const opening = openStorage(options.dataDir, settings, {

@@ -136,7 +136,8 @@ export class Node implements Outbox {
     cluster.starts += 1;
     const identity = { ordinal, incarnation, secret: [cluster.starts, ordinal] as const };
     const recovered = recover(this.log, this.store, { self: ordinal });
-    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds };
+    const { cacheBytes } = cluster;
+    const settings = { ...DEFAULT_SERVER_SETTINGS, bounds: cluster.bounds, cacheBytes };
     const wallMs = cluster.wallErrorsMs.get(ordinal) ?? 0;
     this.machine = new StorageServer(identity, settings, this.store, recovered, now, wallMs);
     this.machine.start(now, this);
@@ -302,6 +303,7 @@ export class Cluster {
   constructor(
     ordinals: readonly Ordinal[],
     readonly bounds: ResourceBounds = {},
+    readonly cacheBytes = DEFAULT_SERVER_SETTINGS.cacheBytes,
   ) {
     for (const ordinal of ordinals) this.nodes.set(ordinal, new Node(this, ordinal, 1));
   }

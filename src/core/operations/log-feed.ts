@@ -48,7 +48,7 @@ export class LogFeed {
     private readonly serving: FeedCallbacks,
     private readonly host: ReplicationContext,
   ) {
-    this.watchers = new Watchers(host.slices);
+    this.watchers = new Watchers(host.slices, host.caches);
   }
 
   /** True while entries are kept for watchers. */

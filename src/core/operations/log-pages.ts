@@ -24,9 +24,9 @@ type Changes = Map<Key, StoredRecord | null>;
  * request for each bucket. Records that were read stay in memory for the next scans.
  */
 export class LogPages {
-  private forward: NewestKeys<StoredRecord>;
+  private readonly forward: NewestKeys<StoredRecord>;
   /** By the places that keys have in a reverse scan. */
-  private reverse: NewestKeys<StoredRecord>;
+  private readonly reverse: NewestKeys<StoredRecord>;
   /** What was committed since the load began; null without a load, or if that is not known. */
   private changed: Changes | null = null;
   private isLoading = false;
@@ -38,8 +38,8 @@ export class LogPages {
     private readonly host: ReplicationContext,
     private readonly intentOf: (entry: Entry) => Entry | null,
   ) {
-    this.forward = this.noKeys();
-    this.reverse = this.noKeys();
+    this.forward = new NewestKeys(host.caches);
+    this.reverse = new NewestKeys(host.caches);
   }
 
   /** True while committed entries must be noted. */
@@ -110,8 +110,8 @@ export class LogPages {
   /** Forgets the records. A load that is under way begins anew. */
   end(): void {
     this.usedMs = -Infinity;
-    this.forward = this.noKeys();
-    this.reverse = this.noKeys();
+    this.forward.shrinkTo(0);
+    this.reverse.shrinkTo(0);
     this.changed = null;
   }
 
@@ -162,9 +162,5 @@ export class LogPages {
     for (const [key, record] of changed) {
       keys.change(direction.placeOf(key), record && direction.placed(record));
     }
-  }
-
-  private noKeys(): NewestKeys<StoredRecord> {
-    return new NewestKeys(this.host.settings.rangeBytes);
   }
 }

@@ -1,3 +1,4 @@
+import { CachedMap } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import { KeptVersion } from '../common/kept-version.js';
 import { LIMITS } from '../common/limits.js';
@@ -22,8 +23,7 @@ import { changeIn, type Watcher, Watchers } from '../watches/watchers.js';
 
 type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
-/** Memory for replaced versions, and that of one beside keys and values, in bytes. */
-const REPLACED_BYTES = 8 * 1024 * 1024;
+/** Memory of a replaced version beside keys and values. */
 const VERSION_BYTES = 600;
 
 /** The transactions of the ordered namespaces of a log, for their watchers (W1). */
@@ -31,8 +31,7 @@ export class ChangeFeed {
   private readonly watchers: Watchers;
   private readonly lagging: LaggingWatchers;
   /** What the versions replaced that were sent lately, so that their watchers share it. */
-  private readonly replaced = new Map<KeyVersion, KeptVersion>();
-  private replacedBytes = 0;
+  private readonly replaced: CachedMap<KeyVersion, KeptVersion>;
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -41,7 +40,8 @@ export class ChangeFeed {
     reader: RangeReader,
     private readonly former: FormerVersions,
   ) {
-    this.watchers = new Watchers(host.slices);
+    this.watchers = new Watchers(host.slices, host.caches);
+    this.replaced = new CachedMap(host.caches);
     this.lagging = new LaggingWatchers(spaces, log, host, reader, former, (...found) => {
       this.tell(...found);
     });
@@ -83,6 +83,7 @@ export class ChangeFeed {
   }
 
   end(): void {
+    this.replaced.clear();
     const all = [...this.watchers.end(), ...this.lagging.end()];
     for (const { request, operation } of all) this.host.slices.route(request, operation);
   }
@@ -154,14 +155,9 @@ export class ChangeFeed {
     if (known !== undefined) return known;
     const found = this.former.replacedBy(space, place, newer.key);
     if (found === undefined) return undefined;
-    if (this.replacedBytes > REPLACED_BYTES) {
-      this.replaced.clear();
-      this.replacedBytes = 0;
-    }
     // A copy, because the value may be a part of a block of the history.
     const kept = new KeptVersion({ ...found, value: found.value && new Uint8Array(found.value) });
-    this.replaced.set(newer, kept);
-    this.replacedBytes += VERSION_BYTES + sizeOf([newer, kept]);
+    this.replaced.add(newer, kept, VERSION_BYTES + sizeOf([newer, kept]));
     return kept;
   }
 

@@ -1,3 +1,4 @@
+import { type CacheBudget, CachedMap } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import type { KeyVersion, Revision, Space } from '../common/ordered.js';
 import { type ChangedRow, recordsIn } from '../records/history-block.js';
@@ -6,8 +7,6 @@ import { STAMP_BYTES } from '../records/stored-value.js';
 import { blockRow, newestRow, type BlockPosition, type SpaceState, unpackFormer } from './rows.js';
 import { type SpaceRows, versionFrom } from './space-rows.js';
 
-/** Memory for the transactions that are kept for the next searches. */
-const KNOWN_BYTES = 16 * 1024 * 1024;
 /** Approximate memory of a change beside its name and its rows. */
 const CHANGE_BYTES = 300;
 /** Transactions stay in memory for this number of ticks after the last search. */
@@ -22,16 +21,17 @@ export class FormerVersions {
    * Transactions that were read, because a range often has many keys of one. By namespace and
    * revision, then by name of the row.
    */
-  private readonly known = new Map<string, ReadonlyMap<string, ChangedRow>>();
-  /** Approximate memory of `known`. */
-  private knownBytes = 0;
+  private readonly known: CachedMap<string, ReadonlyMap<string, ChangedRow>>;
   private idleTicks = 0;
 
   constructor(
     private readonly rows: SpaceRows,
+    budget: CacheBudget,
     /** False if rows may be gone because the namespace was deleted, or the role has ended. */
     private readonly isServed: (space: Space) => boolean = () => true,
-  ) {}
+  ) {
+    this.known = new CachedMap(budget);
+  }
 
   /**
    * Returns the key's version as transaction `revision` left it. Undefined if it did not exist, or
@@ -109,7 +109,6 @@ export class FormerVersions {
   /** Frees the transactions that were read. */
   forget(): void {
     this.known.clear();
-    this.knownBytes = 0;
   }
 
   /** Returns what a transaction changed; nothing if it is not in the history any more. */
@@ -125,11 +124,11 @@ export class FormerVersions {
     const [record = []] = bytes === null ? [] : recordsIn(bytes, revision - block);
     if (record.length === 0) this.onMissing(space, revision);
     const changes = new Map(record.map((change) => [change.name, copyOf(change)]));
-    if (this.knownBytes > KNOWN_BYTES) this.forget();
-    this.known.set(id, changes);
+    let size = CHANGE_BYTES;
     for (const { name, former, row } of record) {
-      this.knownBytes += CHANGE_BYTES + name.length + former.length + row.length;
+      size += CHANGE_BYTES + name.length + former.length + row.length;
     }
+    this.known.add(id, changes, size);
     return changes;
   }
 }

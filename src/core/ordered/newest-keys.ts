@@ -1,10 +1,12 @@
+import type { Cache, CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import { KeptRun, type RunPart } from '../common/kept-run.js';
 import { LIMITS } from '../common/limits.js';
 import type { KeyRange } from '../common/ordered.js';
 
-/** A part is divided when it has more keys. */
+/** A part is divided when it has more keys, or more bytes. */
 const MOST_KEYS = 512;
+const PART_BYTES = 4 * 1024 * 1024;
 /** Approximate memory of a part or a version beside keys and values. */
 const OBJECT_BYTES = 300;
 
@@ -43,15 +45,13 @@ export type Visit<T> = (version: T) => boolean;
  * Newest committed versions of keys, in key order, for reads of ranges. It has those ranges that
  * were read lately.
  */
-export class NewestKeys<T extends Keyed> {
+export class NewestKeys<T extends Keyed> implements Cache {
   /** In key order. They do not overlap. */
   private parts: Part<T>[] = [];
-  /** Approximate memory of all parts. */
   bytes = 0;
   private uses = 0;
 
-  /** The encodings of `runs` take up to `limitBytes` again. */
-  constructor(private readonly limitBytes: number) {}
+  constructor(private readonly budget: CacheBudget) {}
 
   /**
    * Visits the versions of a range in key order until `visit` returns false. Returns null, or the
@@ -95,7 +95,10 @@ export class NewestKeys<T extends Keyed> {
       if (to > from) {
         if (part.run === null) part.asked += to - from;
         if (part.asked <= versions.length) return null;
-        part.run ??= new KeptRun(versions.slice());
+        if (part.run === null) {
+          part.run = new KeptRun(versions.slice());
+          this.budget.charge(this, part.bytes);
+        }
         parts.push({ run: part.run, from, to });
         left -= to - from;
       }
@@ -116,8 +119,7 @@ export class NewestKeys<T extends Keyed> {
     this.uses += 1;
     const part = { ...partOf(start, to, own.slice()), used: this.uses };
     this.parts.splice(at, 0, part);
-    this.bytes += part.bytes;
-    this.evict();
+    this.budget.charge(this, part.bytes);
   }
 
   /** Notes the committed version of a key; null: the key does not exist any more. */
@@ -134,13 +136,24 @@ export class NewestKeys<T extends Keyed> {
     const kept = version === null ? [] : [{ ...version, value: copyOf(version) }];
     versions.splice(place, Number(isThere), ...kept);
     const grown = (version === null ? 0 : bytesOf(version)) - before;
+    const charged = chargeOf(part);
     part.asked = 0;
     part.run = null;
     part.bytes += grown;
-    this.bytes += grown;
-    const isLarge = versions.length > 1 && part.bytes > this.limitBytes / 4;
+    this.budget.charge(this, part.bytes - charged);
+    const isLarge = versions.length > 1 && part.bytes > PART_BYTES;
     if (versions.length > MOST_KEYS || isLarge) this.divide(at);
-    this.evict();
+  }
+
+  /** Removes the least recently used parts. */
+  shrinkTo(bytes: number): void {
+    const removed = new Set<Part<T>>();
+    for (const part of this.parts.toSorted((one, other) => one.used - other.used)) {
+      if (this.bytes <= bytes) break;
+      removed.add(part);
+      this.budget.charge(this, -chargeOf(part));
+    }
+    this.parts = this.parts.filter((part) => !removed.has(part));
   }
 
   /** Returns the index of the part that has the key, or of the next one. */
@@ -164,20 +177,13 @@ export class NewestKeys<T extends Keyed> {
     const first = { ...partOf(start, middle, versions.slice(0, half)), used };
     const second = { ...partOf(middle, end, versions.slice(half)), used };
     this.parts.splice(at, 1, first, second);
-    this.bytes += first.bytes + second.bytes - bytes;
+    this.budget.charge(this, first.bytes + second.bytes - bytes);
   }
+}
 
-  /** Removes the parts that were not used for the longest time. */
-  private evict(): void {
-    while (this.bytes > this.limitBytes && this.parts.length > 1) {
-      let oldest = 0;
-      for (let at = 1; at < this.parts.length; at += 1) {
-        if (this.parts[at]!.used < this.parts[oldest]!.used) oldest = at;
-      }
-      this.bytes -= this.parts[oldest]!.bytes;
-      this.parts.splice(oldest, 1);
-    }
-  }
+/** The encoding of a run counts as a second copy of its part. */
+function chargeOf({ bytes, run }: Part<Keyed>): number {
+  return run === null ? bytes : 2 * bytes;
 }
 
 /** `slice` would not copy the value if it is a Buffer. */

@@ -1,3 +1,4 @@
+import type { CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import type { Change, KeyRange, KeyVersion, Space } from '../common/ordered.js';
 import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
@@ -18,17 +19,15 @@ interface Load {
 
 /** Reads ranges of the newest committed versions, from memory as far as possible. */
 export class NewestReader {
-  /** By namespace. The one that was loaded last is at the end. */
+  /** By namespace. */
   private readonly known = new Map<Key, NewestKeys<KeyVersion>>();
-  private bytes = 0;
   /** By namespace and first key. */
   private readonly loads = new Map<string, Load>();
 
   constructor(
     private readonly rows: SpaceRows,
     private readonly reader: RangeReader,
-    /** Memory for the versions of all namespaces. */
-    private readonly limitBytes: number,
+    private readonly budget: CacheBudget,
   ) {}
 
   /** Like `NewestKeys.read`: returns the first key that must be loaded, or null. */
@@ -85,7 +84,7 @@ export class NewestReader {
         else versions.set(key, version);
       }
       const sorted = Array.from(versions.values()).toSorted(byKey);
-      this.update(space.prefix, this.keysOf(space), (keys) => keys.add({ start, end }, sorted));
+      this.keysOf(space).add({ start, end }, sorted);
       done(true);
     };
     this.reader.page(space, beforeNewest(start), onPage, AT_ONCE);
@@ -98,42 +97,21 @@ export class NewestReader {
     }
     const keys = this.known.get(prefix);
     if (keys === undefined) return;
-    this.update(prefix, keys, () => {
-      for (const version of versions) {
-        keys.change(version.key, version.value === null ? null : version);
-      }
-    });
+    for (const version of versions) {
+      keys.change(version.key, version.value === null ? null : version);
+    }
   }
 
   end(): void {
+    for (const keys of this.known.values()) keys.shrinkTo(0);
     this.known.clear();
-    this.bytes = 0;
     this.loads.clear();
   }
 
   private keysOf({ prefix }: Space): NewestKeys<KeyVersion> {
-    const keys = this.known.get(prefix) ?? new NewestKeys<KeyVersion>(this.limitBytes);
-    this.known.delete(prefix);
+    const keys = this.known.get(prefix) ?? new NewestKeys<KeyVersion>(this.budget);
     this.known.set(prefix, keys);
     return keys;
-  }
-
-  /** Changes the keys of a namespace. If all have too much memory, others are forgotten. */
-  private update(
-    prefix: Key,
-    keys: NewestKeys<KeyVersion>,
-    change: (keys: NewestKeys<KeyVersion>) => void,
-  ): void {
-    const before = keys.bytes;
-    change(keys);
-    this.bytes += keys.bytes - before;
-    if (this.bytes <= this.limitBytes) return;
-    for (const [other, { bytes }] of this.known) {
-      if (this.bytes <= this.limitBytes) return;
-      if (other === prefix) continue;
-      this.known.delete(other);
-      this.bytes -= bytes;
-    }
   }
 }
 

@@ -84,10 +84,11 @@ export class OrderedSpaces implements SpaceWriter {
     );
     this.former = new FormerVersions(
       this.rows,
+      host.caches,
       ({ prefix }) => log.holdsLease && log.spaces.some((one) => one.prefix === prefix),
     );
     this.reader = new RangeReader(host, bareOf, this.rows, this.former);
-    this.newest = new NewestReader(this.rows, this.reader, host.settings.rangeBytes);
+    this.newest = new NewestReader(this.rows, this.reader, host.caches);
     this.reservations = new Reservations(host);
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);

@@ -28,8 +28,8 @@ export interface ServerSettings {
   readonly digestEveryMs: number;
   /** Most bytes of one log that are sent to a replica without an acknowledgement. */
   readonly windowBytes: number;
-  /** Memory for the newest versions of an ordered namespace that ranges were read of, in bytes. */
-  readonly rangeBytes: number;
+  /** Memory for the caches of all logs: see `CacheBudget`. */
+  readonly cacheBytes: number;
   /** Work for waiting operations in one batch of inputs: see `Slices`. */
   readonly sliceBytes: number;
   readonly bounds: ResourceBounds;
@@ -44,7 +44,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   chunkBytes: 64 * 1024,
   digestEveryMs: 10_000,
   windowBytes: 4 * 1024 * 1024,
-  rangeBytes: 16 * 1024 * 1024,
+  cacheBytes: 64 * 1024 * 1024,
   sliceBytes: 8 * 1024 * 1024,
   bounds: {},
 };

@@ -1,3 +1,4 @@
+import type { CacheBudget } from '../common/cache-budget.js';
 import type { Operation } from '../common/operation.js';
 import type { Entry } from '../protocol/entry.js';
 import type { ServerContext } from '../protocol/server-context.js';
@@ -36,4 +37,5 @@ export interface ReplicationContext extends ServerContext {
   readonly pace: { onSent(): void };
   readonly throttle: TransferThrottle;
   readonly history: HistorySearch;
+  readonly caches: CacheBudget;
 }

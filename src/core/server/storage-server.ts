@@ -47,6 +47,7 @@ import type { Usage } from '../common/shares.js';
 import { ParkedOperations } from './parked-operations.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Recovered } from './log-replay.js';
+import { CacheBudget } from '../common/cache-budget.js';
 import { LIMITS } from '../common/limits.js';
 import { Code } from '../common/codes.js';
 import { OperationRouter } from './operation-router.js';
@@ -109,6 +110,7 @@ export class StorageServer implements ReplicationContext {
   private readonly revocations: Revocations;
   readonly history: ChangeHistory;
   readonly slices: Slices;
+  readonly caches: CacheBudget;
   /** Messages to this server itself, delivered at the end of the step. */
   private readonly inbox: PeerMessage[] = [];
   private readonly early = new EarlyMessages(this);
@@ -137,6 +139,7 @@ export class StorageServer implements ReplicationContext {
     // A server that never had a view cannot have answered a beacon.
     this.lease = new PrimaryLease(recovered.view === null ? -Infinity : now);
     this.slices = new Slices(settings.sliceBytes, this);
+    this.caches = new CacheBudget(settings.cacheBytes);
     this.parking = new ParkedOperations(this);
     this.open = new OpenOperations(settings.bounds);
     this.revocations = new Revocations(this, this.open);
@@ -289,6 +292,7 @@ export class StorageServer implements ReplicationContext {
     this.guarded(() => this.causal.flush());
     if (this.slices.resume()) outbox.flushIn(0);
     this.leave();
+    this.caches.trim();
   }
 
   /** Committed state of the logs that changed since the last call, or null if no longer held. */

@@ -1,3 +1,4 @@
+import type { Cache, CacheBudget } from '../common/cache-budget.js';
 import {
   type Space,
   type Change,
@@ -11,18 +12,32 @@ import type { Operation } from '../common/operation.js';
 import { COMPARED_BYTES, countedBytes, type Slices } from '../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
 
-/**
- * Newest transactions of a namespace that are kept for watchers. Older ones are read from the
- * store.
- */
-const KEPT = { changes: 4096, bytes: 8 * 1024 * 1024 } as const;
-/** Memory for the transactions of all namespaces, in bytes. */
-const ALL_KEPT_BYTES = 4 * KEPT.bytes;
+/** Transactions of a namespace that are kept for watchers. Older ones are read from the store. */
+const KEPT_CHANGES = 4096;
 
 /** The last transactions of a namespace, or entries of a log, without gaps. */
-interface Recent {
-  changes: Change[];
-  bytes: number;
+class RecentChanges implements Cache {
+  bytes = 0;
+  changes: Change[] = [];
+
+  constructor(private readonly budget: CacheBudget) {}
+
+  add(change: Change): void {
+    this.changes.push(change);
+    this.budget.charge(this, countedBytes(change.versions));
+    if (this.changes.length > 2 * KEPT_CHANGES) this.shrinkTo(Infinity);
+  }
+
+  /** Removes the oldest transactions, and leaves at most `KEPT_CHANGES`. */
+  shrinkTo(bytes: number): void {
+    const { changes } = this;
+    let first = 0;
+    while (this.bytes > bytes || changes.length - first > KEPT_CHANGES) {
+      this.budget.charge(this, -countedBytes(changes[first]!.versions));
+      first += 1;
+    }
+    this.changes = changes.slice(first);
+  }
 }
 
 /** A request that waits for a change of its keys. */
@@ -45,8 +60,6 @@ export function changeIn(change: Change, range: KeyRange): Change | null {
   return own.length === change.versions.length ? change : { ...change, versions: own };
 }
 
-/** With more memory for ranges than this, those without a waiting request are removed, in bytes. */
-const RANGES_BYTES = 32 * 1024 * 1024;
 /** A range is kept for this time after its last request would have ended, ms. */
 const KEPT_MS = 5000;
 /** Most transactions that are noted for one range. */
@@ -99,19 +112,20 @@ export function pageOf(
  * Watchers of ordered namespaces, and of logs with hashed keys. A watcher is a position, not a
  * queue: a request that waits for the next change, and then begins anew after it (W1). In between,
  * the numbers of the transactions that changed its keys are noted, so that nothing is searched for
- * it.
+ * it. As a cache, this has the ranges without a waiting request; the others count as watches.
  */
-export class Watchers {
+export class Watchers implements Cache {
+  bytes = 0;
   private readonly spaces = new Map<Key, Watched>();
   /** Number of requests that wait. */
   private waiting = 0;
-  private rangesBytes = 0;
-  /** By namespace. The one that was written last is at the end. */
-  private readonly recent = new Map<Key, Recent>();
-  private recentBytes = 0;
-  private lastWritten: Recent | null = null;
+  /** By namespace. */
+  private readonly recent = new Map<Key, RecentChanges>();
 
-  constructor(private readonly slices: Slices) {}
+  constructor(
+    private readonly slices: Slices,
+    private readonly budget: CacheBudget,
+  ) {}
 
   get any(): boolean {
     return this.waiting > 0;
@@ -124,7 +138,9 @@ export class Watchers {
 
   /** Lets a watcher wait that has seen the newest transaction. */
   add(watcher: Watcher): void {
-    this.rangeFor(watcher, watcher.after).waiting.push(watcher);
+    const { range, waiting } = this.rangeFor(watcher, watcher.after);
+    if (waiting.length === 0) this.budget.charge(this, -bytesOf(range));
+    waiting.push(watcher);
     this.waiting += 1;
   }
 
@@ -132,7 +148,7 @@ export class Watchers {
   onCommitted(prefix: Key, change: Change, tell: (watcher: Watcher, change: Change) => void): void {
     const watched = this.spaces.get(prefix);
     if (watched === undefined) return;
-    this.keep(prefix, change);
+    this.recentIn(prefix).add(change);
     const { revision } = change;
     let idle = 0;
     // Notes it everywhere first, because `tell` may route a watcher again.
@@ -163,7 +179,7 @@ export class Watchers {
 
   /** Notes the changes for a watcher that got everything up to the newest transaction. */
   answered(watcher: Watcher, newest: Revision): void {
-    if (this.rangesBytes < RANGES_BYTES) this.rangeFor(watcher, newest);
+    this.rangeFor(watcher, newest);
   }
 
   /**
@@ -207,8 +223,7 @@ export class Watchers {
     for (const watched of this.spaces.values()) {
       for (const one of watched.byName.values()) {
         if (one.waiting.some(isDue)) for (const watcher of this.take(one, isDue)) due.push(watcher);
-        const isKept = one.untilMs > now && this.rangesBytes <= RANGES_BYTES;
-        if (!isKept && one.waiting.length === 0) this.remove(watched, one);
+        if (one.untilMs <= now && one.waiting.length === 0) this.remove(watched, one);
       }
     }
     for (const watcher of due) {
@@ -224,13 +239,31 @@ export class Watchers {
     const all = Array.from(this.spaces.values())
       .flatMap(({ byName }) => Array.from(byName.values()))
       .flatMap(({ waiting }) => waiting);
+    for (const recent of this.recent.values()) recent.shrinkTo(0);
     this.recent.clear();
-    this.recentBytes = 0;
-    this.lastWritten = null;
-    this.rangesBytes = 0;
+    this.budget.charge(this, -this.bytes);
     this.waiting = 0;
     this.spaces.clear();
     return all;
+  }
+
+  /** Removes ranges without a waiting request. */
+  shrinkTo(bytes: number): void {
+    for (const watched of this.spaces.values()) {
+      for (const one of watched.byName.values()) {
+        if (this.bytes <= bytes) return;
+        if (one.waiting.length === 0) this.remove(watched, one);
+      }
+    }
+  }
+
+  private recentIn(prefix: Key): RecentChanges {
+    let recent = this.recent.get(prefix);
+    if (recent === undefined) {
+      recent = new RecentChanges(this.budget);
+      this.recent.set(prefix, recent);
+    }
+    return recent;
   }
 
   private watchedIn(prefix: Key): Watched {
@@ -251,16 +284,17 @@ export class Watchers {
       watched = { range, waiting: [], changed: [], since: newest, untilMs };
       byName.set(name, watched);
       byKey.add(watched);
-      this.rangesBytes += bytesOf(range);
+      this.budget.charge(this, bytesOf(range));
     }
     watched.untilMs = untilMs + KEPT_MS;
     return watched;
   }
 
+  /** Removes a range without a waiting request. */
   private remove({ byName, byKey }: Watched, one: WatchedRange): void {
     byName.delete(nameOf(one.range));
     byKey.delete(one);
-    this.rangesBytes -= bytesOf(one.range);
+    this.budget.charge(this, -bytesOf(one.range));
   }
 
   /** Removes and returns some of the watchers that wait for a range. */
@@ -268,43 +302,10 @@ export class Watchers {
     const taken = watched.waiting.filter(isTaken);
     watched.waiting = watched.waiting.filter((watcher) => !isTaken(watcher));
     this.waiting -= taken.length;
+    if (taken.length > 0 && watched.waiting.length === 0) {
+      this.budget.charge(this, bytesOf(watched.range));
+    }
     return taken;
-  }
-
-  /** Removes the older half when there are too many transactions, or when they are too large. */
-  private keep(prefix: Key, change: Change): void {
-    const { changes, bytes: held } = this.recent.get(prefix) ?? { changes: [], bytes: 0 };
-    changes.push(change);
-    let bytes = held + countedBytes(change.versions);
-    let left = changes;
-    if (changes.length > 2 * KEPT.changes || bytes > 2 * KEPT.bytes) {
-      let first = 0;
-      while (changes.length - first > KEPT.changes || bytes > KEPT.bytes) {
-        bytes -= countedBytes(changes[first]!.versions);
-        first += 1;
-      }
-      left = changes.slice(first);
-    }
-    this.remember(prefix, left, bytes);
-  }
-
-  /** Forgets the transactions of other namespaces if all of them have too much memory. */
-  private remember(prefix: Key, changes: Change[], bytes: number): void {
-    const recent = this.recent.get(prefix) ?? { changes, bytes: 0 };
-    this.recentBytes += bytes - recent.bytes;
-    recent.changes = changes;
-    recent.bytes = bytes;
-    if (recent !== this.lastWritten) {
-      this.recent.delete(prefix);
-      this.recent.set(prefix, recent);
-      this.lastWritten = recent;
-    }
-    if (this.recentBytes <= ALL_KEPT_BYTES) return;
-    for (const [other, held] of this.recent) {
-      if (this.recentBytes <= ALL_KEPT_BYTES || other === prefix) return;
-      this.recent.delete(other);
-      this.recentBytes -= held.bytes;
-    }
   }
 }
 

@@ -179,7 +179,7 @@ function drawAll(random: Prng, early: boolean): Settings {
       bounds: random.pick([{ operations: 24 * 1024, votes: 2, pages: 2 }, {}]),
       sliceBytes: random.fork('slices').chance(0.2) ? 1 : 8 * 1024 * 1024,
       windowBytes: random.fork('window').pick([1, 1000, 4 * 1024 * 1024]),
-      rangeBytes: random.fork('ranges').pick([1, 1000, 4 * 1024 * 1024]),
+      cacheBytes: random.fork('ranges').pick([1000, 20_000, 4 * 1024 * 1024]),
     },
     leader: {
       startupGraceMs: downAfterMs * 2,

@@ -1,5 +1,6 @@
 import { expect, test } from '@jest/globals';
 
+import { CacheBudget } from '../../../src/core/common/cache-budget.js';
 import type { KeyVersion, Revision } from '../../../src/core/common/ordered.js';
 import { FormerVersions } from '../../../src/core/ordered/former-versions.js';
 import { versionAfter } from '../../../src/core/ordered/key-operations.js';
@@ -23,7 +24,7 @@ class Model {
     ({ value }) => value.subarray(8),
     () => 0,
   );
-  readonly former = new FormerVersions(this.rows);
+  readonly former = new FormerVersions(this.rows, new CacheBudget(2 ** 24));
   /** By key, the newest one last. */
   readonly versions = new Map<string, KeyVersion[]>();
   revision: Revision = 0;

@@ -3,6 +3,7 @@ import { Buffer } from 'node:buffer';
 import { expect, test } from '@jest/globals';
 
 import { Prng } from '../../../src/tools/checkers/prng.js';
+import { CacheBudget } from '../../../src/core/common/cache-budget.js';
 import { RunsResult } from '../../../src/core/common/kept-run.js';
 import type { KeyVersion } from '../../../src/core/common/ordered.js';
 import { NewestKeys } from '../../../src/core/ordered/newest-keys.js';
@@ -22,7 +23,7 @@ test('keys that change while their range is taken into memory are as they are af
   const pages: ((rows: readonly NamedRow[], hasMore: boolean) => void)[] = [];
   const page = (_space: unknown, _after: string, done: (typeof pages)[0]) => pages.push(done);
   const rows = { versionOf: (_space: unknown, key: string) => newest.get(key) };
-  const reader = new NewestReader(rows as never, { page } as never, 1e6);
+  const reader = new NewestReader(rows as never, { page } as never, new CacheBudget(1e6));
   const loaded: boolean[] = [];
   reader.load(space, '', (isLoaded) => loaded.push(isLoaded));
   // `a` is deleted and `b` is written. The page shows them as they were before.
@@ -40,17 +41,21 @@ test('keys that change while their range is taken into memory are as they are af
 test('all namespaces together have one limit of memory', () => {
   const page = (_space: unknown, _after: string, done: (rows: [], hasMore: boolean) => void) =>
     done([], false);
-  const reader = new NewestReader({} as never, { page } as never, 10_000);
+  const budget = new CacheBudget(10_000);
+  const reader = new NewestReader({} as never, { page } as never, budget);
   const spaces = Array.from({ length: 100 }, (_, at) => ({ bucket: 0, prefix: `p${at}` }));
   const all = { start: '', end: '' };
   for (const space of spaces) {
     reader.load(space, '', () => {});
     const versions = Array.from({ length: 10 }, (_, at) => versionOf(`${at}`, 1));
     reader.onCommitted(space.prefix, { revision: 1, versions });
+    budget.trim();
   }
   const known = spaces.filter((space) => reader.read(space, all, () => true) === null);
-  // Each of them has about 3,600 bytes.
-  expect(known).toEqual(spaces.slice(-2));
+  // Each of them has about 3,300 bytes.
+  expect(known).toHaveLength(3);
+  reader.end();
+  expect(budget.bytes).toBe(0);
 });
 
 test('ranges are as in a model, whatever was loaded, changed and left out', () => {
@@ -58,7 +63,8 @@ test('ranges are as in a model, whatever was loaded, changed and left out', () =
   for (let seed = 1; seed <= sweep(5); seed += 1) {
     const random = new Prng(seed);
     // With little memory, parts are removed all the time.
-    const keys = new NewestKeys<KeyVersion>(random.pick([2000, 20_000, 1e9]));
+    const budget = new CacheBudget(random.pick([20_000, 100_000, 1e9]));
+    const keys = new NewestKeys<KeyVersion>(budget);
     const model = new Map<string, KeyVersion>();
     const keyFrom = (): string => String(random.whole(0, 2000)).padStart(4, '0');
     const within = (start: string, end: string): KeyVersion[] =>
@@ -66,6 +72,7 @@ test('ranges are as in a model, whatever was loaded, changed and left out', () =
         .filter(({ key }) => key >= start && (end === '' || key < end))
         .toSorted((one, other) => (one.key < other.key ? -1 : 1));
     for (let step = 1; step <= 1500; step += 1) {
+      budget.trim();
       if (random.chance(0.7)) {
         const version = versionOf(keyFrom(), step, random.chance(0.2));
         if (version.value === null) model.delete(version.key);
@@ -96,6 +103,8 @@ test('ranges are as in a model, whatever was loaded, changed and left out', () =
       const isLast = page.at(-1) === within(missing, '').at(-1);
       keys.add({ start: missing, end: isLast ? '' : `${page.at(-1)!.key}\0` }, page);
     }
+    keys.shrinkTo(0);
+    expect([budget.bytes, keys.read({ start: '', end: '' }, () => true)]).toEqual([0, '']);
   }
   expect(fromRuns).toBeGreaterThan(100);
 });
@@ -103,16 +112,20 @@ test('ranges are as in a model, whatever was loaded, changed and left out', () =
 const MIB = 2 ** 20;
 
 test('large values that replace small ones do not exceed the memory for ranges', () => {
-  const keys = new NewestKeys(16 * MIB);
+  const budget = new CacheBudget(16 * MIB);
+  const keys = new NewestKeys(budget);
   // A scan of an empty namespace.
   keys.add({ start: '', end: '' }, []);
   const value = new Uint8Array(MIB);
   for (let at = 0; at < 100; at += 1) keys.change(`file-${at}`, { key: `file-${at}`, value });
-  expect(keys.bytes / MIB).toBeLessThan(20);
+  expect(keys.bytes / MIB).toBeGreaterThan(100);
+  budget.trim();
+  expect(keys.bytes / MIB).toBeLessThan(16);
+  expect(keys.bytes / MIB).toBeGreaterThan(4);
 });
 
 test('a short value does not keep the message in memory in which it arrived', () => {
-  const keys = new NewestKeys(MIB);
+  const keys = new NewestKeys(new CacheBudget(MIB));
   keys.add({ start: '', end: '' }, []);
   // `slice` of a Buffer does not copy.
   const message = Buffer.alloc(MIB);

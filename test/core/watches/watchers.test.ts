@@ -1,5 +1,6 @@
 import { expect, test } from '@jest/globals';
 
+import { CacheBudget } from '../../../src/core/common/cache-budget.js';
 import { KeptVersion } from '../../../src/core/common/kept-version.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { sizeOf } from '../../../src/core/common/operation.js';
@@ -10,13 +11,19 @@ import { ALL, asked, ordered, put, transaction } from '../ordered/namespace.js';
 
 const UNSLICED = new Slices(Infinity, { route: () => undefined });
 
+/** Returns watchers whose caches may have 32 MiB. */
+function budgeted(): { readonly watchers: Watchers; readonly budget: CacheBudget } {
+  const budget = new CacheBudget(32 * 1024 * 1024);
+  return { watchers: new Watchers(UNSLICED, budget), budget };
+}
+
 function changeOf(revision: number, bytes = 1): Change {
   const numbers = { created: revision, modified: revision, writes: 1, lease: 0 };
   return { revision, versions: [{ key: 'a', value: new Uint8Array(bytes), ...numbers }] };
 }
 
 test('transactions are kept without gaps, and neither too many nor too large ones', () => {
-  const watchers = new Watchers(UNSLICED);
+  const { watchers, budget } = budgeted();
   expect(watchers.since('p', 0, 1)).toBeNull();
   for (let revision = 5; revision <= 12_000; revision += 1) {
     watchers.onCommitted('p', changeOf(revision), () => undefined);
@@ -31,6 +38,7 @@ test('transactions are kept without gaps, and neither too many nor too large one
   for (let revision = 12_001; revision <= 12_050; revision += 1) {
     watchers.onCommitted('p', changeOf(revision, 1024 * 1024), () => undefined);
   }
+  budget.trim();
   expect(watchers.since('p', 12_010, 12_050)).toBeNull();
   expect(watchers.since('p', 12_049, 12_050)).toHaveLength(1);
 });
@@ -83,7 +91,7 @@ test.each(['memory', 'the store'])('watchers share an event from %s and its enco
 });
 
 test('a range notes its latest changes between requests, until it is not watched any more', () => {
-  const watchers = new Watchers(UNSLICED);
+  const { watchers, budget } = budgeted();
   const at = (after: number) =>
     ({ space: { prefix: 'p' }, range: ALL, after, untilMs: 0 }) as Watcher;
   watchers.answered(at(0), 4);
@@ -97,6 +105,24 @@ test('a range notes its latest changes between requests, until it is not watched
   expect([watchers.noted(at(4)), watchers.noted(at(298))]).toEqual([null, [299, 300]]);
   watchers.takeDue(60_000);
   expect(watchers.noted(at(298))).toBeNull();
+  watchers.end();
+  expect(budget.bytes).toBe(0);
+});
+
+test('a full budget drops idle ranges, and none for which a request waits', () => {
+  const budget = new CacheBudget(0);
+  const watchers = new Watchers(UNSLICED, budget);
+  const of = (start: string) =>
+    ({ space: { prefix: 'p' }, range: { start, end: '' }, after: 0, untilMs: 0 }) as Watcher;
+  const [idle, waiting] = [of('b'), of('a')];
+  watchers.answered(idle, 0);
+  watchers.add(waiting);
+  budget.trim();
+  expect([watchers.noted(idle), watchers.noted(waiting)]).toEqual([null, []]);
+  const told: Watcher[] = [];
+  watchers.onCommitted('p', changeOf(1), (watcher) => told.push(watcher));
+  budget.trim();
+  expect([told, watchers.noted(waiting), budget.bytes]).toEqual([[waiting], null, 0]);
 });
 
 test('replaced values that are too large for one answer are left out', () => {
@@ -119,24 +145,26 @@ test('replaced values that are too large for one answer are left out', () => {
 });
 
 test('the changes of all namespaces together have one limit of memory', () => {
-  const watchers = new Watchers(UNSLICED);
+  const { watchers, budget } = budgeted();
   const spaces = Array.from({ length: 40 }, (_, at) => `p${at}`);
   for (const prefix of spaces) {
     watchers.since(prefix, 0, 0);
     watchers.onCommitted(prefix, changeOf(1, 1024 * 1024), () => {});
   }
+  budget.trim();
   const kept = spaces.filter((prefix) => watchers.since(prefix, 0, 1) !== null);
   // 32 MiB, and each change has a little more than 1 MiB.
-  expect(kept).toEqual(spaces.slice(-31));
+  expect(kept).toHaveLength(31);
 });
 
 test('tiny versions count by their number, in memory and in pages', () => {
-  const watchers = new Watchers(UNSLICED);
+  const { watchers, budget } = budgeted();
   watchers.since('p', 0, 0);
   const [version] = changeOf(1).versions;
   const versions = Array.from({ length: 10_000 }, () => version!);
   const all = Array.from({ length: 100 }, (_, at) => ({ revision: at + 1, versions }));
   for (const change of all) watchers.onCommitted('p', change, () => undefined);
+  budget.trim();
   expect(watchers.since('p', 80, 100) === null).toBe(true);
   expect(pageOf(all, ALL, 100).upTo).toBe(1);
 });
