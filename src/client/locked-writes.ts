@@ -14,7 +14,7 @@ interface Keys {
   locate(key: Bytes): Promise<Location>;
 }
 
-/** Writes of single hashed keys that only take effect while a lock is held, as transactions of both. */
+/** Writes of single hashed keys under a lock, as transactions of the key and the lock. */
 export class LockedWrites {
   constructor(
     private readonly client: Keys,
@@ -24,12 +24,13 @@ export class LockedWrites {
   ) {}
 
   /**
-   * Returns the first part of a transaction that depends on the lock. Throws if the namespace of the
-   * lock was deleted, or is in another cluster (I1).
+   * Returns the first part of a transaction that depends on the lock. Throws if the namespace of
+   * the lock was deleted, or is in another cluster (I1).
    */
   async partOf(lock: Lock): Promise<ConditionalWrite> {
     const { origin } = lock;
-    origin.assertCluster(this.views.clusterId, 'the lock', 'take a lock in the cluster of the keys');
+    const hint = 'take a lock in the cluster of the keys';
+    origin.assertCluster(this.views.clusterId, 'the lock', hint);
     const { number } = await this.views.numbered(origin.namespace);
     return lockIn(number, lock);
   }
@@ -78,7 +79,7 @@ async function untilUndisturbed<T>(
       if (!(error instanceof KvsError && error.code === 'CONDITION_NOT_MET')) throw error;
     }
   } while (performance.now() < endMs);
-  const hint = 'nothing was changed; try again, or keep the lock and the key in one ordered namespace';
+  const hint = 'nothing was changed; try again, or keep the key in the namespace of the lock';
   throw KvsError.ofCode(Code.Conflict, 'other writes came between each read and its write', hint);
 }
 

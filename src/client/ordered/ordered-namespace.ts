@@ -358,7 +358,7 @@ export class OrderedNamespace extends Locks {
   private carryOut(request: Request, lock: Lock | undefined): Promise<OrderedAnswer> {
     if (lock === undefined) return this.ask(request);
     // Only this primary can check a lock of its namespace in the same step as the write.
-    const hint = `take a lock of this namespace: \`(await kvs.ordered('${this.name}')).lock(name)\``;
+    const hint = `take a lock of this namespace: (await kvs.ordered('${this.name}')).lock(name)`;
     lock.origin.assertEquals(this.tokens, 'the lock', hint);
     return this.ask({ ...request, under: heldLock(lock) });
   }
