@@ -24,11 +24,7 @@ import type { Follow } from '../core/common/ordered.js';
 import { KeyWatch } from './watch/key-watch.js';
 import { SELECTION, WATCH_OPTIONS, WATCH_SELECTION } from './ordered/ordered-arguments.js';
 import { watchOrdered } from './watch/ordered-key-watch.js';
-import {
-  type AskKey,
-  OrderedNamespace,
-  progressFor,
-} from './ordered/ordered-namespace.js';
+import { type AskKey, OrderedNamespace, progressFor } from './ordered/ordered-namespace.js';
 import { untilAnswered } from './ordered/until.js';
 import { type AskSpace, NamespaceHandles } from './ordered/namespace-handles.js';
 import { rangeOf } from './ordered/requests.js';

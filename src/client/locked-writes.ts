@@ -67,10 +67,7 @@ export class LockedWrites {
 }
 
 /** Repeats a read and a conditional write while other writes come between. Throws CONFLICT. */
-async function untilUndisturbed<T>(
-  timeoutMs: number,
-  attempt: () => Promise<T>,
-): Promise<T> {
+async function untilUndisturbed<T>(timeoutMs: number, attempt: () => Promise<T>): Promise<T> {
   const endMs = performance.now() + timeoutMs;
   do {
     try {

@@ -5,11 +5,7 @@ import { Code } from '../../core/common/codes.js';
 import { keyIn, Mode, type Namespace, USUAL_HISTORY } from '../../core/view/namespace.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Admin } from '../admin.js';
-import {
-  type AskKey,
-  type AskOrdered,
-  OrderedNamespace,
-} from './ordered-namespace.js';
+import { type AskKey, type AskOrdered, OrderedNamespace } from './ordered-namespace.js';
 import type { ViewSource } from '../view-source.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
 

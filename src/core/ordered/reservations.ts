@@ -17,9 +17,7 @@ interface Reservation {
 export class Reservations {
   private readonly held = new Map<Key, Reservation>();
 
-  constructor(
-    private readonly host: Pick<ServerContext, 'now' | 'isOpen'>,
-  ) {}
+  constructor(private readonly host: Pick<ServerContext, 'now' | 'isOpen'>) {}
 
   /**
    * True when the holder may write to the namespace. `holder`: number of a request; below 0 for the

@@ -10,12 +10,7 @@ import {
   OperationKind,
   sizeOf,
 } from '../common/operation.js';
-import {
-  isNamed,
-  isOrdered,
-  plainKey,
-  SPACE_BYTES,
-} from './namespace.js';
+import { isNamed, isOrdered, plainKey, SPACE_BYTES } from './namespace.js';
 import {
   type KeyVersion,
   type OrderedRequest,
@@ -284,8 +279,7 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
       const refusal = ttlObjection(isNamed(key) && value !== null, ttlMs);
       if (refusal !== null) return refusal;
     }
-    const problem =
-      keyObjection(key) ?? valueObjection(value) ?? versionObjection(ifVersion);
+    const problem = keyObjection(key) ?? valueObjection(value) ?? versionObjection(ifVersion);
     if (problem !== null) return problem;
     if (keys.has(key)) return invalid('a key appears twice in the setr');
     keys.add(key);

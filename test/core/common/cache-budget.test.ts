@@ -61,12 +61,17 @@ function useCaches(cacheBytes: number) {
     () => ask(asked(read())),
     () => ask(hashed({ kind: OperationKind.ScanLog, limit: 100 })),
     () => ask(hashed({ kind: OperationKind.ScanLog, limit: 100, key: 'z', isReverse: true })),
-    () => KEYS.flatMap((key) => ask(asked({ type: 'changes', ...waits, range: only(key), after: 1 }))),
+    () =>
+      KEYS.flatMap((key) => ask(asked({ type: 'changes', ...waits, range: only(key), after: 1 }))),
     // Last, because former versions are dropped after a few ticks.
     () => ask(asked(read(ALL, 1))),
     () => ask(asked({ type: 'changes', ...waits, after: 1, previous: true })),
   ].map((use) => ({ answer: use(), bytes: caches.bytes }));
-  return { cluster, answers: uses.map(({ answer }) => answer), bytes: uses.map(({ bytes }) => bytes) };
+  return {
+    cluster,
+    answers: uses.map(({ answer }) => answer),
+    bytes: uses.map(({ bytes }) => bytes),
+  };
 }
 
 test('all caches of a server together stay within one budget, with the same answers', () => {

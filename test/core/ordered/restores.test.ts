@@ -29,12 +29,7 @@ test('a half restored namespace is closed, also at the next primary', () => {
   cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
   cluster.pass(1000);
   const key = `${PREFIX}a`;
-  for (const operation of [
-    asked(read()),
-    asked(watch),
-    cluster.get(key),
-    cluster.set(key, ''),
-  ]) {
+  for (const operation of [asked(read()), asked(watch), cluster.get(key), cluster.set(key, '')]) {
     Object.assign(operation, { context: NO_CONTEXT, client: 'test-client-0002' });
     expect(cluster.run(2, operation)?.detail).toBe(BEING_RESTORED);
   }
