@@ -268,7 +268,7 @@ export interface VoteRequest {
   readonly log: LogId;
   readonly participants: readonly BucketId[];
   readonly writes: readonly ConditionalWrite[];
-  /** See `Operation.identity`. Only the participant has the owners of the leases in `writes`. */
+}
 
 export interface Vote {
   readonly type: 'vote';

@@ -209,7 +209,6 @@ const FILLS: Record<ResourceName, () => void> = {
           log: 0,
           participants: [],
           writes: [],
-          identity: '',
         });
       }
     }
