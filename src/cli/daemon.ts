@@ -3,6 +3,7 @@ import process from 'node:process';
 
 import { type Command, CommanderError, InvalidArgumentError, type OptionValues } from 'commander';
 
+import { assertionError, setAssertionHandler } from '../core/common/assert.js';
 import type { AuditOptions } from '../transport/security/audit-log.js';
 import type { GuardOptions } from '../transport/security/guard.js';
 import { LOG_LEVELS, type Logger, type LogLevel, makeLogger } from '../runtime/logger.js';
@@ -145,6 +146,8 @@ export async function runDaemon<Settings>(
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
   // Data, keys and logs are for the user of the daemon only.
   process.umask(0o077);
+  // An exception could end only the call that caused it, and the wrong state would be stored later.
+  setAssertionHandler((invariant) => process.exit(told(program, assertionError(invariant))));
   try {
     program.parse(argv, { from: 'user' });
     const { config } = program.opts<CommonOptions>();

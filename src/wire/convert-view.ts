@@ -27,6 +27,9 @@ function rowToWire(row: LogRow): wire.LogRow {
 }
 
 function rowFromWire(row: wire.LogRow): LogRow {
+  if ([row.replicas, row.target, row.before].some((set) => new Set(set).size < set.length)) {
+    throw new WireError(`log ${row.log} names a server twice`);
+  }
   return { ...row, ending: row.ending.length === 0 ? null : row.ending };
 }
 

@@ -162,6 +162,12 @@ describe('a daemon', () => {
     expect(stderr).toMatch(/^fake-daemon: INTERNAL: the disk is gone; .*\n$/);
   });
 
+  test('exits at a failed assertion, also inside a call whose exceptions are caught', async () => {
+    const { code, stdout, stderr } = await finished('fake-daemon.js', 'wrong');
+    expect({ code, stdout }).toEqual({ code: 1, stdout: '' });
+    expect(stderr).toMatch(/^fake-daemon: INTERNAL: assertion failed: all is well; .*\n$/);
+  });
+
   test('that cannot start says why in one line', async () => {
     const { code, stdout, stderr } = await finished('fake-daemon.js', 'refused');
     expect({ code, stdout }).toEqual({ code: 1, stdout: '' });

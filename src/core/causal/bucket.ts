@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { type CausalChange, type Gone, SKIPPED } from '../protocol/causal-change.js';
 import {
   bytesOf,
@@ -252,6 +253,8 @@ export class CausalBucket {
       this.write(record, store);
       return;
     }
+    assert(record.writer === this.self, 'only own writes wait for the disk');
+    assert(record.number >= (this.own.at(-1)?.number ?? 0), 'the numbers of own writes never fall');
     this.remember(record);
     this.unsafe.set(record.number, record);
     this.unsafeByKey.set(record.key, record);

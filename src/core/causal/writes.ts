@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { CausalBucket } from './bucket.js';
 import { type CausalChange, SKIPPED } from '../protocol/causal-change.js';
 import type { CausalClock } from './clock.js';
@@ -141,6 +142,7 @@ export class CausalWrites {
   /** Call when all writes up to `number` are durable here. */
   onDurable(number: number): void {
     if (number <= this.durable) return;
+    assert(number <= this.number, 'only writes that were logged become durable');
     this.durable = number;
     while (this.pending.length > 0 && this.pending[0]!.number <= number) {
       const write = this.pending.shift()!;
@@ -183,6 +185,9 @@ export class CausalWrites {
       this.host.refuse(request, bucket.id, Code.DiskFull, full);
       return;
     }
+    assert(this.first !== null, 'a process skips the numbers of earlier ones before it writes');
+    assert(order.clock > context.clock, 'a write is later than all that its session has seen');
+    assert(latest !== null || order.clock >= bucket.horizon, 'no write revives a removed record');
     const time = this.clock.timeFor(context);
     this.number += 1;
     const { number } = this;

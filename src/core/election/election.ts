@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { Ordinal } from '../common/ids.js';
 import type { FailureDomains } from '../view/failure-domains.js';
 import type { LeaderMessage } from '../protocol/messages.js';
@@ -133,13 +134,17 @@ export class Election {
     if (!this.advance(now) || !this.link.isKnown) return;
     const { link, tenure, ranMs, record } = this;
     if (!this.holds) {
+      assert(tenure === null, 'a standby has no tenure');
       this.standBy();
       return;
     }
+    assert(record.active?.id === this.settings.self.id, 'the store names the active view leader');
     if (link.wanted !== null) return;
     const needsCall = tenure?.flush(link.calls, now, wallMs) === true;
     const leaders = this.standbys.addresses(ranMs);
     if (tenure?.next && !tenure.awaitsServers(this.settings.storeMs, ranMs)) {
+      const follows = tenure.next.delta.fromEpoch === (record.view?.epoch ?? 0);
+      assert(follows, 'a stored view is replaced only by the next one');
       link.write(withView({ ...record, leaders }, tenure.next.view), ranMs);
     } else if (this.recovered !== null) {
       link.write(withView({ ...record, loss: '' }, this.recovered), ranMs);

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { NO_RECORD, type StoreRecord } from './record.js';
 
 /** Most calls without a result. The next call waits for one of them. */
@@ -91,6 +92,7 @@ export class StoreLink {
 
   /** Begins to store a record. A formerly wanted one may take effect in its place. */
   write(record: StoreRecord, now: number): void {
+    assert(this.isKnown, 'a record is replaced only after it was read');
     if (this.wanted === null) this.wantedMs = now;
     this.writes += 1;
     this.wanted = { ...record, stamp: `${this.ownId}/${this.writes}` };

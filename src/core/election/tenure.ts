@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { Ordinal } from '../common/ids.js';
 import type { LeaderMessage } from '../protocol/messages.js';
 import { MemberState, type View, type ViewDelta } from '../view/view.js';
@@ -56,6 +57,8 @@ export class Tenure {
     this.servers = up.length;
     this.effects = {
       publish: (delta, view) => {
+        assert(this.next === null, 'at most one epoch is not stored');
+        assert(delta.fromEpoch === this.view.epoch, 'an epoch follows the stored one');
         this.next = { delta, view };
       },
       send: (to, message) => this.send(to, message),
@@ -106,6 +109,7 @@ export class Tenure {
     if (next !== null) {
       if (stored !== next.view) return;
       this.next = null;
+      assert(!this.isStale, 'an expired tenure publishes nothing');
       this.view = next.view;
       this.outbox.publish(next.delta, next.view);
       for (const send of this.held.splice(0)) send();

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
 import { type Current, met, UNKNOWN, unmetIn } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
@@ -340,6 +341,7 @@ export class Serving {
   private tellWritten(request: number, operation: Operation, entry: Entry): void {
     const { host, primary } = this;
     const { state } = primary;
+    assert(entry.sequence <= state.commitPoint, 'a write is acknowledged only when committed');
     if (primary.hasEnough) {
       const bucket = state.bucketOf(operation.key);
       const answer = this.ordered.answerTo(entry, operation, bucket);
@@ -381,6 +383,7 @@ export class Serving {
   private endLog(): void {
     const { state, isClosed } = this.primary;
     if (!isClosed || state.ended || state.last > state.commitPoint) return;
+    assert(!this.inDoubt, 'a log ends only when its transactions are resolved');
     this.note(EntryKind.End);
   }
 
@@ -516,7 +519,11 @@ export class Serving {
     value: Uint8Array | null,
     previous: Version = 0,
   ): void {
-    const version = this.primary.state.version + 1;
+    const { primary, participant } = this;
+    assert(primary.ready, 'a new primary takes no write before its takeover is over');
+    assert(primary.writable, 'a write is logged only with enough replicas, in an open log');
+    assert(participant.locks.holder(operation.key) === undefined, 'a locked key is not written');
+    const version = primary.state.version + 1;
     const entry = this.log(kind, version, previous, operation, operation.key, value, null);
     this.waits.add(entry.sequence, request, operation, 'written');
     if (operation.client !== '') this.pending.add(entry);

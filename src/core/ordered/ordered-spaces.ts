@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { Code } from '../common/codes.js';
 import type { Key } from '../common/ids.js';
 import {
@@ -175,6 +176,7 @@ export class OrderedSpaces implements SpaceWriter {
     const { prefix, change } = logged;
     this.rows.onCommitted(entry.transaction?.writes ?? [entry]);
     if (change !== null) {
+      assert(this.rows.isAt(prefix, change.revision), 'revisions are committed one by one');
       this.newest.onCommitted(prefix, change);
       this.feed.onCommitted(prefix, change);
     }

@@ -1,6 +1,6 @@
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { Key, Sequence } from '../common/ids.js';
-import type { KeyVersion, LeaseId, Space } from '../common/ordered.js';
+import type { KeyVersion, LeaseId, Revision, Space } from '../common/ordered.js';
 import { UntilCommitted } from '../common/until-committed.js';
 import { Effect, headOf, isTransaction, summaryOf, visitRows } from '../records/history-block.js';
 import type { StateStore } from '../protocol/outbox.js';
@@ -75,6 +75,11 @@ export class SpaceRows {
       const state = this.committedStates.get(prefix);
       if (state !== undefined) this.committedStates.set(prefix, stateAfter(state, write));
     }
+  }
+
+  /** False if the committed revision of the namespace is in memory, and is another one. */
+  isAt(prefix: Key, revision: Revision): boolean {
+    return (this.committedStates.get(prefix)?.revision ?? revision) === revision;
   }
 
   /** Frees the rows of logged entries if all are committed. */

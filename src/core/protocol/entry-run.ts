@@ -1,3 +1,4 @@
+import { violated } from '../common/assert.js';
 import type { Entry } from './entry.js';
 import type { Ballot, Sequence } from '../common/ids.js';
 
@@ -20,7 +21,7 @@ export class EntryRun {
   /** Makes a run of at least one entry. */
   static of(entries: readonly Entry[], encoded: Uint8Array | null = null): EntryRun {
     const [first, last] = [entries[0], entries.at(-1)];
-    if (first === undefined || last === undefined) throw new Error('bug: a run without entries');
+    if (first === undefined || last === undefined) violated('a run has an entry');
     return new EntryRun(first.sequence, last.sequence, last.ballot, entries, encoded);
   }
 
@@ -34,6 +35,6 @@ export class EntryRun {
 
   /** Decodes a run that was received as bytes. They were checked on arrival. */
   protected decode(): readonly Entry[] {
-    throw new Error('bug: a run that cannot be read');
+    return violated('a run has its entries, or bytes that were checked');
   }
 }

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { ReplicaState } from './replica-state.js';
 import { keepCommitted } from './lineage.js';
 import type { ReplicationContext } from './replication-context.js';
@@ -72,6 +73,7 @@ export class CatchUpReceiver {
     const into = this.state.bucketOf(records[0]?.key ?? '');
     const isFirst = records.length > 0 && into !== this.into;
     if (isFirst) this.into = into;
+    assert(this.state.empty, 'a log is void before a snapshot overwrites its records');
     host.outbox.ingest(token, into, records, isFirst);
   }
 
@@ -132,7 +134,7 @@ export class CatchUpReceiver {
       return;
     }
     const meta = wholeOf(this.pieces);
-    if (meta === null) return;
+    if (meta === null || meta.intents.some(({ sequence }) => sequence > meta.sequence)) return;
     this.phase = 'idle';
     this.offered = 0;
     this.pieces = [];

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
@@ -65,6 +66,7 @@ export class CatchUpSender {
   /** Sends a probe to the learner if a transfer permit is free. Otherwise a later tick does. */
   probe(follower: FollowerProgress): void {
     const { host, primary } = this;
+    assert(follower.learner, 'only a learner is probed');
     this.stop(follower);
     follower.mode = 'probe';
     follower.match = 0;
@@ -127,6 +129,7 @@ export class CatchUpSender {
     const { primary } = this;
     if (follower.mode === 'replicate') {
       if (follower.next > primary.state.commitPoint) return;
+      assert(follower.learner, 'a secondary was sent every committed entry');
       // Entries were committed without this follower, because it was not counted.
       follower.mode = 'log';
     }
@@ -201,6 +204,7 @@ export class CatchUpSender {
       if (follower.match < follower.countedFrom) continue;
       if (host.now - follower.proposedMs < host.settings.resendMs) continue;
       if (!this.hasCausalHalves(follower) || !this.mayPropose()) continue;
+      assert(state.proposedIn === primary.epoch, 'a proposal follows a committed Propose entry');
       follower.proposedMs = host.now;
       const { ordinal, causalSent } = follower;
       const recordsSent = follower.recordsSent + causalSent.records;
@@ -349,6 +353,7 @@ export class CatchUpSender {
       this.probe(follower);
       return;
     }
+    assert(follower.learner, 'only a learner gets a snapshot');
     follower.mode = 'snapshot';
     follower.snapshotUnder = 0;
     follower.match = 0;

@@ -1,3 +1,4 @@
+import { violated } from '../common/assert.js';
 import { type Entry, entryBytes } from '../protocol/entry.js';
 import type { Sequence } from '../common/ids.js';
 
@@ -36,9 +37,7 @@ export class PreparedEntries {
   }
 
   append(entry: Entry): void {
-    if (entry.sequence !== this.lastSequence + 1) {
-      throw new Error(`bug: entry ${entry.sequence} appended after ${this.lastSequence}`);
-    }
+    if (entry.sequence !== this.lastSequence + 1) violated('a log has no gaps');
     if (this.lastSequence - this.baseSequence === this.places.length) this.grow();
     this.lastSequence = entry.sequence;
     this.places[this.placeOf(entry.sequence)] = entry;
@@ -74,7 +73,7 @@ export class PreparedEntries {
   shift(): Entry {
     const place = this.placeOf(this.baseSequence + 1);
     const entry = this.places[place];
-    if (entry === undefined) throw new Error('bug: commit beyond the prepared entries');
+    if (entry === undefined) violated('only logged entries are committed');
     this.places[place] = undefined;
     this.baseSequence += 1;
     if (this.baseSequence === this.lastSequence && this.places.length > KEPT) {

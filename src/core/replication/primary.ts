@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import type { ReplicaState } from './replica-state.js';
 import { CatchUpSender } from './catch-up-sender.js';
 import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
@@ -62,6 +63,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Bucket epoch in which a former incarnation may have proposed learners, or 0. */
   private readonly resumedEpoch: Epoch;
   private begun = false;
+  private isOver = false;
   /** True while the role gets ticks. `Replicas` sets it. */
   awake = false;
 
@@ -73,6 +75,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     takeover: TakeoverWait,
     makeOperations: (primary: Primary<Operations>) => Operations,
   ) {
+    assert(state.verified, 'a replica leads only after it has compared its log');
     this.resumedEpoch = state.mayPropose(row.epoch) ? row.epoch : 0;
     this.ballot = Math.max(makeBallot(row.epoch, incarnation), state.promised + 1);
     state.promised = this.ballot;
@@ -185,6 +188,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Ends the role, because another server is primary or this one left the bucket. */
   end(): void {
     this.persistAppended();
+    this.isOver = true;
     this.begun = false;
     this.dropFollowers();
     this.serving.end();
@@ -214,9 +218,11 @@ export class Primary<Operations extends LogOperations = LogOperations> {
 
   /** Appends an entry. It is logged, here and on the followers, at the end of the batch. */
   append(entry: Entry): void {
-    const isWrite = entry.kind === EntryKind.Set || entry.kind === EntryKind.Delete;
-    if (!isWrite && this.state.ended) throw new Error('bug: an entry after the end of a log');
-    this.state.append(entry);
+    const { state } = this;
+    assert(!this.isOver, 'a former primary logs nothing');
+    assert(entry.ballot === this.ballot, 'an entry has the ballot of its primary');
+    assert(!this.isEnding || !state.ended, 'no entry follows the end of a log');
+    state.append(entry);
     this.host.markDirty(this);
   }
 
@@ -237,6 +243,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Ends a batch: sends new entries to the followers and requests a report of durability. */
   flush(): void {
     this.fresh = this.persistAppended();
+    assert(this.persisted === this.state.last, 'a primary never cuts its own log');
     for (const follower of this.followers.values()) {
       if (follower.mode === 'replicate') this.sendPrepared(follower);
     }
@@ -323,6 +330,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Call when the log is durable on this server up to `upTo`. */
   onLogged(ballot: Ballot, upTo: Sequence): void {
     if (ballot !== this.ballot || upTo <= this.durable) return;
+    assert(upTo <= this.persisted, 'only entries that were given to the disk are durable');
     this.durable = upTo;
     this.tryCommit();
   }
@@ -332,12 +340,19 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     const { state } = this;
     let all = Math.min(this.durable, state.last);
     for (const follower of this.followers.values()) {
+      if (!follower.learner) {
+        assert(follower.counted, 'commits wait for every secondary');
+        assert(follower.match <= follower.sentUpTo, 'a secondary counts only for what it was sent');
+      } else if (!follower.counted) {
+        assert(follower.proposedMs === -Infinity, 'commits wait for a learner that was proposed');
+      }
       if (follower.counted && follower.match < all) all = follower.match;
     }
     if (all <= state.commitPoint) {
       this.catchUp.propose();
       return;
     }
+    assert(!this.isOver, 'a former primary commits nothing');
     state.commitUpTo(all, this.host.store, (entry) => this.serving.onCommitted(entry));
     this.host.markDirty(this);
     this.catchUp.propose();
@@ -437,6 +452,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   /** Updates the followers to the other replicas of `row` and the learners that it lists. */
   private follow(row: LogRow): void {
     const { host, state } = this;
+    assert(row.replicas[0] === host.self, 'only the first replica of a set leads');
     const wanted = new Map<Ordinal, boolean>();
     for (const ordinal of row.replicas) if (ordinal !== host.self) wanted.set(ordinal, false);
     // A log that ends admits no replica any more.
@@ -472,6 +488,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   private beginWhenReady(): void {
     if (this.begun || this.state.commitPoint < this.settleThrough) return;
     if (this.takeover !== null && !this.takeover.over(this.host.lease, this.host.now)) return;
+    const isSettled = this.state.commitPoint >= this.inherited.last;
+    assert(isSettled, 'a new primary serves only when the inherited entries are committed');
     this.takeover = null;
     this.begun = true;
     this.serving.begin();

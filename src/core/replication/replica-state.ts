@@ -1,3 +1,4 @@
+import { violated } from '../common/assert.js';
 import { RequestResults } from '../protocol/request-results.js';
 import { type Entry, EntryKind, type EntryWrite, withoutWrites } from '../protocol/entry.js';
 import type { EntryRun } from '../protocol/entry-run.js';
@@ -231,9 +232,7 @@ export class ReplicaState {
 
   /** Appends a run that follows the last entry, without decoding it. */
   appendRun(run: EntryRun): void {
-    if (run.first !== this.last + 1) {
-      throw new Error(`bug: entry ${run.first} appended after ${this.last}`);
-    }
+    if (run.first !== this.last + 1) violated('a log has no gaps');
     this.runs.push(run);
   }
 

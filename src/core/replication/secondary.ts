@@ -1,8 +1,9 @@
+import { assert } from '../common/assert.js';
 import type { ReplicaState } from './replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import type { ReplicationContext } from './replication-context.js';
-import type { Ordinal, Sequence } from '../common/ids.js';
+import { ballotEpoch, type Ordinal, type Sequence } from '../common/ids.js';
 import { type Prepare, PrepareAck, RefusedBecause } from '../protocol/messages.js';
 import { rowOf } from '../view/log-layout.js';
 
@@ -20,6 +21,10 @@ export function onPrepare(
   message: Prepare,
   host: ReplicationContext,
 ): void {
+  assert(message.ballot >= state.promised, 'a replica never follows an older ballot');
+  const row = rowOf(host.running, state.id);
+  assert(row?.replicas[0] === from, 'a replica follows only the primary of its view');
+  assert(ballotEpoch(message.ballot) >= (row?.epoch ?? 0), 'a replica follows no older epoch');
   if (message.ballot > state.promised) {
     state.promised = message.ballot;
     state.matched = state.commitPoint;
@@ -40,6 +45,7 @@ export function onPrepare(
   if (state.commitPoint < state.committed) host.applyLater(state);
   // Acknowledge only durable entries (D2). Duplicates wait for the same flush.
   const { id, matched, commitPoint } = state;
+  assert(matched <= state.last, 'a replica acknowledges only entries that it holds');
   host.outbox.sendAfter(from, new PrepareAck(id, message.ballot, matched, commitPoint));
 }
 
@@ -119,6 +125,7 @@ function settle(
 ): void {
   const next = state.prepared.get(end + 1);
   if (next === undefined || next.ballot === message.ballot) return;
+  assert(end >= state.commitPoint, 'an applied entry is never cut');
   state.cutAfter(end);
   host.outbox.persist({ type: 'cut', log: state.id, sequence: end });
 }

@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { ballotEpoch, type BucketId, type Epoch, type LogId, type Ordinal } from '../common/ids.js';
@@ -254,6 +255,8 @@ export class Replicas {
         parts.every((part) => part.ended && !part.empty);
       if (!isWhole || !row.replicas.includes(self)) voided.push(row);
       else {
+        const haveEnded = parts.every((part) => part.hasEnded);
+        assert(haveEnded, 'a new log begins only when the ends of the former ones are committed');
         successors.push(row);
         for (const part of parts) committed.delete(part);
         if (!skipped && parts.every((part) => led.has(part))) this.continued.add(row.log);
@@ -342,6 +345,8 @@ export class Replicas {
 
   onTail(from: Ordinal, message: Tail): void {
     const replica = this.byLog.get(message.log);
+    // Nothing is logged while a snapshot is installed.
+    if (message.run !== null && replica?.learner.busy === true) return;
     if (replica?.check?.onTail(from, message) === true) this.onVerified(replica);
   }
 

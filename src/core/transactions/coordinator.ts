@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { transactionKey } from '../replication/replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -336,6 +337,9 @@ export class Coordinator {
 
   private decide(transaction: Transaction, commit: boolean): void {
     const { state } = this.primary;
+    assert(transaction.phase === 'voting', 'a transaction is decided once');
+    const isUnanimous = transaction.votes.size === transaction.participants.length;
+    assert(isUnanimous || !commit, 'a transaction commits only if all participants voted yes');
     // Reads records, and throws if one is damaged. Then the voting ends at its deadline.
     const { id } = transaction;
     const key = transactionKey(id.client, id.clientSequence);
@@ -358,6 +362,7 @@ export class Coordinator {
   }
 
   private tellOne(transaction: Transaction, bucket: BucketId): void {
+    assert(transaction.phase === 'decided', 'a participant receives only a committed decision');
     const { id, home, commit, version } = transaction;
     this.host.sendToPrimary(bucket, {
       type: 'decide',
@@ -372,6 +377,7 @@ export class Coordinator {
 
   private outcome(transaction: Transaction, key: Key): Result {
     const { host, primary } = this;
+    assert(transaction.phase === 'decided', 'a client receives only a committed decision');
     const { commit, code, detail, version, participants } = transaction;
     const result = Result.from(host, primary.state.bucketOf(key), commit ? Code.Ok : code);
     result.version = version;

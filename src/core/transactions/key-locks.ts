@@ -8,9 +8,14 @@ export class KeyLocks {
     return this.holders.size === 0 ? undefined : this.holders.get(key);
   }
 
-  /** Locks the keys that a transaction writes. */
-  lock(writes: readonly { readonly key: Key }[], transaction: string): void {
-    for (const { key } of writes) this.holders.set(key, transaction);
+  /** Locks the keys that a transaction writes. Returns false if another one held any of them. */
+  lock(writes: readonly { readonly key: Key }[], transaction: string): boolean {
+    let wereFree = true;
+    for (const { key } of writes) {
+      wereFree &&= (this.holders.get(key) ?? transaction) === transaction;
+      this.holders.set(key, transaction);
+    }
+    return wereFree;
   }
 
   release(writes: readonly { readonly key: Key }[], transaction: string): void {

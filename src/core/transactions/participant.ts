@@ -1,3 +1,4 @@
+import { assert } from '../common/assert.js';
 import { transactionKey } from '../replication/replica-state.js';
 import { met, unmetVersion } from '../common/condition.js';
 import {
@@ -116,7 +117,8 @@ export class Participant {
       return;
     }
     const intent = isOurs ? null : this.logIntent(message);
-    this.locks.lock(message.writes, key);
+    const wereFree = this.locks.lock(message.writes, key);
+    assert(wereFree, 'a key is locked by at most one transaction');
     if (intent === null) {
       const version = primary.state.version + 1;
       this.claims.set(key, { writes: message.writes, version, decided: false });
@@ -145,6 +147,10 @@ export class Participant {
     if (!held.durable || held.resolving) return;
     held.resolving = true;
     const { intent } = held;
+    assert(
+      this.isCommitted(intent),
+      'a transaction is resolved only after its intent is committed',
+    );
     const begun: number = intent.sequence;
     const body = resolution(message.coordinatorBucket, message.commit);
     this.serving.log(EntryKind.Resolve, message.version, begun, intent, '', null, body);
@@ -333,6 +339,7 @@ export class Participant {
   }
 
   private voteYes(intent: Entry): void {
+    assert(this.isCommitted(intent), 'a participant votes yes only when its intent is committed');
     // The intent must survive like a write (D2). The coordinator repeats its request.
     if (!this.primary.hasEnough) return;
     const coordinatorBucket = intent.transaction?.coordinatorBucket ?? 0;
@@ -359,6 +366,10 @@ export class Participant {
       code,
       detail,
     });
+  }
+
+  private isCommitted({ sequence }: Entry): boolean {
+    return sequence <= this.primary.state.commitPoint;
   }
 
   /** True when this log has the bucket. */

@@ -1,3 +1,4 @@
+import { assert, violated } from '../common/assert.js';
 import type { Epoch, LogId, Ordinal } from '../common/ids.js';
 import { FIRST_LOG, groupOf } from '../view/log-layout.js';
 import type { Users } from '../view/access.js';
@@ -208,6 +209,10 @@ export class NextView {
   setMember(member: Member, reason: string): void {
     this.changes += 1;
     const before = this.member(member.ordinal);
+    if (before !== undefined) {
+      assert(member.id === before.id, 'an ordinal is never reused');
+      assert(member.givenUp >= before.givenUp, 'a server that was given up never returns');
+    }
     if (before?.state !== member.state) this.stateEpochs.set(member.ordinal, this.nextEpoch);
     this.changedMembers.set(member.ordinal, member);
     this.because(reason);
@@ -215,6 +220,9 @@ export class NextView {
   }
 
   setParameters(parameters: ViewParameters, reason: string): void {
+    const { bucketCount, leaseMs, graceMs } = this.parameters;
+    assert(parameters.bucketCount === bucketCount, 'the number of buckets is fixed');
+    assert(parameters.leaseMs === leaseMs && parameters.graceMs === graceMs, 'the lease is fixed');
     this.newParameters = parameters;
     this.because(reason);
     this.dueMs = -Infinity;
@@ -248,8 +256,7 @@ export class NextView {
 
   /** `dueMs`: until then, the change may wait for others to share its epoch; by default not. */
   setRow({ log }: LogRow, change: RowChange, reason: string, dueMs = -Infinity): void {
-    const row = this.logs.get(log);
-    if (row === undefined) throw new Error(`bug: there is no log ${log} to change`);
+    const row = this.logs.get(log) ?? violated('only a log of the view is changed');
     const { replicas, target, floor, sets, before = row.before } = change;
     this.enter({ ...row, replicas, target, floor, before }, reason, dueMs);
     for (const server of [...row.replicas, ...row.target, ...replicas]) {
@@ -341,8 +348,9 @@ export class NextView {
       reason: summary(this.reasons),
       atMs: wallMs,
     };
-    const next = applyDelta(this.base, delta);
-    if (next === null) throw new Error('bug: a delta does not follow its own view');
+    const next = applyDelta(this.base, delta) ?? violated('every bucket has a log');
+    assert(bucketsIn(this.logs.values()) === next.rows.length, 'no bucket has two logs');
+    for (const row of delta.rows) assertRow(row, this.base.logs.get(row.log), next);
     this.base = next;
     for (const log of this.changedLogs) this.rowEpochs.set(log, toEpoch);
     this.changedMembers.clear();
@@ -355,6 +363,30 @@ export class NextView {
     this.newUsers = null;
     this.reasons = [];
     return delta;
+  }
+}
+
+/** Asserts the invariants of a row that has changed in `view`. `before`: undefined for a new log. */
+function assertRow(row: LogRow, before: LogRow | undefined, view: View): void {
+  const { replicas, target } = row;
+  assert(replicas.length > 0, 'a replica set is never empty');
+  assert(new Set(replicas).size === replicas.length, 'a replica set has no server twice');
+  const areMembers = [...replicas, ...target].every((server) => view.members.has(server));
+  assert(areMembers, 'only members hold a log');
+  if (row.epoch === view.epoch) {
+    const isAlike = (other: LogRow): boolean =>
+      other.epoch === row.epoch && other.replicas.join() === replicas.join();
+    assert(groupOf(row, view.logs.values()).every(isAlike), 'one primary ends the former logs');
+  }
+  if (before === undefined) return;
+  if (row.epoch === before.epoch) {
+    assert(replicas.join() === before.replicas.join(), 'another replica set has another epoch');
+    const areKept = learnersOf(before).every((learner) => target.includes(learner));
+    assert(areKept, 'a log that loses a learner gets another epoch');
+  } else if (before.ending === null && row.founded !== view.epoch) {
+    const held = [...before.replicas, ...before.target];
+    const hasData = replicas.every((server) => held.includes(server));
+    assert(hasData, 'only a learner becomes a replica, unless a loss of data was accepted');
   }
 }
 

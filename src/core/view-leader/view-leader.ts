@@ -403,13 +403,16 @@ export class ViewLeader {
     const { isUp, parameters } = this.draft;
     // A view leader that has just started may have a dead server as up.
     const isHere = (ordinal: Ordinal): boolean => isUp(ordinal) && this.reports.has(ordinal);
+    // The sender cannot have caught up a learner that only the draft has.
+    const isLearner = (one: LogRow): boolean =>
+      learns(one, admit) && learns(this.draft.view.logs.get(one.log) ?? one, admit);
     const stale =
       row === undefined ||
       row.epoch !== bucketEpoch ||
       this.draft.changesSet(row.log) ||
       row.replicas[0] !== from ||
       request.recordsSent !== request.recordsTaken ||
-      (admit !== NOBODY && !(learns(row, admit) && isHere(admit)));
+      (admit !== NOBODY && !(isLearner(row) && isHere(admit)));
     // The view that made it stale is on its way to the sender.
     if (stale) return;
     // Writes wait for this admission while the set is too small, or has a slow replica.

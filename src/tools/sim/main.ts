@@ -1,4 +1,5 @@
 import { once } from 'node:events';
+import { readFile, writeFile } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import process from 'node:process';
 import { Worker } from 'node:worker_threads';
@@ -15,6 +16,8 @@ import type { Task, Told } from './worker.js';
 
 /** A sabotage must be caught within this number of seeds. */
 const CATCH_WITHIN = 2000;
+/** For sabotages that seed 1 does not catch: the seed at which the search begins. */
+const FIRST_SEEDS = new URL('../../../src/tools/sim/sabotage/first-seeds.json', import.meta.url);
 /** Interval of progress messages, ms. */
 const SAY_EVERY_MS = 60_000;
 const WORKERS = Math.min(2, availableParallelism());
@@ -24,6 +27,7 @@ interface Flags {
   readonly seedFrom: number;
   readonly seed?: number;
   readonly sabotage?: string;
+  readonly record?: true;
   readonly shrink?: true;
   readonly endless?: true;
   readonly steps?: true;
@@ -133,27 +137,45 @@ async function runRange(task: Task, from: number, count: number): Promise<boolea
   return failed === 0;
 }
 
-/** Returns true if one of `CATCH_WITHIN` seeds catches the sabotage, and prints that seed. */
-async function catchOne(sabotage: Sabotage, offset: number, runSeed: RunSeed): Promise<boolean> {
-  const { name, breaks, seedFrom = 1, causal = 0, ordered = 0, watchers = 0 } = sabotage;
+/**
+ * Returns the first of `CATCH_WITHIN` seeds in which a checker catches the sabotage, or null. A
+ * failed assertion is printed, but is not enough, because sabotages are the test of the checkers.
+ */
+async function catchOne(
+  sabotage: Sabotage,
+  from: number,
+  runSeed: RunSeed,
+): Promise<number | null> {
+  const { name, breaks, causal = 0, ordered = 0, watchers = 0 } = sabotage;
   const task = { sabotage: name, shrinks: false, limits: { causal, ordered, watchers } };
-  for (let tried = 0; tried < CATCH_WITHIN; tried += 1) {
-    const { seed, failure } = await runSeed(task, offset + seedFrom + tried);
-    if (failure === '') continue;
-    say(`caught ${name} after ${tried + 1} seeds, at seed ${seed}`);
-    return true;
+  let asserted = '';
+  for (let seed = from; seed < from + CATCH_WITHIN; seed += 1) {
+    const { isCaughtByChecker, assertion } = await runSeed(task, seed);
+    if (assertion !== '') asserted ||= `; an assertion at seed ${seed}: ${assertion}`;
+    if (!isCaughtByChecker) continue;
+    say(`caught ${name} after ${seed - from + 1} seeds, at seed ${seed}${asserted}`);
+    return seed;
   }
-  say(`MISSED ${name} (${breaks})`);
-  return false;
+  say(`MISSED ${name} (${breaks})${asserted}`);
+  return null;
 }
 
-async function catchAll(from: number): Promise<boolean> {
+/** `records`: later searches begin at the seeds that this one finds. */
+async function catchAll(from: number, records: boolean): Promise<boolean> {
+  const known = JSON.parse(await readFile(FIRST_SEEDS, 'utf8')) as Record<string, number>;
+  const seeds = new Map(SABOTAGES.map(({ name }) => [name, known[name] ?? 1]));
   // Shared by the workers, so that each sabotage is taken once.
   const left = SABOTAGES.values();
   let missed = 0;
   await withWorkers(async (runSeed) => {
-    for (const sabotage of left) if (!(await catchOne(sabotage, from - 1, runSeed))) missed += 1;
+    for (const sabotage of left) {
+      const seed = await catchOne(sabotage, seeds.get(sabotage.name)! + from - 1, runSeed);
+      if (seed === null) missed += 1;
+      else seeds.set(sabotage.name, seed);
+    }
   });
+  const later = Object.fromEntries(Array.from(seeds).filter(([, seed]) => seed > 1));
+  if (records) await writeFile(FIRST_SEEDS, `${JSON.stringify(later, null, 2)}\n`);
   return missed === 0;
 }
 
@@ -211,10 +233,11 @@ async function main(): Promise<boolean> {
     .option('--watchers <n>', 'with so many clients that watch hashed keys', whole)
     .option('--slow', 'links or disks stay slow for the whole run')
     .option('--sabotage <name>', 'break the code on purpose; all: each must be caught')
+    .option('--record', 'with --sabotage all: write the seeds that catch to first-seeds.json')
     .parse();
   const { seed, sabotage = '', shrink: shrinks = false, ...asked } = command.opts<Flags>();
   const { seeds = 200, seedFrom, endless = false } = asked;
-  if (sabotage === 'all') return catchAll(seedFrom);
+  if (sabotage === 'all') return catchAll(seedFrom, asked.record === true);
   const broken = sabotage === '' ? HONEST : find(sabotage);
   // Some sabotages are visible only to the clients of a namespace.
   const { causal = broken.causal ?? 0, ordered = broken.ordered ?? 0 } = asked;

@@ -20,6 +20,7 @@ import { WatchHistory } from '../checkers/watches.js';
 import { checkAtomicity, checkCounters, checkSums, checkTotal } from '../checkers/transactions.js';
 import { keyIn, Mode } from '../../core/view/namespace.js';
 import { bucketOf } from '../../core/view/key-location.js';
+import { FailedAssertion } from './assertions.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
 import { ContextForger } from './clients/context-forger.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
@@ -179,8 +180,9 @@ class Run {
 
   toEnd(): RunReport {
     const faults = this.begin();
+    const failed = new FailedAssertion(this.world.clock);
     try {
-      this.live(faults);
+      failed.during(() => this.live(faults));
       this.judge();
     } catch (error) {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
@@ -188,6 +190,7 @@ class Run {
     }
     this.violations.push(...(this.world.users?.checker.violations ?? []));
     this.violations.push(...this.world.watch.violations);
+    this.violations.unshift(...failed.violations);
     const { seed, limits, settings, violations, undecided, history, world } = this;
     const { hash, events } = world.trace;
     const virtualMs = world.clock.now;
@@ -349,7 +352,7 @@ class Run {
   /** Checks that a lasting fault makes no bucket unavailable of which another server has a copy. */
   private withoutOne(faults: Faults): void {
     const { world, play, random } = this;
-    const fault = faults.beginLast(everything(play));
+    const fault = faults.beginLast(everything(play), this.sabotage.lasting);
     if (fault === null) return;
     this.addClient(random.fork('toucher'), touchAll(play));
     this.untilIdle();

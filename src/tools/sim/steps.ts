@@ -11,6 +11,7 @@ import { CALM, LEADER_NODE, type Node } from './network.js';
 import { HONEST, type Sabotage } from './sabotage/sabotage.js';
 import type { Settings } from './settings.js';
 import { byBucket, type Playground, touchAll, Values, work } from './clients/workload.js';
+import { FailedAssertion } from './assertions.js';
 import { World } from './world.js';
 
 /** Each policy, and one log that is divided when a server joins: see `view/log-layout.ts`. */
@@ -131,6 +132,7 @@ class Scene {
   private readonly clients: Client[] = [];
   private readonly play: Playground;
   private readonly violations: Violation[] = [];
+  private readonly failed: FailedAssertion;
   private over = false;
 
   constructor(scene: string, sabotage: Sabotage) {
@@ -138,8 +140,9 @@ class Scene {
     const random = new Prng(SEED);
     this.world = new World(settings, random.fork('world'), sabotage);
     const { hosts, clock } = this.world;
+    this.failed = new FailedAssertion(clock);
     for (const host of hosts.slice(0, settings.servers)) host.start();
-    clock.run(START_MS);
+    this.failed.during(() => clock.run(START_MS));
     const keys = Array.from({ length: settings.keys }, (_, at) => `key${at}`);
     this.play = {
       keys,
@@ -155,7 +158,7 @@ class Scene {
       const own = random.fork(`client ${index}`);
       this.addClient(own, singles(work(own, this.play)));
     }
-    clock.run(START_MS * 2);
+    this.failed.during(() => clock.run(START_MS * 2));
   }
 
   private addClient(random: Prng, script: Script): Client {
@@ -168,6 +171,11 @@ class Scene {
 
   /** Lets the last server join, or drains it. The fault begins at the step `at`. */
   change(at: number, fault: StepFault | null): Violation[] {
+    const found = this.failed.during(() => this.runChange(at, fault));
+    return [...this.failed.violations, ...found];
+  }
+
+  private runChange(at: number, fault: StepFault | null): Violation[] {
     const { world } = this;
     const { network, hosts, clock } = world;
     const begun = world.view.change.number;

@@ -1,5 +1,6 @@
 import { parentPort } from 'node:worker_threads';
 
+import { ASSERTION, isCaughtByChecker } from './assertions.js';
 import { tellFailure, tellShrunk } from './report.js';
 import { type Limits, run } from './run.js';
 import { SABOTAGES } from './sabotage/all.js';
@@ -23,6 +24,9 @@ export interface Told {
   readonly virtualMs: number;
   /** '' if every promise was kept. */
   readonly failure: string;
+  readonly isCaughtByChecker: boolean;
+  /** The first assertion that failed; '' if none did. */
+  readonly assertion: string;
 }
 
 parentPort?.on('message', ({ seed, sabotage: name, shrinks, limits }: Task & { seed: number }) => {
@@ -36,6 +40,8 @@ parentPort?.on('message', ({ seed, sabotage: name, shrinks, limits }: Task & { s
     undecided: outcome.undecided.length,
     virtualMs: outcome.virtualMs,
     failure: outcome.violations.length === 0 ? '' : tell(),
+    isCaughtByChecker: isCaughtByChecker(outcome.violations),
+    assertion: outcome.violations.find(({ promise }) => promise === ASSERTION)?.what ?? '',
   };
   // oxlint-disable-next-line unicorn/require-post-message-target-origin -- no window
   parentPort?.postMessage(told);

@@ -1,5 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 
+import { isCaughtByChecker } from '../../../src/tools/sim/assertions.js';
 import { tellFailure } from '../../../src/tools/sim/report.js';
 import { run } from '../../../src/tools/sim/run.js';
 import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
@@ -25,10 +26,11 @@ describe('a simulated cluster', () => {
     const sabotage = SABOTAGES.find(({ name }) => name === 'skip-secondary-ack')!;
     for (let seed = 1; seed <= 200; seed++) {
       const outcome = run(seed, sabotage);
-      if (outcome.violations.length === 0) continue;
+      if (!isCaughtByChecker(outcome.violations)) continue;
       const told = tellFailure(outcome, sabotage.name);
       expect(told).toContain(`--seed ${seed} --sabotage skip-secondary-ack`);
       expect(told).toContain('settings:');
+      expect(told).toContain('broken assertion: commits wait for every secondary');
       // The break is gone again.
       expect(run(seed).violations).toEqual([]);
       return;

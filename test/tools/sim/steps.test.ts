@@ -1,6 +1,7 @@
 // V4: a process dies at every step of a view change; enumerated, not sampled.
 import { expect, test } from '@jest/globals';
 
+import { isCaughtByChecker } from '../../../src/tools/sim/assertions.js';
 import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
 import { HONEST } from '../../../src/tools/sim/sabotage/sabotage.js';
 import {
@@ -39,7 +40,7 @@ test.each(['plan-forgotten', 'donor-deletes-early', 'handover-without-tail'])(
   (name) => {
     const sabotage = SABOTAGES.find((known) => known.name === name);
     for (const { violations } of crashAtEveryStep('ring', sabotage)) {
-      if (violations.length > 0) return;
+      if (isCaughtByChecker(violations)) return;
     }
     throw new Error('the sabotage was missed');
   },

@@ -102,5 +102,27 @@ export const cutPower: Injector = (world, random) => {
   return `all servers lose power, and host ${host.node} the last ${lost} records of its disk`;
 };
 
+/**
+ * Two servers lose power within a moment. The disk of the second one loses its tail, and the first
+ * one stays away for longer than the cluster waits for it.
+ */
+export const cutPowerOfTwo: Injector = (world, random) => {
+  const { clock, hosts, settings } = world;
+  const { downAfterMs, replaceAfterMs } = settings.leader;
+  const running = hosts.filter(({ up }) => up);
+  if (running.length < settings.servers || world.suspect !== null) return 'no power cut';
+  const first = random.pick(running);
+  const second = random.pick(running.filter((host) => host !== first));
+  const lost = 30;
+  const loseSecond = (): void => {
+    second.crash(lost);
+    clock.after(2 * downAfterMs, () => second.start());
+  };
+  first.crash();
+  clock.after(downAfterMs / 4, () => whenOthersHoldAll(world, second, loseSecond, lost));
+  clock.after(4 * downAfterMs + 2 * replaceAfterMs, () => first.start());
+  return `hosts ${first.node} and ${second.node} lose power, the second also ${lost} records`;
+};
+
 /** Disks that lose their tail, return as an old copy, or lose the state engine. */
 export const DISK_FAULTS: readonly Injector[] = [loseTail, restoreCopy];

@@ -6,7 +6,12 @@ import { cutPower, DISK_FAULTS } from './disk-faults.js';
 import { ELECTION_FAULTS } from './election-faults.js';
 import { EmptyLeader } from './empty-leader.js';
 import { cutGroups, type Injector } from './injector.js';
-import { beginLastingFault, LASTING, type LastingFault } from './lasting-faults.js';
+import {
+  beginLastingFault,
+  LASTING,
+  type LastingFault,
+  type LastingKind,
+} from './lasting-faults.js';
 import { beginLeaderless } from './leaderless.js';
 import { fillDisk } from './full-disk.js';
 import { LINK_FAULTS } from './link-faults.js';
@@ -372,11 +377,12 @@ export class Faults {
   }
 
   /** Begins a fault that lasts, after the healing phase of some runs. */
-  beginLast(keys: readonly Key[]): LastingFault | null {
+  beginLast(keys: readonly Key[], chosen?: LastingKind): LastingFault | null {
     const { world, random, only, early } = this;
     const own = random.fork('lasting');
-    if (early || !own.chance(0.3) || only?.has(LASTING) === false) return null;
-    const fault = beginLastingFault(world, own, keys);
+    const happens = chosen !== undefined || own.chance(0.3);
+    if (early || !happens || only?.has(LASTING) === false) return null;
+    const fault = beginLastingFault(world, own, keys, chosen);
     if (fault === null) return null;
     this.injected.unshift({ number: LASTING, atMs: world.clock.now, what: fault.what });
     return fault;

@@ -10,6 +10,10 @@ const LOOK_MS = 20;
 /** Number of the lasting faults among the faults of a run. */
 export const LASTING = 0;
 
+/** The kinds of lasting faults, with their cumulative probabilities. */
+const KINDS = { removed: 0.2, dead: 0.3, deaf: 0.6, cut: 1 } as const;
+export type LastingKind = keyof typeof KINDS;
+
 /** A fault that continues while clients expect answers. */
 export interface LastingFault {
   readonly what: string;
@@ -25,6 +29,7 @@ export function beginLastingFault(
   world: World,
   random: Prng,
   keys: readonly Key[],
+  chosen?: LastingKind,
 ): LastingFault | null {
   const { settings, network, hosts } = world;
   if (settings.leader.replaceAfterMs > LONGEST_WAIT_MS || settings.disk.stall > 0) return null;
@@ -34,15 +39,15 @@ export function beginLastingFault(
   for (const { process } of hosts) if (process !== null) process.onPersist = null;
   const victim = random.pick(spare);
   const who = `until the end: server on host ${victim.node}`;
-  const draw = random.real();
-  if (draw < 0.3) {
+  const draw = chosen === undefined ? random.real() : KINDS[chosen];
+  if (draw <= KINDS.dead) {
     victim.crash();
-    if (draw < 0.2 && removeWhileOthersRestart(world, random, victim)) {
+    if (draw <= KINDS.removed && removeWhileOthersRestart(world, random, victim)) {
       return { what: `${who} removed while the others restart`, end: () => victim.start() };
     }
     return { what: `${who} dead`, end: () => victim.start() };
   }
-  if (draw < 0.6) {
+  if (draw <= KINDS.deaf) {
     network.deafen(victim.node);
     return { what: `${who} deaf`, end: () => network.undeafen(victim.node) };
   }

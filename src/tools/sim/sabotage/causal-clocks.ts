@@ -28,7 +28,6 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   },
   {
     name: 'horizon-forgotten',
-    seedFrom: 17,
     breaks: 'D4: a late copy of a write brings back what was deleted',
     causal: CLIENTS,
     install: () =>
@@ -40,7 +39,6 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'lone-replica-refuses',
     breaks: 'D5: a replica that the view leader took out of the in-sync set takes no writes',
-    seedFrom: 271,
     causal: CLIENTS,
     install: () =>
       wrap(CausalServer.prototype, 'serves', (original, self, [id, row]) => {
@@ -50,7 +48,6 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'own-clock-believed',
     breaks: 'TTL: a server whose clock is wrong ends values by it',
-    seedFrom: 34,
     causal: CLIENTS,
     install: () =>
       wrap(ServerClocks.prototype, 'settle', (_, clocks) => {
@@ -59,7 +56,6 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   },
   {
     name: 'expires-by-order',
-    seedFrom: 17,
     breaks: 'TTL: what pulls the clock of writes ahead moves the ends of values',
     causal: CLIENTS,
     install: () => wrapGetter(CausalClock.prototype, 'time', (_, clock) => latestOf(clock)),
@@ -67,13 +63,11 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'expired-by-own-clock',
     breaks: 'D5: a replica serves what its reader has already seen to expire',
-    seedFrom: 13,
     causal: CLIENTS,
     install: () => wrap(CausalClock.prototype, 'timeFor', (_, { time }) => time),
   },
   {
     name: 'comparison-ends-early',
-    seedFrom: 14,
     breaks: 'D5: a comparison stops after the first range of keys, as if there were no other',
     causal: CLIENTS,
     install: () =>

@@ -46,7 +46,6 @@ export const CAUSAL: readonly Sabotage[] = [
   {
     name: 'old-disk-believed',
     breaks: 'D5: a server with an old copy of its disk uses the numbers of its writes again',
-    seedFrom: 2,
     faults: DISK_FAULTS,
     causal: CLIENTS,
     install: () =>
@@ -79,7 +78,6 @@ export const CAUSAL: readonly Sabotage[] = [
   {
     name: 'tombstones-dropped-early',
     breaks: 'D5: a tombstone goes before every holder has seen it',
-    seedFrom: 460,
     causal: CLIENTS,
     install: () => wrap(CausalGossip.prototype, 'allKnow', () => true),
   },
@@ -141,7 +139,6 @@ export const CAUSAL: readonly Sabotage[] = [
   },
   {
     name: 'leaves-with-its-writes',
-    seedFrom: 8,
     breaks: 'D5: a server drops a bucket although others lack what it took for it',
     causal: CLIENTS,
     install: () => wrap(CausalGossip.prototype, 'isDrained', () => true),

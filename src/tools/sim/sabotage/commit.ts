@@ -21,7 +21,6 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'forget-intents',
     breaks: 'D3: a snapshot or checkpoint does not carry the intents',
-    seedFrom: 37,
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => {
         return { ...original(), intents: [] };
@@ -30,7 +29,6 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'vote-before-durable',
     breaks: 'D3: a participant votes yes before its intent is on every replica',
-    seedFrom: 77,
     install: () =>
       wrap(Participant.prototype, 'logIntent', (original, self, args) => {
         const intent = original(...args);
@@ -41,7 +39,6 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'answer-before-decision',
     breaks: 'D3: the client hears of a commit before the decision is on every replica',
-    seedFrom: 308,
     install: () =>
       wrap(Coordinator.prototype, 'decide', (original, self, [transaction, commit]) => {
         original(transaction, commit);
@@ -52,7 +49,6 @@ export const COMMIT: readonly Sabotage[] = [
   },
   {
     name: 'abort-unrecorded',
-    seedFrom: 26,
     breaks: 'D3: a participant is told of an abort that the coordinator did not record',
     settings: stormy(({ server, weather }) => ({
       server: { ...server, intentAgeMs: 50 },
@@ -92,7 +88,6 @@ export const COMMIT: readonly Sabotage[] = [
   },
   {
     name: 'commit-past-locks',
-    seedFrom: 16,
     breaks: 'D3: a commit of one bucket does not wait for another that holds one of its keys',
     install: () =>
       wrap(Serving.prototype, 'blocked', (original, _self, args) => {

@@ -38,14 +38,12 @@ export const LIVENESS: readonly Sabotage[] = [
   {
     name: 'learner-awaits-leader',
     breaks: 'V3: a restarted learner, for which commits wait, waits for the view leader',
-    seedFrom: 24,
     ...SETUP,
     install: () => wrapGetter(LogCheck.prototype, 'mayFollow', () => false),
   },
   {
     name: 'await-removed-server',
     breaks: 'D6: a restarted primary waits for a learner that was removed',
-    seedFrom: 31,
     ...SETUP,
     install: () =>
       wrapGetter(LogCheck.prototype, 'asked', (original, self) =>

@@ -10,7 +10,6 @@ import { type Sabotage, stormy } from './sabotage.js';
 export const OPERATORS: readonly Sabotage[] = [
   {
     name: 'wipe-live-copies',
-    seedFrom: 26,
     breaks: 'D6: buckets of a removed server begin empty although a live server has a copy',
     settings: stormy(),
     faults: OPERATOR_FAULTS,

@@ -95,7 +95,6 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'logged-value-read',
     breaks: 'O1: a read of a key returns a value that is logged and not committed',
-    seedFrom: 38,
     ordered: CLIENTS,
     install: () =>
       wrap(SpaceRows.prototype, 'peek', (_, rows, [space, key]) =>
@@ -155,7 +154,6 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'cohort-too-far',
     breaks: 'W1: a watcher that is behind shares a read which begins after its position',
-    seedFrom: 73,
     ordered: CLIENTS,
     install: () =>
       wrap(Cohort.prototype, 'join', (original, self, [watcher]) => {
@@ -183,7 +181,6 @@ export const ORDERED: readonly Sabotage[] = [
   },
   {
     name: 'lease-counted-by-none',
-    seedFrom: 8,
     breaks: 'L1: a new primary takes the leases of the former one to be over',
     ordered: CLIENTS,
     install: () =>
@@ -196,7 +193,6 @@ export const ORDERED: readonly Sabotage[] = [
   },
   {
     name: 'checkpoint-kept',
-    seedFrom: 8,
     breaks: 'L1: a renewal leaves the checkpoint in the log, and the next primary ends the lease',
     ordered: CLIENTS,
     install: () =>

@@ -38,7 +38,6 @@ export const PERMISSIONS: readonly Sabotage[] = [
     name: 'permission-on-arrival',
     breaks: 'S2: a write that waited takes effect without a permission',
     users: true,
-    seedFrom: 2,
     install: checkOnArrival,
   },
   {
@@ -55,7 +54,6 @@ export const PERMISSIONS: readonly Sabotage[] = [
     name: 'commit-keeps-permission',
     breaks: 'S2: a transaction commits although its permission was revoked during the vote',
     users: true,
-    seedFrom: 2,
     settings: (drawn) => ({
       ...twoReplicas(drawn),
       clients: 6,

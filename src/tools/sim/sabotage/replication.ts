@@ -14,7 +14,6 @@ import type { Sabotage } from './sabotage.js';
 export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'ack-before-flush',
-    seedFrom: 24,
     breaks: 'D2: what must wait for the disk leaves at once',
     outbox: (process) =>
       Object.create(process, {
@@ -50,7 +49,6 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'accept-stale-epoch',
     breaks: 'V1: a replica follows whoever sends a prepare, under whatever bucket epoch',
-    seedFrom: 54,
     install: () =>
       wrap(Replicas.prototype, 'onPrepare', (_, self, [from, prepare]) => {
         const host = self['host'];
@@ -83,7 +81,6 @@ export const REPLICATION: readonly Sabotage[] = [
   },
   {
     name: 'promote-early',
-    seedFrom: 16,
     breaks: 'D2: a learner is proposed before it has caught up',
     install: () =>
       wrap(CatchUpSender.prototype, 'propose', (original, self) => {
@@ -98,7 +95,6 @@ export const REPLICATION: readonly Sabotage[] = [
   },
   {
     name: 'propose-uncounted',
-    seedFrom: 29,
     breaks: 'D2: commits do not wait for a learner that the view leader may already count on',
     install: () =>
       wrap(CatchUpSender.prototype, 'propose', (original, self) => {
@@ -115,7 +111,6 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'revive-resolved',
     breaks: 'D4: a request that its client has given up is taken for a new one',
-    seedFrom: 145,
     install: () =>
       wrap(RequestResults.prototype, 'lookup', (original, _, args) => {
         const verdict = original(...args);
@@ -125,7 +120,6 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'lose-dedup-at-handoff',
     breaks: 'D4: a snapshot or checkpoint does not carry the results of requests',
-    seedFrom: 105,
     install: () =>
       wrap(ReplicaState.prototype, 'meta', (original) => ({
         ...original(),
@@ -134,7 +128,6 @@ export const REPLICATION: readonly Sabotage[] = [
   },
   {
     name: 'apply-uncommitted',
-    seedFrom: 23,
     breaks: 'D1: a restart applies what was only prepared',
     install: () =>
       wrap(LogReplay.prototype, 'replayEntry', (original, _, [bucket, entry]) =>

@@ -1,4 +1,5 @@
 import type { Injector } from '../faults/injector.js';
+import type { LastingKind } from '../faults/lasting-faults.js';
 import type { ProcessSabotage } from '../server-process.js';
 import type { Settings } from '../settings.js';
 
@@ -10,14 +11,14 @@ export interface Sabotage extends ProcessSabotage {
   readonly name: string;
   /** The promise that is broken, and how. */
   readonly breaks: string;
-  /** For rare violations: first seed of the search. If it fails to catch, the search goes on. */
-  readonly seedFrom?: number;
   /** Like `Limits.early`. */
   readonly early?: boolean;
   /** Changes the settings if the violation is rare with others. */
   settings?(drawn: Settings): Settings;
   /** The faults that reveal the violation; drawn at random if absent. */
   readonly faults?: readonly Injector[];
+  /** The lasting fault that reveals it; drawn at random, and in some runs only, if absent. */
+  readonly lasting?: LastingKind;
   /** Number of clients of a causal namespace that are needed. */
   readonly causal?: number;
   /** Number of clients of an ordered namespace that are needed. */
@@ -35,7 +36,7 @@ export const HONEST: Sabotage = { name: '', breaks: '' };
 
 /**
  * Returns the `settings` of a sabotage that shows only under frequent faults, with `more` changes.
- * A sabotage that is caught in a few seeds needs no `seedFrom`, which any change of a trace spoils.
+ * A sabotage that is caught in a few seeds needs no first seed, which any change of a trace spoils.
  */
 export function stormy(
   more: (drawn: Settings) => Partial<Settings> = () => ({}),

@@ -12,7 +12,6 @@ import type { Sabotage } from './sabotage.js';
 export const SHARING: readonly Sabotage[] = [
   {
     name: 'regroup-uncommitted',
-    seedFrom: 8,
     breaks: 'D2: what a replica has not applied when a log ends is forgotten',
     install: () =>
       wrap(ReplicaState.prototype, 'commitAll', (_, self) => self.cutAfter(self.commitPoint)),
@@ -44,7 +43,6 @@ export const SHARING: readonly Sabotage[] = [
   },
   {
     name: 'replay-over-copies',
-    seedFrom: 14,
     breaks: 'D2: after a crash, old entries of a former log overwrite what was copied since',
     // A log is divided, buckets move, and the crash comes before a checkpoint.
     settings: (drawn) => ({

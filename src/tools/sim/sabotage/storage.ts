@@ -12,7 +12,6 @@ import { type Sabotage, stormy } from './sabotage.js';
 export const STORAGE: readonly Sabotage[] = [
   {
     name: 'serve-damaged',
-    seedFrom: 8,
     breaks: 'D7: a record is served although its checksum is wrong',
     install: () =>
       wrap(SimulatedStore.prototype, 'get', (original, self, args) => {
@@ -38,7 +37,6 @@ export const STORAGE: readonly Sabotage[] = [
   },
   {
     name: 'full-disk-unsaid',
-    seedFrom: 8,
     breaks: 'D2: a server whose disk has no room does not say so to its primaries',
     install: () =>
       wrap(BeaconSender.prototype, 'answerTo', (original, _, [beacon]) => {
@@ -47,7 +45,6 @@ export const STORAGE: readonly Sabotage[] = [
   },
   {
     name: 'keep-damaged',
-    seedFrom: 8,
     breaks: 'D7: damage is not reported, so that no other replica takes over',
     install: () => wrap(Scrub.prototype, 'onDamage', () => undefined),
   },

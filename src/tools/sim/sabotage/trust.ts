@@ -4,7 +4,7 @@ import { NextView } from '../../../core/view-leader/next-view.js';
 import { FailureDetector } from '../../../core/view-leader/failure-detector.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
-import { cutPower } from '../faults/disk-faults.js';
+import { cutPower, cutPowerOfTwo } from '../faults/disk-faults.js';
 import { changeView } from '../faults/faults.js';
 import { restartBeforeAnswer } from '../faults/late-proposals.js';
 import { together, wrap, wrapGetter } from './patch.js';
@@ -21,7 +21,6 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-own-commit-point',
     breaks: 'D2: a new primary gives a replica only what it knows to be committed',
-    seedFrom: 440,
     settings: twoReplicas,
     faults: [cutPower],
     install: () =>
@@ -33,15 +32,18 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-old-view',
     breaks: 'D2: a server with an old view takes itself for a new learner',
-    seedFrom: 405,
     install: () => wrapGetter(StorageServer.prototype, 'isKnown', () => true),
   },
   {
     name: 'take-out-one-by-one',
-    seedFrom: 37,
     breaks: 'D2: of servers that lose power together, the last one stays alone in its sets',
-    settings: twoReplicas,
-    faults: [cutPower],
+    // The server that is left waits for the other one, until that is replaced.
+    settings: (drawn) => ({
+      ...twoReplicas(drawn),
+      checkpointEveryMs: 60_000,
+      leader: { ...drawn.leader, replaceAfterMs: 500 },
+    }),
+    faults: [cutPowerOfTwo],
     install: () =>
       together(
         wrap(FailureDetector.prototype, 'awaitsOthers', () => false),
@@ -57,7 +59,6 @@ export const TRUST: readonly Sabotage[] = [
   },
   {
     name: 'answer-below-floor',
-    seedFrom: 10,
     breaks: 'D2: a write is acknowledged by fewer replicas than --min-in-sync',
     install: () => wrapGetter(Primary.prototype, 'hasEnough', () => true),
   },

@@ -12,7 +12,6 @@ import { type Sabotage, stormy } from './sabotage.js';
 export const VIEWS: readonly Sabotage[] = [
   {
     name: 'serve-without-lease',
-    seedFrom: 10,
     breaks: 'V2: a primary answers reads although its lease is over',
     install: () => wrapGetter(Primary.prototype, 'holdsLease', (_, self) => self.ready),
   },
@@ -73,7 +72,6 @@ export const VIEWS: readonly Sabotage[] = [
   },
   {
     name: 'give-up-last-copy',
-    seedFrom: 9,
     breaks: 'D6: a bucket whose replicas are all down is founded anew elsewhere',
     install: () =>
       wrap(NextView.prototype, 'rows', (original, _, args) => {
