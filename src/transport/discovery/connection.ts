@@ -1,3 +1,4 @@
+import { getEventListeners } from 'node:events';
 import { isIP } from 'node:net';
 
 import {
@@ -14,6 +15,8 @@ import type { Credentials } from '../security/credentials.js';
 
 const SCHEME = 'kvs-ip';
 const SIGNAL_OPTION = 'kvs.signal';
+/** Number of listeners that an open socket has on its signal. */
+const SOCKET_LISTENERS = 2;
 
 /**
  * Resolves an IP address to itself and an abort signal, which the gRPC library passes on to
@@ -37,7 +40,18 @@ class AbortableAddress implements experimental.Resolver {
     if (this.isResolved) return;
     this.isResolved = true;
     const [host, port] = parseAddress(this.target.path, null);
-    const address = { host, port, signal: this.options[SIGNAL_OPTION] as AbortSignal };
+    const signal = this.options[SIGNAL_OPTION] as AbortSignal;
+    const address = {
+      host,
+      port,
+      // Node.js keeps a listener for each socket that has closed. Only the newest can be open.
+      get signal(): AbortSignal {
+        for (const listener of getEventListeners(signal, 'abort').slice(0, -SOCKET_LISTENERS)) {
+          signal.removeEventListener('abort', listener as () => void);
+        }
+        return signal;
+      },
+    };
     const endpoints = experimental.statusOrFromValue([{ addresses: [address] }]);
     process.nextTick(() => this.isResolved && this.listener(endpoints, {}, null, ''));
   }
