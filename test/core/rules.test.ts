@@ -251,13 +251,13 @@ describe('the prepared list', () => {
       Entry.of({ kind: EntryKind.Set, sequence, ballot: 1, version: 1, key: 'k' });
     list.append(made(6));
     list.append(made(7));
-    expect(() => list.append(made(9))).toThrow(/bug/);
+    expect(() => list.append(made(9))).toThrow('a log has no gaps');
     expect(list.range(6, 7)).toHaveLength(2);
     expect(list.shift().sequence).toBe(6);
     expect([list.base, list.last]).toEqual([6, 7]);
     list.cutAfter(6);
     expect(list.last).toBe(6);
-    expect(() => list.shift()).toThrow(/bug/);
+    expect(() => list.shift()).toThrow('only logged entries are committed');
   });
 
   test('lets go of what is committed while more follows', async () => {

@@ -366,7 +366,7 @@ export class NextView {
   }
 }
 
-/** Asserts the invariants of a row that has changed in `view`. `before`: undefined for a new log. */
+/** Asserts the invariants of a row that `view` has changed. `before`: undefined if it is new. */
 function assertRow(row: LogRow, before: LogRow | undefined, view: View): void {
   const { replicas, target } = row;
   assert(replicas.length > 0, 'a replica set is never empty');
