@@ -128,7 +128,7 @@ describe('size', () => {
 });
 
 describe('imports', () => {
-  test('every source stands in a room of the house', () => {
+  test('every source is in a known top-level folder', () => {
     const homeless = src.filter(({ path }) => mayImport[roomOf(path)] === undefined);
     expect(homeless.map(({ path }) => path)).toEqual([]);
   });
@@ -308,6 +308,20 @@ describe('words', () => {
       const found = matches(files, vague, 'text');
       expect(found.length > limit ? found : []).toEqual([]);
     }
+  });
+
+  test('pages, .proto files and test titles use the standard terms', () => {
+    const unusual =
+      /\b(?:processor time|(?:operations|reads|writes|bytes) a second|collections? of garbage|(?:go|goes|went) on|anew|is well(?![ -]\w)|mend(?:s|ed)?|make room|whoever|(?:no|some|any|every)body)\b/i;
+    const pages = [...filesBelow('docs'), ...filesBelow('proto/kvs')]
+      .filter((path) => /\.(?:md|proto)$/.test(path))
+      .map((path) => ({ path, text: read(path), code: '' }));
+    const title = /(?<=(?:\b(?:test|describe)|\))\(\s*')[^'\n]+/g;
+    const titles = tests.flatMap(({ path, text }) =>
+      (text.match(title) ?? []).filter((one) => unusual.test(one)).map((one) => `${path}: ${one}`),
+    );
+    expect([...matches(pages, unusual, 'text'), ...titles]).toEqual([]);
+    expect(matches(pages, /\/\/ Of (?:an?|the)\b/, 'text')).toEqual([]);
   });
 
   test('one word, one meaning', () => {

@@ -80,7 +80,7 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       setting(
         '--client-operations <number>',
-        'operations a second of each client; a faster client is slowed down; 0: unlimited',
+        'operations/s for each client; a faster client is slowed down; 0: unlimited',
       )
         .argParser(wholeNumber(0, 1e9))
         .default(0),
@@ -88,7 +88,7 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       setting(
         '--client-bytes <size>',
-        'bytes of requests and answers a second of each client; 0: unlimited',
+        'bytes/s of requests and responses for each client; 0: unlimited',
       )
         .argParser(parseSize)
         .default(0),

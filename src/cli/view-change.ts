@@ -71,7 +71,7 @@ export async function follow(
     } catch (error) {
       const { code, message } = failureOf(error);
       if (performance.now() - answeredMs < SILENT_MS) return `${message}; still trying`;
-      const hint = 'what was begun goes on; `kvs-client status` shows it';
+      const hint = 'the change continues; `kvs-client status` shows it';
       // The command has taken effect, so no exit code that means "nothing changed" fits.
       throw new CommandError(code, message, hint, Exit.Unknown);
     }

@@ -254,7 +254,7 @@ export class LeaderDriver {
     if (problem === '') {
       if (this.host.isStoreFull) warnings.unshift(STORE_FULL);
       if (this.hasRoom()) return status;
-      const warning = `${NEARLY_FULL}: it takes no commands that change anything; make room on it`;
+      const warning = `${NEARLY_FULL}: it takes no commands that change anything; free up space`;
       return { ...status, warnings: [warning, ...warnings] };
     }
     // Servers have not received the epoch that waits to be written.
@@ -263,7 +263,7 @@ export class LeaderDriver {
     const late = rows.filter(({ replicas }, at) => replicas[0] !== next[at]?.replicas[0]).length;
     const effect = late === 0 ? '' : `, and ${late} buckets wait for another primary`;
     const warning = this.isDiskFull
-      ? `${NO_ROOM}${effect}; make room on it`
+      ? `${NO_ROOM}${effect}; free up space`
       : `the view cannot change${effect}: ${problem}`;
     return { ...status, epoch, reason, warnings: [warning, ...warnings] };
   }
@@ -317,7 +317,7 @@ export class LeaderDriver {
   private refusal(): OperatorRefusal | null {
     if (this.isOver) return DEPOSED;
     if (this.isDiskFull || !this.hasRoom()) {
-      return cannot('DISK_FULL', `${NEARLY_FULL}; nothing was changed; make room on it`);
+      return cannot('DISK_FULL', `${NEARLY_FULL}; nothing was changed; free up space`);
     }
     const { problem } = this.host.election;
     if (problem === '') return null;

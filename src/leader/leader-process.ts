@@ -89,7 +89,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   let room: RoomLevel = 'enough';
   const onRoom = (level: RoomLevel, freeBytes: number): void => {
     room = level;
-    if (level === 'none') log.warn({ freeBytes }, 'the disk is nearly full: make room on it');
+    if (level === 'none') log.warn({ freeBytes }, 'the disk is nearly full: free up space');
   };
   const disk = shared ? null : new DiskWatch(options.viewStore, MIN_FREE_BYTES, onRoom);
   const guard: Guard = guardOf(
@@ -221,7 +221,7 @@ function logBegin(options: ViewLeaderOptions, store: string, view: View | null):
     log.info(`${store} has no view: a new cluster begins, unless former servers register`);
     return;
   }
-  log.info(`cluster ${view.clusterId} goes on from epoch ${view.epoch} in ${store}`);
+  log.info(`cluster ${view.clusterId} resumes from epoch ${view.epoch} in ${store}`);
   if (options.recover) log.info({ epoch: view.epoch }, view.reason);
   for (const what of ignoredOptions(given, options, view.parameters)) log.warn(what);
 }

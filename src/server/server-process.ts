@@ -294,9 +294,8 @@ export class ServerProcess {
     if (isFull === this.isFull) return;
     this.isFull = isFull;
     const where = { directory: dataDir, freeBytes };
-    if (isFull)
-      log.warn(where, 'the disk is nearly full: only deletes are taken until it has room');
-    else log.info(where, 'the disk has room again: all writes are taken');
+    if (isFull) log.warn(where, 'the disk is nearly full: only deletes are accepted');
+    else log.info(where, 'the disk has free space again: all writes are accepted');
   }
 
   /** Called when another server has connected: the network may be back. */

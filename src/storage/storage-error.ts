@@ -52,7 +52,7 @@ export function isDamage({ message }: Error): boolean {
 const REMEDIES: readonly (readonly [RegExp, string])[] = [
   [/too many open files/i, 'Raise the limit of open files (`ulimit -n`, or `LimitNOFILE`)'],
   [/file too large/i, 'Raise the limit of file sizes (`ulimit -f`)'],
-  [/no space left|quota exceeded/i, 'Make room on the disk'],
+  [/no space left|quota exceeded/i, 'Free up disk space'],
   [/permission denied|not permitted|read-only/i, 'Let this user read and write there'],
   [/cannot allocate memory|not enough memory/i, 'Give the process more memory'],
 ];

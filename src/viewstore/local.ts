@@ -120,7 +120,7 @@ export class LocalViewStore implements ViewStore {
     } catch (error) {
       if (!isForRoom(error)) throw error;
       this.wasFull = true;
-      throw KvsError.ofProcess('DISK_FULL', "the view leader's disk is full", 'make room on it');
+      throw KvsError.ofProcess('DISK_FULL', "the view leader's disk is full", 'free up space');
     }
     this.wasFull = false;
     this.value = { version: String(version), bytes };
@@ -169,7 +169,7 @@ function openError(path: string, error: unknown): ViewStoreError {
   }
   const why = cause?.message ?? String(error);
   if (isForRoom(error)) {
-    const hint = 'make room on the disk, then start the view leader again';
+    const hint = 'free up disk space, then start the view leader again';
     return new ViewStoreError('DISK_FULL', `cannot open ${path}: ${why}`, hint, error);
   }
   if (/ermission|permitted|not a directory|No such|exists|read-only/i.test(why)) {

@@ -88,7 +88,7 @@ describe('import', () => {
     expect(stored.size).toBeLessThan(4999);
   });
 
-  test('a missing file, a directory and a missing column are told before anything is sent', async () => {
+  test('a missing file, a directory and a missing column are reported before anything is sent', async () => {
     const missing = await kvsClient(['import', join(directory, 'none.csv')]);
     expect(missing).toMatchObject({ code: 1, targets: [] });
     expect(missing.stderr).toContain('FILE_NOT_FOUND');

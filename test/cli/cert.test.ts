@@ -163,7 +163,7 @@ test('only the owner may read keys', async () => {
   for (const name of keys) expect((await stat(join(dir, name))).mode & 0o777).toBe(0o600);
 });
 
-test('subjects tell nodes from clients', async () => {
+test('subjects distinguish nodes from clients', async () => {
   await createCa(dir);
   const subjectOf = async ({ file }: { file: string }): Promise<string> =>
     new X509Certificate(await readFile(file)).subject;

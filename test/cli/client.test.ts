@@ -219,7 +219,7 @@ describe('set and del', () => {
     ]);
   });
 
-  test('del tells each key; some failed: it may have happened', async () => {
+  test('del reports each key; some failed: it may have happened', async () => {
     const client = {
       delete: (key: unknown, _options?: WriteOptions) =>
         key === 'bad'
@@ -312,5 +312,5 @@ test.each(['backup', 'restore'])('%s refuses what is no file', async (command) =
 
 test('a full disk is not a fault of the program', () => {
   const error = Object.assign(new Error('no space left'), { code: 'ENOSPC', syscall: 'write' });
-  expect(failureOf(error)).toMatchObject({ code: 'DISK_FULL', hint: 'make room on the disk' });
+  expect(failureOf(error)).toMatchObject({ code: 'DISK_FULL', hint: 'free up disk space' });
 });

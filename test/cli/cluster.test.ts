@@ -192,7 +192,7 @@ describe('without the view leader', () => {
     const told = await kvsClient(['status'], fakesWithout(dead));
     expect(told).toMatchObject({ code, stdout: expect.stringContaining(servers) });
     expect(told.stdout).toContain('the last known view');
-    expect(told.stdout.includes('reads and writes go on')).toBe(code === 0);
+    expect(told.stdout.includes('reads and writes continue')).toBe(code === 0);
     const { stdout } = await kvsClient(['status', '-o', 'json'], fakesWithout(dead));
     expect(JSON.parse(stdout)).toMatchObject({ serving: code === 0, last_known_view: true });
   });
@@ -315,7 +315,7 @@ describe('view', () => {
   });
 });
 
-test('locate tells the way from the key to its servers', async () => {
+test('locate shows the path from the key to its servers', async () => {
   const client = {
     view: () => Promise.resolve(view),
     locate: () => {

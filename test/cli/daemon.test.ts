@@ -89,7 +89,7 @@ describe('a daemon', () => {
     expect(existsSync(portsFile)).toBe(false);
   });
 
-  test('tells the service manager that it is ready, and that it stops', async () => {
+  test('notifies the service manager that it is ready, and that it stops', async () => {
     const told = join(directory, 'told');
     const program = join(directory, 'systemd-notify');
     writeFileSync(program, `#!/bin/sh\necho "$1" >> "$NOTIFY_SOCKET"\n`, { mode: 0o755 });
@@ -133,7 +133,7 @@ describe('a daemon', () => {
     clearInterval(again);
   });
 
-  test('whose words nobody reads any more goes on', async () => {
+  test('whose output is no longer read keeps running', async () => {
     const daemon = await started('well');
     daemon.child.stdout?.destroy();
     daemon.child.stderr?.destroy();
@@ -141,7 +141,7 @@ describe('a daemon', () => {
     expect(await daemon.ended).toEqual([0, null]);
   });
 
-  test.each(['text', 'json'])('whose log as %s is on a full disk goes on', async (format) => {
+  test.each(['text', 'json'])('whose log as %s is on a full disk continues', async (format) => {
     const portsFile = join(directory, `full-${format}.json`);
     const full = openSync('/dev/full', 'w');
     const ports = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0', '--ports-file', portsFile];
@@ -156,7 +156,7 @@ describe('a daemon', () => {
     expect(await ended).toEqual([0, null]);
   });
 
-  test('that cannot go on says why and ends with exit code 1', async () => {
+  test('that cannot continue says why and ends with exit code 1', async () => {
     const { code, stderr } = await finished('fake-daemon.js', 'failing');
     expect(code).toBe(1);
     expect(stderr).toMatch(/^fake-daemon: INTERNAL: the disk is gone; .*\n$/);

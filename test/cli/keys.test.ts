@@ -8,7 +8,7 @@ import { kvsClient, WRITTEN } from './support.js';
 
 const { client, requests } = scanning(['a', 'b', 'c', 'd']);
 
-test('scan stops at its limit, and goes on from the cursor', async () => {
+test('scan stops at its limit, and continues from the cursor', async () => {
   const first = await kvsClient(['scan', '--limit', '3', '--keys-only'], { client });
   expect(first.stdout).toBe('a\nb\nc\n');
   expect(requests).toMatchObject([{ keysOnly: true }]);

@@ -268,7 +268,7 @@ describe('one lease', () => {
     return { id: 7, ttlMs: 10_000, signal, revoke: resolving(), abandon: jest.fn() };
   };
 
-  test('grant does not go on renewing it', async () => {
+  test('grant does not keep renewing it', async () => {
     const lease = leaseWith();
     const told = await inConfig(['lease', 'grant', '10s'], { lease: resolving(lease) });
     expect(told.stdout).toBe('7\n');

@@ -51,7 +51,7 @@ describe('CSV', () => {
     ]);
   });
 
-  test('a bad row is told and the others are read', async () => {
+  test('a bad row is reported and the others are read', async () => {
     const text = Buffer.concat([
       Buffer.from('id,a\n1,x\n2\n3,y,z\n\n4,'),
       Buffer.from([0xff]),
@@ -78,14 +78,14 @@ describe('CSV', () => {
     });
   });
 
-  test('rows that a stray quote has swallowed are told', async () => {
+  test('rows that a stray quote has swallowed are reported', async () => {
     const text = 'id,size,note\n1,"3 inch,a\n2,4,b\n3,"5"" inch,c\n4,5,d\n';
     const rows = await rowsOf(text, 'csv');
     expect(rows.filter((row) => 'problem' in row)).toHaveLength(1);
     expect(rows.at(-1)).toMatchObject({ key: '4' });
   });
 
-  test('a quote without end is told, and the rows before it are read', async () => {
+  test('a quote without end is reported, and the rows before it are read', async () => {
     expect(await rowsOf('id,a\n1,x\n2,"y\n3,z\n', 'csv')).toEqual([
       { line: 2, key: '1', value: '{"id":"1","a":"x"}' },
       { line: 3, problem: 'a quote that opens here or later has no end' },
@@ -106,7 +106,7 @@ describe('NDJSON', () => {
     ]);
   });
 
-  test('a bad line is told and the others are read', async () => {
+  test('a bad line is reported and the others are read', async () => {
     const lines = ['{"id":1}', '[1]', '{"id":', '{"id":1.5}', '{"x":2}', 'null', '{"id":"two"}'];
     const rows = await rowsOf(lines.join('\n'), 'ndjson');
     expect(rows.map((row) => ('key' in row ? row.key : row.problem))).toEqual([

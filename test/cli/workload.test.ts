@@ -215,7 +215,7 @@ function memory() {
 describe('a run', () => {
   const mixOf = (name: string) => YCSB.find((mix) => mix.name === name)!;
 
-  test('loads keys of the size asked for, then keeps so many in flight', async () => {
+  test('loads keys of the size asked for, then keeps the requested number in flight', async () => {
     const { state, store } = memory();
     const workload = new Workload({ mix: mixOf('a'), records: 100, random: random(8) });
     await workload.load(store);
@@ -367,7 +367,7 @@ describe('kvs-client bench', () => {
     expect((await kvsClient(['bench', '--workload', 'no-such-file'])).code).toBe(1);
   });
 
-  test('failures are told, and the exit code says so', async () => {
+  test('failures are reported, and the exit code says so', async () => {
     const { store } = memory();
     const client: Store = { ...store, get: () => Promise.reject(new Error('gone')) };
     const told = await kvsClient(['bench', '--workload', 'c', ...short], { client });

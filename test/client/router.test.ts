@@ -302,7 +302,7 @@ describe('the router', () => {
     expect(views.asked).toEqual([9]);
   });
 
-  test('that is closed leaves nobody waiting', async () => {
+  test('that is closed leaves no call waiting', async () => {
     const silent = await serverOf(() => undefined);
     const { router } = routerOf(silent);
     const waiting = ask(router, write);

@@ -18,7 +18,7 @@ test.each([false, true])('a scan sends one request for each log (reverse: %s)', 
 });
 
 test.each([false, true])(
-  'a scan goes on when logs divide and join (reverse: %s)',
+  'a scan continues when logs split and join (reverse: %s)',
   async (reverse) => {
     const { client, views } = scanning(KEYS);
     const keys: string[] = [];

@@ -73,7 +73,7 @@ describe('the table of retries (D4)', () => {
     expect(table.lookup('other', 1)).toBe('new');
   });
 
-  test('tells a number that was given up from a new one, above all that it ever had, too', () => {
+  test('distinguishes a number that was given up from a new one, above all that it ever had, too', () => {
     const table = new RequestResults();
     table.record('c', 5, 0, 0, WRITE_RESULT);
     table.record('c', 3, 0, 0, WRITE_RESULT);
@@ -166,7 +166,7 @@ describe('the failure detector', () => {
     expect(detector.look([1, 2], [3], none, 31_002).replaced).toEqual([]);
   });
 
-  test('after a start of the view leader nobody is down before the grace is over', () => {
+  test('after a start of the view leader no server is down before the grace is over', () => {
     const detector = new FailureDetector(settings);
     for (const server of [1, 2, 3]) detector.expect(server, false, 0);
     expect(detector.look([1, 2, 3], [], none, 9999)).toEqual({ down: [], replaced: [], brake: '' });
@@ -202,7 +202,7 @@ describe('rows of the bucket table', () => {
     (server: number): boolean =>
       servers.includes(server);
 
-  test('lose who is down, but never the last copies (D6)', () => {
+  test('lose servers that are down, but never the last copies (D6)', () => {
     const row = rowOf(5, [1, 2, 3]);
     expect(withoutDown(row, up(2, 3))).toMatchObject({ replicas: [2, 3], target: [1, 2, 3] });
     expect(withoutDown(row, up())).toBeNull();

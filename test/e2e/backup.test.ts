@@ -219,7 +219,7 @@ longTest(
     // As if it had been killed in the middle of a block.
     truncateSync(file, Math.floor(bytes.length / 2));
     const incomplete = await source.client(['restore', file]);
-    expect(incomplete.stderr).toMatch(/BAD_BACKUP: .*run the same `kvs-client backup` to go on/);
+    expect(incomplete.stderr).toMatch(/BAD_BACKUP: .*run the same `kvs-client backup` to resume/);
     // Written later: it must not come into what was read at the instant of the first part.
     await client.set('key 0', 'later');
     await client.set('later', 'later');

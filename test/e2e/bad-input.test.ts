@@ -138,12 +138,12 @@ describe('daemons', () => {
       const found = log.split('\n').filter((line) => line.includes(dataOf(daemon)));
       expect(found).toEqual([
         expect.stringMatching(/has no (data: this is the|view: a) new/),
-        expect.stringMatching(/(starts with the data|goes on from epoch \d+) in/),
+        expect.stringMatching(/(starts with the data|resumes from epoch \d+) in/),
       ]);
     }
   });
 
-  test('who registers with an address that is none is not taken in', async () => {
+  test('a server that registers with an invalid address is not admitted', async () => {
     const cluster = await startCluster(2);
     const leader = new LeaderServiceClient(cluster.leaderAddress, credentials.createInsecure());
     const request = RegisterRequest.create({ id: 'stray', address: 'nowhere', weight: 1 });

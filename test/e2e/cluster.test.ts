@@ -82,7 +82,7 @@ describe('kill -9', () => {
   );
 
   longTest(
-    'of the view leader: reads and writes go on; it comes back as the same cluster',
+    'of the view leader: reads and writes continue; it comes back as the same cluster',
     async () => {
       const cluster = await startCluster(3);
       const client = await clientOf(cluster);

@@ -41,7 +41,7 @@ function serve() {
   return { view, watchers, open };
 }
 
-test('an update is converted and encoded once for all who watch, without users', () => {
+test('an update is converted and encoded once for all watchers, without users', () => {
   const { view, watchers, open } = serve();
   const watches = [userCalled('ann', ''), userCalled('bob', ''), TRUSTED].map(open);
   const update: ViewUpdate = { type: 'viewUpdate', view: { ...view, epoch: 2 }, delta: null };

@@ -97,7 +97,7 @@ function register(port: number, credentials: Credentials): Promise<number> {
   });
 }
 
-test('an attempt to register whose packets were lost is begun anew, on another connection', async () => {
+test('an attempt to register whose packets were lost is begun again, on another connection', async () => {
   const { server, sockets } = await lossy(await leader(), 1);
   const { port } = server.address() as AddressInfo;
   expect(await register(port, PLAIN)).toBe(1);

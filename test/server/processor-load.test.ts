@@ -24,7 +24,7 @@ class Process {
   }
 }
 
-test('a process is busy after half a minute without processor time left', () => {
+test('a process is busy after half a minute of CPU saturation', () => {
   const one = new Process();
   expect(one.run(29, 1, 1)).toBe(false);
   expect(one.run(3, 1, 1)).toBe(true);
@@ -42,7 +42,7 @@ test('a pause ends the half minute', () => {
   }
 });
 
-test('neither waiting for a processor nor work of other threads makes a process busy', () => {
+test('neither waiting for a CPU nor work of other threads makes a process busy', () => {
   expect(new Process().run(100, 0.5, 1)).toBe(false);
   expect(new Process().run(100, 3, 0.5)).toBe(false);
 });

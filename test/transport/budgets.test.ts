@@ -79,7 +79,7 @@ async function turns(count: number): Promise<void> {
 }
 
 describe('a client that does not read', () => {
-  test('is cut off at its budget, and others go on', async () => {
+  test('is cut off at its budget, and others continue', async () => {
     const refusals: Ended[] = [];
     const later: (() => void)[] = [];
     const serve = ({ key }: Operation, answer: (result: Result) => void): void => {
@@ -250,7 +250,7 @@ describe('frames', () => {
     expect(counts).toEqual(expected);
   });
 
-  test('on their way are counted, and there is room again when one is written', () => {
+  test('on their way are counted, and there is capacity again when one is written', () => {
     const written: ((error?: Error) => void)[] = [];
     let told = 0;
     const stream = { write: (_: Buffer, done: () => void) => written.push(done) > 0 };

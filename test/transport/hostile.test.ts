@@ -140,7 +140,7 @@ describe('a listener without services of its own, as any other,', () => {
     expect(text).toMatch(/\/(%C3%A9)+$/);
   });
 
-  test('gathers no large frames but those of DATA, whoever the client claims to be', async () => {
+  test('gathers no large frames but those of DATA, whatever identity the client claims', async () => {
     const client = await rawClient(
       await listen(() => undefined),
       settingsOf([[Setting.Direct, 1]]),

@@ -37,7 +37,7 @@ function set(bytes: number): Operation {
   });
 }
 
-test('operations that nobody answers fill it up; others are refused, small ones go on', async () => {
+test('unanswered operations fill it up; others are refused, small ones continue', async () => {
   // What is beyond it has room for a frame of each client that has begun to arrive.
   const memory = new Memory(52 * MiB);
   const held: (() => void)[] = [];
@@ -67,7 +67,7 @@ test('operations that nobody answers fill it up; others are refused, small ones 
   await until(() => memory.used === 0);
 });
 
-test('a unary call that it has no room for is refused, and nothing of it is kept', async () => {
+test('a unary call that it has no capacity for is refused, and nothing of it is kept', async () => {
   const memory = new Memory(MiB);
   const later: (() => void)[] = [];
   const address = await listenWith(memory, (listener) =>
@@ -113,7 +113,7 @@ test('messages that never end take no more than there is, and go with their conn
   await until(() => memory.used === 0);
 });
 
-test('answers that nobody reads are counted, and the stream ends when there is no room', async () => {
+test('unread answers are counted, and the stream ends when there is no capacity', async () => {
   const memory = new Memory(24 * MiB);
   const value = Buffer.alloc(MiB);
   const serve = (_: Operation, answer: (result: Result) => void): void => {

@@ -74,7 +74,7 @@ function operationOf(kind: OperationKind, value: Buffer | null = null): Operatio
   return Operation.of({ kind, key: 'k', value, clientSequence: 1, timeoutMs: 60_000 });
 }
 
-test('memory: the writes of one user on many connections leave room for a scan', async () => {
+test('memory: the writes of one user on many connections leave capacity for a scan', async () => {
   const memory = new Memory(16 * MiB);
   const [address, listener] = await serve({ memory });
   const write = operationOf(OperationKind.Set, Buffer.alloc(100_000));
@@ -109,7 +109,7 @@ test.each([
   expect(await ask(clientOf(address, 'ann'), operationOf(OperationKind.Scan))).toMatchObject(OK);
 });
 
-test('memory: idle watchers hold none, and their changes wait until there is room', async () => {
+test('memory: idle watchers hold none, and their changes wait until there is capacity', async () => {
   const memory = new Memory(8 * MiB);
   const waiting: ((result: Result) => void)[] = [];
   let unreadBytes = 0;

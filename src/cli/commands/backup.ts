@@ -71,8 +71,8 @@ async function backUp(session: Session, path: string): Promise<void> {
     };
     const backup = await Backup.open(path, client, onRecords, interrupted);
     const before = backup.records;
-    if (before > 0) output.note(`${path} has ${plural(before, 'record')} already: going on`);
-    const goOn = `what was read is in ${path}; run the same command again to go on`;
+    if (before > 0) output.note(`${path} has ${plural(before, 'record')} already: resuming`);
+    const goOn = `what was read is in ${path}; run the same command again to resume`;
     try {
       if (!(await backup.run())) {
         output.note(goOn);
@@ -167,12 +167,12 @@ async function tellRestore(
   try {
     if (!(await run.run(file))) {
       const done = plural(run.records, 'record');
-      output.note(`${done} written; run it again with --existing keep to go on`);
+      output.note(`${done} written; run it again with --existing keep to resume`);
       return;
     }
   } catch (error) {
     const { code, message, exitCode } = failureOf(error);
-    const hint = 'what was written stays; run it again with --existing keep to go on';
+    const hint = 'what was written stays; run it again with --existing keep to resume';
     const hasWritten = run.records + run.transactions > 0;
     throw new CommandError(code, message, hint, hasWritten ? Exit.Unknown : exitCode);
   } finally {

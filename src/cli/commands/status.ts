@@ -161,7 +161,7 @@ function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse
 
 function warningsOf(findings: Findings): string[] {
   const { answer, trial, leaderProblem } = findings;
-  const effect = servesAll(findings) ? 'reads and writes go on, but ' : '';
+  const effect = servesAll(findings) ? 'reads and writes continue, but ' : '';
   const leader =
     `${leaderProblem}; ${effect}no server can join, or take over from another one; ` +
     'start the view leader again';

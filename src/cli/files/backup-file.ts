@@ -95,7 +95,7 @@ export async function* blocksOf(file: FileHandle, start = 0): AsyncGenerator<Pla
   }
 }
 
-export const UNFINISHED = 'the backup was interrupted; run the same `kvs-client backup` to go on';
+export const UNFINISHED = 'the backup was interrupted; run the same `kvs-client backup` to resume';
 
 function decoded(bytes: Buffer, at: number): BackupBlock {
   try {

@@ -164,7 +164,7 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     5,
     false,
     true,
-    'delete records, or make room on that disk; reads and deletes go on',
+    'delete records, or free up space there; reads and deletes continue',
   ),
   [Code.Compacted]: row(
     'COMPACTED',

@@ -119,9 +119,7 @@ function effectsOf(changed: ViewParameters, { parameters: before, rows }: View):
   }
   if (rebalanceRateBytes !== before.rebalanceRateBytes) {
     const limit =
-      rebalanceRateBytes === 0
-        ? 'as fast as clients allow'
-        : `at ${rebalanceRateBytes} bytes a second`;
+      rebalanceRateBytes === 0 ? 'as fast as clients allow' : `at ${rebalanceRateBytes} bytes/s`;
     effects.push(`a server sends others what is to be moved ${limit}`);
   }
   if (changed.slowAfterMs !== before.slowAfterMs) {

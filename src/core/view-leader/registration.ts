@@ -92,7 +92,7 @@ export function refusalOf(
     return refuse(
       'STALE_INCARNATION',
       `server ${request.id} already started ${known.incarnation} times, this is start ` +
-        `${request.incarnation}: its data directory is an old copy; empty it to join anew`,
+        `${request.incarnation}: its data directory is an old copy; empty it to rejoin`,
     );
   }
   return null;

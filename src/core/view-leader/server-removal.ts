@@ -247,7 +247,7 @@ export class ServerRemoval {
 function lossesOf({ lost, older }: Removed): string {
   const parts = older.map(
     ({ server, buckets, records }) =>
-      `${buckets} buckets would go on from the copy on server ${server}, which may be older ` +
+      `${buckets} buckets would resume from the copy on server ${server}, which may be older ` +
       `(at least ${records} records)`,
   );
   if (lost > 0) parts.push(`${lost} would be lost entirely, as no live server has a copy`);

@@ -195,7 +195,7 @@ function floorWarnings({ rows, parameters, members }: View): string[] {
     closed.length === 0
       ? ''
       : `${closed.length} buckets take no writes: too few in-sync replicas; ${missing(closed)}; ` +
-        'after --replace-after without it, or when it is removed, the others go on alone',
+        'after --replace-after without it, or when it is removed, the others continue alone',
     lowered.length === 0
       ? ''
       : `${lowered.length} buckets take writes with fewer in-sync replicas than --min-in-sync: ` +
@@ -292,9 +292,9 @@ function fullDisks({ members, rows }: View, { reports, isLive }: StatusInputs): 
     if (!isFull || !isLive(server)) return [];
     const what = `the disk of server ${members.get(server)?.id} is nearly full`;
     const buckets = rows.filter(({ replicas }) => replicas.includes(server)).length;
-    if (buckets === 0) return [`${what}: it gets no buckets; make room on the disk`];
+    if (buckets === 0) return [`${what}: it gets no buckets; free up disk space`];
     const effect = `its ${buckets} buckets take only deletes`;
-    return [`${what}: ${effect}; make room on the disk, or delete records`];
+    return [`${what}: ${effect}; free up disk space, or delete records`];
   });
 }
 

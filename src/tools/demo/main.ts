@@ -103,7 +103,7 @@ function farewell(cluster: LocalCluster, directory: string): void {
   process.stdout.write(
     [
       '',
-      'The cluster goes on. Talk to it:',
+      'The cluster keeps running. To use it:',
       `  export KVS_LEADER=${cluster.leaderAddress}`,
       `  node ${bin} status`,
       'Stop it:',

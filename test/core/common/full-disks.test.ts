@@ -104,6 +104,6 @@ describe('while the disk of a server is full', () => {
     harness.pass(1000);
     const warnings = harness.leader.status(harness.now).warnings.join();
     expect(warnings).toContain('the disk of server id 2 is nearly full');
-    expect(warnings).toContain('make room on the disk, or delete records');
+    expect(warnings).toContain('free up disk space, or delete records');
   });
 });

@@ -103,7 +103,7 @@ describe('in a namespace', () => {
     return Object.assign(readdressed(operation, 0, operation.timeoutMs, 0), { context, ttlMs });
   }
 
-  test('the first add decides when the value expires, and the next one begins anew', () => {
+  test('the first add decides when the value expires, and the next one begins again', () => {
     const cluster = withNamespace();
     const add = (): string | null => text(cluster.run(1, named(cluster.add(key, 1), 1000)));
     expect(add()).toBe('1');

@@ -54,7 +54,7 @@ describe('getr', () => {
     expect(new Set(texts(cluster.results.get(read)))).toEqual(new Set(['new']));
   });
 
-  test('a part that nobody answers: refused when its time is over', () => {
+  test('a part without an answer is refused at its deadline', () => {
     const cluster = two();
     cluster.lost = ({ message }) => message.type === 'decide';
     const value = new TextEncoder().encode('new');

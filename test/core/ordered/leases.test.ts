@@ -40,7 +40,7 @@ test('one request renews many leases, and does not wait for one that is being en
   ]);
 });
 
-test('the end of a lease is told only when it is committed', () => {
+test('the end of a lease is reported only when it is committed', () => {
   const cluster = ordered();
   cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
   cluster.run(1, asked(transaction([put('a', '1', LEASE)])));

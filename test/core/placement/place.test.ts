@@ -278,7 +278,7 @@ describe('the servers of a team', () => {
     expect(placeByRing(some([]), parameters, busy)).toEqual(calm);
   });
 
-  test('go on as before while their load is not known', () => {
+  test('continue as before while their load is not known', () => {
     const busy = placeByRing(some([1], 3), parameters, null);
     expect(primaries(busy).size).toBe(3);
     expect(placeByRing(serversOf(3), parameters, busy)).toEqual(busy);

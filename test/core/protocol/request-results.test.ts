@@ -83,7 +83,7 @@ describe('the results that are kept for retries', () => {
     expect(table.lookup(honest, 1)).toEqual(WRITE_RESULT);
   });
 
-  test('of silent clients are dropped, which gives their user room again', () => {
+  test('of silent clients are dropped, which frees the share of their user', () => {
     const table = new RequestResults();
     const eve = tagOf('eve');
     for (const client of ['a', 'b']) table.record(eve + client, 1, 0, 0, WRITE_RESULT);

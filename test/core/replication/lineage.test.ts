@@ -24,7 +24,7 @@ test('the end of a former log is followed by the present one, but only for its b
   expect(placeAfter(log, 0, 80)).toEqual({ log: 9, after: 200, last: Infinity, buckets: [0, 1] });
 });
 
-test('a divided log keeps the origins of its buckets', () => {
+test('a split log keeps the origins of its buckets', () => {
   const log = joined([0, 1, 2], [FIRST, OTHER]);
   const part = joined([1], [{ ...log, last: 300 }]);
   expect(placeAfter(part, 1, 20)).toEqual({ log: 1, after: 20, last: 80, buckets: [1] });

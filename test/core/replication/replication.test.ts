@@ -34,7 +34,7 @@ describe('prepare and commit', () => {
     expect(text(cluster.run(1, cluster.get('k')))).toBe('b');
   });
 
-  test('a condition that rests on an uncommitted write is told when that commits', () => {
+  test('a condition that rests on an uncommitted write is reported when that commits', () => {
     const cluster = threeServers();
     cluster.lost = ({ to }) => to === 3;
     const write = cluster.submit(1, cluster.set('k', 'v'));
@@ -47,7 +47,7 @@ describe('prepare and commit', () => {
     expect(cluster.results.get(refused)?.code).toBe(Code.ConditionNotMet);
   });
 
-  test('such a refusal needs the lease: another primary may have gone on since (D1)', () => {
+  test('such a refusal needs the lease: another primary may have continued since (D1)', () => {
     const cluster = threeServers();
     // The entry is on the other replicas, but the own disk is stuck.
     const node = cluster.node(1);
@@ -206,7 +206,7 @@ describe('retries (D4)', () => {
     expect(text(cluster.run(1, cluster.get('k')))).toBe('v');
   });
 
-  test('a retry is told what the first attempt replaced', () => {
+  test('a retry returns what the first attempt replaced', () => {
     const cluster = threeServers();
     const first = cluster.run(1, cluster.set('k', 'a', 1));
     const second = cluster.run(1, cluster.set('k', 'b', 2));
@@ -269,7 +269,7 @@ describe('messages that are lost', () => {
     expect(sent).toBeLessThan(60);
   });
 
-  test('acknowledgements that are lost do not close the window of a replica for good', () => {
+  test('acknowledgements that are lost do not close the window of a replica permanently', () => {
     const cluster = threeServers();
     const value = 'v'.repeat(64 * 1024);
     const sent: number[] = [];
@@ -289,7 +289,7 @@ describe('messages that are lost', () => {
     expect(entriesIn(cluster.node(2).log)).toHaveLength(181);
   });
 
-  test('an idle secondary hears of the last commit although the notice was lost', () => {
+  test('an idle secondary learns of the last commit although the notice was lost', () => {
     const cluster = threeServers();
     let notices = 0;
     cluster.lost = ({ to, message }) => {
@@ -341,8 +341,8 @@ describe('views that were skipped', () => {
   });
 });
 
-describe('a bucket that begins anew', () => {
-  test('goes on from what its replica set has; copies of other servers are void (D6)', () => {
+describe('a bucket that begins again', () => {
+  test('continues from what its replica set has; copies of other servers are void (D6)', () => {
     const cluster = threeServers();
     cluster.run(1, cluster.set('k', 'kept'));
     cluster.pass(200);

@@ -63,7 +63,7 @@ function verdict({ dedup }: ReplicaState, number: number, client = 'client'): De
 }
 
 describe('a log that follows others', () => {
-  test('goes on from the highest sequence, ballot and version, with nothing prepared', () => {
+  test('continues from the highest sequence, ballot and version, with nothing prepared', () => {
     const long = logOf(
       1,
       [0],
@@ -147,7 +147,7 @@ describe('retries (D4)', () => {
     expect([5, 6].map((number) => verdict(part, number))).toEqual(['resolved', 'new']);
   });
 
-  test('by clients of other buckets take no room', () => {
+  test('by clients of other buckets take no space', () => {
     const whole = logOf(
       1,
       [0, 1],
@@ -185,7 +185,7 @@ describe('retries (D4)', () => {
 });
 
 describe('the clock', () => {
-  test('goes on from the earliest of the former ones, so that no value ends early', () => {
+  test('continues from the earliest of the former ones, so that no value ends early', () => {
     const early = logOf(1, [0], [{ bucket: 0, number: 1, atMs: 5000 }]);
     const late = logOf(2, [1], [{ bucket: 1, number: 2, atMs: 9000 }]);
     const state = successor([0, 1], [early, late], 300);

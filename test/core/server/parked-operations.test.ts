@@ -61,7 +61,7 @@ describe('operations that wait for a key', () => {
     expect(server.served).toEqual(server.served.toSorted((left, right) => left - right));
   });
 
-  test('go on one after the other when each makes the key busy again', () => {
+  test('continue one after the other when each makes the key busy again', () => {
     const server = new BusyServer();
     server.busy.add('hot');
     for (let request = 0; request < 5; request += 1) server.set(request, 'hot');

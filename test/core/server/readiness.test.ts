@@ -76,7 +76,7 @@ describe('a server is ready', () => {
     expect(serviceOf(cluster.node(1).machine, cluster.now)).toMatchObject({ unreadable: 0 });
   });
 
-  test('also with a full disk: reads and deletes go on', () => {
+  test('also with a full disk: reads and deletes continue', () => {
     const cluster = begin();
     cluster.node(1).machine.room.note(1, true);
     expect(limits(cluster)[0]).toMatch(/take only deletes: the disk of server 1 is nearly full/);

@@ -177,7 +177,7 @@ describe('buckets that get other logs', () => {
     }
   });
 
-  test('are copied anew by a server that was not in sync', () => {
+  test('are copied again by a server that was not in sync', () => {
     const cluster = filled();
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
     const two = heldBy(2, [WHOLE], [1, 2]);
@@ -306,7 +306,7 @@ test('a restarted primary does not wait for a removed server that is still in it
 });
 
 describe('after a loss that was accepted (D6)', () => {
-  test('a server on which all begins anew has nothing to go on from', () => {
+  test('a server on which all begins again has nothing to continue from', () => {
     const cluster = new Cluster(ALL);
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
     cluster.adopt(viewOf(1, heldBy(1, [WHOLE], [1, 2]), ALL));
@@ -317,7 +317,7 @@ describe('after a loss that was accepted (D6)', () => {
     expect(cluster.run(3, cluster.set('a', 'b'))?.code).toBe(Code.Ok);
   });
 
-  test('the copy that the buckets went on from is kept, if its log was ending', () => {
+  test('the copy that the buckets continued from is kept, if its log was ending', () => {
     const cluster = filled();
     cluster.deliver(ending(2, [WHOLE], HALVES), 2);
     for (const server of [1, 3]) cluster.nodes.delete(server);
@@ -357,7 +357,7 @@ describe('after a loss that was accepted (D6)', () => {
     expect(Math.abs(one - other)).toBeLessThan(100);
   });
 
-  test('a log that began anew is joined with one that did not', () => {
+  test('a log that began again is joined with one that did not', () => {
     const cluster = filled();
     divide(cluster);
     // One of the two began anew, from the copies of the same servers.
@@ -374,7 +374,7 @@ describe('the replay of a regrouping', () => {
   test.each([
     ['before the log was to end', false],
     ['while the log was ending', true],
-  ])('goes on from a checkpoint from %s', (_, hasEnd) => {
+  ])('continues from a checkpoint from %s', (_, hasEnd) => {
     const cluster = filled();
     const three = cluster.node(3);
     // The primary does not receive the view.

@@ -76,7 +76,7 @@ describe('a setr within one bucket', () => {
     expect(cluster.run(1, cluster.get('key-0'))).toMatchObject({ found: false });
   });
 
-  test('sent twice takes effect once, and both are told the same (D4)', () => {
+  test('sent twice takes effect once, and both get the same result (D4)', () => {
     const cluster = one();
     const twice = cluster.setr(keys.map((key) => write(key, 'x')));
     const requests = [cluster.submit(1, twice), cluster.submit(1, twice)];

@@ -115,7 +115,7 @@ test('one that is in doubt keeps the log from its end, and no write from the log
   expect(hasEnded(cluster)).toBe(true);
 });
 
-test('a retry finds its result after the logs of a commit were joined and divided (D4)', () => {
+test('a retry finds its result after the logs of a commit were joined and split (D4)', () => {
   const cluster = new Cluster(ALL);
   cluster.adopt(view(1, ...parts(1)));
   cluster.pass(1000);

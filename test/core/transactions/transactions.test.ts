@@ -13,7 +13,7 @@ import { resolving, two, write } from './two-logs.js';
 const keys = Array.from({ length: 12 }, (_, index) => `key-${index}`);
 
 describe('setr', () => {
-  test('all keys get the same version, and the buckets that took part are told (D3)', () => {
+  test('all keys get the same version, and the buckets that took part are reported (D3)', () => {
     const cluster = two();
     const result = cluster.run(1, cluster.setr(keys.map((key) => write(key))));
     expect(result).toMatchObject({ code: Code.Ok, participants: 2 });
@@ -51,7 +51,7 @@ describe('setr', () => {
     expect(new Set(results)).toEqual(new Set([Code.Ok]));
   });
 
-  test('of two commits that hold what the other one wants, one goes on at once', () => {
+  test('deadlock is avoided: one of two conflicting transactions continues at once', () => {
     const cluster = two();
     const writes = keys.map((key) => write(key));
     const there = cluster.submit(1, cluster.setr(writes));
@@ -204,7 +204,7 @@ describe('setr', () => {
     expect(codeOf(again)).toBe(Ok);
   });
 
-  test('a vote that nobody counts locks nothing', () => {
+  test('a vote that no coordinator counts locks nothing', () => {
     const cluster = two();
     const node = cluster.node(1);
     const stray: VoteRequest = {

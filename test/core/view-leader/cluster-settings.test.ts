@@ -47,7 +47,7 @@ describe('the settings of a cluster', () => {
     },
   );
 
-  test('fewer copies for a write are told, and let buckets take writes again (D2)', () => {
+  test('fewer copies for a write are reported, and let buckets take writes again (D2)', () => {
     const harness = founded(3);
     for (const server of [2, 3]) {
       harness.alive.delete(server);

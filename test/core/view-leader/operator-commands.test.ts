@@ -35,7 +35,7 @@ describe('drain', () => {
     expect(harness.view.rows.filter(({ replicas }) => replicas.includes(2))).toHaveLength(24);
   });
 
-  test('is refused when nobody else could take over', () => {
+  test('is refused when no other server could take over', () => {
     const harness = founded(1);
     expect(harness.operator.drain('id 1', false)).toMatchObject({ code: 'NO_SERVERS' });
     expect(harness.operator.drain('id 9', false)).toMatchObject({

@@ -57,7 +57,7 @@ describe('a server whose port refuses connections', () => {
     expect(warningsOf(harness)).toBe('');
   });
 
-  test('is told why, for its log, now and then', () => {
+  test('receives the reason, for its log, now and then', () => {
     const harness = founded(4);
     deafen(harness, 2);
     harness.pass(12_000);
@@ -159,7 +159,7 @@ describe('a server that only the view leader cannot reach', () => {
 });
 
 describe('a new server that cannot be reached', () => {
-  test('is given no data, and is told why; it gets some when it can be', () => {
+  test('is given no data, and receives the reason; it gets some when it can be', () => {
     const harness = founded(3);
     harness.refusing.add(4);
     harness.register(4);

@@ -116,7 +116,7 @@ describe('a counted view change (V4)', () => {
     expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
   });
 
-  test('goes on where it was after a restart of the view leader', () => {
+  test('continues where it was after a restart of the view leader', () => {
     const harness = planned();
     start(harness);
     const { number, replicasPlanned } = harness.view.change;

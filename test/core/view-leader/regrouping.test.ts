@@ -66,7 +66,7 @@ describe('a new cluster', () => {
 });
 
 describe('a log whose buckets are to part', () => {
-  test('is divided before any of them moves', () => {
+  test('is split before any of them moves', () => {
     const { harness, primary } = growing();
     const [before] = harness.logs();
     // The primary is cut off from the view leader for a while.
@@ -137,7 +137,7 @@ describe('a log whose buckets are to part', () => {
     if (which === 'former') expect(harness.logs()[0]!.ending![0]!.log).toBe(logs[0]);
   });
 
-  test('continues from its own best copy if it was divided while its primary was dead (D6)', () => {
+  test('continues from its own best copy if it was split while its primary was dead (D6)', () => {
     const harness = founded(3);
     harness.leader.namespaces.create('other', Mode.Strong, 0, 4);
     for (const server of [2, 3, 1]) {
@@ -175,7 +175,7 @@ describe('a log whose buckets are to part', () => {
     expect(harness.view.rows.every((row) => learnersOf(row).length === 0)).toBe(true);
   });
 
-  test('is not divided while a lost replica of it is rebuilt (D6)', () => {
+  test('is not split while a lost replica of it is rebuilt (D6)', () => {
     const harness = founded(3);
     harness.alive.delete(3);
     harness.pass(2000);
@@ -203,7 +203,7 @@ describe('a log whose buckets are to part', () => {
   });
 });
 
-describe('a team with a server that has no processor time left', () => {
+describe('a team with a server whose CPU is saturated', () => {
   test('has a log for each of its servers, and one again when there is time', () => {
     const harness = founded(3);
     const primary = harness.logs()[0]!.replicas[0]!;

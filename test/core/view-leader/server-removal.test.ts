@@ -42,7 +42,7 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true, lost: 0 });
   });
 
-  test('goes on from the most complete copy that a live server has', () => {
+  test('continues from the most complete copy that a live server has', () => {
     const harness = alone();
     harness.copies.set(2, copiesOf(harness, 5, 100));
     harness.copies.set(3, copiesOf(harness, 5, 90));
@@ -58,7 +58,7 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     const refused = harness.operator.remove('id 1', false);
     expect(refused).toMatchObject({ ok: false, code: 'DATA_LOSS' });
     expect(refused.ok ? '' : refused.message).toMatch(
-      /32 buckets would go on from the copy on server id 2, which may be older \(at least 3200 records\)/,
+      /32 buckets would resume from the copy on server id 2, which may be older \(at least 3200 records\)/,
     );
     harness.pass(50);
     expect(harness.view).toBe(before);
@@ -79,7 +79,7 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     harness.copies.set(3, copiesOf(harness, 5, 90).slice(1));
     harness.pass(50);
     const refused = harness.operator.remove('id 1', false);
-    expect(refused.ok ? '' : refused.message).toMatch(/32 buckets would go on.*32 would be lost/);
+    expect(refused.ok ? '' : refused.message).toMatch(/32 buckets would resume.*32 would be lost/);
     expect(harness.operator.remove('id 1', true)).toMatchObject({ ok: true, lost: 32 });
     harness.pass(50);
     expect(harness.logs().map(({ replicas }) => replicas.join())).toEqual(['2,3', '3']);
@@ -105,7 +105,7 @@ describe('removing the server with the only in-sync copies (D6)', () => {
     expect(refused.ok ? '' : refused.message).toMatch(/server id 3 hears it.*process has ended/);
   });
 
-  test('goes on from all copies that are equal', () => {
+  test('continues from all copies that are equal', () => {
     const harness = alone();
     for (const server of [2, 3]) harness.copies.set(server, copiesOf(harness, 5, 100));
     harness.pass(50);
@@ -132,7 +132,7 @@ describe('a server that started again and was not compared with others', () => {
     harness.pass(100);
     const refused = harness.operator.remove('id 3', false);
     expect(refused).toMatchObject({ ok: false, code: 'DATA_LOSS' });
-    expect(refused.ok ? '' : refused.message).toMatch(/32 buckets would go on.*server id 1/);
+    expect(refused.ok ? '' : refused.message).toMatch(/32 buckets would resume.*server id 1/);
     harness.pass(100);
     expect(harness.view.rows.every(({ replicas }) => replicas.length === 2)).toBe(true);
     expect(harness.operator.remove('id 3', true)).toMatchObject({ ok: true, lost: 0 });
@@ -182,7 +182,7 @@ describe('the most complete copy', () => {
 });
 
 describe('servers that vanish together', () => {
-  test('are taken out when a server that is left misses them; their buckets go on', () => {
+  test('are taken out when a server that is left misses them; their buckets continue', () => {
     const harness = founded(5);
     for (const server of [1, 2, 3]) harness.alive.delete(server);
     harness.pass(2000);

@@ -104,7 +104,7 @@ const states: Record<string, readonly [make: () => LeaderHarness, says: RegExp, 
       return harness;
     },
     /the disk of server id 2 is nearly full: its 32 buckets take only deletes/,
-    /make room on the disk, or delete records/,
+    /free up disk space, or delete records/,
   ],
   'a server waits to compare its log': [
     () => {
@@ -137,7 +137,7 @@ test.each(Object.entries(states))('%s', (_, [make, says, remedy]) => {
   expect(warning).toMatch(remedy);
 });
 
-test('a cluster that is well has no warnings', () => {
+test('a healthy cluster has no warnings', () => {
   const harness = whole();
   expect(harness.view.rows.every(({ replicas }) => replicas.length > 1)).toBe(true);
   harness.admitAll();

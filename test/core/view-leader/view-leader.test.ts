@@ -36,7 +36,7 @@ describe('registration', () => {
     expect(alone.view.rows).toHaveLength(32);
   });
 
-  test('a server of another cluster is refused and told what to do', () => {
+  test('a server of another cluster is refused with a hint', () => {
     const answer = founded(2).register(9, { clusterId: 'other' });
     expect(answer).toMatchObject({ ok: false, code: 'FOREIGN_CLUSTER' });
     expect(answer.ok ? '' : answer.message).toMatch(/data is kept/);
@@ -63,7 +63,7 @@ describe('registration', () => {
     expect(harness.view.rows).toEqual(rows);
   });
 
-  test('a heartbeat of an unknown start is told to register again', () => {
+  test('a heartbeat of an unknown start must register again', () => {
     const harness = founded(2);
     harness.beat(1, 7);
     expect(harness.sent.at(-1)?.message).toMatchObject({ code: 'REGISTER_AGAIN' });
@@ -82,7 +82,7 @@ describe('epochs', () => {
     expect(new Set(epochs).size).toBe(epochs.length);
   });
 
-  test('a restart alone makes no epoch and takes nobody out', () => {
+  test('a restart alone makes no epoch and takes no server out', () => {
     const harness = founded(3);
     const again = new LeaderHarness(harness.view);
     again.pass(5000);
@@ -249,7 +249,7 @@ describe('removing a server', () => {
     expect(rows.every(({ founded: anew }) => anew === 0)).toBe(true);
   });
 
-  test('with the only copy of a bucket needs the loss to be accepted; then it begins anew (D6)', () => {
+  test('with the only copy of a bucket needs the loss to be accepted; then it begins again (D6)', () => {
     const harness = founded(2);
     harness.alive.delete(1);
     harness.pass(8000);
@@ -313,7 +313,7 @@ describe('a link that is cut', () => {
     expect(harness.view.rows.some(({ replicas }) => replicas.includes(1))).toBe(true);
   });
 
-  test('takes out the one that nobody hears', () => {
+  test('takes out the one that no server can reach', () => {
     const harness = founded(4);
     for (const server of [1, 2, 4]) harness.unheard.set(server, [3]);
     harness.pass(1000);
@@ -321,7 +321,7 @@ describe('a link that is cut', () => {
     expect(rows.every(({ replicas }) => !replicas.includes(3))).toBe(true);
   });
 
-  test('that is mended lets it catch up again', () => {
+  test('that is repaired lets it catch up again', () => {
     const harness = founded(3);
     harness.unheard.set(1, [2]);
     harness.pass(1000);

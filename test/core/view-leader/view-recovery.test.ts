@@ -22,7 +22,7 @@ describe('recovering a lost view', () => {
   const older = viewOf(4, rowOf(4, [1, 2, 3]), [1, 2, 3, 4]);
   const newer = viewOf(6, rowOf(6, [2, 3], [2, 3, 1]), [1, 2, 3, 4]);
 
-  test('waits for everyone who holds a bucket, or should, in the newest copy', () => {
+  test('waits for every server that holds a bucket, or should, in the newest copy', () => {
     const recovery = new ViewRecovery(nobody);
     expect(recovery.missing()).toBeNull();
     offer(recovery, 1, older);
@@ -49,7 +49,7 @@ describe('recovering a lost view', () => {
     }
   });
 
-  test('goes on without those that are named, and counts them as down', () => {
+  test('continues without those that are named, and counts them as down', () => {
     const recovery = new ViewRecovery(new Set(['id-3']));
     offer(recovery, 1, older);
     offer(recovery, 2, newer);

@@ -141,7 +141,7 @@ test('the removal of one server does not end the waiting for another', () => {
   expect(harness.view.rows[0]!.floor).toBe(2);
 });
 
-test('stalls of the view leader do not begin the wait for a lower floor anew', () => {
+test('stalls of the view leader do not restart the wait for a lower floor', () => {
   const harness = pair();
   harness.alive.delete(2);
   for (let round = 0; round < 5; round += 1) {

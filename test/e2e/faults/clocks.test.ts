@@ -52,7 +52,7 @@ test('a primary whose machine was suspended reads nothing that is out of date', 
   expect(await readAfterSleep(SUSPENDABLE, {})).toBe('new');
 });
 
-test('a confirmed read is right even when no clock of a paused machine went on', async () => {
+test('a confirmed read is right even when no clock of a paused machine advanced', async () => {
   expect(await readAfterSleep(`${SUSPENDABLE}?paused`, { confirm: true })).toBe('new');
 });
 

@@ -132,7 +132,7 @@ test('of two servers with one address, the second is refused while the first liv
 test.each([
   ['a cluster of two', 2, ['--replicas', '2']],
   ['a shard of two', 4, ['--policy', 'shards', '--shards', '2']],
-])('%s goes on when one server is dead for good (D2)', async (_name, servers, options) => {
+])('%s continues when one server is dead permanently (D2)', async (_name, servers, options) => {
   const patience = ['--replace-after', '3s'];
   const cluster = newCluster(temporaryDirectory(), [...options, ...patience]);
   await cluster.start(servers);

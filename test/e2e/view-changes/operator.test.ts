@@ -57,7 +57,7 @@ async function carriedOut(cluster: LocalCluster, ...args: string[]): Promise<str
   return said;
 }
 
-describe('a server with the only in-sync copies is gone for good (D6)', () => {
+describe('a server with the only in-sync copies is gone permanently (D6)', () => {
   test('the copies of others are kept', async () => {
     const cluster = newCluster(temporaryDirectory());
     await cluster.start(3);
@@ -85,7 +85,7 @@ describe('a server with the only in-sync copies is gone for good (D6)', () => {
     expect(JSON.parse(preview)).toMatchObject({ buckets_lost: 0, buckets_older: 64 });
     const refused = await cluster.client(['server', 'remove', id]);
     expect(refused.code).toBe(1);
-    expect(refused.stderr).toMatch(/DATA_LOSS.*would go on from the copy on server/);
+    expect(refused.stderr).toMatch(/DATA_LOSS.*would resume from the copy on server/);
     const removed = await carriedOut(cluster, 'server', 'remove', id, '--accept-data-loss');
     expect(removed).not.toMatch(/lost entirely/);
     expect(await countRecords(cluster)).toBe(RECORDS);
@@ -139,7 +139,7 @@ describe('most servers are gone at once', () => {
       refusal = (await again.client(['server', 'remove', last])).stderr;
       return refusal.includes('DATA_LOSS');
     });
-    expect(refusal).toMatch(/would go on from the copy on server/);
+    expect(refusal).toMatch(/would resume from the copy on server/);
     await carriedOut(again, 'server', 'remove', last, '--accept-data-loss');
     expect(await countRecords(again)).toBe(RECORDS);
     await carriedOut(again, 'settings', 'set', 'min-in-sync=1');

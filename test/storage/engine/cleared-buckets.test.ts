@@ -66,7 +66,7 @@ describe('void rows', () => {
     });
   });
 
-  test('are gone when somebody waited for it, and nothing that follows is taken for one', async () => {
+  test('are gone when a caller waited for it, and nothing that follows is taken for one', async () => {
     await withRows(async (database) => {
       const rows = new ClearedBuckets(database, unexpected);
       for (const bucket of [1, 2, 3]) rows.add(bucket);
@@ -92,7 +92,7 @@ describe('void rows', () => {
     });
   });
 
-  test('a failure is told', async () => {
+  test('a failure is reported', async () => {
     await withRows(async (database) => {
       const failures: unknown[] = [];
       const rows = new ClearedBuckets(database, (error) => failures.push(error));

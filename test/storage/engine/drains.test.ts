@@ -48,7 +48,7 @@ function plain(record: StoredRecord | undefined): string | undefined {
 describe('the engine, while drains run', () => {
   // Without room for rows each read goes to what is under way, or to the database.
   for (const memoryBytes of [0, 2000, 1024 * 1024]) {
-    test(`tells what was written last, with ${memoryBytes} bytes for rows`, async () => {
+    test(`returns what was written last, with ${memoryBytes} bytes for rows`, async () => {
       let underWay = 0;
       await fc.assert(
         fc.asyncProperty(fc.array(step, { maxLength: 80, size: 'max' }), async (steps) => {

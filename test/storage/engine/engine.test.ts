@@ -325,7 +325,7 @@ describe('the engine', () => {
     await again.close();
   });
 
-  test('counts anew when the machine went down while it was open', async () => {
+  test('counts again when the machine went down while it was open', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
     await engine.ingest(1, [record('a', 'one'), record('b', 'two')], true);
@@ -397,7 +397,7 @@ describe('the engine', () => {
     await again.close();
   });
 
-  test('digests tell equal records from others, and miss none', async () => {
+  test('digests distinguish equal records from others, and miss none', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
     const records = Array.from({ length: 1000 }, (_, at) => record(`key${at}`, `value${at}`, at));

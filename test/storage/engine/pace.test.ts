@@ -2,7 +2,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { Pace } from '../../../src/storage/engine/pace.js';
 
-test('a long task goes on soon after the process was suspended for a minute', async () => {
+test('a long task continues soon after the process was suspended for a minute', async () => {
   let nowMs = 0;
   const clock = jest.spyOn(performance, 'now').mockImplementation(() => nowMs);
   const pace = new Pace();

@@ -185,7 +185,7 @@ describe('opening again', () => {
     await log.close();
   });
 
-  test('cuts a tail that is torn at any byte, and goes on from there', async () => {
+  test('cuts a tail that is torn at any byte, and continues from there', async () => {
     const directory = await temporaryDirectory();
     await writeLog(directory, [[logged(1, 1)], [logged(1, 2)]]);
     const path = await onlySegment(directory);
@@ -334,7 +334,7 @@ describe('reading entries back', () => {
     await log.close();
   });
 
-  test('a bucket that was installed or dropped starts anew', async () => {
+  test('a bucket that was installed or dropped starts again', async () => {
     const log = await open(await temporaryDirectory());
     await append(log, logged(1, 1), logged(2, 1), { type: 'dropped', log: 2, buckets: [2] });
     await append(log, { type: 'installed', log: 1, meta: meta(5) });
@@ -409,7 +409,7 @@ describe('reading entries back', () => {
     await again.close();
   });
 
-  test('reports damage that came after opening, and goes on', async () => {
+  test('reports damage that came after opening, and continues', async () => {
     const directory = await temporaryDirectory();
     const told: string[] = [];
     const onDamage = ({ code }: StorageError): unknown => told.push(code);
@@ -447,7 +447,7 @@ describe('reading entries back', () => {
     }
   });
 
-  test('damage that only others could meet is told, and passed over', async () => {
+  test('damage that only others could meet is reported, and passed over', async () => {
     const directory = await temporaryDirectory();
     const log = await open(directory, { segmentBytes: 4096, retainBytes: 0 });
     for (let sequence = 1; sequence <= 60; sequence++) {

@@ -39,7 +39,7 @@ async function pass(ms: number): Promise<void> {
   for (let turn = 0; turn < 200; turn += 1) await new Promise(setImmediate);
 }
 
-describe('the room ahead of the records', () => {
+describe('the preallocated space ahead of the records', () => {
   test('is small while they are written, and grows at rest as the log has', async () => {
     await write(10);
     expect(files.zeros).toBe(5);
@@ -53,7 +53,7 @@ describe('the room ahead of the records', () => {
     expect(ahead()).toBeLessThan(8 * MEBIBYTE);
   });
 
-  test('goes on in the next segment, which takes it over', async () => {
+  test('continues in the next segment, which takes it over', async () => {
     await write(14 * MEBIBYTE);
     await pass(HOUR_MS);
     expect(room.touched).toBe(SEGMENT);

@@ -79,7 +79,7 @@ describe('the judge finds', () => {
     await expect(judged([FIRST, part], [])).rejects.toThrow('transaction 2 is not whole');
   });
 
-  test('a transaction at another revision than its writer was told', async () => {
+  test('a transaction at another revision than its writer received', async () => {
     const [first, second] = [
       { ...SECOND, revision: 1 },
       { ...FIRST, revision: 2 },

@@ -186,7 +186,7 @@ describe('linearizability of one key', () => {
 });
 
 describe('commits over several keys', () => {
-  test('are one step for those who read both keys', () => {
+  test('are atomic for readers of both keys', () => {
     const story = new Story();
     const both = story.setr(['j', 'a'], ['k', 'b']);
     story.get('j', 'a', 1);

@@ -22,7 +22,7 @@ describe('a simulated cluster', () => {
     expect(run(1).hash).not.toBe(run(2).hash);
   });
 
-  test('that is sabotaged is caught, and the report tells how to see it again', () => {
+  test('that is sabotaged is caught, and the report shows how to replay it', () => {
     const sabotage = SABOTAGES.find(({ name }) => name === 'skip-secondary-ack')!;
     for (let seed = 1; seed <= 200; seed++) {
       const outcome = run(seed, sabotage);

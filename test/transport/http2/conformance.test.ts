@@ -32,7 +32,7 @@ async function answers(client: RawClient): Promise<boolean> {
 }
 
 async function expectOutcome(client: RawClient, outcome: Outcome): Promise<void> {
-  if (outcome === 'goes on') {
+  if (outcome === 'continues') {
     expect(await answers(client)).toBe(true);
     expect(client.frames.filter(({ type }) => type === FrameType.GoAway)).toEqual([]);
     return;

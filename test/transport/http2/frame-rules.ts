@@ -35,24 +35,24 @@ const watch = [headers(1, WATCH, WHOLE), data(1, EMPTY_MESSAGE, END)];
 
 export const FRAME_RULES: readonly Rule[] = [
   // Frames
-  rule('4.1', 'frames of unknown types are ignored', [frame(0xbb, 0, 0, bytes(1, 2))], 'goes on'),
+  rule('4.1', 'frames of unknown types are ignored', [frame(0xbb, 0, 0, bytes(1, 2))], 'continues'),
   rule(
     '4.1',
     'flags without a meaning are ignored',
     [frame(FrameType.Ping, 0xfe, 0, Buffer.alloc(8))],
-    'goes on',
+    'continues',
   ),
   rule(
     '4.1',
     'the reserved bit is ignored',
     [frame(FrameType.Ping, 0, 2 ** 31, Buffer.alloc(8))],
-    'goes on',
+    'continues',
   ),
   rule(
     '4.2',
     'frames of 16,384 bytes are accepted',
     [open, data(1, Buffer.concat([EMPTY_MESSAGE, Buffer.alloc(16_379)]))],
-    'goes on',
+    'continues',
   ),
   rule(
     '4.2',
@@ -92,7 +92,7 @@ export const FRAME_RULES: readonly Rule[] = [
     '5.1',
     'idle: PRIORITY is accepted',
     [frame(FrameType.Priority, 0, 1, Buffer.alloc(5))],
-    'goes on',
+    'continues',
   ),
   rule('5.1', 'half-closed (remote): DATA', [...watch, data(1, NOTHING)], onStream(StreamClosed)),
   rule(
@@ -105,7 +105,7 @@ export const FRAME_RULES: readonly Rule[] = [
     '5.1',
     'half-closed (remote): WINDOW_UPDATE and PRIORITY are accepted',
     [...watch, windowUpdate(1, 10), frame(FrameType.Priority, 0, 1, Buffer.alloc(5))],
-    'goes on',
+    'continues',
   ),
   rule(
     '5.1',
@@ -131,14 +131,14 @@ export const FRAME_RULES: readonly Rule[] = [
     '5.1',
     'closed: WINDOW_UPDATE, RST_STREAM and PRIORITY are accepted',
     [windowUpdate(1, 10), reset(1), frame(FrameType.Priority, 0, 1, Buffer.alloc(5))],
-    'goes on',
+    'continues',
     check,
   ),
   rule(
     '5.1',
     'closed by the server: DATA and trailers that were on their way are dropped',
     [data(1, EMPTY_MESSAGE), headers(1, [['a', 'b']])],
-    'goes on',
+    'continues',
     [headers(1, requestFields('/not/served'), WHOLE)],
   ),
   rule(
@@ -191,7 +191,7 @@ export const FRAME_RULES: readonly Rule[] = [
         Buffer.concat([bytes(2, 0, 0, 0, 0, 9), encodeFields(CHECK), bytes(0, 0)]),
       ),
     ],
-    'goes on',
+    'continues',
   ),
   rule(
     '6.2',
@@ -260,7 +260,7 @@ export const FRAME_RULES: readonly Rule[] = [
     [settingsOf([[Setting.MaxFrameSize, 2 ** 24]])],
     onConnection(Protocol),
   ),
-  rule('6.5.2', 'unknown settings are ignored', [settingsOf([[0xff, 1]])], 'goes on'),
+  rule('6.5.2', 'unknown settings are ignored', [settingsOf([[0xff, 1]])], 'continues'),
   rule(
     '6.6',
     'PUSH_PROMISE from a client',
@@ -359,7 +359,7 @@ export const FRAME_RULES: readonly Rule[] = [
       frame(FrameType.Continuation, 0, 1, encodeFields([['a', 'b']])),
       frame(FrameType.Continuation, WHOLE, 1, NOTHING),
     ],
-    'goes on',
+    'continues',
   ),
   rule(
     '10.5',

@@ -5,7 +5,7 @@ import { headers, message, requestFields } from '../raw-client.js';
 
 /** What the server must do: end the connection or stream 1 with a reason, or go on. */
 export type Outcome =
-  { readonly connection: number } | { readonly stream: number; readonly id?: number } | 'goes on';
+  { readonly connection: number } | { readonly stream: number; readonly id?: number } | 'continues';
 
 export interface Rule {
   readonly section: string;

@@ -117,7 +117,7 @@ describe('a direct stream', () => {
     stream.end();
   });
 
-  test('hears why it was refused', async () => {
+  test('receives the reason for a refusal', async () => {
     const refuse = (stream: FrameCall): unknown =>
       stream.emit('error', {
         code: status.RESOURCE_EXHAUSTED,
@@ -131,7 +131,7 @@ describe('a direct stream', () => {
     expect(unknown.code).toBe(status.UNIMPLEMENTED);
   });
 
-  test('ends when nobody answers: to its hello, or to a ping', async () => {
+  test('ends when its hello or a ping is not answered', async () => {
     const settings = frameOf(4, 0, 0, Buffer.alloc(0));
     for (const [said, why] of [
       [Buffer.alloc(0), 'no answer in time'],
@@ -179,7 +179,7 @@ test('a connection that its client closes is closed, whatever was said on it', a
   }
 });
 
-test('an address that is none is one where nobody answers', async () => {
+test('an invalid address counts as one that does not answer', async () => {
   const stream = new ClientCall('fe80::1:99', EXCHANGE.path, CLIENT_PATIENCE);
   expect(await endOf(stream)).toMatchObject({ code: status.UNAVAILABLE });
 });

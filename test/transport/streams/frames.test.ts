@@ -125,7 +125,7 @@ describe('operations', () => {
     expect(await answer).toEqual({ sent: false, why: 'the link was closed' });
   });
 
-  test('go on after the server came back at its address', async () => {
+  test('continue after the server came back at its address', async () => {
     const first = new Listener([]);
     undo.push(() => first.cut());
     exchange((_, answer) => answer(resultOf(1)))(first);

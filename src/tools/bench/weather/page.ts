@@ -33,7 +33,7 @@ root, and \`etcd\` 3.5, \`kube-apiserver\`, \`strace\` and \`ip\` on the PATH.
 \`--help\` lists the options.
 
 Each row begins with a new cluster of three members with default settings; kvs and etcd take
-turns. One Node.js process starts 200 writes and 200 linearizable reads a second, whether or not
+turns. One Node.js process starts 200 writes and 200 linearizable reads per second, whether or not
 earlier ones have ended, and times each from the moment at which it was due. An operation fails
 after 5 s. Every read is checked, and at the end all records are read back.
 

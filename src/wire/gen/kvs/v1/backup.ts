@@ -13,7 +13,7 @@ export const protobufPackage = "kvs.v1";
 export const protobufFileName = "kvs/v1/backup.proto";
 
 export interface BackupBlock {
-  /** Exactly one of these is there. */
+  /** Exactly one of these fields is set. */
   header: BackupHeader | undefined;
   part: BackupPart | undefined;
   page: BackupPage | undefined;
@@ -32,7 +32,7 @@ export interface BackupHeader {
 export interface BackupNamespace {
   number: number;
   name: string;
-  /** Whether it is causal; otherwise it is strong. */
+  /** True for a causal namespace, false for a strong one. */
   causal: boolean;
   ttlMs: number;
   replicas: number;
@@ -45,11 +45,11 @@ export interface BackupNamespace {
 }
 
 /**
- * Begins the records that one log had at one instant, or those of a causal namespace. It ends where
- * the next part begins, or the file.
+ * Begins the records of a snapshot of one log, or of a causal namespace. The part ends at the next
+ * part or at the end of the file.
  */
 export interface BackupPart {
-  /** Its buckets: their writes are in one log. */
+  /** Buckets of the log. */
   buckets: number[];
   /** The snapshot on the primary that the records are read from. */
   snapshot: number;
@@ -60,29 +60,29 @@ export interface BackupPart {
 export interface BackupPage {
   records: BackupRecord[];
   /**
-   * Where reading goes on: a bucket, and the key in it that was read last. The last page of a part
-   * has neither.
+   * Cursor at which reading resumes: a bucket, and the last key that was read in it. The last page
+   * of a part has neither.
    */
   more: boolean;
   bucket: number;
   after: Buffer;
-  /** When it was read, in milliseconds since 1970. */
+  /** Time at which the page was read, in milliseconds since 1970. */
   readMs: number;
 }
 
 export interface BackupRecord {
-  /** Its namespace; 0: none. */
+  /** Number of the record's namespace; 0: none. */
   namespace: number;
   key: Buffer;
   value: Buffer;
-  /** How long it still lived when it was read, in milliseconds; 0: for ever. */
+  /** Remaining time to live when the record was read, in milliseconds; 0: no expiry. */
   ttlMs: number;
 }
 
 /** The last block. A file without it is not complete. */
 export interface BackupEnd {
   records: number;
-  /** Records of a namespace that is missing here belong to one that was deleted meanwhile. */
+  /** A namespace that has records in the file but is missing here was deleted during the backup. */
   namespaces: BackupNamespace[];
 }
 

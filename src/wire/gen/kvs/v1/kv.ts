@@ -33,35 +33,38 @@ export enum OperationKind {
   OPERATION_KIND_SET = 2,
   OPERATION_KIND_DELETE = 3,
   OPERATION_KIND_SETR = 4,
-  /** OPERATION_KIND_SCAN - One page of one bucket's records. */
+  /** OPERATION_KIND_SCAN - Reads one page of one bucket's records. */
   OPERATION_KIND_SCAN = 5,
-  /** OPERATION_KIND_CONFIRMED_GET - A get that trusts no clock: every other replica confirms the primary first. */
+  /** OPERATION_KIND_CONFIRMED_GET - A get that does not depend on clocks: every other replica confirms the primary first. */
   OPERATION_KIND_CONFIRMED_GET = 6,
-  /** OPERATION_KIND_GETR - Several keys at one instant. */
+  /** OPERATION_KIND_GETR - Reads several keys atomically. */
   OPERATION_KIND_GETR = 7,
-  /** OPERATION_KIND_COUNT - How many records of a namespace a bucket has: `key` is the namespace's prefix. */
+  /** OPERATION_KIND_COUNT - Counts the records of a namespace in one bucket. `key` is the namespace's prefix. */
   OPERATION_KIND_COUNT = 8,
   /**
-   * OPERATION_KIND_KEEP - Keeps all records of the bucket's log as they are now, for scans that name the same `snapshot`.
-   * A server keeps a few of them, for ten minutes after their last use.
+   * OPERATION_KIND_KEEP - Takes a snapshot of the bucket's log, for scans that name the same `snapshot`. A server keeps a
+   * limited number of snapshots, each for ten minutes after its last use.
    */
   OPERATION_KIND_KEEP = 9,
   /**
-   * OPERATION_KIND_ADD - Adds a whole number to the value of a key, which is decimal text. An absent key counts as 0. The
-   * answer has the sum as its value. All numbers are from -(2^53 - 1) to 2^53 - 1.
+   * OPERATION_KIND_ADD - Adds an integer to the value of a key, which is decimal text. An absent key counts as 0. The
+   * result has the sum as its value. All numbers are from -(2^53 - 1) to 2^53 - 1.
    */
   OPERATION_KIND_ADD = 10,
-  /** OPERATION_KIND_ORDERED_READ - `ordered` has the request; the second kind changes the namespace. */
+  /**
+   * OPERATION_KIND_ORDERED_READ - Reads (ORDERED_READ) or changes (ORDERED_WRITE) an ordered namespace. `ordered` has the
+   * request.
+   */
   OPERATION_KIND_ORDERED_READ = 11,
   OPERATION_KIND_ORDERED_WRITE = 12,
   /**
-   * OPERATION_KIND_FOLLOW - Changes of hashed keys: `bucket` names the log, `key` has the four bytes of the namespace, if any,
-   * and `ordered` the request.
+   * OPERATION_KIND_FOLLOW - Watches hashed keys. `bucket` names the log, `key` has the four-byte prefix of the namespace,
+   * if any, and `ordered` has the request.
    */
   OPERATION_KIND_FOLLOW = 13,
   /**
-   * OPERATION_KIND_SCAN_LOG - Like a scan, of all buckets that share the log of `bucket`, in key order. The answer has the number
-   * of the log as `log`.
+   * OPERATION_KIND_SCAN_LOG - Scans all buckets that share the log of `bucket`, in key order. The result has the number of
+   * the log in `log`.
    */
   OPERATION_KIND_SCAN_LOG = 14,
 }
@@ -80,15 +83,15 @@ export enum ConditionKind {
 export enum ResultCode {
   RESULT_CODE_UNSPECIFIED = 0,
   RESULT_CODE_OK = 1,
-  /** RESULT_CODE_CONDITION_NOT_MET - The condition was not met, or the commit was aborted. Nothing changed. */
+  /** RESULT_CODE_CONDITION_NOT_MET - The condition was not met, or the transaction was aborted. Nothing changed. */
   RESULT_CODE_CONDITION_NOT_MET = 2,
-  /** RESULT_CODE_CONFLICT - Another commit holds one of the keys. Nothing changed. */
+  /** RESULT_CODE_CONFLICT - Another transaction has locked one of the keys. Nothing changed. */
   RESULT_CODE_CONFLICT = 3,
-  /** RESULT_CODE_NOT_PRIMARY - This server does not hold the bucket as primary (any more). */
+  /** RESULT_CODE_NOT_PRIMARY - This server is not the primary of the bucket. */
   RESULT_CODE_NOT_PRIMARY = 4,
-  /** RESULT_CODE_STALE_EPOCH - The message was built on an older replica set. */
+  /** RESULT_CODE_STALE_EPOCH - The request is based on an older replica set. */
   RESULT_CODE_STALE_EPOCH = 5,
-  /** RESULT_CODE_UNAVAILABLE - Not served in time; nothing changed by this attempt. */
+  /** RESULT_CODE_UNAVAILABLE - The request was not served in time. This attempt changed nothing. */
   RESULT_CODE_UNAVAILABLE = 6,
   /** RESULT_CODE_OUTCOME_UNKNOWN - The attempt may or may not have taken effect. */
   RESULT_CODE_OUTCOME_UNKNOWN = 7,
@@ -96,17 +99,20 @@ export enum ResultCode {
   RESULT_CODE_INVALID = 9,
   RESULT_CODE_TOO_LARGE = 10,
   RESULT_CODE_OVERLOADED = 11,
-  /** RESULT_CODE_ALREADY_RESOLVED - The result of this request is not kept any more: it may have taken effect, and does not again. */
+  /**
+   * RESULT_CODE_ALREADY_RESOLVED - The result of this request has been discarded. It may have taken effect, and is not applied
+   * again.
+   */
   RESULT_CODE_ALREADY_RESOLVED = 12,
-  /** RESULT_CODE_DAMAGED - What is stored failed its checksum. */
+  /** RESULT_CODE_DAMAGED - The stored record failed its checksum. */
   RESULT_CODE_DAMAGED = 13,
-  /** RESULT_CODE_DISK_FULL - A replica's disk is nearly full. Reads and deletes go on. */
+  /** RESULT_CODE_DISK_FULL - A replica's disk is nearly full. Reads and deletes continue. */
   RESULT_CODE_DISK_FULL = 14,
   /** RESULT_CODE_NOT_ALLOWED - The client has no permission for this. Nothing changed. */
   RESULT_CODE_NOT_ALLOWED = 15,
-  /** RESULT_CODE_CANNOT_ADD - The value is no whole number, or the sum is beyond 2^53 - 1. Nothing changed. */
+  /** RESULT_CODE_CANNOT_ADD - The value is not an integer, or the sum is beyond 2^53 - 1. Nothing changed. */
   RESULT_CODE_CANNOT_ADD = 16,
-  /** RESULT_CODE_COMPACTED - The history does not go back that far any more. */
+  /** RESULT_CODE_COMPACTED - The requested history has been compacted. */
   RESULT_CODE_COMPACTED = 17,
   /** RESULT_CODE_LOCK_LOST - The writer's lock is lost, so nothing was written. */
   RESULT_CODE_LOCK_LOST = 18,
@@ -128,34 +134,34 @@ export interface Write {
   condition: ConditionKind;
   ifVersion: number;
   /**
-   * Lifetime of a value in a namespace, ms. 0: the default of the namespace. One more than ten
-   * years: the value ends when the one that it replaces would.
+   * Time to live of a value in a namespace, in milliseconds. 0: the default of the namespace. Ten
+   * years plus 1 ms: the value keeps the expiry of the value that it replaces.
    */
   ttlMs: number;
 }
 
-/** All writes of a server to causal namespaces up to that number. */
+/** One element of a version vector: all causal writes of `server` up to `number`. */
 export interface Seen {
   server: number;
   number: number;
 }
 
-/** What a session has seen in causal namespaces. */
+/** The causal context of a session: the writes that it has observed in causal namespaces. */
 export interface Context {
   clock: number;
   seen: Seen[];
-  /** Newest view of any server that answered. */
+  /** Highest epoch of any server that responded. */
   epoch: number;
-  /** The latest end of a value that was seen to be over, in 1/1024 ms since 1970; 0: none. */
+  /** Latest expiry time of a value that the session saw expired, in 1/1024 ms since 1970; 0: none. */
   ended: number;
   /**
-   * Send it back unchanged. Without it, a server accepts a write only if it has evidence of all
-   * that the context names.
+   * Send it back unchanged. Without it, a server accepts a write only if it has evidence of every
+   * write that the context names.
    */
   proof: Proof | undefined;
 }
 
-/** Signature of a context, by the server that answered with it. */
+/** Signature of a context, made by the server that returned it. */
 export interface Proof {
   server: number;
   /** The epoch that was signed. A client may raise that of the context. */
@@ -164,7 +170,7 @@ export interface Proof {
 }
 
 export interface Operation {
-  /** The answer carries the same id. Unique among the operations in flight on this stream. */
+  /** The result carries the same id. Unique among the operations in flight on this stream. */
   id: number;
   kind: OperationKind;
   key: Buffer;
@@ -173,56 +179,59 @@ export interface Operation {
   condition: ConditionKind;
   ifVersion: number;
   /**
-   * Number of this write among the client's writes; a retry carries the same number and takes
-   * effect at most once. 0 for reads.
+   * Number of this write among the client's writes. With `client` it is the idempotency key: a
+   * retry carries the same number and takes effect at most once. 0 for reads.
    */
   clientSequence: number;
-  /** Of a setr, in the order given; the first key's bucket coordinates. */
+  /** Writes of a setr, in the order given. The bucket of the first key coordinates the transaction. */
   writes: Write[];
-  /** Of a scan. */
+  /** Bucket that a scan reads. */
   bucket: number;
   limit: number;
-  /** The bucket epoch the sender knows; a server that knows less waits for its view to catch up. */
+  /** Bucket epoch in the sender's view. A server with an older one waits for its view to catch up. */
   bucketEpoch: number;
-  /** How long the sender will still wait, in milliseconds. */
+  /** Time until the sender's deadline, in milliseconds. */
   timeoutMs: number;
-  /** How often this operation was forwarded. */
+  /** Number of times that this operation was forwarded. */
   hops: number;
-  /** Of a getr. */
+  /** Keys of a getr. */
   keys: Buffer[];
-  /** Of a part of a getr that was disturbed: writes of its keys wait for so long, in milliseconds. */
+  /**
+   * Time for which writes to `keys` are delayed, in milliseconds. Set when a part of a getr is
+   * retried because of concurrent writes.
+   */
   holdMs: number;
-  /** In a namespace. In a strong one it says only what view the client has. */
+  /** Context of an operation in a namespace. In a strong namespace only its epoch is used. */
   context?:
     | Context
     | undefined;
   /**
-   * For a set in a namespace: how long the value lives, in milliseconds; 0: as the namespace says.
-   * For an add: the same if the key does not exist; otherwise its value expires when it did before.
+   * Time to live of the value of a set in a namespace, in milliseconds; 0: the default of the
+   * namespace. An add uses it only if it creates the key, and otherwise keeps the expiry.
    */
   ttlMs: number;
   /**
-   * A keep stores the snapshot under this number, which the client chooses. A scan reads the snapshot
-   * with this number, or with 0 the present records. The answer of the scan has `found` false if the
-   * server has no such snapshot.
+   * A keep stores the snapshot under this number, which the client chooses. A scan reads the
+   * snapshot with this number, or with 0 the current records. The result of the scan has `found`
+   * false if the server has no such snapshot.
    */
   snapshot: number;
   /**
-   * Of a write in a causal namespace: its place in the order of all writes, in 1/1024 ms since 1970,
-   * and later than the clock of the context. All attempts of the write carry the same, so that it
-   * takes effect once. 0: the server chooses it, and the write must not be sent to another server.
+   * Timestamp that orders a write in a causal namespace, in 1/1024 ms since 1970. It must be later
+   * than the clock of the context. All attempts carry the same timestamp, so that the write takes
+   * effect once. 0: the server chooses it, and the write must not be sent to another server.
    */
   clock: number;
-  /** With `clock`: an earlier attempt may have taken effect. */
+  /** True if an earlier attempt with this `clock` may have taken effect. */
   firm: boolean;
-  /** For a scan: only records are returned whose stored key begins with this. */
+  /** A scan returns only records whose stored key begins with this prefix. */
   prefix: Buffer;
   /**
    * Name of the client for which a server forwards the operation. Servers ignore it if a client sends
    * it. Empty: the operation is a server's own, or the cluster has no certificates.
    */
   identity: string;
-  /** The request, if the namespace is ordered. `key` names the namespace. Also for a follow. */
+  /** Request to an ordered namespace, which `key` names, or of a follow. */
   ordered?:
     | OrderedRequest
     | undefined;
@@ -251,7 +260,7 @@ export interface Record {
 export interface OperationResult {
   id: number;
   code: ResultCode;
-  /** Of a read: the key exists. Of a delete: it existed. */
+  /** True if the key of a read exists, or if the key of a delete existed. */
   found: boolean;
   value: Buffer;
   /**
@@ -259,21 +268,21 @@ export interface OperationResult {
    * namespace: the oldest revision that is left.
    */
   version: number;
-  /** Version that a write replaced; 0 when there was none, or for a retry, when nobody knows. */
+  /** Version that a write replaced. 0 if there was none, or if it is unknown after a retry. */
   previous: number;
   /** Epoch of the view of the server that answered. */
   epoch: number;
   bucket: number;
   /** Ordinal of the server that holds the key. */
   server: number;
-  /** What was wrong, for people; empty when all is well. */
+  /** Human-readable description of the error; empty on success. */
   detail: string;
-  /** Of a scan and of a getr: the keys that exist. */
+  /** Records that a scan or a getr found. */
   records: Record[];
   more: boolean;
-  /** Of a setr and of a getr: how many logs took part. */
+  /** Number of logs that took part in a setr or a getr. */
   participants: number;
-  /** In a causal namespace: what the session has seen now. */
+  /** Updated context of the session, in a causal namespace. */
   context?:
     | Context
     | undefined;
@@ -306,7 +315,7 @@ export interface ExchangeResponse {
 
 export interface GetRequest {
   key: Buffer;
-  /** Trust no clock: every other replica confirms the primary first. */
+  /** Makes the read independent of clocks: every other replica confirms the primary first. */
   confirm: boolean;
 }
 
@@ -326,8 +335,9 @@ export interface SetRequest {
   condition: ConditionKind;
   ifVersion: number;
   /**
-   * Optional: 16 bytes and a number that make retries of this request take effect at most once.
-   * Numbers grow with each write. The results of a client's newest 8,192 writes are kept.
+   * Optional idempotency key: 16 bytes and a number that make retries of this request take effect
+   * at most once. The number grows with each write. The results of a client's newest 8,192 writes
+   * are kept.
    */
   client: Buffer;
   clientSequence: number;
@@ -393,7 +403,7 @@ export interface GetRRequest {
 }
 
 export interface GetRResponse {
-  /** Those of the keys that exist. */
+  /** Records of the keys that exist. */
   records: Record[];
   epoch: number;
 }
@@ -2911,12 +2921,12 @@ export const GetServerViewResponse: MessageFns<GetServerViewResponse> = {
 };
 
 /**
- * Reads and writes. Any server takes any request and forwards it to the server that owns the key;
- * the answer names the server that really holds it.
+ * Reads and writes keys. Any server accepts any request and forwards it to the primary of the key.
+ * The response names the server that holds the key.
  */
 export type KeyValueServiceService = typeof KeyValueServiceService;
 export const KeyValueServiceService = {
-  /** Many operations a message, answers in any order. What the client library uses. */
+  /** Carries batches of operations. Results arrive in any order. The client library uses this call. */
   exchange: {
     path: "/kvs.v1.KeyValueService/Exchange" as const,
     requestStream: true as const,
@@ -2926,7 +2936,7 @@ export const KeyValueServiceService = {
     responseSerialize: (value: ExchangeResponse): Buffer => Buffer.from(ExchangeResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ExchangeResponse => ExchangeResponse.decode(value),
   },
-  /** The same operations one at a time, for any gRPC client. */
+  /** Reads one key. This and the following unary calls are simpler to use than Exchange. */
   get: {
     path: "/kvs.v1.KeyValueService/Get" as const,
     requestStream: false as const,
@@ -2954,7 +2964,7 @@ export const KeyValueServiceService = {
     responseSerialize: (value: DeleteResponse): Buffer => Buffer.from(DeleteResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeleteResponse => DeleteResponse.decode(value),
   },
-  /** Adds a whole number to a value, and answers with the sum. */
+  /** Adds an integer to a value atomically and returns the sum. */
   add: {
     path: "/kvs.v1.KeyValueService/Add" as const,
     requestStream: false as const,
@@ -2964,6 +2974,7 @@ export const KeyValueServiceService = {
     responseSerialize: (value: AddResponse): Buffer => Buffer.from(AddResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AddResponse => AddResponse.decode(value),
   },
+  /** Writes several keys atomically. */
   setR: {
     path: "/kvs.v1.KeyValueService/SetR" as const,
     requestStream: false as const,
@@ -2973,7 +2984,7 @@ export const KeyValueServiceService = {
     responseSerialize: (value: SetRResponse): Buffer => Buffer.from(SetRResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): SetRResponse => SetRResponse.decode(value),
   },
-  /** Several keys at one instant. */
+  /** Reads several keys atomically. */
   getR: {
     path: "/kvs.v1.KeyValueService/GetR" as const,
     requestStream: false as const,
@@ -2983,7 +2994,7 @@ export const KeyValueServiceService = {
     responseSerialize: (value: GetRResponse): Buffer => Buffer.from(GetRResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetRResponse => GetRResponse.decode(value),
   },
-  /** The server's own copy of the view: works while the view leader is away. */
+  /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView: {
     path: "/kvs.v1.KeyValueService/GetServerView" as const,
     requestStream: false as const,
@@ -2997,27 +3008,28 @@ export const KeyValueServiceService = {
 } as const;
 
 export interface KeyValueServiceServer extends UntypedServiceImplementation {
-  /** Many operations a message, answers in any order. What the client library uses. */
+  /** Carries batches of operations. Results arrive in any order. The client library uses this call. */
   exchange: handleBidiStreamingCall<ExchangeRequest, ExchangeResponse>;
-  /** The same operations one at a time, for any gRPC client. */
+  /** Reads one key. This and the following unary calls are simpler to use than Exchange. */
   get: handleUnaryCall<GetRequest, GetResponse>;
   set: handleUnaryCall<SetRequest, SetResponse>;
   delete: handleUnaryCall<DeleteRequest, DeleteResponse>;
-  /** Adds a whole number to a value, and answers with the sum. */
+  /** Adds an integer to a value atomically and returns the sum. */
   add: handleUnaryCall<AddRequest, AddResponse>;
+  /** Writes several keys atomically. */
   setR: handleUnaryCall<SetRRequest, SetRResponse>;
-  /** Several keys at one instant. */
+  /** Reads several keys atomically. */
   getR: handleUnaryCall<GetRRequest, GetRResponse>;
-  /** The server's own copy of the view: works while the view leader is away. */
+  /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView: handleUnaryCall<GetServerViewRequest, GetServerViewResponse>;
 }
 
 export interface KeyValueServiceClient extends Client {
-  /** Many operations a message, answers in any order. What the client library uses. */
+  /** Carries batches of operations. Results arrive in any order. The client library uses this call. */
   exchange(): ClientDuplexStream<ExchangeRequest, ExchangeResponse>;
   exchange(options: Partial<CallOptions>): ClientDuplexStream<ExchangeRequest, ExchangeResponse>;
   exchange(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<ExchangeRequest, ExchangeResponse>;
-  /** The same operations one at a time, for any gRPC client. */
+  /** Reads one key. This and the following unary calls are simpler to use than Exchange. */
   get(request: GetRequest, callback: (error: ServiceError | null, response: GetResponse) => void): ClientUnaryCall;
   get(
     request: GetRequest,
@@ -3057,7 +3069,7 @@ export interface KeyValueServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: DeleteResponse) => void,
   ): ClientUnaryCall;
-  /** Adds a whole number to a value, and answers with the sum. */
+  /** Adds an integer to a value atomically and returns the sum. */
   add(request: AddRequest, callback: (error: ServiceError | null, response: AddResponse) => void): ClientUnaryCall;
   add(
     request: AddRequest,
@@ -3070,6 +3082,7 @@ export interface KeyValueServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: AddResponse) => void,
   ): ClientUnaryCall;
+  /** Writes several keys atomically. */
   setR(request: SetRRequest, callback: (error: ServiceError | null, response: SetRResponse) => void): ClientUnaryCall;
   setR(
     request: SetRRequest,
@@ -3082,7 +3095,7 @@ export interface KeyValueServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: SetRResponse) => void,
   ): ClientUnaryCall;
-  /** Several keys at one instant. */
+  /** Reads several keys atomically. */
   getR(request: GetRRequest, callback: (error: ServiceError | null, response: GetRResponse) => void): ClientUnaryCall;
   getR(
     request: GetRRequest,
@@ -3095,7 +3108,7 @@ export interface KeyValueServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetRResponse) => void,
   ): ClientUnaryCall;
-  /** The server's own copy of the view: works while the view leader is away. */
+  /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView(
     request: GetServerViewRequest,
     callback: (error: ServiceError | null, response: GetServerViewResponse) => void,

@@ -36,15 +36,15 @@ export interface RegisterRequest {
   incarnation: number;
   /** Empty for a server that never belonged to a cluster. */
   clusterId: string;
-  /** The newest epoch this server knows; 0 for a new one. */
+  /** Newest epoch that this server has; 0 for a new server. */
   epoch: number;
-  /** The newest view that this server holds durably: a view leader that lost its own rebuilds it. */
+  /** Newest view that this server has stored. A view leader that lost its state recovers from it. */
   view:
     | View
     | undefined;
   /**
-   * A random number that this process chose. A copy of an old data directory may count another
-   * start with the same incarnation.
+   * Random number that identifies this process. The incarnation does not, because a server started
+   * from an old copy of a data directory can repeat it.
    */
   start: number;
   /** Servers with the same machine fail together. */
@@ -62,22 +62,22 @@ export interface RemoveServerRequest {
   /** Id of the server. */
   id: string;
   /**
-   * Buckets of which it has the only in-sync copy go back to the most complete copy that a live
-   * server has; where there is none they begin anew, empty.
+   * Buckets whose only in-sync copy is on this server fall back to the most complete copy on a live
+   * server. If there is none, they restart empty.
    */
   acceptDataLoss: boolean;
-  /** Only say what would be lost, and what would move. */
+  /** Only reports what would be lost and what would move. */
   dryRun: boolean;
 }
 
 export interface RemoveServerResponse {
   epoch: number;
-  /** Buckets that had a replica there, and those of them that begin anew, empty. */
+  /** Number of buckets that had a replica on the server, and of those that restart empty. */
   buckets: number;
   bucketsLost: number;
-  /** Buckets that go on from a copy that may be older. */
+  /** Buckets that continue from a copy that may be older. */
   older: OlderCopies[];
-  /** What a dry run would move; absent if it is none. */
+  /** Data that would move. Set only for a dry run. */
   preview: PreviewPlacementResponse | undefined;
 }
 
@@ -91,36 +91,36 @@ export interface OlderCopies {
 export interface ChangeViewRequest {
   /** Ids of the servers. */
   servers: string[];
-  /** Only say what would move. */
+  /** Only reports what would move. */
   dryRun: boolean;
 }
 
 export interface ChangeViewResponse {
   epoch: number;
-  /** Replicas that are to be placed. */
+  /** Number of replicas to place. */
   replicas: number;
-  /** What a dry run would move; absent if it is none. */
+  /** Data that would move. Set only for a dry run. */
   preview: PreviewPlacementResponse | undefined;
 }
 
 export interface DrainServerRequest {
   id: string;
-  /** It gets its share again. */
+  /** Ends the drain, so that the server receives replicas again. */
   undo: boolean;
 }
 
 export interface DrainServerResponse {
   epoch: number;
-  /** Replicas that it holds now. */
+  /** Number of replicas that the server holds now. */
   buckets: number;
 }
 
 export interface CreateNamespaceRequest {
   name: string;
   mode: ConsistencyMode;
-  /** How long a value lives, in milliseconds; 0: for ever. */
+  /** Default time to live of values, in milliseconds; 0: no expiry. */
   ttlMs: number;
-  /** Replicas of its values; 0: as many as the cluster's. */
+  /** Replication factor; 0: that of the cluster. */
   replicas: number;
   /** Makes it an ordered namespace. */
   history?:
@@ -151,7 +151,7 @@ export interface SteerRebalanceRequest {
   rateBytes?:
     | number
     | undefined;
-  /** Back to the table before the running view change; what has moved moves back. */
+  /** Returns to the placement before the running view change. Data that has moved is moved back. */
   cancel: boolean;
 }
 
@@ -161,7 +161,7 @@ export interface SteerRebalanceResponse {
   rateBytes: number;
 }
 
-/** What is absent stays. */
+/** Absent fields leave their settings unchanged. */
 export interface ChangeSettingsRequest {
   replicas?: number | undefined;
   minInSync?:
@@ -171,19 +171,19 @@ export interface ChangeSettingsRequest {
   rebalanceRateBytes?:
     | number
     | undefined;
-  /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
+  /** Minimum delay at which a replica counts as slow; 0 disables the detection. */
   slowAfterMs?:
     | number
     | undefined;
-  /** Only say what the change would do. */
+  /** Only reports what the change would do. */
   dryRun: boolean;
 }
 
 export interface ChangeSettingsResponse {
   epoch: number;
-  /** What the change does, one sentence each. */
+  /** Effects of the change, one sentence each. */
   effects: string[];
-  /** What a dry run would move; absent if it is none. */
+  /** Data that would move. Set only for a dry run. */
   preview: PreviewPlacementResponse | undefined;
 }
 
@@ -195,10 +195,10 @@ export interface ListShardsResponse {
 }
 
 export interface Shard {
-  /** From 1 on. */
+  /** Number of the shard, starting at 1. */
   shard: number;
   members: ShardMember[];
-  /** Records of its buckets. During a move each bucket counts for the shard of its primary. */
+  /** Number of records in the shard. During a move each bucket counts for the shard of its primary. */
   records: number;
 }
 
@@ -206,7 +206,7 @@ export interface ShardMember {
   id: string;
   address: string;
   state: MemberState;
-  /** Records it holds: the key count of the shard, equal on all members at rest. */
+  /** Number of records on this server. Equal on all members of an idle shard. */
   records: number;
 }
 
@@ -222,13 +222,13 @@ export interface AddShardMemberResponse {
 
 export interface ReshardRequest {
   shards: number;
-  /** Only say what would move. */
+  /** Only reports what would move. */
   dryRun: boolean;
 }
 
 export interface ReshardResponse {
   epoch: number;
-  /** What a dry run would move; absent if it is none. */
+  /** Data that would move. Set only for a dry run. */
   preview: PreviewPlacementResponse | undefined;
 }
 
@@ -243,11 +243,11 @@ export interface RemoveShardResponse {
 export interface GrantAccessRequest {
   /** Name of the client: of its certificate, or of its token. */
   name: string;
-  /** Make it an administrator. Refused together with the fields below. */
+  /** Makes the user an administrator. Refused together with the fields below. */
   admin: boolean;
   /** Name of the namespace; empty: keys without one. */
   namespace: string;
-  /** Beginning of the keys; empty: all keys of the namespace. */
+  /** Key prefix; empty: all keys of the namespace. */
   prefix: Buffer;
   read: boolean;
   write: boolean;
@@ -264,7 +264,7 @@ export interface RevokeAccessRequest {
   prefix: Buffer;
   read: boolean;
   write: boolean;
-  /** Remove the user with all permissions and tokens. Refused together with the fields above. */
+  /** Removes the user with all permissions and tokens. Refused together with the fields above. */
   all: boolean;
 }
 
@@ -276,7 +276,7 @@ export interface CreateTokenRequest {
   name: string;
   /** SHA-256 of the token. */
   hash: Buffer;
-  /** When it expires, in milliseconds since 1970; 0: never. */
+  /** Expiry time, in milliseconds since 1970; 0: never. */
   expiresMs: number;
 }
 
@@ -305,14 +305,14 @@ export interface UserAccess {
   name: string;
   admin: boolean;
   grants: GrantedScope[];
-  /** Its bearer tokens, oldest first. Some may have expired. */
+  /** Bearer tokens of the user, oldest first. Some may have expired. */
   tokens: ListedToken[];
 }
 
 export interface ListedToken {
   /** The first 12 hexadecimal digits of the token's SHA-256. */
   id: string;
-  /** When it expires, in milliseconds since 1970; 0: never. */
+  /** Expiry time, in milliseconds since 1970; 0: never. */
   expiresMs: number;
 }
 
@@ -326,7 +326,7 @@ export interface GrantedScope {
 }
 
 export interface PreviewPlacementRequest {
-  /** New servers of weight 1. */
+  /** Number of new servers, each of weight 1. */
   added: number;
   /** Ids of servers that would hold nothing. */
   without: string[];
@@ -335,16 +335,16 @@ export interface PreviewPlacementRequest {
 export interface PreviewPlacementResponse {
   moves: PreviewMove[];
   loads: PreviewLoad[];
-  /** The fewest replicas that any way to the new loads moves. */
+  /** Minimum number of replicas that any plan with the same loads would move. */
   replicasLeast: number;
-  /** At the present rate; 0 when it is unlimited. */
+  /** Estimated duration at the current rate; 0 if the rate is unlimited. */
   seconds: number;
 }
 
-/** What one server would send to another; records and bytes as the primaries said last. */
+/** Data that one server would send to another, according to the last reports of the primaries. */
 export interface PreviewMove {
   from: number;
-  /** Above every ordinal of the view: a new server. */
+  /** An ordinal above all those of the view stands for a new server. */
   to: number;
   replicas: number;
   records: number;
@@ -378,30 +378,30 @@ export interface Heartbeat {
   primaryRecords: number;
   /** Work of the running view change, by destination (one row of the message vector). */
   transfers: TransferCount[];
-  /** The server is about to stop: take it out of the write path now. */
+  /** The server is shutting down and must leave the write path now. */
   leaving: boolean;
-  /** Servers that this one replicates with and has not heard for some time. */
+  /** Servers that this one replicates with and has not received messages from recently. */
   unheard: number[];
   /** Buckets of which records failed their checksum on this server. */
   damaged: number[];
-  /** Replicas that hold other records than this server, their primary. */
+  /** Replicas whose records differ from those of this server, their primary. */
   differences: Difference[];
-  /** How large the buckets are whose primary the server is; empty when that was told already. */
+  /** Sizes of the buckets whose primary the server is; empty if they were already reported. */
   census: BucketCount[];
   /** Logs whose primary the server is, and whose former logs have ended: see LogRow.ending. */
   begun: number[];
   /** Logs that the server has not compared with other replicas since it started. */
   unverified: number[];
-  /** The server's disk has no room for more data. */
+  /** The server's disk is nearly full. */
   full: boolean;
   /**
    * Every log that the server holds without being in sync, or without having compared it with other
-   * replicas since it started. Half a snapshot is no copy.
+   * replicas since it started. A partial snapshot does not count as a copy.
    */
   copies: HeldCopy[];
-  /** Servers that it heard within two leases. */
+  /** Servers from which this one received a message within two lease periods. */
   heard: number[];
-  /** The server has no processor time left, so others should lead a part of its buckets. */
+  /** The server's CPU is saturated, so other servers should become primary of some of its buckets. */
   busy: boolean;
   /** Time by which the server's own CPU or disk delayed this heartbeat, in milliseconds. */
   lateMs: number;
@@ -409,7 +409,7 @@ export interface Heartbeat {
   usages: Usage[];
 }
 
-/** How much of its share of a resource a user holds. */
+/** The part of its share of a resource that a user holds. */
 export interface Usage {
   /** The name in docs/limits.md. */
   resource: string;
@@ -419,8 +419,8 @@ export interface Usage {
 }
 
 /**
- * How far a copy of a log goes that is not in sync. If all in-sync copies are lost for good, the
- * bucket goes on from the most complete one of these.
+ * Position of a copy of a log that is not in sync. If all in-sync copies are permanently lost, the
+ * bucket continues from the most complete of these copies.
  */
 export interface HeldCopy {
   log: number;
@@ -436,11 +436,11 @@ export interface HeldCopy {
 export interface BucketCount {
   bucket: number;
   records: number;
-  /** Of keys and values. */
+  /** Size of keys and values. */
   bytes: number;
 }
 
-/** A replica that held other records than its primary at that entry of the bucket's log. */
+/** A replica whose records differed from those of its primary at this entry of the bucket's log. */
 export interface Difference {
   bucket: number;
   sequence: number;
@@ -448,8 +448,8 @@ export interface Difference {
 }
 
 /**
- * One element of the message vector: of the buckets that are not handed over yet, what this server
- * has to send to another one in all, and what it has sent.
+ * One element of the message vector: the data that this server has to send to another one, and has
+ * sent, for the buckets that are not handed over yet.
  */
 export interface TransferCount {
   to: number;
@@ -478,17 +478,17 @@ export interface Reconfigure {
   log: number;
   /** The bucket epoch the sender acts under; a mismatch refuses the request. */
   bucketEpoch: number;
-  /** 0: nobody; only a new bucket epoch is asked for, which voids former proposals. */
+  /** Learner to admit. 0 only requests a new bucket epoch, which voids earlier proposals. */
   admit: number;
   /** Records of the bucket, as the sender counted them, and as the learner did. */
   recordsSent: number;
   bytesSent: number;
   recordsTaken: number;
-  /** A replica that lost entries and cannot get them back: it leaves the set; 0: none. */
+  /** Replica to remove from the set because it lost entries that it cannot recover; 0: none. */
   evict: number;
 }
 
-/** Nothing is answered to a server that knows the newest view. */
+/** The view leader sends no response to a server that has the newest view. */
 export interface HeartbeatResponse {
   message: { $case: "update"; value: ViewUpdate } | { $case: "refused"; value: Refused } | {
     $case: "notice";
@@ -496,7 +496,7 @@ export interface HeartbeatResponse {
   } | undefined;
 }
 
-/** Something that the operator of the server should find in its log. */
+/** A message that the server writes to its log for the operator. */
 export interface Notice {
   message: string;
 }
@@ -542,7 +542,7 @@ export interface ListLeadersResponse {
     | ViewStoreStatus
     | undefined;
   /**
-   * Grows with every takeover. Of two view leaders that answer as active, the one with the higher
+   * Grows with every takeover. If two view leaders respond as active, the one with the higher
    * number has replaced the other.
    */
   takeovers: number;
@@ -557,7 +557,7 @@ export interface ViewLeaderStatus {
   role: string;
   /** Milliseconds since the last contact with the view leader that answers; 0 for that one. */
   silentMs: number;
-  /** When it took its role, in milliseconds since 1970; 0: unknown. */
+  /** Time at which it took its role, in milliseconds since 1970; 0: unknown. */
   sinceMs: number;
   /** Its failure domains; both are empty if they are not known yet. */
   zone: string;
@@ -585,15 +585,15 @@ export interface MemberStatus {
   primaryRecords: number;
   /** Milliseconds since the last heartbeat, as the view leader counts. */
   silentMs: number;
-  /** Its row and its column of the message vectors of the running view change. */
+  /** The server's row and column of the message vectors of the running view change. */
   recordsToSend: number;
   recordsSent: number;
   bytesSent: number;
   recordsToGet: number;
   recordsGot: number;
-  /** It sends heartbeats, but neither the view leader nor other servers can connect to it. */
+  /** The server sends heartbeats, but neither the view leader nor other servers can connect to it. */
   isUnreachable: boolean;
-  /** The view has it as up, but it sent no heartbeat for --down-after. */
+  /** The server is up in the view, but has sent no heartbeat for --down-after. */
   isSilent: boolean;
 }
 
@@ -606,7 +606,7 @@ export interface ViewChangeStatus {
   /** Replicas to place, and how many are placed, since the change began. */
   replicasPlanned: number;
   replicasMoved: number;
-  /** Sum of the servers' message vectors, and what they say they sent. */
+  /** Sum of the servers' message vectors, and the amounts that they report as sent. */
   recordsPlanned: number;
   recordsMoved: number;
   bytesMoved: number;
@@ -615,15 +615,15 @@ export interface ViewChangeStatus {
   elapsedMs: number;
   /** The epoch that began the change. */
   number: number;
-  /** Why nothing moves although something should; empty when that is not so. */
+  /** Reason why the change is stalled; empty if it is not. */
   waitsFor: string;
   paused: boolean;
   /** Bytes per second that one server may send; 0: as fast as clients allow. */
   rateBytes: number;
   bytesPlanned: number;
-  /** It goes back to the table before it. */
+  /** The change is returning to the previous placement. */
   cancelled: boolean;
-  /** -1 when that cannot be told. */
+  /** Estimated remaining time; -1 if unknown. */
   secondsLeft: number;
 }
 
@@ -643,11 +643,14 @@ export interface GetStatusResponse {
   viewChange:
     | ViewChangeStatus
     | undefined;
-  /** Why nothing is changed although servers are missing; empty when all is normal. */
+  /** Reason why the view leader changes nothing although servers are missing; normally empty. */
   brake: string;
-  /** What an operator should know, one sentence each. */
+  /** Warnings for the operator, one sentence each. */
   warnings: string[];
-  /** Of namespaces with a number of their own, which have another `bucket_count` buckets for each. */
+  /**
+   * Replication factors of namespaces that differ from the cluster's. Each has a pool of another
+   * `bucket_count` buckets.
+   */
   poolReplicas: number[];
   leaders: ViewLeaderStatus[];
   store: ViewStoreStatus | undefined;
@@ -6843,13 +6846,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
 };
 
 /**
- * The view leader. It never sees a key or a value. Servers offer this service too, and hand its unary
- * calls on; all but Register. A standby refuses every call but ListLeaders with UNAVAILABLE, the
- * code STANDBY in the metadata `kvs-code`, and the active view leader, if known, in `kvs-leader`.
+ * The service of the view leader, which never sees a key or a value. Servers offer it too, and
+ * forward its unary calls except Register. A standby refuses every call but ListLeaders with
+ * UNAVAILABLE, the code STANDBY in the metadata `kvs-code`, and the active view leader, if known,
+ * in `kvs-leader`.
  */
 export type LeaderServiceService = typeof LeaderServiceService;
 export const LeaderServiceService = {
-  /** A server joins, or comes back. */
+  /** Registers a new or restarted server. */
   register: {
     path: "/kvs.v1.LeaderService/Register" as const,
     requestStream: false as const,
@@ -6859,7 +6863,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: RegisterResponse): Buffer => Buffer.from(RegisterResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RegisterResponse => RegisterResponse.decode(value),
   },
-  /** One stream per registered server: heartbeats up, views down. */
+  /** Carries the heartbeats of one registered server, and view updates in the other direction. */
   heartbeat: {
     path: "/kvs.v1.LeaderService/Heartbeat" as const,
     requestStream: true as const,
@@ -6878,7 +6882,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: GetViewResponse): Buffer => Buffer.from(GetViewResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetViewResponse => GetViewResponse.decode(value),
   },
-  /** The current view, then every later epoch as a delta. */
+  /** Streams the current view, then every later epoch as a delta. */
   watchView: {
     path: "/kvs.v1.LeaderService/WatchView" as const,
     requestStream: false as const,
@@ -6897,7 +6901,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: GetStatusResponse): Buffer => Buffer.from(GetStatusResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetStatusResponse => GetStatusResponse.decode(value),
   },
-  /** The view leaders and their store. Every view leader answers, in any role, from its memory. */
+  /** Lists the view leaders and their store. Every view leader responds from memory, in any role. */
   listLeaders: {
     path: "/kvs.v1.LeaderService/ListLeaders" as const,
     requestStream: false as const,
@@ -6907,7 +6911,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: ListLeadersResponse): Buffer => Buffer.from(ListLeadersResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListLeadersResponse => ListLeadersResponse.decode(value),
   },
-  /** Give a server that is down up for good. */
+  /** Permanently removes a server that is down. */
   removeServer: {
     path: "/kvs.v1.LeaderService/RemoveServer" as const,
     requestStream: false as const,
@@ -6918,7 +6922,7 @@ export const LeaderServiceService = {
       Buffer.from(RemoveServerResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RemoveServerResponse => RemoveServerResponse.decode(value),
   },
-  /** These servers hold the data and no others do: one counted view change. Every server offers it. */
+  /** Moves all data to exactly these servers, in one view change. */
   changeView: {
     path: "/kvs.v1.LeaderService/ChangeView" as const,
     requestStream: false as const,
@@ -6928,7 +6932,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: ChangeViewResponse): Buffer => Buffer.from(ChangeViewResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ChangeViewResponse => ChangeViewResponse.decode(value),
   },
-  /** Let other servers take over what a server holds; it serves until they have. */
+  /** Moves a server's replicas to other servers. The server keeps serving until they have moved. */
   drainServer: {
     path: "/kvs.v1.LeaderService/DrainServer" as const,
     requestStream: false as const,
@@ -6938,7 +6942,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: DrainServerResponse): Buffer => Buffer.from(DrainServerResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DrainServerResponse => DrainServerResponse.decode(value),
   },
-  /** A named key space with a consistency mode; asking again for what is there changes nothing. */
+  /** Creates a named key space with a consistency mode. Idempotent. */
   createNamespace: {
     path: "/kvs.v1.LeaderService/CreateNamespace" as const,
     requestStream: false as const,
@@ -6950,7 +6954,7 @@ export const LeaderServiceService = {
       Buffer.from(CreateNamespaceResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateNamespaceResponse => CreateNamespaceResponse.decode(value),
   },
-  /** Its records go, too. */
+  /** Deletes a namespace and its records. */
   deleteNamespace: {
     path: "/kvs.v1.LeaderService/DeleteNamespace" as const,
     requestStream: false as const,
@@ -6962,7 +6966,7 @@ export const LeaderServiceService = {
       Buffer.from(DeleteNamespaceResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeleteNamespaceResponse => DeleteNamespaceResponse.decode(value),
   },
-  /** Pause, resume or cancel a running rebalance, or change its rate. */
+  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
   steerRebalance: {
     path: "/kvs.v1.LeaderService/SteerRebalance" as const,
     requestStream: false as const,
@@ -6974,7 +6978,7 @@ export const LeaderServiceService = {
       Buffer.from(SteerRebalanceResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): SteerRebalanceResponse => SteerRebalanceResponse.decode(value),
   },
-  /** Change settings of the cluster while it runs. The view has the present ones. */
+  /** Changes settings of a running cluster. The view has the current settings. */
   changeSettings: {
     path: "/kvs.v1.LeaderService/ChangeSettings" as const,
     requestStream: false as const,
@@ -6986,7 +6990,7 @@ export const LeaderServiceService = {
       Buffer.from(ChangeSettingsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ChangeSettingsResponse => ChangeSettingsResponse.decode(value),
   },
-  /** What a change of the membership would move. Changes nothing. */
+  /** Reports what a membership change would move. Changes nothing. */
   previewPlacement: {
     path: "/kvs.v1.LeaderService/PreviewPlacement" as const,
     requestStream: false as const,
@@ -6998,7 +7002,7 @@ export const LeaderServiceService = {
       Buffer.from(PreviewPlacementResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PreviewPlacementResponse => PreviewPlacementResponse.decode(value),
   },
-  /** The shards of a cluster with the policy "shards": their servers and key counts. */
+  /** Lists the shards of a cluster with the policy "shards", with their servers and key counts. */
   listShards: {
     path: "/kvs.v1.LeaderService/ListShards" as const,
     requestStream: false as const,
@@ -7008,7 +7012,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: ListShardsResponse): Buffer => Buffer.from(ListShardsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListShardsResponse => ListShardsResponse.decode(value),
   },
-  /** A server takes over the identity, table and data of a shard. */
+  /** Adds a server to a shard. The server receives the shard's data. */
   addShardMember: {
     path: "/kvs.v1.LeaderService/AddShardMember" as const,
     requestStream: false as const,
@@ -7020,7 +7024,7 @@ export const LeaderServiceService = {
       Buffer.from(AddShardMemberResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AddShardMemberResponse => AddShardMemberResponse.decode(value),
   },
-  /** Another number of shards, spread anew over the servers. */
+  /** Changes the number of shards and redistributes the servers over them. */
   reshard: {
     path: "/kvs.v1.LeaderService/Reshard" as const,
     requestStream: false as const,
@@ -7030,7 +7034,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: ReshardResponse): Buffer => Buffer.from(ReshardResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ReshardResponse => ReshardResponse.decode(value),
   },
-  /** A shard's servers are drained; its data goes to the other shards. */
+  /** Drains the servers of a shard. Its data moves to the other shards. */
   removeShard: {
     path: "/kvs.v1.LeaderService/RemoveShard" as const,
     requestStream: false as const,
@@ -7070,7 +7074,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: CreateTokenResponse): Buffer => Buffer.from(CreateTokenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateTokenResponse => CreateTokenResponse.decode(value),
   },
-  /** Ends one token of a user, or all of them, at once. */
+  /** Revokes one token of a user, or all of them, immediately. */
   revokeToken: {
     path: "/kvs.v1.LeaderService/RevokeToken" as const,
     requestStream: false as const,
@@ -7080,7 +7084,7 @@ export const LeaderServiceService = {
     responseSerialize: (value: RevokeTokenResponse): Buffer => Buffer.from(RevokeTokenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RevokeTokenResponse => RevokeTokenResponse.decode(value),
   },
-  /** The clients that have permissions or tokens. */
+  /** Lists the users that have permissions or tokens. */
   listUsers: {
     path: "/kvs.v1.LeaderService/ListUsers" as const,
     requestStream: false as const,
@@ -7093,53 +7097,53 @@ export const LeaderServiceService = {
 } as const;
 
 export interface LeaderServiceServer extends UntypedServiceImplementation {
-  /** A server joins, or comes back. */
+  /** Registers a new or restarted server. */
   register: handleUnaryCall<RegisterRequest, RegisterResponse>;
-  /** One stream per registered server: heartbeats up, views down. */
+  /** Carries the heartbeats of one registered server, and view updates in the other direction. */
   heartbeat: handleBidiStreamingCall<HeartbeatRequest, HeartbeatResponse>;
   getView: handleUnaryCall<GetViewRequest, GetViewResponse>;
-  /** The current view, then every later epoch as a delta. */
+  /** Streams the current view, then every later epoch as a delta. */
   watchView: handleServerStreamingCall<WatchViewRequest, WatchViewResponse>;
   getStatus: handleUnaryCall<GetStatusRequest, GetStatusResponse>;
-  /** The view leaders and their store. Every view leader answers, in any role, from its memory. */
+  /** Lists the view leaders and their store. Every view leader responds from memory, in any role. */
   listLeaders: handleUnaryCall<ListLeadersRequest, ListLeadersResponse>;
-  /** Give a server that is down up for good. */
+  /** Permanently removes a server that is down. */
   removeServer: handleUnaryCall<RemoveServerRequest, RemoveServerResponse>;
-  /** These servers hold the data and no others do: one counted view change. Every server offers it. */
+  /** Moves all data to exactly these servers, in one view change. */
   changeView: handleUnaryCall<ChangeViewRequest, ChangeViewResponse>;
-  /** Let other servers take over what a server holds; it serves until they have. */
+  /** Moves a server's replicas to other servers. The server keeps serving until they have moved. */
   drainServer: handleUnaryCall<DrainServerRequest, DrainServerResponse>;
-  /** A named key space with a consistency mode; asking again for what is there changes nothing. */
+  /** Creates a named key space with a consistency mode. Idempotent. */
   createNamespace: handleUnaryCall<CreateNamespaceRequest, CreateNamespaceResponse>;
-  /** Its records go, too. */
+  /** Deletes a namespace and its records. */
   deleteNamespace: handleUnaryCall<DeleteNamespaceRequest, DeleteNamespaceResponse>;
-  /** Pause, resume or cancel a running rebalance, or change its rate. */
+  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
   steerRebalance: handleUnaryCall<SteerRebalanceRequest, SteerRebalanceResponse>;
-  /** Change settings of the cluster while it runs. The view has the present ones. */
+  /** Changes settings of a running cluster. The view has the current settings. */
   changeSettings: handleUnaryCall<ChangeSettingsRequest, ChangeSettingsResponse>;
-  /** What a change of the membership would move. Changes nothing. */
+  /** Reports what a membership change would move. Changes nothing. */
   previewPlacement: handleUnaryCall<PreviewPlacementRequest, PreviewPlacementResponse>;
-  /** The shards of a cluster with the policy "shards": their servers and key counts. */
+  /** Lists the shards of a cluster with the policy "shards", with their servers and key counts. */
   listShards: handleUnaryCall<ListShardsRequest, ListShardsResponse>;
-  /** A server takes over the identity, table and data of a shard. */
+  /** Adds a server to a shard. The server receives the shard's data. */
   addShardMember: handleUnaryCall<AddShardMemberRequest, AddShardMemberResponse>;
-  /** Another number of shards, spread anew over the servers. */
+  /** Changes the number of shards and redistributes the servers over them. */
   reshard: handleUnaryCall<ReshardRequest, ReshardResponse>;
-  /** A shard's servers are drained; its data goes to the other shards. */
+  /** Drains the servers of a shard. Its data moves to the other shards. */
   removeShard: handleUnaryCall<RemoveShardRequest, RemoveShardResponse>;
   /** Permits a client to read or write the keys with a prefix, or to do everything. */
   grantAccess: handleUnaryCall<GrantAccessRequest, GrantAccessResponse>;
   revokeAccess: handleUnaryCall<RevokeAccessRequest, RevokeAccessResponse>;
   /** Stores the hash of a bearer token. Only the client that made the token has the token itself. */
   createToken: handleUnaryCall<CreateTokenRequest, CreateTokenResponse>;
-  /** Ends one token of a user, or all of them, at once. */
+  /** Revokes one token of a user, or all of them, immediately. */
   revokeToken: handleUnaryCall<RevokeTokenRequest, RevokeTokenResponse>;
-  /** The clients that have permissions or tokens. */
+  /** Lists the users that have permissions or tokens. */
   listUsers: handleUnaryCall<ListUsersRequest, ListUsersResponse>;
 }
 
 export interface LeaderServiceClient extends Client {
-  /** A server joins, or comes back. */
+  /** Registers a new or restarted server. */
   register(
     request: RegisterRequest,
     callback: (error: ServiceError | null, response: RegisterResponse) => void,
@@ -7155,7 +7159,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RegisterResponse) => void,
   ): ClientUnaryCall;
-  /** One stream per registered server: heartbeats up, views down. */
+  /** Carries the heartbeats of one registered server, and view updates in the other direction. */
   heartbeat(): ClientDuplexStream<HeartbeatRequest, HeartbeatResponse>;
   heartbeat(options: Partial<CallOptions>): ClientDuplexStream<HeartbeatRequest, HeartbeatResponse>;
   heartbeat(
@@ -7177,7 +7181,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetViewResponse) => void,
   ): ClientUnaryCall;
-  /** The current view, then every later epoch as a delta. */
+  /** Streams the current view, then every later epoch as a delta. */
   watchView(request: WatchViewRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchViewResponse>;
   watchView(
     request: WatchViewRequest,
@@ -7199,7 +7203,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetStatusResponse) => void,
   ): ClientUnaryCall;
-  /** The view leaders and their store. Every view leader answers, in any role, from its memory. */
+  /** Lists the view leaders and their store. Every view leader responds from memory, in any role. */
   listLeaders(
     request: ListLeadersRequest,
     callback: (error: ServiceError | null, response: ListLeadersResponse) => void,
@@ -7215,7 +7219,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ListLeadersResponse) => void,
   ): ClientUnaryCall;
-  /** Give a server that is down up for good. */
+  /** Permanently removes a server that is down. */
   removeServer(
     request: RemoveServerRequest,
     callback: (error: ServiceError | null, response: RemoveServerResponse) => void,
@@ -7231,7 +7235,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RemoveServerResponse) => void,
   ): ClientUnaryCall;
-  /** These servers hold the data and no others do: one counted view change. Every server offers it. */
+  /** Moves all data to exactly these servers, in one view change. */
   changeView(
     request: ChangeViewRequest,
     callback: (error: ServiceError | null, response: ChangeViewResponse) => void,
@@ -7247,7 +7251,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ChangeViewResponse) => void,
   ): ClientUnaryCall;
-  /** Let other servers take over what a server holds; it serves until they have. */
+  /** Moves a server's replicas to other servers. The server keeps serving until they have moved. */
   drainServer(
     request: DrainServerRequest,
     callback: (error: ServiceError | null, response: DrainServerResponse) => void,
@@ -7263,7 +7267,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: DrainServerResponse) => void,
   ): ClientUnaryCall;
-  /** A named key space with a consistency mode; asking again for what is there changes nothing. */
+  /** Creates a named key space with a consistency mode. Idempotent. */
   createNamespace(
     request: CreateNamespaceRequest,
     callback: (error: ServiceError | null, response: CreateNamespaceResponse) => void,
@@ -7279,7 +7283,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: CreateNamespaceResponse) => void,
   ): ClientUnaryCall;
-  /** Its records go, too. */
+  /** Deletes a namespace and its records. */
   deleteNamespace(
     request: DeleteNamespaceRequest,
     callback: (error: ServiceError | null, response: DeleteNamespaceResponse) => void,
@@ -7295,7 +7299,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: DeleteNamespaceResponse) => void,
   ): ClientUnaryCall;
-  /** Pause, resume or cancel a running rebalance, or change its rate. */
+  /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
   steerRebalance(
     request: SteerRebalanceRequest,
     callback: (error: ServiceError | null, response: SteerRebalanceResponse) => void,
@@ -7311,7 +7315,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: SteerRebalanceResponse) => void,
   ): ClientUnaryCall;
-  /** Change settings of the cluster while it runs. The view has the present ones. */
+  /** Changes settings of a running cluster. The view has the current settings. */
   changeSettings(
     request: ChangeSettingsRequest,
     callback: (error: ServiceError | null, response: ChangeSettingsResponse) => void,
@@ -7327,7 +7331,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ChangeSettingsResponse) => void,
   ): ClientUnaryCall;
-  /** What a change of the membership would move. Changes nothing. */
+  /** Reports what a membership change would move. Changes nothing. */
   previewPlacement(
     request: PreviewPlacementRequest,
     callback: (error: ServiceError | null, response: PreviewPlacementResponse) => void,
@@ -7343,7 +7347,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: PreviewPlacementResponse) => void,
   ): ClientUnaryCall;
-  /** The shards of a cluster with the policy "shards": their servers and key counts. */
+  /** Lists the shards of a cluster with the policy "shards", with their servers and key counts. */
   listShards(
     request: ListShardsRequest,
     callback: (error: ServiceError | null, response: ListShardsResponse) => void,
@@ -7359,7 +7363,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ListShardsResponse) => void,
   ): ClientUnaryCall;
-  /** A server takes over the identity, table and data of a shard. */
+  /** Adds a server to a shard. The server receives the shard's data. */
   addShardMember(
     request: AddShardMemberRequest,
     callback: (error: ServiceError | null, response: AddShardMemberResponse) => void,
@@ -7375,7 +7379,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: AddShardMemberResponse) => void,
   ): ClientUnaryCall;
-  /** Another number of shards, spread anew over the servers. */
+  /** Changes the number of shards and redistributes the servers over them. */
   reshard(
     request: ReshardRequest,
     callback: (error: ServiceError | null, response: ReshardResponse) => void,
@@ -7391,7 +7395,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ReshardResponse) => void,
   ): ClientUnaryCall;
-  /** A shard's servers are drained; its data goes to the other shards. */
+  /** Drains the servers of a shard. Its data moves to the other shards. */
   removeShard(
     request: RemoveShardRequest,
     callback: (error: ServiceError | null, response: RemoveShardResponse) => void,
@@ -7454,7 +7458,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: CreateTokenResponse) => void,
   ): ClientUnaryCall;
-  /** Ends one token of a user, or all of them, at once. */
+  /** Revokes one token of a user, or all of them, immediately. */
   revokeToken(
     request: RevokeTokenRequest,
     callback: (error: ServiceError | null, response: RevokeTokenResponse) => void,
@@ -7470,7 +7474,7 @@ export interface LeaderServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RevokeTokenResponse) => void,
   ): ClientUnaryCall;
-  /** The clients that have permissions or tokens. */
+  /** Lists the users that have permissions or tokens. */
   listUsers(
     request: ListUsersRequest,
     callback: (error: ServiceError | null, response: ListUsersResponse) => void,

@@ -28,30 +28,30 @@ export enum Relation {
   RELATION_LESS = 4,
 }
 
-/** The keys from `start` on and before `end`; an empty `end`: all from `start` on. */
+/** The keys from `start` (inclusive) to `end` (exclusive). An empty `end` means no upper bound. */
 export interface KeyRange {
   start: Buffer;
   end: Buffer;
 }
 
-/** A key as a transaction left it. */
+/** The state of a key after a transaction. */
 export interface KeyVersion {
   key: Buffer;
   value: Buffer;
   /** The transaction deleted the key. */
   deleted: boolean;
-  /** The transaction that created the key, and the one that made this version. */
+  /** Revisions that created the key and that wrote this version. */
   created: number;
   modified: number;
   /** Number of writes since the key was created. */
   writes: number;
-  /** 0: none. */
+  /** Lease that the key is attached to; 0: none. */
   lease: number;
 }
 
 /**
- * A condition on every key of a range. An absent key has the number 0; a comparison of its value
- * does not hold.
+ * A condition on every key of a range. The numeric fields of an absent key are 0, and a comparison
+ * of its value fails.
  */
 export interface Comparison {
   range: KeyRange | undefined;
@@ -71,8 +71,8 @@ export interface OrderedPut {
 
 /**
  * Adds to a value that is decimal text; an absent key counts as 0. The result of the step is the
- * version before it. The step changes nothing if that value or the sum is not a whole number from
- * -(2^53 - 1) to 2^53 - 1.
+ * previous version. The step changes nothing if that value or the sum is not an integer from -(2^53
+ * - 1) to 2^53 - 1.
  */
 export interface OrderedAdd {
   key: Buffer;
@@ -94,7 +94,7 @@ export interface OrderedRead {
   range:
     | KeyRange
     | undefined;
-  /** As this transaction left the keys; 0: the newest one. */
+  /** Revision to read at; 0: the newest one. */
   revision: number;
   limit: number;
   reverse: boolean;
@@ -108,7 +108,7 @@ export interface HeldLock {
   created: number;
 }
 
-/** Carries out `success` if all conditions hold, else `failure`, in one step. */
+/** Atomically runs `success` if all conditions hold, and otherwise `failure`. */
 export interface OrderedTransaction {
   conditions: Comparison[];
   success: OrderedStep[];
@@ -117,7 +117,10 @@ export interface OrderedTransaction {
   under: HeldLock | undefined;
 }
 
-/** The transactions after a revision that changed keys of the range. Waits for the first one. */
+/**
+ * Returns the transactions after a revision that changed keys of the range. Waits for the first
+ * one.
+ */
 export interface OrderedWatch {
   range: KeyRange | undefined;
   after: number;
@@ -127,8 +130,8 @@ export interface OrderedWatch {
 }
 
 /**
- * The changes of hashed keys in the log of a bucket, after a position. Waits for the first one. A
- * change has its sequence in the log as `revision`.
+ * Returns the changes of hashed keys in the log of a bucket, after a position. Waits for the first
+ * one. The `revision` of a change is its sequence in the log.
  */
 export interface HashedWatch {
   /** The answer has keys as they are stored. */
@@ -137,7 +140,7 @@ export interface HashedWatch {
     | undefined;
   /** The `revision` of an earlier answer for this bucket. */
   after: number;
-  /** The `epoch` of that answer. 0: there is none. Then the answer has the present position. */
+  /** The `epoch` of that answer. With 0, the answer has the current position. */
   epoch: number;
   waitMs: number;
   /** Set by a primary that searches the history of this log on this server. */
@@ -153,7 +156,7 @@ export interface LeaseGrant {
   ttlMs: number;
 }
 
-/** Begins the times to live of leases anew. */
+/** Restarts the time to live of leases. */
 export interface LeaseRenewal {
   leases: number[];
 }
@@ -167,16 +170,16 @@ export interface RestoredLease {
 
 /**
  * A part of a backup, for a namespace without transactions. Only for administrators. The first part
- * closes the namespace to other requests, and the last one opens it. Send all keys, then all changes,
- * then the leases. What the namespace has already is skipped, so a restore can be repeated. If the
- * namespace has transactions of its own, nothing is changed and the answer has not `succeeded`.
+ * closes the namespace to other requests, and the last one opens it. Send all keys, then all
+ * changes, then the leases. Data that the namespace already has is skipped, so a restore can be
+ * repeated. If the namespace has transactions of its own, nothing changes and `succeeded` is false.
  */
 export interface OrderedRestore {
   /** Identifies the backup. */
   backup: number;
   /** The oldest revision that can be read. */
   oldest: number;
-  /** Keys as that revision left them. */
+  /** Keys at that revision. */
   keys: KeyVersion[];
   /** Later transactions, without gaps. */
   changes: OrderedChange[];
@@ -220,8 +223,8 @@ export interface OrderedChange {
   revision: number;
   versions: KeyVersion[];
   /**
-   * The versions that the transaction replaced, of the keys that existed, if the request asks for them.
-   * Those marked as deleted are too large for the answer: read them at the revision before.
+   * Replaced versions of the keys that existed, if the request has `previous`. A version that is
+   * marked as deleted was too large for the answer: read it at the previous revision.
    */
   previous: KeyVersion[];
 }
@@ -236,7 +239,7 @@ export interface LeaseStatus {
 }
 
 export interface OrderedAnswer {
-  /** Newest transaction that the answer takes into account. */
+  /** Newest revision that the answer reflects. */
   revision: number;
   /** The conditions of a transaction held. */
   succeeded: boolean;

@@ -38,8 +38,8 @@ export enum EntryKind {
   /** ENTRY_KIND_DIGEST - Changes nothing: every replica digests its records as they are here. */
   ENTRY_KIND_DIGEST = 7,
   /**
-   * ENTRY_KIND_COMMIT - A decision to commit that carries out what is written in this bucket. One of this bucket alone
-   * may also be a refusal.
+   * ENTRY_KIND_COMMIT - A decision to commit that also applies the writes in this bucket. For a transaction in this
+   * bucket alone, it may also be a refusal.
    */
   ENTRY_KIND_COMMIT = 8,
   /** ENTRY_KIND_END - The last entry of a log, whose buckets get other logs. */
@@ -64,11 +64,11 @@ export interface IdentifyResponse {
 export interface SendRequest {
   /** Set on the first message of a stream. */
   clusterId: string;
-  /** Equal to `to`: the view leader looks whether that server can be reached, and ends the stream. */
+  /** Equal to `to` when the view leader only probes whether that server is reachable. */
   from: number;
   incarnation: number;
   messages: PeerMessage[];
-  /** Whom the sender means; another server may listen there by now. 0: whoever does. */
+  /** Intended receiver, because another server may have taken over the address. 0: any server. */
   to: number;
 }
 
@@ -115,7 +115,7 @@ export interface Entry {
   /** The ballot under which it was first logged: bucket epoch and incarnation of the primary. */
   ballot: number;
   version: number;
-  /** The bucket's own clock: milliseconds that it had a primary; ages the deduplication table. */
+  /** The bucket's clock: milliseconds for which it has had a primary. Ages the deduplication table. */
   atMs: number;
   client: Buffer;
   clientSequence: number;
@@ -125,7 +125,7 @@ export interface Entry {
   transaction:
     | TransactionBody
     | undefined;
-  /** Of a set and a delete: the version it replaces; 0 when the key was absent. */
+  /** Version that a set or a delete replaces; 0 if the key was absent. */
   previous: number;
   /** The records that the writes replace, in namespaces with `previous`. Only watches read them. */
   replaced: Record[];
@@ -137,14 +137,14 @@ export interface EntryWrite {
   delete: boolean;
 }
 
-/** Of an intent, resolve, decision, forget or commit. */
+/** Payload of an intent, resolve, decision, forget or commit entry. */
 export interface TransactionBody {
   coordinatorBucket: number;
   participants: number[];
   writes: EntryWrite[];
   commit: boolean;
   detail: string;
-  /** Answer to a commit that aborts. */
+  /** Result code of a transaction that aborts. */
   refusal: ResultCode;
 }
 
@@ -154,7 +154,7 @@ export interface Prepare {
   previousSequence: number;
   previousBallot: number;
   commitPoint: number;
-  /** Nothing follows these entries in the sender's log: cut what does. */
+  /** The sender's log ends with these entries, so the receiver truncates any later ones. */
   settle: boolean;
   entries: Entry[];
 }
@@ -164,7 +164,7 @@ export interface PrepareAck {
   ballot: number;
   /** Every entry up to this one is durable here and equal to the primary's. */
   upTo: number;
-  /** How far the sender has applied the log. */
+  /** Last entry that the sender has applied. */
   commitPoint: number;
 }
 
@@ -173,13 +173,13 @@ export interface PrepareRefused {
   ballot: number;
   /** Bucket epoch of the refuser. */
   bucketEpoch: number;
-  /** Where the primary should go on from; entries up to here are equal. */
+  /** Position from which the primary should resume. Entries up to here are equal. */
   have: number;
   /** "stale", "behind", "gap", "ended" */
   reason: number;
 }
 
-/** From a server that started again to the other replicas of a log: what does your log end with? */
+/** Sent by a restarted server to the other replicas of a log, to request the end of their logs. */
 export interface TailRequest {
   log: number;
   ballot: number;
@@ -192,7 +192,7 @@ export interface TailRequest {
 
 export interface Tail {
   log: number;
-  /** Of the request. */
+  /** Ballot of the request. */
   ballot: number;
   /** The last entry that the receiver must have, and its ballot. */
   last: number;
@@ -216,7 +216,7 @@ export interface Beacon {
 export interface BeaconAnswer {
   epoch: number;
   sentMs: number;
-  /** The sender's disk has no room for more data. */
+  /** The sender's disk is nearly full. */
   isFull: boolean;
 }
 
@@ -241,12 +241,12 @@ export interface LearnProbe {
 export interface LearnState {
   log: number;
   ballot: number;
-  /** Committed prefix held; 0 when nothing is. */
+  /** Last committed entry that the learner holds; 0: none. */
   commitPoint: number;
   commitBallot: number;
-  /** Number under which the learner will take one snapshot, should it need one. */
+  /** Id under which the learner accepts one snapshot, if it needs one. */
   transfer: number;
-  /** Records that it took by a snapshot in the running view change. */
+  /** Number of records that the learner received by snapshot in the running view change. */
   taken: number;
   /** Last entry held, committed or not. */
   last: number;
@@ -266,14 +266,11 @@ export interface DedupResult {
   committed: boolean;
   participants: number;
   found: boolean;
-  /** That of the request's first key. */
+  /** Bucket of the request's first key. */
   bucket: number;
 }
 
-/**
- * What a replica of a log knows beside its records.
- * The part of an ended log that has the earlier history of some buckets.
- */
+/** The part of an ended log that has the earlier history of some buckets. */
 export interface Origin {
   log: number;
   first: number;
@@ -281,6 +278,7 @@ export interface Origin {
   buckets: number[];
 }
 
+/** The state of a replica of a log, apart from its records. */
 export interface ReplicaMeta {
   sequence: number;
   ballot: number;
@@ -291,14 +289,14 @@ export interface ReplicaMeta {
   decisions: Entry[];
   /** The bucket's clock at the commit point, in milliseconds. */
   clockMs: number;
-  /** Logs from which this one went on. The first piece has them. */
+  /** Logs that this log continues. Only the first piece has them. */
   origins: Origin[];
 }
 
 export interface SnapshotChunk {
   log: number;
   ballot: number;
-  /** As the learner offered it in its LearnState; others are ignored. */
+  /** Id from the learner's LearnState. Chunks with another id are ignored. */
   transfer: number;
   index: number;
   last: boolean;
@@ -310,7 +308,7 @@ export interface SnapshotChunk {
   meta?:
     | ReplicaMeta
     | undefined;
-  /** Records of this chunk and of those before it: what the learner must hold then. */
+  /** Number of records in this chunk and all earlier ones, which the learner must then hold. */
   total: number;
 }
 
@@ -319,7 +317,10 @@ export interface SnapshotAck {
   ballot: number;
   transfer: number;
   index: number;
-  /** Of the last chunk: how many records the learner holds; it has installed them if all. */
+  /**
+   * Number of records that the learner holds after the last chunk. It installs only a complete
+   * snapshot.
+   */
   taken: number;
   /** Delay of the learner's event loop, in milliseconds. The sender yields to its clients. */
   delayMs: number;
@@ -343,9 +344,9 @@ export interface Vote {
   coordinatorBucket: number;
   bucket: number;
   yes: boolean;
-  /** Of a yes: the least version the commit may have. */
+  /** Lowest version that the transaction may have, if the vote is yes. */
   version: number;
-  /** Of a no. */
+  /** Reason, if the vote is no. */
   code: ResultCode;
   detail: string;
 }
@@ -374,49 +375,49 @@ export interface DecisionQuery {
   participants: number[];
 }
 
-/** What the records of a replica digest to at that entry of the bucket's log. */
+/** Digest of a replica's records at this entry of the bucket's log. */
 export interface DigestReport {
   bucket: number;
   sequence: number;
   digest: string;
 }
 
-/** What a key of a causal namespace holds. */
+/** The state of a key in a causal namespace. */
 export interface CausalRecord {
   key: Buffer;
-  /** Absent: it was deleted. */
+  /** Absent in a tombstone. */
   value?:
     | Buffer
     | undefined;
-  /** Lamport's; then the server that took it, then its number among the causal writes of that server. */
+  /** Lamport clock, the server that accepted the write, and its number among that server's writes. */
   clock: number;
   writer: number;
   number: number;
-  /** What the session of the write had seen. */
+  /** Dependencies: the writes that the writing session had seen. */
   past: Seen[];
-  /** Clock from which on it counts as deleted; 0: never. */
+  /** Clock at which the record expires; 0: never. */
   expires: number;
-  /** Newest view of whatever the session had seen, and of the writer. */
+  /** Highest epoch of the writer and of the session's context. */
   epoch: number;
-  /** Tells writes with one clock apart; copies of one write have the same. */
+  /** Distinguishes writes with the same clock. Copies of one write have the same origin. */
   origin: number;
-  /** Of the session: see Context. */
+  /** Context.ended of the writing session. */
   ended: number;
 }
 
-/** Random numbers that identify the processes at both ends of a message, as the sender knows them. */
+/** Random numbers that identify the processes at both ends of a message, as last seen by the sender. */
 export interface Starts {
   sender: number;
   /** 0 if the sender has received nothing from that server. */
   receiver: number;
 }
 
-/** What the sender took for the bucket, with numbers above `since`, up to `up_to`. */
+/** Writes that the sender accepted for the bucket, with numbers above `since`, up to `up_to`. */
 export interface CausalPush {
   bucket: number;
   since: number;
   upTo: number;
-  /** The sender holds the bucket no more: it takes no other writes for it. */
+  /** The sender no longer holds the bucket, and accepts no more writes for it. */
   leaving: boolean;
   records: CausalRecord[];
   /** The sender's pushes are numbered in the order in which they leave. */
@@ -426,34 +427,37 @@ export interface CausalPush {
   starts: Starts | undefined;
 }
 
-/** What the sender knows durably of the bucket. */
+/** Acknowledges the writes to the bucket that the sender has stored durably. */
 export interface CausalAck {
   bucket: number;
   known: Seen[];
-  /** Of the row in the sender's view. */
+  /** Bucket epoch in the sender's view. */
   bucketEpoch: number;
-  /** Servers that left, and may still have something for the sender. */
+  /** Former replicas that may still have writes for the sender. */
   former: number[];
-  /** Of the sender's view. */
+  /** Epoch of the sender's view. */
   epoch: number;
-  /** The receiver is to say what it knows. */
+  /** Requests a CausalAck in return. */
   asks: boolean;
-  /** The push that this answers; 0: it was said unasked. */
+  /** The push that this acknowledges; 0: unsolicited. */
   push: number;
   starts: Starts | undefined;
 }
 
 /**
- * All that the sender took up to `up_to` is known to the receiver, in every bucket that they shared
- * in the view with that epoch, as soon as what is still on its way has arrived.
+ * Once the writes in `under_way` have arrived, the receiver has all writes of the sender up to
+ * `up_to`, in every bucket that they share in the view with this epoch.
  */
 export interface CausalMark {
   epoch: number;
   upTo: number;
   underWay: UnderWay[];
-  /** The sender's wall clock, in milliseconds since 1970. By the median of these, values expire. */
+  /**
+   * The sender's wall clock, in milliseconds since 1970. Values expire by the median of these
+   * clocks.
+   */
   wallMs: number;
-  /** The receiver is to send a mark, since the sender does not know its wall clock. */
+  /** Requests a CausalMark in return, because the sender lacks the receiver's wall clock. */
   asks: boolean;
   /** False while the sender has not confirmed that it has all its own earlier writes. */
   isConfirmed: boolean;
@@ -473,12 +477,12 @@ export interface UnderWay {
   number: number;
 }
 
-/** To one that is behind by more than the sender remembers: compare with me. */
+/** Starts anti-entropy with a receiver that is further behind than the sender's history reaches. */
 export interface CausalBehind {
   bucket: number;
 }
 
-/** Comparison of a range of keys, 1: a digest of each leaf of the sender's records in it. */
+/** Anti-entropy, step 1: a digest of each leaf of the sender's records in a key range. */
 export interface CausalDigest {
   bucket: number;
   round: number;
@@ -497,7 +501,7 @@ export interface KeyStamp {
   origin: number;
 }
 
-/** 2: what the sender holds in the leaves that differ, and what it knows. */
+/** Anti-entropy, step 2: the sender's stamps in the leaves that differ, and its version vector. */
 export interface CausalStamps {
   bucket: number;
   round: number;
@@ -512,30 +516,33 @@ export interface CausalStamps {
   end: Buffer;
 }
 
-/** 3: keys that the sender wants, and what it has that the other lacks. */
+/** Anti-entropy, step 3: keys that the sender requests, and records that the receiver lacks. */
 export interface CausalPull {
   bucket: number;
   round: number;
   part: number;
   wanted: Buffer[];
   records: CausalRecord[];
-  /** The last part of the last range carries what the sender knew when it began. */
+  /**
+   * The last part of the last range carries the sender's version vector from the start of the
+   * round.
+   */
   last: boolean;
   known: Seen[];
   /** See CausalStamps. */
   horizon: number;
-  /** What the receiver holds, and the sender saw and dropped: it was deleted. */
+  /** Records that the receiver holds but that the sender has seen deleted. */
   gone: KeyStamp[];
   starts: Starts | undefined;
 }
 
-/** 4: the wanted records. */
+/** Anti-entropy, step 4: the requested records. */
 export interface CausalRecords {
   bucket: number;
   round: number;
   part: number;
   records: CausalRecord[];
-  /** So many of the wanted keys were looked up. */
+  /** Number of requested keys that were looked up. */
   keys: number;
 }
 
@@ -5720,8 +5727,9 @@ export const CausalRecords: MessageFns<CausalRecords> = {
 };
 
 /**
- * Server to server. Each server opens one stream to each peer it talks to and only sends on it;
- * answers come on the peer's own stream. A broken stream loses messages; the protocol resends.
+ * The protocol between servers. Each server opens one stream to each peer and only sends on it.
+ * Responses arrive on the peer's own stream. A broken stream loses messages, which the protocol
+ * resends.
  */
 export type PeerServiceService = typeof PeerServiceService;
 export const PeerServiceService = {
@@ -5734,10 +5742,7 @@ export const PeerServiceService = {
     responseSerialize: (value: SendResponse): Buffer => Buffer.from(SendResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): SendResponse => SendResponse.decode(value),
   },
-  /**
-   * The view leader connects to the address that a server registers with, and asks which server
-   * listens there.
-   */
+  /** Returns the identity of the server. The view leader calls it to check a registered address. */
   identify: {
     path: "/kvs.v1.PeerService/Identify" as const,
     requestStream: false as const,
@@ -5751,10 +5756,7 @@ export const PeerServiceService = {
 
 export interface PeerServiceServer extends UntypedServiceImplementation {
   send: handleClientStreamingCall<SendRequest, SendResponse>;
-  /**
-   * The view leader connects to the address that a server registers with, and asks which server
-   * listens there.
-   */
+  /** Returns the identity of the server. The view leader calls it to check a registered address. */
   identify: handleUnaryCall<IdentifyRequest, IdentifyResponse>;
 }
 
@@ -5773,10 +5775,7 @@ export interface PeerServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: SendResponse) => void,
   ): ClientWritableStream<SendRequest>;
-  /**
-   * The view leader connects to the address that a server registers with, and asks which server
-   * listens there.
-   */
+  /** Returns the identity of the server. The view leader calls it to check a registered address. */
   identify(
     request: IdentifyRequest,
     callback: (error: ServiceError | null, response: IdentifyResponse) => void,

@@ -26,7 +26,7 @@ export enum ViewChangePhase {
   /** VIEW_CHANGE_PHASE_PRIME - The servers count what they will send to each other. */
   VIEW_CHANGE_PHASE_PRIME = 1,
   VIEW_CHANGE_PHASE_MOVE = 2,
-  /** VIEW_CHANGE_PHASE_DONE - Nothing is missing, and all counts match. */
+  /** VIEW_CHANGE_PHASE_DONE - All data has moved, and all counts match. */
   VIEW_CHANGE_PHASE_DONE = 3,
 }
 
@@ -34,7 +34,10 @@ export enum ConsistencyMode {
   CONSISTENCY_MODE_UNSPECIFIED = 0,
   /** CONSISTENCY_MODE_STRONG - Every operation is linearizable. */
   CONSISTENCY_MODE_STRONG = 1,
-  /** CONSISTENCY_MODE_CAUSAL - Every replica takes writes, and a session sees what it has seen and what that depends on. */
+  /**
+   * CONSISTENCY_MODE_CAUSAL - Every replica accepts writes. A session sees the writes that it has seen and their
+   * dependencies.
+   */
   CONSISTENCY_MODE_CAUSAL = 2,
 }
 
@@ -56,11 +59,11 @@ export interface Member {
   state: MemberState;
   /** Grows by one each time the server process starts. */
   incarnation: number;
-  /** It is to hold nothing; it serves until others do. */
+  /** The server is being drained. It keeps serving until its replicas have moved. */
   drained: boolean;
-  /** With the policy "shards": to which it belongs, from 1 on; 0: none. */
+  /** Shard of the server under the policy "shards", starting at 1; 0: none. */
   shard: number;
-  /** The epoch at which it was given up for good, with all that only it has; 0: it was not. */
+  /** Epoch at which the server was permanently removed, with any data that only it has; 0: never. */
   givenUp: number;
   /** Name of the certificate with which it registers; empty: none was seen yet. */
   certificate: string;
@@ -82,7 +85,7 @@ export interface Slowness {
   /** Time that the reporter waited for the slow server, and for the other replicas. */
   lagMs: number;
   othersMs: number;
-  /** Number of recent findings, this one included. The probation doubles with each. */
+  /** Number of times that it was recently found slow, this one included. Each doubles the probation. */
   strikes: number;
   /** End of the probation by the wall clock of the view leader; 0 while it lasts. */
   endedAtMs: number;
@@ -99,19 +102,19 @@ export interface LogRow {
   /** In-sync replicas by ordinal, primary first. */
   replicas: number[];
   /**
-   * Where the placement policy wants the buckets, primary first. Differs from replicas while data
-   * moves; its members that are not yet replicas are learners.
+   * Servers that the placement policy assigns to the buckets, primary first. Differs from
+   * `replicas` while data moves. Members that are not yet replicas are learners.
    */
   target: number[];
-  /** How many in-sync replicas a write needs: min(--min-in-sync, the most this log ever had). */
+  /** Number of in-sync replicas that a write needs: min(--min-in-sync, the most this log ever had). */
   floor: number;
-  /** What was held of the log before this epoch is void: its loss was accepted. 0: never. */
+  /** Copies of the log from before this epoch are void, because a data loss was accepted. 0: never. */
   founded: number;
-  /** The target before the running view change gave it another one; else empty. */
+  /** The target before the running view change; empty if that did not change it. */
   before: number[];
   /**
-   * Former logs that the replicas must end before this log begins. Empty once the view leader knows
-   * that they have ended.
+   * Former logs that the replicas must end before this log begins. Empty once their end has been
+   * reported to the view leader.
    */
   ending: EndingLog[];
 }
@@ -128,23 +131,23 @@ export interface EndingLog {
 export interface ViewChange {
   /** The epoch that began it. */
   number: number;
-  /** The epoch of the newest plan in it: servers that have adopted it have counted for it. */
+  /** Epoch of its newest plan. Servers that have adopted this epoch have counted for that plan. */
   planned: number;
   phase: ViewChangePhase;
-  /** It goes back to the table before it. */
+  /** The change is returning to the previous placement. */
   cancelled: boolean;
   replicasPlanned: number;
   replicasMoved: number;
-  /** The fewest that any plan with the same loads could move. */
+  /** Minimum number of replicas that any plan with the same loads would move. */
   replicasLeast: number;
   /** The sums of the message vectors when it started. */
   recordsExpected: number;
   bytesExpected: number;
-  /** Counted by those who sent, and by those who took. */
+  /** Counted by the senders and by the receivers. */
   recordsSent: number;
   recordsTaken: number;
   bytesSent: number;
-  /** Wall clock of the view leader, in milliseconds. For people only. */
+  /** Wall clock of the view leader, in milliseconds. Informational only. */
   beganAtMs: number;
   endedAtMs: number;
 }
@@ -154,44 +157,45 @@ export interface ViewParameters {
   replicaCount: number;
   minInSync: number;
   policy: string;
-  /** How long an answered beacon lets a primary answer alone, in milliseconds. */
+  /** Time for which an acknowledged beacon lets a primary serve reads alone, in milliseconds. */
   leaseMs: number;
   /**
-   * How long a new primary waits for the old one's lease to run out. Larger than lease_ms by the
-   * clock drift bound.
+   * Time that a new primary waits for the previous primary's lease to expire. Larger than lease_ms
+   * by the clock drift bound.
    */
   graceMs: number;
   /** Bytes per second that one server may send to learners; 0: as fast as clients allow. */
   rebalanceRateBytes: number;
-  /** Nothing is copied that is only to be moved; what was lost is rebuilt. */
+  /** Rebalancing is paused. Lost replicas are still rebuilt. */
   rebalancePaused: boolean;
-  /** Of the policy "shards"; else 0. */
+  /** Number of shards under the policy "shards"; otherwise 0. */
   shardCount: number;
   /** How servers are spread over shards: "even" or "seeded". */
   shardSpread: string;
-  /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
+  /** Minimum delay at which a replica counts as slow; 0 disables the detection. */
   slowAfterMs: number;
 }
 
-/**
- * A named key space. Its keys are stored as the bytes ff ff, its number in two bytes, and the key.
- * Former versions are removed when they are older, or when they take more bytes.
- */
+/** Retention of an ordered namespace. Old versions are compacted when they exceed either limit. */
 export interface HistoryLimits {
   ms: number;
   bytes: number;
 }
 
+/** A named key space. */
 export interface Namespace {
-  /** From 1 on; never used again. */
+  /**
+   * Starts at 1 and is never reused. Keys of the namespace are stored as the bytes ff ff, this
+   * number in two bytes, and the key.
+   */
   number: number;
   name: string;
   mode: ConsistencyMode;
-  /** How long a value lives that was written without a time of its own, in milliseconds; 0: for ever. */
+  /** Default time to live of values, in milliseconds; 0: no expiry. */
   ttlMs: number;
   /** Its name is free again, and its records are being removed. */
   deleted: boolean;
-  /** Replicas of its buckets; 0: as many as the cluster's. */
+  /** Replication factor; 0: that of the cluster. */
   replicas: number;
   /** Its buckets are `pool * bucket_count` and those that follow; 0: the cluster's. */
   pool: number;
@@ -221,14 +225,14 @@ export interface User {
   /** An administrator may do everything. */
   admin: boolean;
   grants: Grant[];
-  /** Its bearer tokens, oldest first. */
+  /** Bearer tokens of the user, oldest first. */
   tokens: Token[];
 }
 
 export interface Token {
   /** SHA-256 of the token. */
   hash: Buffer;
-  /** When it expires, in milliseconds since 1970; 0: never. */
+  /** Expiry time, in milliseconds since 1970; 0: never. */
   expiresMs: number;
 }
 
@@ -247,16 +251,16 @@ export interface View {
    * founded.
    */
   logs: LogRow[];
-  /** Why this epoch was made, for people. */
+  /** Human-readable reason for this epoch. */
   reason: string;
-  /** Wall clock of the view leader when it made this epoch, in milliseconds. For people only. */
+  /** Wall clock of the view leader when it made this epoch, in milliseconds. Informational only. */
   atMs: number;
   change: ViewChange | undefined;
   namespaces: Namespace[];
   users: User[];
 }
 
-/** What changed between two epochs. */
+/** The difference between the views of two epochs. */
 export interface ViewDelta {
   clusterId: string;
   fromEpoch: number;
@@ -270,15 +274,15 @@ export interface ViewDelta {
   parameters?:
     | ViewParameters
     | undefined;
-  /** Absent: as it was. */
+  /** Absent if unchanged. */
   change?:
     | ViewChange
     | undefined;
-  /** All of them. Absent: as they were. */
+  /** The complete list; absent if unchanged. */
   namespaces?:
     | NamespaceList
     | undefined;
-  /** All of them. Absent: as they were. */
+  /** The complete list; absent if unchanged. */
   users?: UserList | undefined;
 }
 
