@@ -182,6 +182,7 @@ export class CausalOperations {
       records = NO_RECORDS,
       more = false,
       count = 0,
+      log = 0,
     }: CausalAnswer,
     context: Context,
   ): void {
@@ -193,6 +194,7 @@ export class CausalOperations {
     result.records = records;
     result.more = more;
     result.count = count;
+    result.log = log;
     result.context = this.buckets.proofs.signed(context);
     this.host.answer(request, result);
   }

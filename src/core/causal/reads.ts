@@ -59,7 +59,7 @@ interface Callbacks {
 
 /** Result of an operation. */
 export type CausalAnswer = Pick<Result, 'found' | 'value' | 'version'> &
-  Partial<Pick<Result, 'records' | 'more' | 'previous' | 'count'>>;
+  Partial<Pick<Result, 'records' | 'more' | 'previous' | 'count' | 'log'>>;
 
 const LOST = 'the record was damaged, and no other server has sent it yet';
 const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
@@ -164,7 +164,7 @@ export class CausalReads {
     const { bucket: id, isReverse } = operation;
     const isOfLog = operation.kind === OperationKind.ScanLog;
     const buckets = isOfLog ? row.buckets : [id];
-    const log: number = isOfLog ? row.log : 0;
+    const log = isOfLog ? row.log : 0;
     const onRead = (completion: Scanned): void => {
       if (completion.type === 'damaged') host.onDamaged(request, operation, id);
       if (completion.type !== 'scanned') return;
@@ -204,7 +204,7 @@ export class CausalReads {
       this.callbacks.answer(
         request,
         id,
-        { found: true, value: null, version: log, records, more },
+        { found: true, value: null, version: 0, log, records, more },
         next,
       );
     };
