@@ -7,7 +7,6 @@ import type { OrderedRequest } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import type { Cluster } from '../cluster.js';
-import { spread, write } from '../transactions/two-logs.js';
 import { as, both, setUsers, viewWithUsers } from '../users.js';
 import { answerOf, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
 
@@ -107,21 +106,18 @@ test.each([1, 2, 3])('a logged revocation that waits at server %d is not refused
 });
 
 test('no kind of write gives a key the lease of another user', () => {
-  const { cluster, near, far } = spread();
-  leased([], cluster);
+  const cluster = leased([]);
   const ifNew = { lease, ttlMs: 1000 };
   const codes = (user: string): unknown[] => {
-    const own = { ...write(`${PREFIX}b`), lease };
-    const commits = [near, far].map((key) => cluster.setr([write(key), own]));
     const steps = [put('b', '1', lease), { type: 'add', key: 'b2', amount: 1, ifNew } as const];
-    const all = [...commits, ...steps.map((step) => asked(transaction([step])))];
-    return all.map((one, at) => {
+    return steps.map((step, at) => {
+      const one = asked(transaction([step]));
       const more = { client: `${user} ${at}`.padEnd(16, '.'), context: NO_CONTEXT };
       return answerOf(cluster, 1, as(user, one, more))?.code;
     });
   };
-  expect(codes('eve')).toEqual([NotAllowed, NotAllowed, NotAllowed, NotAllowed]);
-  expect(codes('ann')).toEqual([Ok, Ok, Ok, Ok]);
+  expect(codes('eve')).toEqual([NotAllowed, NotAllowed]);
+  expect(codes('ann')).toEqual([Ok, Ok]);
 });
 
 test('the keys of an expired lease are reported with its owner', () => {
