@@ -386,13 +386,19 @@ describe('documents', () => {
     expect(documents.filter((path) => !linked.has(path))).toEqual([]);
   });
 
-  test('every test that a page names exists', () => {
-    const named = filesBelow('docs')
-      .filter((path) => path.endsWith('.md'))
+  test('every source file, test and folder that a page names exists', () => {
+    // A path from the root, or a source file in backticks, which may omit `src/` or `src/core/`.
+    const path = /\b(?:src|test)\/[\w./-]*[\w/]|(?<=`)[\w-]+\/[\w/-]+\.ts(?=`)/g;
+    const exists = (name: string): boolean =>
+      ['', 'src', 'src/core'].some((folder) => existsSync(join(root, folder, name)));
+    const missing = ['README.md', 'CONTRIBUTING.md', ...filesBelow('docs')]
+      .filter((page) => page.endsWith('.md'))
       .flatMap((page) =>
-        Array.from(read(page).matchAll(/\btest\/[\w/-]+\.test\.ts/g), ([path]) => ({ page, path })),
+        (read(page).match(path) ?? [])
+          .filter((name) => !exists(name))
+          .map((name) => `${page}: ${name}`),
       );
-    expect(named.filter(({ path }) => !existsSync(join(root, path)))).toEqual([]);
+    expect(missing).toEqual([]);
   });
 });
 
