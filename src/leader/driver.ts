@@ -73,8 +73,8 @@ export class LeaderDriver {
   ) {
     this.connector = new Connector(guard.credentials, (server, address, why, failure) => {
       this.machine.onTriedToConnect(server, address, why, performance.now(), failure);
-      if (failure !== 'refused') return;
       this.host.flushSoon();
+      if (failure !== 'refused') return;
       // A timer may fire a moment early.
       setTimeout(() => host.tick(), TOGETHER_MS + 2).unref();
     });

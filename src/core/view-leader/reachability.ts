@@ -116,6 +116,12 @@ export class Reachability {
     if (why === '') contact.isReached = true;
   }
 
+  /** Makes an attempt to connect due at once, unless attempts fail and are frequent anyway. */
+  hasten(server: Ordinal): void {
+    const contact = this.contacts.get(server);
+    if (contact?.failingMs === Infinity) contact.triedMs = -Infinity;
+  }
+
   /** Servers to connect to now. */
   due(now: number): Member[] {
     return this.draft.members().filter((member) => {

@@ -19,6 +19,8 @@ const FORGET_STRIKE_MS = 120_000;
 
 export interface SlowServersCallbacks {
   isLive(server: Ordinal): boolean;
+  /** Asks for an attempt to connect to the server. */
+  connectSoon(server: Ordinal): void;
   /** Returns the change itself if the replicas that it leaves can be trusted alone. */
   shrunk(row: LogRow, change: RowChange): RowChange | null;
 }
@@ -33,6 +35,8 @@ export class SlowServers {
   private readonly laggedMs = new Map<Ordinal, number>();
   /** Servers that have not been down since they were last marked. */
   private readonly marked = new Set<Ordinal>();
+  /** Reports that wait for a connection to their sender: see `leavesAlone`. */
+  private readonly held = new Map<Ordinal, PaceReport>();
 
   constructor(
     private readonly draft: NextView,
@@ -43,7 +47,14 @@ export class SlowServers {
   readonly isFit = (server: Ordinal): boolean =>
     this.draft.isUp(server) && !isSlow(this.draft.membership, server);
 
-  onReport(from: Ordinal, report: PaceReport, now: number, wallMs: number): void {
+  /** `isReached`: the view leader has connected to `from` since the report arrived. */
+  onReport(
+    from: Ordinal,
+    report: PaceReport,
+    now: number,
+    wallMs: number,
+    isReached: boolean,
+  ): void {
     const { draft } = this;
     const member = draft.member(report.server);
     if (member === undefined || !draft.isUp(member.ordinal) || !draft.isUp(from)) return;
@@ -60,6 +71,11 @@ export class SlowServers {
     this.laggedMs.set(member.ordinal, now);
     // A report from an older view may be outdated. Its sender repeats it if it still holds.
     if (report.epoch !== draft.view.epoch || !this.isWorthMarking(member, report)) return;
+    if (!isReached && this.leavesAlone(from, member.ordinal)) {
+      if (!this.held.has(from)) this.leader.connectSoon(from);
+      this.held.set(from, report);
+      return;
+    }
     const { lagMs, othersMs } = report;
     const strikes = Math.min(MOST_STRIKES, this.strikesAround(member.ordinal, wallMs) + 1);
     const mark = { epoch: draft.nextEpoch, reporter: from, lagMs, othersMs, strikes, endedAtMs: 0 };
@@ -68,6 +84,13 @@ export class SlowServers {
     this.settleRows();
     // Commits wait for a learner that is about to be admitted, until its log has a new epoch.
     draft.voidProposals((learner) => learner === member.ordinal);
+  }
+
+  /** Call when an attempt to connect to the server ends. Returns the report that waited for it. */
+  takeHeld(server: Ordinal): PaceReport | undefined {
+    const report = this.held.get(server);
+    this.held.delete(server);
+    return report;
   }
 
   /**
@@ -112,6 +135,18 @@ export class SlowServers {
   private leastOf(row: LogRow): number {
     const floors = groupOf(row, this.draft.rows()).map(({ floor }) => floor);
     return Math.max(this.draft.parameters.minInSync, row.floor, ...floors);
+  }
+
+  /**
+   * True if the reporter would be the only replica of a log. A server that receives nothing finds
+   * its peer slow, too, and the log would then have no in-sync copy that clients can reach.
+   */
+  private leavesAlone(reporter: Ordinal, slow: Ordinal): boolean {
+    return this.draft.rows().some((row) => {
+      const left = row.replicas.filter((server) => server !== slow && this.isFit(server));
+      const isLast = left.length === 1 && left[0] === reporter;
+      return isLast && row.replicas.includes(slow) && this.leastOf(row) === 1;
+    });
   }
 
   private isWorse(server: Ordinal, other: Ordinal): boolean {

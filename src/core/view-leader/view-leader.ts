@@ -11,6 +11,7 @@ import type {
   BucketCount,
   Heartbeat,
   LeaderMessage,
+  PaceReport,
   Reconfigure,
   ViewUpdate,
 } from '../protocol/messages.js';
@@ -130,6 +131,7 @@ export class ViewLeader {
     this.floors = new WriteFloors(this.draft, this.reachability, settings.replaceAfterMs);
     this.slow = new SlowServers(this.draft, {
       isLive: this.isLive,
+      connectSoon: (server) => this.reachability.hasten(server),
       shrunk: (row, change) => this.shrunk(row, change),
     });
     const delayMs = this.draft.isFounded ? 0 : (settings.foundingDelayMs ?? 0);
@@ -226,12 +228,7 @@ export class ViewLeader {
   step(from: Ordinal, message: LeaderMessage, now: number, outbox: LeaderOutbox): void {
     if (message.type === 'heartbeat') this.onHeartbeat(from, message, now, outbox);
     else if (message.type === 'reconfigure') this.onReconfigure(from, message, now);
-    else {
-      const { revision } = this.draft;
-      this.slow.onReport(from, message, now, now + this.wallOffsetMs);
-      // The effects on the view change share the epoch.
-      if (this.draft.revision !== revision) this.settle();
-    }
+    else this.onPaceReport(from, message, now, false);
   }
 
   /** A heartbeat stream of the server ended. Call `flush` soon, which checks its port. */
@@ -241,8 +238,8 @@ export class ViewLeader {
   }
 
   /**
-   * An attempt to connect to a server ended; `why` it failed, or ''. After `refused`, call `flush`
-   * soon, and `tick` when `TOGETHER_MS` have passed.
+   * An attempt to connect to a server ended; `why` it failed, or ''. Call `flush` soon, and
+   * after `refused` also `tick` when `TOGETHER_MS` have passed.
    */
   onTriedToConnect(
     to: Ordinal,
@@ -254,6 +251,8 @@ export class ViewLeader {
     if (this.draft.member(to)?.address !== address) return;
     if (this.deaths.tried(to, why === '' ? null : failure, now)) return;
     this.reachability.tried(to, why, now, failure === 'certificate');
+    const held = this.slow.takeHeld(to);
+    if (held !== undefined && why === '') this.onPaceReport(to, held, now, true);
   }
 
   /** Time since the last heartbeat of the server with this id, ms. */
@@ -392,6 +391,13 @@ export class ViewLeader {
     // Every update was sent when it was made, so a server that is behind twice has missed it.
     const isBehind = beat.epoch < this.draft.view.epoch && beat.epoch === before?.epoch;
     if (isBehind) outbox.send(from, this.updateFor(beat.epoch));
+  }
+
+  private onPaceReport(from: Ordinal, report: PaceReport, now: number, isReached: boolean): void {
+    const { revision } = this.draft;
+    this.slow.onReport(from, report, now, now + this.wallOffsetMs, isReached);
+    // The effects on the view change share the epoch.
+    if (this.draft.revision !== revision) this.settle();
   }
 
   private onReconfigure(from: Ordinal, request: Reconfigure, now: number): void {

@@ -227,3 +227,28 @@ test('stalls of the view leader do not keep an unreachable server from being rep
   harness.pass(100);
   expect(harness.state(2)).toBe(MemberState.Replaced);
 });
+
+describe.each([1, 2])('server %d of a set of two reports the other one as slow', (reporter) => {
+  const other = 3 - reporter;
+
+  /** Returns the replica sets after `forMs`. */
+  function setsAfterReport(harness: LeaderHarness, forMs: number): Set<string> {
+    const evidence = { lagMs: 80, othersMs: 2, windows: 0, keptUpMs: 0 };
+    const report = { server: other, epoch: harness.view.epoch, ...evidence };
+    harness.leader.step(reporter, { type: 'paceReport', ...report }, harness.now, harness);
+    harness.pass(forMs);
+    return new Set(harness.view.rows.map(({ replicas }) => replicas.join()));
+  }
+
+  const pair = (): LeaderHarness => founded(2, { replicaCount: 2, minInSync: 1, slowAfterMs: 40 });
+
+  test('and continues alone at once', () => {
+    expect(setsAfterReport(pair(), 50)).toEqual(new Set([String(reporter)]));
+  });
+
+  test('and leaves the set itself if it is deaf', () => {
+    const harness = pair();
+    deafen(harness, reporter);
+    expect(setsAfterReport(harness, 3000)).toEqual(new Set([String(other)]));
+  });
+});
