@@ -1,5 +1,6 @@
 import { hasCausal } from '../../../core/view/namespace.js';
-import type { Injector } from './injector.js';
+import type { DiskCopy } from '../disk.js';
+import { cutGroups, type Injector } from './injector.js';
 import type { Host, World } from '../world.js';
 
 const AGAIN_MS = 50;
@@ -122,6 +123,80 @@ export const cutPowerOfTwo: Injector = (world, random) => {
   clock.after(downAfterMs / 4, () => whenOthersHoldAll(world, second, loseSecond, lost));
   clock.after(4 * downAfterMs + 2 * replaceAfterMs, () => first.start());
   return `hosts ${first.node} and ${second.node} lose power, the second also ${lost} records`;
+};
+
+/** Calls `action` as soon as `isDue`, unless the faults end before. */
+function when(world: World, isDue: () => boolean, action: () => void): void {
+  if (world.clock.now >= world.settings.chaosMs) return;
+  if (isDue()) action();
+  else world.clock.after(AGAIN_MS, () => when(world, isDue, action));
+}
+
+/** Returns the replicas of the first bucket if there are several, all with checked logs. */
+function soundReplicas(world: World): Host[] {
+  const hosts = world.view.rows[0]?.replicas.flatMap((one) => world.host(one) ?? []) ?? [];
+  const areSound = world.suspect === null && hosts.every(({ isVerified }) => isVerified);
+  return areSound && hosts.length > 1 ? hosts : [];
+}
+
+/**
+ * A primary and its secondary restart, and the disk of the secondary loses its tail. The primary
+ * dies as soon as the secondary has checked its log, so the secondary takes over with just that.
+ */
+export const crashAfterCheck: Injector = (world) => {
+  const { clock, network, settings } = world;
+  const [primary, secondary] = soundReplicas(world);
+  if (primary === undefined || secondary === undefined) return 'no replicas to restart';
+  const lost = 3;
+  const awayMs = 3 * settings.leader.downAfterMs;
+  const crashIfChecked = (): void => {
+    if (network.onArrival === null || !secondary.isVerified) return;
+    network.onArrival = null;
+    if (clock.now >= settings.chaosMs) return;
+    cutGroups(world, [primary.node], [secondary.node], awayMs, false);
+    primary.crash();
+    clock.after(awayMs, () => primary.start());
+  };
+  const restartBoth = (): void => {
+    primary.crash();
+    secondary.crash(lost);
+    for (const host of [primary, secondary]) clock.after(1, () => host.start());
+    network.onArrival = () => clock.after(0, crashIfChecked);
+  };
+  whenOthersHoldAll(world, secondary, restartBoth, lost);
+  return `hosts ${primary.node} and ${secondary.node} restart, the second loses ${lost} records`;
+};
+
+/**
+ * The disk of a primary is copied while that is the only replica. When its secondary is back, the
+ * primary starts from the copy, cut off from all that could tell it of the newer view.
+ */
+export const restoreLoneCopy: Injector = (world) => {
+  const { clock, hosts, leaders, settings } = world;
+  const [primary, secondary] = soundReplicas(world);
+  if (primary === undefined || secondary === undefined) return 'no disk to copy';
+  const others = [...leaders.all, ...hosts]
+    .filter((one) => one !== primary)
+    .map(({ node }) => node);
+  const isAlone = (): boolean => primary.process?.machine.view.rows[0]?.replicas.length === 1;
+  const restore = (copy: DiskCopy): void =>
+    whenOthersHoldAll(world, primary, () => {
+      cutGroups(world, [primary.node], others, 4 * settings.leader.downAfterMs, false);
+      primary.crash();
+      primary.disk.restore(copy);
+      clock.after(1, () => primary.start());
+    });
+  secondary.crash();
+  when(world, isAlone, () => {
+    const copy = primary.disk.copy();
+    secondary.start();
+    when(
+      world,
+      () => soundReplicas(world).length > 0,
+      () => restore(copy),
+    );
+  });
+  return `disk of host ${primary.node} copied while host ${secondary.node} is down, then restored`;
 };
 
 /** Disks that lose their tail, return as an old copy, or lose the state engine. */

@@ -222,7 +222,7 @@ const cutLink: Injector = (world, random) => {
   return `link ${from} ${oneWay ? '→' : '↔'} ${to} cut for ${forMs} ms`;
 };
 
-const pauseServer: Injector = (world, random) => {
+export const pauseServer: Injector = (world, random) => {
   const host = random.pick(world.hosts);
   const { leaseMs } = world.settings.view;
   const forMs = leaseMs * random.pick([0.5, 1.1, 1.5, 4, 20]);

@@ -6,8 +6,9 @@ import { RecordComparison } from '../../../core/causal/record-comparison.js';
 import { CausalWrites } from '../../../core/causal/writes.js';
 import { stamped } from '../../../core/common/operation.js';
 import { ServerClocks } from '../../../core/causal/server-clocks.js';
+import { loneServer } from '../clients/lone-writer.js';
 import { wrap, wrapGetter } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 const CLIENTS = 4;
 
@@ -39,6 +40,14 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'lone-replica-refuses',
     breaks: 'D5: a replica that the view leader took out of the in-sync set takes no writes',
+    // The replica is not replaced, and the cut lasts until its write is due.
+    settings: stormy(({ view, leader }) => ({
+      view: { ...view, replicaCount: 3, policy: 'ring', shardCount: 0 },
+      leader: { ...leader, replaceAfterMs: 60_000 },
+      chaosMs: 10_000,
+      faultEveryMs: 3_000,
+    })),
+    faults: [loneServer],
     causal: CLIENTS,
     install: () =>
       wrap(CausalServer.prototype, 'serves', (original, self, [id, row]) => {

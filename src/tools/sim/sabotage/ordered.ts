@@ -20,8 +20,9 @@ import type { EntryWrite } from '../../../core/protocol/entry.js';
 import { recordsIn } from '../../../core/records/history-block.js';
 import { STAMP_BYTES } from '../../../core/records/stored-value.js';
 import { LockContender } from '../clients/lock-contender.js';
+import { pauseServer } from '../faults/faults.js';
 import { during, together, type Undo, wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 const CLIENTS = 3;
 
@@ -154,6 +155,18 @@ export const ORDERED: readonly Sabotage[] = [
   {
     name: 'cohort-too-far',
     breaks: 'W1: a watcher that is behind shares a read which begins after its position',
+    // Lost answers leave watchers at different positions, which the cache no longer has. Their
+    // requests gather during a pause that is too short for a failover, and so share a read.
+    settings: stormy(({ server, view, leader, weather }) => ({
+      server: { ...server, cacheBytes: 1 },
+      view: { ...view, leaseMs: 60, graceMs: 75 },
+      leader: { ...leader, downAfterMs: 2000 },
+      weather: { ...weather, maxDelayMs: 2, loss: 0.05 },
+      attemptMs: 100,
+      thinkMs: 4,
+      chaosMs: 5000,
+    })),
+    faults: [pauseServer],
     ordered: CLIENTS,
     install: () =>
       wrap(Cohort.prototype, 'join', (original, self, [watcher]) => {

@@ -4,12 +4,25 @@ import { NextView } from '../../../core/view-leader/next-view.js';
 import { FailureDetector } from '../../../core/view-leader/failure-detector.js';
 import { Primary } from '../../../core/replication/primary.js';
 import { StorageServer } from '../../../core/server/storage-server.js';
-import { cutPower, cutPowerOfTwo } from '../faults/disk-faults.js';
+import { crashAfterCheck, cutPowerOfTwo, restoreLoneCopy } from '../faults/disk-faults.js';
 import { changeView } from '../faults/faults.js';
 import { restartBeforeAnswer } from '../faults/late-proposals.js';
 import { together, wrap, wrapGetter } from './patch.js';
-import { twoReplicas } from '../settings.js';
+import { type Settings, twoReplicas } from '../settings.js';
 import type { Sabotage } from './sabotage.js';
+
+/** One bucket on two servers, each of which may continue alone. No checkpoint has its commits. */
+function onePair(drawn: Settings): Settings {
+  const two = twoReplicas(drawn);
+  return {
+    ...two,
+    servers: 2,
+    joinsLater: 0,
+    view: { ...two.view, bucketCount: 1, minInSync: 1, rebalanceRateBytes: 0 },
+    leader: { ...two.leader, replaceAfterMs: 60_000 },
+    checkpointEveryMs: 60_000,
+  };
+}
 
 /** Sabotages of what a replica must prove before other servers rely on it. */
 export const TRUST: readonly Sabotage[] = [
@@ -21,8 +34,8 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-own-commit-point',
     breaks: 'D2: a new primary gives a replica only what it knows to be committed',
-    settings: twoReplicas,
-    faults: [cutPower],
+    settings: onePair,
+    faults: [crashAfterCheck],
     install: () =>
       wrap(Primary.prototype, 'onTailRequest', (original, self, args) => {
         self['inherited'] = { last: 0, lastBallot: 0 };
@@ -32,6 +45,8 @@ export const TRUST: readonly Sabotage[] = [
   {
     name: 'trust-old-view',
     breaks: 'D2: a server with an old view takes itself for a new learner',
+    settings: onePair,
+    faults: [restoreLoneCopy],
     install: () => wrapGetter(StorageServer.prototype, 'isKnown', () => true),
   },
   {
