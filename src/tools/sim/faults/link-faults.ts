@@ -1,6 +1,7 @@
 import type { Prng } from '../../checkers/prng.js';
 import { cutGroups, type Injector } from './injector.js';
 import { loneServer } from '../clients/lone-writer.js';
+import { CLIENTS } from '../network.js';
 import type { Host, World } from '../world.js';
 
 /** Returns a time that is longer than the view leader's reaction, up to the whole fault phase. */
@@ -42,6 +43,29 @@ const deafenServer: Injector = (world, random) => {
   world.clock.after(forMs, () => world.network.undeafen(host.node));
   const restart = maybeRestart(world, random, host, forMs);
   return `server on host ${host.node} deaf for ${forMs.toFixed(0)} ms${restart}`;
+};
+
+/** Delays what clients send during one attempt. On unordered links their retries overtake it. */
+export const delayRequests: Injector = ({ network, clock, hosts, settings }, random) => {
+  const slowDown = (extraMs: number): void => {
+    for (let index = 0; index < settings.clients; index++) {
+      for (const { node } of hosts) network.slowDown(CLIENTS + index, node, extraMs);
+    }
+  };
+  const lateMs = settings.attemptMs * random.whole(3, 8);
+  slowDown(lateMs);
+  clock.after(settings.attemptMs, () => slowDown(0));
+  return `requests slower by ${lateMs} ms for ${settings.attemptMs} ms`;
+};
+
+/** Cuts all links between servers for longer than they take to look for tombstones to remove. */
+export const separateServers: Injector = (world, random) => {
+  const nodes = world.hosts.map(({ node }) => node);
+  const forMs = random.whole(1200, 2000);
+  for (const [at, node] of nodes.entries()) {
+    cutGroups(world, [node], nodes.slice(at + 1), forMs, false);
+  }
+  return `all links between servers cut for ${forMs} ms`;
 };
 
 /** Long cuts of single links, together with restarts. */

@@ -8,7 +8,8 @@ import { CausalWrites } from '../../../core/causal/writes.js';
 import { Expiry } from '../../../core/operations/expiry.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
-import { Network } from '../network.js';
+import { separateServers } from '../faults/link-faults.js';
+import { CALM, Network } from '../network.js';
 import { crashSeveral, loseDisk } from '../faults/faults.js';
 import { together, type Undo, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
@@ -79,6 +80,22 @@ export const CAUSAL: readonly Sabotage[] = [
     name: 'tombstones-dropped-early',
     breaks: 'D5: a tombstone goes before every holder has seen it',
     causal: CLIENTS,
+    // An older write arrives after the tombstone is gone. Long attempts make sessions wait for the
+    // end of the cut, so that they read the key before it is overwritten.
+    settings: ({ view, leader, ...drawn }) => ({
+      ...drawn,
+      servers: 3,
+      joinsLater: 0,
+      clients: 1,
+      view: { ...view, bucketCount: 1, replicaCount: 3, policy: 'ring', shardCount: 0 },
+      leader: { ...leader, replaceAfterMs: 60_000 },
+      weather: CALM,
+      chaosMs: 60_000,
+      faultEveryMs: 2500,
+      thinkMs: 50,
+      attemptMs: 1800,
+    }),
+    faults: [separateServers],
     install: () => wrap(CausalGossip.prototype, 'allKnow', () => true),
   },
   {

@@ -8,8 +8,17 @@ import { Participant } from '../../../core/transactions/participant.js';
 import { Code } from '../../../core/common/codes.js';
 import { Scans } from '../../../core/operations/scans.js';
 import { Serving } from '../../../core/operations/serving.js';
+import { crashAtVote } from '../faults/vote-faults.js';
+import { CALM } from '../network.js';
 import { wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
+
+/** One replica on a slow disk, so that a crash loses the entry that was just logged. */
+const slowSingleCopies = stormy(({ view }) => ({
+  view: { ...view, bucketCount: 16, replicaCount: 1, minInSync: 1, policy: 'ring', shardCount: 0 },
+  disk: { minFlushMs: 20, maxFlushMs: 40, stall: 0 },
+  weather: CALM,
+}));
 
 /** Sabotages of conditions and of the distributed commit. */
 export const COMMIT: readonly Sabotage[] = [
@@ -29,6 +38,8 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'vote-before-durable',
     breaks: 'D3: a participant votes yes before its intent is on every replica',
+    settings: slowSingleCopies,
+    faults: [crashAtVote('participant')],
     install: () =>
       wrap(Participant.prototype, 'logIntent', (original, self, args) => {
         const intent = original(...args);
@@ -39,6 +50,8 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'answer-before-decision',
     breaks: 'D3: the client hears of a commit before the decision is on every replica',
+    settings: slowSingleCopies,
+    faults: [crashAtVote('coordinator')],
     install: () =>
       wrap(Coordinator.prototype, 'decide', (original, self, [transaction, commit]) => {
         original(transaction, commit);

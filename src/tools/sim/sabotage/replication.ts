@@ -7,8 +7,9 @@ import { LogReplay } from '../../../core/server/log-replay.js';
 import { Replicas } from '../../../core/server/replicas.js';
 import { onPrepare } from '../../../core/replication/secondary.js';
 import type { ServerProcess } from '../server-process.js';
+import { delayRequests } from '../faults/link-faults.js';
 import { wrap } from './patch.js';
-import type { Sabotage } from './sabotage.js';
+import { type Sabotage, stormy } from './sabotage.js';
 
 /** Sabotages of the log, the flush and the catch-up. */
 export const REPLICATION: readonly Sabotage[] = [
@@ -111,6 +112,8 @@ export const REPLICATION: readonly Sabotage[] = [
   {
     name: 'revive-resolved',
     breaks: 'D4: a request that its client has given up is taken for a new one',
+    settings: stormy(() => ({ orderedLinks: false, attemptMs: 100, thinkMs: 15 })),
+    faults: [delayRequests],
     install: () =>
       wrap(RequestResults.prototype, 'lookup', (original, _, args) => {
         const verdict = original(...args);
