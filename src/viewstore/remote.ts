@@ -47,7 +47,7 @@ export function connectionError(
   const { code = '', message, reason } = error as NodeJS.ErrnoException & { reason?: string };
   if (!TLS_CODE.test(code)) {
     // A refused handshake can also arrive as a reset, before its alert.
-    const hint = `${REACH_HINT}; if so, ${tlsHint}`;
+    const hint = code === 'ECONNREFUSED' ? REACH_HINT : `${REACH_HINT}; if so, ${tlsHint}`;
     return storeError(store, 'UNAVAILABLE', `${address}: ${message || code}`, hint);
   }
   const what = `TLS with ${address} failed: ${reason ?? message}`;
