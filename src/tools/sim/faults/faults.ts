@@ -100,6 +100,19 @@ const crashAtRecord: Injector = (world, random) => {
   return `kill -9 server on host ${host.node} as it logs ${type}`;
 };
 
+/** Restarts a server that was cut off from the others, so only its disk has its last writes. */
+export const crashAlone: Injector = (world, random) => {
+  const host = random.pick(world.hosts);
+  const aloneMs = 100;
+  const others = world.hosts.filter((other) => other !== host).map(({ node }) => node);
+  cutGroups(world, [host.node], others, aloneMs, false);
+  world.clock.after(aloneMs, () => {
+    host.crash();
+    world.clock.after(1, () => host.start());
+  });
+  return `server on host ${host.node} alone for ${aloneMs} ms, then restarted`;
+};
+
 /** Restarts a server with another weight, so buckets move. */
 const reweigh: Injector = (world, random) => {
   const host = random.pick(world.hosts);

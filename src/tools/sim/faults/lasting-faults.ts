@@ -12,7 +12,8 @@ export const LASTING = 0;
 
 /** The kinds of lasting faults, with their cumulative probabilities. */
 const KINDS = { removed: 0.2, dead: 0.3, deaf: 0.6, cut: 1 } as const;
-export type LastingKind = keyof typeof KINDS;
+/** `learner` is never drawn; a sabotage chooses it. */
+export type LastingKind = keyof typeof KINDS | 'learner';
 
 /** A fault that continues while clients expect answers. */
 export interface LastingFault {
@@ -39,6 +40,7 @@ export function beginLastingFault(
   for (const { process } of hosts) if (process !== null) process.onPersist = null;
   const victim = random.pick(spare);
   const who = `until the end: server on host ${victim.node}`;
+  if (chosen === 'learner') return restartProposedLearner(world, victim);
   const draw = chosen === undefined ? random.real() : KINDS[chosen];
   if (draw <= KINDS.dead) {
     victim.crash();
@@ -79,6 +81,28 @@ function removeWhileOthersRestart(world: World, random: Prng, victim: Host): boo
     clock.after(random.between(1, settings.leader.downAfterMs / 2), () => host.start());
   }
   return true;
+}
+
+/**
+ * A server returns as a learner. The view leader dies as a primary proposes the learner, so commits
+ * wait for it, and then the learner restarts.
+ */
+function restartProposedLearner(world: World, victim: Host): LastingFault {
+  const { clock, network, leaders, settings } = world;
+  victim.crash();
+  clock.run(clock.now + 2 * settings.leader.downAfterMs);
+  victim.start();
+  network.onArrival = (kind) => {
+    if (kind !== 'reconfigure') return;
+    network.onArrival = null;
+    for (const process of leaders.all) process.crash();
+    victim.crash();
+    clock.after(1, () => victim.start());
+  };
+  clock.run(clock.now + LONGEST_WAIT_MS);
+  network.onArrival = null;
+  const what = `until the end: the view leader dead; the learner on host ${victim.node} restarts`;
+  return { what, end: () => world.restartLeader() };
 }
 
 /** Changes settings in every lease, so no view lasts until its peers have been silent for long. */

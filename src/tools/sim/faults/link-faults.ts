@@ -58,6 +58,17 @@ export const delayRequests: Injector = ({ network, clock, hosts, settings }, ran
   return `requests slower by ${lateMs} ms for ${settings.attemptMs} ms`;
 };
 
+/** Delays the messages of one link for so long that tombstones are removed before they arrive. */
+export const delayCopies: Injector = ({ network, clock, hosts }, random) => {
+  const from = random.pick(hosts);
+  const to = random.pick(hosts.filter((host) => host !== from));
+  const lateMs = random.whole(2000, 5000);
+  const forMs = 500;
+  network.slowDown(from.node, to.node, lateMs);
+  clock.after(forMs, () => network.slowDown(from.node, to.node, 0));
+  return `link ${from.node} → ${to.node} slower by ${lateMs} ms for ${forMs} ms`;
+};
+
 /** Cuts all links between servers for longer than they take to look for tombstones to remove. */
 export const separateServers: Injector = (world, random) => {
   const nodes = world.hosts.map(({ node }) => node);

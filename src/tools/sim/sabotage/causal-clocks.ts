@@ -7,6 +7,9 @@ import { CausalWrites } from '../../../core/causal/writes.js';
 import { stamped } from '../../../core/common/operation.js';
 import { ServerClocks } from '../../../core/causal/server-clocks.js';
 import { loneServer } from '../clients/lone-writer.js';
+import { delayCopies } from '../faults/link-faults.js';
+import { dayAhead } from '../faults/wrong-day.js';
+import { CALM } from '../network.js';
 import { wrap, wrapGetter } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
@@ -30,6 +33,15 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'horizon-forgotten',
     breaks: 'D4: a late copy of a write brings back what was deleted',
+    // Writes are rare, so that a deleted key is still absent when the copy arrives.
+    settings: stormy(({ view }) => ({
+      view: { ...view, bucketCount: 1, replicaCount: 3, policy: 'ring', shardCount: 0 },
+      weather: CALM,
+      orderedLinks: false,
+      chaosMs: 20_000,
+      thinkMs: 300,
+    })),
+    faults: [delayCopies],
     causal: CLIENTS,
     install: () =>
       wrap(CausalBucket.prototype, 'apply', (original, bucket, args) => {
@@ -57,6 +69,9 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
   {
     name: 'own-clock-believed',
     breaks: 'TTL: a server whose clock is wrong ends values by it',
+    // Expiry is checked only after the healing, so the phase of faults is short.
+    settings: stormy(() => ({ clients: 1, chaosMs: 2_000, thinkMs: 4 })),
+    faults: [dayAhead],
     causal: CLIENTS,
     install: () =>
       wrap(ServerClocks.prototype, 'settle', (_, clocks) => {

@@ -10,7 +10,7 @@ import { Serving } from '../../../core/operations/serving.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { separateServers } from '../faults/link-faults.js';
 import { CALM, Network } from '../network.js';
-import { crashSeveral, loseDisk } from '../faults/faults.js';
+import { crashAlone, crashSeveral, loseDisk } from '../faults/faults.js';
 import { together, type Undo, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 import { Result } from '../../../core/common/operation.js';
@@ -61,7 +61,7 @@ export const CAUSAL: readonly Sabotage[] = [
     breaks: 'D5: a write is answered, seen and sent on before it is durable anywhere',
     causal: CLIENTS,
     settings: stormy(({ disk }) => ({ disk: { ...disk, minFlushMs: 20, maxFlushMs: 40 } })),
-    faults: [crashSeveral],
+    faults: [crashAlone],
     install: () =>
       wrap(CausalWrites.prototype, 'log', (original, self, args) => {
         original(...args);

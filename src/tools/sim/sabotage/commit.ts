@@ -63,10 +63,13 @@ export const COMMIT: readonly Sabotage[] = [
   {
     name: 'abort-unrecorded',
     breaks: 'D3: a participant is told of an abort that the coordinator did not record',
-    settings: stormy(({ server, weather }) => ({
-      server: { ...server, intentAgeMs: 50 },
-      weather: { ...weather, tail: 0.02 },
-    })),
+    // The client's retry gets a yes from a participant whose slow disk is still logging the abort.
+    settings: (drawn) => ({
+      ...slowSingleCopies(drawn),
+      server: { ...drawn.server, intentAgeMs: 50, resendMs: 20 },
+      attemptMs: 200,
+    }),
+    faults: [crashAtVote('coordinator')],
     install: () =>
       wrap(Coordinator.prototype, 'onQuery', (original, self, [query]) => {
         if (self['find'](query) !== undefined) {

@@ -19,6 +19,12 @@ function fourServers(drawn: Settings): Settings {
   };
 }
 
+/** One replica is enough for writes, so V3 promises them while the other one is a learner. */
+function servedByOne(drawn: Settings): Settings {
+  const settings = fourServers(drawn);
+  return { ...settings, view: { ...settings.view, minInSync: 1 } };
+}
+
 const SETUP = { settings: fourServers, faults: [crashOne] };
 
 /** Sabotages that let a wait last for ever. */
@@ -39,12 +45,15 @@ export const LIVENESS: readonly Sabotage[] = [
     name: 'learner-awaits-leader',
     breaks: 'V3: a restarted learner, for which commits wait, waits for the view leader',
     ...SETUP,
+    settings: servedByOne,
+    lasting: 'learner',
     install: () => wrapGetter(LogCheck.prototype, 'mayFollow', () => false),
   },
   {
     name: 'await-removed-server',
     breaks: 'D6: a restarted primary waits for a learner that was removed',
     ...SETUP,
+    lasting: 'removed',
     install: () =>
       wrapGetter(LogCheck.prototype, 'asked', (original, self) =>
         self['isAlone'] && self['hasBeenAway'] ? learnersOf(self['row']) : original(),
