@@ -6,6 +6,7 @@ import type { Trace } from './trace.js';
 export type Node = number;
 export const LEADER_NODE: Node = 0;
 export const CLIENTS: Node = 100;
+export const CAUSAL_CLIENTS: Node = CLIENTS + 100;
 
 export interface Weather {
   readonly minDelayMs: number;

@@ -6,7 +6,7 @@ import { type CausalHistory, LONG_TTL_MS } from '../../checkers/causal.js';
 import { toBytes, toText } from '../../checkers/history.js';
 import type { Prng } from '../../checkers/prng.js';
 import { CausalCall } from './causal-call.js';
-import { CLIENTS, type Node } from '../network.js';
+import { CAUSAL_CLIENTS, type Node } from '../network.js';
 import { WriteClock } from '../../../core/common/write-clock.js';
 import type { World } from '../world.js';
 
@@ -41,7 +41,7 @@ export class CausalClient {
     private readonly keys: readonly Key[],
     private readonly over: () => boolean,
   ) {
-    this.node = CLIENTS + 100 + index;
+    this.node = CAUSAL_CLIENTS + index;
     this.id = `causal ${index}`.padEnd(16, '.');
     this.session = index;
     this.home = random.whole(1, world.hosts.length);

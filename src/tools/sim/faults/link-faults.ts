@@ -1,7 +1,7 @@
 import type { Prng } from '../../checkers/prng.js';
 import { cutGroups, type Injector } from './injector.js';
 import { loneServer } from '../clients/lone-writer.js';
-import { CLIENTS } from '../network.js';
+import { CAUSAL_CLIENTS, CLIENTS } from '../network.js';
 import type { Host, World } from '../world.js';
 
 /** Returns a time that is longer than the view leader's reaction, up to the whole fault phase. */
@@ -58,16 +58,17 @@ export const delayRequests: Injector = ({ network, clock, hosts, settings }, ran
   return `requests slower by ${lateMs} ms for ${settings.attemptMs} ms`;
 };
 
-/** Delays the messages of one link for so long that tombstones are removed before they arrive. */
-export const delayCopies: Injector = ({ network, clock, hosts }, random) => {
-  const from = random.pick(hosts);
-  const to = random.pick(hosts.filter((host) => host !== from));
-  const lateMs = random.whole(2000, 5000);
-  const forMs = 500;
-  network.slowDown(from.node, to.node, lateMs);
-  clock.after(forMs, () => network.slowDown(from.node, to.node, 0));
-  return `link ${from.node} → ${to.node} slower by ${lateMs} ms for ${forMs} ms`;
-};
+/** Delays requests of causal clients to one server, so they arrive after tombstones are removed. */
+export function delayCausalRequests(clients: number): Injector {
+  return ({ network, hosts }, random) => {
+    const { node } = hosts[0]!;
+    const lateMs = random.whole(2000, 5000);
+    for (let index = 0; index < clients; index++) {
+      network.slowDown(CAUSAL_CLIENTS + index, node, lateMs);
+    }
+    return `requests of causal clients to host ${node} slower by ${lateMs} ms`;
+  };
+}
 
 /** Cuts all links between servers for longer than they take to look for tombstones to remove. */
 export const separateServers: Injector = (world, random) => {

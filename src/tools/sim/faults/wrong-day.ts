@@ -22,3 +22,10 @@ export const dayAhead: Injector = (world, random) => {
   const how = restarts ? ', and the server restarted' : '';
   return `wall clock on host ${host.node} a day ahead ${until}${how}`;
 };
+
+/** Like `dayAhead`, but always until the end and without a restart, so that no write is lost. */
+export const dayAheadForGood: Injector = ({ hosts }) => {
+  const host = hosts[0]!;
+  host.setWall(DAY_MS);
+  return `wall clock on host ${host.node} a day ahead for good`;
+};

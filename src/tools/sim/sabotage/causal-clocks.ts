@@ -7,13 +7,27 @@ import { CausalWrites } from '../../../core/causal/writes.js';
 import { stamped } from '../../../core/common/operation.js';
 import { ServerClocks } from '../../../core/causal/server-clocks.js';
 import { loneServer } from '../clients/lone-writer.js';
-import { delayCopies } from '../faults/link-faults.js';
-import { dayAhead } from '../faults/wrong-day.js';
+import { delayCausalRequests } from '../faults/link-faults.js';
+import { dayAheadForGood } from '../faults/wrong-day.js';
 import { CALM } from '../network.js';
+import type { Settings } from '../settings.js';
 import { wrap, wrapGetter } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
 const CLIENTS = 4;
+
+/** Three servers that hold one bucket, on a calm network, with `more` changes. */
+function threeCopies(more: Partial<Settings>): (drawn: Settings) => Settings {
+  return stormy(({ view, disk }) => ({
+    servers: 3,
+    joinsLater: 0,
+    clients: 1,
+    view: { ...view, bucketCount: 1, replicaCount: 3, policy: 'ring', shardCount: 0 },
+    disk: { ...disk, stall: 0 },
+    weather: CALM,
+    ...more,
+  }));
+}
 
 function latestOf(clock: CausalClock): number {
   return Math.max(clock['latest'], Math.floor(clock['servers'].wallMs * STEPS));
@@ -34,14 +48,8 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     name: 'horizon-forgotten',
     breaks: 'D4: a late copy of a write brings back what was deleted',
     // Writes are rare, so that a deleted key is still absent when the copy arrives.
-    settings: stormy(({ view }) => ({
-      view: { ...view, bucketCount: 1, replicaCount: 3, policy: 'ring', shardCount: 0 },
-      weather: CALM,
-      orderedLinks: false,
-      chaosMs: 20_000,
-      thinkMs: 300,
-    })),
-    faults: [delayCopies],
+    settings: threeCopies({ orderedLinks: false, chaosMs: 20_000, thinkMs: 300, attemptMs: 100 }),
+    faults: [delayCausalRequests(CLIENTS)],
     causal: CLIENTS,
     install: () =>
       wrap(CausalBucket.prototype, 'apply', (original, bucket, args) => {
@@ -70,8 +78,8 @@ export const CAUSAL_CLOCKS: readonly Sabotage[] = [
     name: 'own-clock-believed',
     breaks: 'TTL: a server whose clock is wrong ends values by it',
     // Expiry is checked only after the healing, so the phase of faults is short.
-    settings: stormy(() => ({ clients: 1, chaosMs: 2_000, thinkMs: 4 })),
-    faults: [dayAhead],
+    settings: threeCopies({ chaosMs: 1_000, thinkMs: 30 }),
+    faults: [dayAheadForGood],
     causal: CLIENTS,
     install: () =>
       wrap(ServerClocks.prototype, 'settle', (_, clocks) => {
