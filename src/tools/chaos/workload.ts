@@ -104,6 +104,8 @@ export class Workload {
   }
 
   close(): void {
+    // The errors of interrupted clients would hide the one that ended the scenario.
+    this.running.catch(() => undefined);
     this.router.close();
     this.views.close();
   }

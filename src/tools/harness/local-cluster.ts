@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
+import { connect } from '../../client/index.js';
 import type { ClientOptions } from '../../client/types.js';
 import { ViewSource } from '../../client/view-source.js';
 import { MemberState } from '../../core/view/view.js';
@@ -12,6 +13,8 @@ import { credentialsOf } from '../../transport/security/credentials.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 
 const BIN = fileURLToPath(new URL('../../../bin/', import.meta.url));
+/** A wait that lasts this long ends the probations of slow servers. */
+const PROBATION_MS = 10_000;
 /** Polling interval. It grows with the waiting time, so that long waits cost little. */
 const POLL_MS = { least: 50, most: 500 } as const;
 const POLL_SHARE = 0.02;
@@ -262,6 +265,7 @@ export class LocalCluster {
       status: null,
       trouble: '',
     };
+    const startMs = performance.now();
     try {
       await waitFor(what, deadlineMs, async () => {
         try {
@@ -271,7 +275,10 @@ export class LocalCluster {
           seen.trouble = String(error);
           return false;
         }
-        return wanted(seen.status);
+        if (await wanted(seen.status)) return true;
+        const isLong = performance.now() - startMs > PROBATION_MS;
+        if (isLong && hasSlowServer(seen.status)) await this.endProbations();
+        return false;
       });
     } catch (error) {
       const last = seen.status === null ? seen.trouble : JSON.stringify(seen.status);
@@ -340,6 +347,24 @@ export class LocalCluster {
     return server;
   }
 
+  /** Ends all probations, because they last for minutes after a series of injected faults. */
+  private async endProbations(): Promise<void> {
+    const client = await connect({ ...this.clientOptions, timeoutMs: SETTLE_MS });
+    try {
+      const { slowAfterMs } = (await client.view()).parameters;
+      await client.admin.changeSettings({ slowAfterMs: 0 });
+      await waitFor('the end of the probations', SETTLE_MS, () =>
+        client.status().then(
+          (status) => !hasSlowServer(status),
+          () => false,
+        ),
+      );
+      await client.admin.changeSettings({ slowAfterMs });
+    } finally {
+      client.close();
+    }
+  }
+
   private daemon(
     name: string,
     program: 'kvs-viewleader' | 'kvs-server',
@@ -364,6 +389,12 @@ export class LocalCluster {
       this.options.bin,
     );
   }
+}
+
+function hasSlowServer({ members }: GetStatusResponse): boolean {
+  return members.some(
+    ({ member }) => member?.state === MemberState.Up && member.slowness?.endedAtMs === 0,
+  );
 }
 
 /** Polls until `condition` holds. Throws after the deadline. */
