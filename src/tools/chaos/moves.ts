@@ -9,7 +9,7 @@ const HANDS = 8;
 const AT_ONCE = 256;
 const TIMEOUT_MS = 30_000;
 const SETTLE_MS = 60_000;
-/** The victim dies within this time after the first replica has moved. */
+/** The victim dies within this time after a quarter of the records have been sent. */
 const WITHIN_MS = 800;
 const ROLES = ['donor', 'receiver', 'view leader'] as const;
 
@@ -62,7 +62,8 @@ async function round(
   records.start();
   const receiver = await cluster.addServer();
   await cluster.waitForStatus('the move', SETTLE_MS, ({ viewChange }) => {
-    return viewChange?.phase === 'moving' && viewChange.replicasMoved > 0;
+    // A receiver on probation gets all of its replicas at once, at the end of the move.
+    return viewChange?.phase === 'moving' && viewChange.recordsMoved >= RECORDS / 4;
   });
   await new Promise((resolve) => setTimeout(resolve, Math.random() * WITHIN_MS));
   const victim = victimOf(cluster, receiver, role);
@@ -133,6 +134,8 @@ class Records {
       }
     };
     this.hands = Promise.all(Array.from({ length: HANDS }, (_, hand) => work(hand)));
+    // `stop` reports the error. Unhandled, it would hide one that ends the scenario.
+    this.hands.catch(() => undefined);
   }
 
   async stop(): Promise<void> {
