@@ -142,11 +142,11 @@ const row = fc.record({
   log,
   buckets: some(small),
   epoch,
-  replicas: some(server),
-  target: some(server),
+  replicas: fc.uniqueArray(server, { maxLength: 3 }),
+  target: fc.uniqueArray(server, { maxLength: 3 }),
   floor: few,
   founded: epoch,
-  before: some(server),
+  before: fc.uniqueArray(server, { maxLength: 3 }),
   ending: fc.constantFrom(null, [{ log: 7, buckets: [0, 1], target: [1] }]),
 });
 const member = fc.record({
@@ -196,7 +196,10 @@ export const view = fc.array(member, { minLength: 1, maxLength: 3 }).chain((list
   const one = fc.constantFrom(...list.map(({ ordinal }) => ordinal));
   const held = row.chain((made) =>
     fc
-      .record({ replicas: fc.array(one, { minLength: 1, maxLength: 3 }), target: some(one) })
+      .record({
+        replicas: fc.uniqueArray(one, { minLength: 1, maxLength: 3 }),
+        target: fc.uniqueArray(one, { maxLength: 3 }),
+      })
       .map((sets) => ({ ...made, ...sets })),
   );
   return fc
