@@ -378,6 +378,8 @@ describe('view leaders', () => {
       since,
       state: 'silent',
       silent_ms: 9000,
+      zone: '',
+      machine: '',
     };
     expect(JSON.parse(listed.stdout.split('\n')[0]!)).toEqual({ ...first, store });
     expect(JSON.parse(shown.stdout)).toMatchObject({ leaders: [first, { active: false }], store });
