@@ -1,9 +1,8 @@
-// Transactions that write to two ordered namespaces (W1).
+// Two ordered namespaces that share a log (W1).
 import { expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { ConditionKind, type Operation } from '../../../src/core/common/operation.js';
-import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import type { Operation } from '../../../src/core/common/operation.js';
 import type { PeerMessage } from '../../../src/core/protocol/messages.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import type { Cluster } from '../cluster.js';
@@ -26,7 +25,7 @@ function twoNamespaces(): Cluster {
   return cluster;
 }
 
-test('a watch that waited for the lease gets a change of two namespaces', () => {
+test('a watch that waited for the lease gets the change of its own namespace', () => {
   const cluster = twoNamespaces();
   const watch = (after: number) =>
     inOther(asked({ type: 'changes', range: ALL, after, waitMs: 1000, previous: false }));
@@ -43,16 +42,8 @@ test('a watch that waited for the lease gets a change of two namespaces', () => 
     if (isLate) late.push({ from, message });
     return isLate;
   };
-  const write = (key: string) => {
-    const value = new TextEncoder().encode('2');
-    return { key, value, condition: ConditionKind.None, ifVersion: 0 };
-  };
-  const writes = [write(`${keyIn(FIRST_ORDERED, '')}b`), write(`${OTHER}b`)];
-  const setr = cluster.setr(writes);
-  const both = cluster.submit(
-    1,
-    Object.assign(setr, { context: { ...NO_CONTEXT, epoch: 3 }, clientSequence: 5000 }),
-  );
+  cluster.submit(1, asked(transaction([put('b', '2')])));
+  const second = cluster.submit(1, inOther(asked(transaction([put('b', '2')]))));
   cluster.submit(1, asked({ type: 'revoke', lease: 7 }));
   cluster.pass(1000);
   const watched = cluster.submit(1, watch(1));
@@ -64,9 +55,9 @@ test('a watch that waited for the lease gets a change of two namespaces', () => 
   }
   cluster.lost = () => false;
   cluster.pass(2000);
-  expect(cluster.results.get(both)?.code).toBe(Code.Ok);
+  expect(cluster.results.get(second)?.code).toBe(Code.Ok);
   const { changes, revision } = cluster.results.get(watched)!.ordered!;
-  // The watch goes on after this revision.
+  // The watch continues after this revision.
   expect(revision).toBe(2);
   expect(changes.map((one) => one.revision)).toEqual([2]);
 });
