@@ -41,7 +41,7 @@ export function scanning(
       .slice(0, PAGE_RECORDS)
       .map((key) => ({ key, value: Buffer.from(`value ${key}`), version: 7 }));
     const more = later.length > PAGE_RECORDS;
-    return Promise.resolve({ ...refused(Code.Ok, ''), version: Number(log), records, more });
+    return Promise.resolve({ ...refused(Code.Ok, ''), log, records, more });
   };
   const reads = new BucketReads(
     0,
