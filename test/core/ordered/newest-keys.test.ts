@@ -106,7 +106,7 @@ test('ranges are as in a model, whatever was loaded, changed and left out', () =
     keys.shrinkTo(0);
     expect([budget.bytes, keys.read({ start: '', end: '' }, () => true)]).toEqual([0, '']);
   }
-  expect(fromRuns).toBeGreaterThan(100);
+  expect(fromRuns).toBeGreaterThan(sweep(100));
 });
 
 const MIB = 2 ** 20;
