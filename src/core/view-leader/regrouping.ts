@@ -115,7 +115,8 @@ export class Regrouping {
 
   /** Joins logs that have come to the same servers. Call when nothing is missing. */
   join(): void {
-    if (this.draft.rows().some((row) => row.ending !== null)) return;
+    // A division may wait for a learner on probation, which is not missing. Its plan must stay.
+    if (this.draft.rows().some((row) => row.ending !== null || this.parts(row))) return;
     this.table = [];
     const groups = groupsOf(this.draft.rows(), (row) => this.placeOf(row, row));
     for (const rows of groups.values()) {

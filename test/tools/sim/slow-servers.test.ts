@@ -336,3 +336,17 @@ test('a slow server can be drained, and is released when the setting is off', ()
     expect([replicas.length, target.includes(server)]).toEqual([3, false]);
   }
 });
+
+test('a plan is kept while the division of a log waits for the end of a probation', () => {
+  const weather = new Weather({ bucketCount: 32, replicaCount: 2, minInSync: 1 }, 4);
+  weather.writeEveryMs = weather.readEveryMs = 20;
+  weather.pass(1000);
+  const { world } = weather;
+  const [primary = 0, server = 0] = weather.row.replicas;
+  weather.host(server).process?.pause(500);
+  weather.pass(1000);
+  expect(weather.row.replicas).toEqual([primary]);
+  world.leader.drain(weather.host(server).disk.id, false);
+  weather.pass(15_000);
+  expect(world.view.rows.filter(({ target }) => target.includes(server))).toEqual([]);
+});
