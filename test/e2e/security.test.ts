@@ -156,7 +156,7 @@ longTest(
   },
 );
 
-longTest('nobody can number the writes of another user', async () => {
+longTest('no user can number the writes of another user', async () => {
   const cluster = await start(1, 'ann', 'eve');
   const root = await clientAt(cluster, 0, { user: 'root' });
   await root.admin.grantAccess('ann', { prefix: 'ann', write: true });

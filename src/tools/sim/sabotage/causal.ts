@@ -115,7 +115,7 @@ export const CAUSAL: readonly Sabotage[] = [
   },
   {
     name: 'gossip-said-once',
-    breaks: 'D5: what a replica took is sent once, and nobody compares',
+    breaks: 'D5: what a replica took is sent once, and replicas never compare',
     causal: CLIENTS,
     install: () => wrap(CausalGossip.prototype, 'tick', () => undefined),
   },
@@ -139,7 +139,7 @@ export const CAUSAL: readonly Sabotage[] = [
   },
   {
     name: 'expiry-not-agreed',
-    breaks: 'TTL: the primary answers that a value is over, and nobody else hears of it',
+    breaks: 'TTL: the primary answers that a value has expired, and does not log that',
     causal: CLIENTS,
     settings: stormy(() => ({ clients: 1, thinkMs: 150 })),
     faults: [crashSeveral],
