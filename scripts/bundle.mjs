@@ -10,7 +10,11 @@ const dist = fileURLToPath(new URL('../dist/', import.meta.url));
 const outdir = `${dist}programs`;
 
 const { metafile } = await build({
-  entryPoints: ['client', 'server', 'viewleader'].map((name) => `${dist}cli/${name}-main.js`),
+  entryPoints: [
+    ...['client', 'server', 'viewleader'].map((name) => `${dist}cli/${name}-main.js`),
+    `${dist}embedded/store-thread.js`,
+  ],
+  entryNames: '[name]',
   outdir,
   bundle: true,
   splitting: true,

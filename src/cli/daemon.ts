@@ -33,6 +33,8 @@ export interface Running {
   readonly http: string;
   /** Id of the server or of the cluster. */
   readonly id: string;
+  /** Connection URL, if the process is a whole cluster. It replaces the usual ready line. */
+  readonly url?: string;
   /** Stops gracefully, within a deadline of its own. */
   stop(): Promise<void>;
   /** Resolves when the process cannot continue. */
@@ -65,7 +67,7 @@ function auditSize(text: string): number {
 }
 
 /** The part that differs between the two daemons. */
-export interface Daemon<Settings> {
+export interface DaemonParts<Settings> {
   /** Reads the options. Throws if they are wrong or contradict each other. */
   settings(options: OptionValues): Settings;
   start(settings: Settings, log: Logger): Promise<Running>;
@@ -140,7 +142,7 @@ async function checkAddresses(options: Record<string, string | undefined>): Prom
 export async function runDaemon<Settings>(
   program: Command,
   argv: string[],
-  daemon: Daemon<Settings>,
+  daemon: DaemonParts<Settings>,
 ): Promise<number> {
   // A daemon continues when its output is no longer read, or the disk of its log is full.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
@@ -162,7 +164,8 @@ export async function runDaemon<Settings>(
       process.stdout.write(`${JSON.stringify(settings)}\n`);
       return Exit.Done;
     }
-    const log = makeLogger(options.logLevel, options.logFormat, program.name());
+    const { logLevel, logFormat } = program.opts<CommonOptions>();
+    const log = makeLogger(logLevel, logFormat, program.name());
     const code = await live(program, options, log, () => daemon.start(settings, log));
     setTimeout(() => process.exit(code), LINGER_MS).unref();
     return code;
@@ -236,7 +239,7 @@ async function removePorts({ portsFile }: CommonOptions): Promise<void> {
 }
 
 async function ready(running: Running, options: CommonOptions): Promise<void> {
-  const { listen, http, id } = running;
+  const { listen, http, id, url } = running;
   if (options.portsFile !== undefined) {
     // Written atomically, so that no reader sees a partial file.
     const temporary = `${options.portsFile}.${process.pid}`;
@@ -244,11 +247,10 @@ async function ready(running: Running, options: CommonOptions): Promise<void> {
     await chmod(temporary, 0o644);
     await rename(temporary, options.portsFile);
   }
-  const line =
-    options.logFormat === 'json'
-      ? JSON.stringify({ event: 'ready', listen, http, id })
-      : `ready listen=${listen} http=${http} id=${id}`;
-  process.stdout.write(`${line}\n`);
+  const json = JSON.stringify({ event: 'ready', listen, http, id, url });
+  const text =
+    url === undefined ? `ready listen=${listen} http=${http} id=${id}` : `KVS_URL=${url}`;
+  process.stdout.write(`${options.logFormat === 'json' ? json : text}\n`);
 }
 
 /** Prints the error as one line on stderr. Returns the exit code. */

@@ -2,11 +2,12 @@ import { totalmem } from 'node:os';
 import process from 'node:process';
 import { setFlagsFromString } from 'node:v8';
 
-import { InvalidArgumentError, type OptionValues } from 'commander';
+import { InvalidArgumentError, Option, type OptionValues } from 'commander';
 
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import type { ServerOptions } from '../server/server-process.js';
 import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
+import { DEV_ADDRESS, type DevSettings, devSettings, startDev } from './dev.js';
 import { CommandError } from './exit-code.js';
 import { addLocationOptions, locationOptions } from './location.js';
 import { parseDuration, parseSize, setting, wholeNumber } from './options.js';
@@ -26,7 +27,16 @@ type Settings = Omit<ServerOptions, 'log'>;
 /** Runs `kvs-server` with the arguments after its name; resolves to its exit code. */
 export function main(argv: string[]): Promise<number> {
   const program = daemonProgram('kvs-server', 'A storage server of kvs.')
-    .addOption(setting('--leader <host[:port],…>', 'addresses of the view leader; required'))
+    .addOption(
+      setting('--leader <host[:port],…>', 'addresses of the view leader; required without --dev'),
+    )
+    .addOption(
+      new Option(
+        '--dev',
+        'run a whole store for development: a view leader and one server, by default at ' +
+          `${DEV_ADDRESS}; without --data-dir, the data is removed at exit`,
+      ),
+    )
     .addOption(
       setting(
         '--listen <host:port>',
@@ -100,36 +110,39 @@ export function main(argv: string[]): Promise<number> {
     )
     .addHelpText(
       'after',
-      '\nExample:\n  $ kvs-server --leader 127.0.0.1:7400 --data-dir /var/lib/kvs',
+      '\nExamples:\n  $ kvs-server --dev\n  $ kvs-server --leader 127.0.0.1:7400 --data-dir /var/lib/kvs',
     );
   addLocationOptions(program);
-  return runDaemon<Settings>(program, argv, {
+  return runDaemon<Settings | DevSettings>(program, argv, {
     settings: (options) => {
       const { leader, listen, advertise, http, dataDir, scrubInterval } = options;
       const { weight: share, memory: memoryBytes = usualMemoryBytes() } = options;
+      const common = {
+        http,
+        ...locationOptions(options),
+        weight: share,
+        scrubIntervalMs: scrubInterval,
+        memoryBytes,
+        minFreeBytes: options['minFree'],
+        ...limitOptions(options),
+      };
+      if (options['dev'] === true) return { ...common, ...devSettings(program) };
       if (leader === undefined) {
-        throw CommandError.usage('the view leader is not named', 'give --leader HOST[:PORT]');
+        const hint = 'give --leader HOST[:PORT], or --dev for a store without a cluster';
+        throw CommandError.usage('the view leader is not named', hint);
       }
       const reachable = {
         ...(listen !== undefined && { listen }),
         ...(advertise !== undefined && { advertise }),
       };
-      const scrubIntervalMs = scrubInterval;
-      const where = {
-        leader,
-        ...reachable,
-        ...guardOptions(options),
-        http,
-        dataDir,
-        ...locationOptions(options),
-      };
-      const { minFree: minFreeBytes } = options;
-      const limits = { ...auditOptions(options), ...limitOptions(options) };
-      return { ...where, weight: share, scrubIntervalMs, memoryBytes, minFreeBytes, ...limits };
+      const security = { ...guardOptions(options), ...auditOptions(options) };
+      return { leader, ...reachable, dataDir, ...common, ...security };
     },
     start: async (settings, log) => {
-      const { startServer } = await import('../server/start.js');
-      const server = await startServer({ ...settings, log });
+      const server =
+        'dev' in settings
+          ? await startDev(settings, log)
+          : await (await import('../server/start.js')).startServer({ ...settings, log });
       // Set last, because Node.js compiles its own modules anew once a flag has changed.
       setFlagsFromString(HEAP_GROWTH);
       return server;

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import { performance } from 'node:perf_hooks';
 
-import { Gauge, Registry } from 'prom-client';
+import type { Gauge } from 'prom-client';
 
 import { Shares } from '../core/common/shares.js';
 import type { FailureDomains } from '../core/view/failure-domains.js';
@@ -25,6 +25,7 @@ import {
   guardOf,
 } from '../transport/security/guard.js';
 import { clientLimitsOf } from '../transport/security/client-limits.js';
+import { decodeRecord } from '../viewstore/record-codec.js';
 import { AddressChecks } from './address-checks.js';
 import { audited } from './audited-service.js';
 import { LeaderDriver } from './driver.js';
@@ -52,6 +53,11 @@ export interface ViewLeaderOptions
   readonly recover: boolean;
   /** Ids of servers that are permanently lost, so that the recovery does not wait for them. */
   readonly recoverWithout: readonly string[];
+  /**
+   * Present if the only server runs in the same process, so that the founding waits for no others.
+   * `check` receives the stored view before anything is changed, and throws to refuse it.
+   */
+  readonly standalone?: { readonly check: (view: View | null) => void };
   readonly log: Logger;
 }
 
@@ -60,6 +66,8 @@ export interface RunningViewLeader {
   readonly http: string;
   /** Cluster id; '' while a shared store has not been read. */
   readonly id: string;
+  /** Does what is due now instead of at the next tick. Returns the newest durable view. */
+  advance(): View;
   stop(): Promise<void>;
   readonly failed: Promise<Error>;
 }
@@ -82,7 +90,7 @@ const MIN_FREE_BYTES = 16 * 1024 * 1024;
 
 /** Starts a view leader. Resolves when it serves or stands by. Throws typed errors. */
 export async function startViewLeader(options: ViewLeaderOptions): Promise<RunningViewLeader> {
-  const { log } = options;
+  const { log, standalone } = options;
   const shared = isShared(options.viewStore);
   const audit = auditLogOf(options, log);
   const store = await openStore(options, log);
@@ -112,15 +120,18 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
   });
   try {
+    standalone?.check(
+      decodeRecord(await store.read(AbortSignal.timeout(STORE_MS)), store.name).record.view,
+    );
     const { promise: failed, resolve: fail } = deferred<Error>();
     const settings = {
       parameters: parametersOf(options),
       downAfterMs: options.downAfterMs,
       replaceAfterMs: options.replaceAfterMs,
       startupGraceMs: Math.max(STARTUP_GRACE_MS, 2 * options.downAfterMs),
-      joinWindowMs: JOIN_WINDOW_MS,
+      joinWindowMs: standalone === undefined ? JOIN_WINDOW_MS : 0,
       handoverWindowMs: HANDOVER_WINDOW_MS,
-      foundingDelayMs: foundingDelayMs(options.listen),
+      foundingDelayMs: standalone === undefined ? foundingDelayMs(options.listen) : 0,
     };
     const watches = new Shares(VIEW_WATCHES);
     const hasRoom = (): boolean => room !== 'none';
@@ -149,6 +160,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const recorded =
       audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
     listener.addService(LEADER_SERVICE, recorded);
+    let metrics: ReturnType<typeof metricsOf> | undefined;
     const http = new HttpListener(guard, {
       readiness: () => ({
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
@@ -157,7 +169,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
           ...(gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : []),
         ],
       }),
-      metrics: metricsOf(gate, guard),
+      metrics: async () => (await (metrics ??= metricsOf(gate, guard)))(),
     });
     const stopped = async (error: unknown): Promise<never> => {
       listener.cut();
@@ -187,6 +199,10 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       http: httpAddress,
       id: gate.view.clusterId,
       failed,
+      advance: () => {
+        gate.elected!.tick();
+        return gate.view;
+      },
       stop: async () => {
         disk?.stop();
         await gate.elected?.finish(STOP_MS);
@@ -226,10 +242,12 @@ function logBegin(options: ViewLeaderOptions, store: string, view: View | null):
   for (const what of ignoredOptions(given, options, view.parameters)) log.warn(what);
 }
 
-function metricsOf(gate: RecoveryGate, guard: Guard): () => Promise<string> {
+/** The metrics library is loaded on the first request, so that the process starts sooner. */
+async function metricsOf(gate: RecoveryGate, guard: Guard): Promise<() => Promise<string>> {
+  const { Gauge: GaugeOf, Registry } = await import('prom-client');
   const registry = new Registry();
   const registers = [registry];
-  const gauge = (name: string, help: string): Gauge => new Gauge({ name, help, registers });
+  const gauge = (name: string, help: string): Gauge => new GaugeOf({ name, help, registers });
   const epoch = gauge('kvs_epoch', 'Number of the current view');
   const ready = gauge('kvs_ready', '1 when /readyz answers 200');
   const active = gauge('kvs_leader_active', '1 for the active view leader, 0 for a standby');

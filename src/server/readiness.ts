@@ -20,7 +20,8 @@ const STUCK_MS = 3000;
 export class ServerReadiness {
   /** True if the copies that this server had to catch up with after its start are complete. */
   private hasCaughtUp = false;
-  private reported = '';
+  /** Null before the first look. */
+  private reported: string | null = null;
 
   constructor(
     private readonly driver: Driver,
@@ -63,9 +64,12 @@ export class ServerReadiness {
 
   private report(why: string): void {
     const kind = why.replace(/\d+/g, '');
-    if (kind === this.reported) return;
+    const before = this.reported;
     this.reported = kind;
+    if (kind === (before ?? '')) return;
     if (why === '') this.log.info('ready again');
+    // Every restart begins like this.
+    else if (before === null) this.log.info(`not ready: ${why}`);
     else this.log.warn(`not ready: ${why}`);
   }
 }

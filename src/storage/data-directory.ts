@@ -127,7 +127,8 @@ async function checkFiles(path: string): Promise<void> {
   for (const name of await readdir(path)) accessSync(join(path, name), constants.R_OK);
 }
 
-async function readIdentity(path: string): Promise<DirectoryIdentity> {
+/** Reads the identity without changing anything. A directory without one gets a new id. */
+export async function readIdentity(path: string): Promise<DirectoryIdentity> {
   let text: string;
   try {
     text = await readFile(join(path, IDENTITY), 'utf8');

@@ -3,8 +3,20 @@ import { BlockList, isIP } from 'node:net';
 import { Code } from '../core/common/codes.js';
 import { KvsError } from '../runtime/kvs-error.js';
 
-/** Parses `HOST:PORT`, `[IPv6]:PORT`, or `HOST` with a default port into host and port. */
+/** Prefix of the address of a Unix socket, as in gRPC. Embedded stores listen on such addresses. */
+const UNIX = 'unix:';
+
+/** True if the host is the path of a Unix socket. Its port has no meaning. */
+export function isSocketPath(host: string): boolean {
+  return host.startsWith('/');
+}
+
+/**
+ * Parses `HOST:PORT`, `[IPv6]:PORT`, `unix:/PATH`, or `HOST` with a default port into host and
+ * port.
+ */
 export function parseAddress(text: string, defaultPort: number | null): [string, number] {
+  if (text.startsWith(`${UNIX}/`)) return [text.slice(UNIX.length), 1];
   const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+))(?::(\d{1,5}))?$/.exec(text.trim());
   const host = match?.[1] ?? match?.[2];
   const port = match?.[3] === undefined ? defaultPort : Number(match[3]);
@@ -30,7 +42,7 @@ function isIn(list: BlockList, host: string): boolean {
 
 /** True if only processes on the same machine can connect to the host. */
 export function isLoopback(host: string): boolean {
-  return host === 'localhost' || isIn(LOOPBACK, host);
+  return host === 'localhost' || isSocketPath(host) || isIn(LOOPBACK, host);
 }
 
 /** True for an address that means "all interfaces". Servers can listen on it, not connect to it. */
@@ -50,7 +62,16 @@ export function checkAdvertised(text: string): void {
 }
 
 export function formatAddress(host: string, port: number): string {
+  if (isSocketPath(host)) return UNIX + host;
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+/** Returns the options with which `node:net` listens on, or connects to, a parsed address. */
+export function endpointOf(
+  host: string,
+  port: number,
+): { path: string } | { host: string; port: number } {
+  return isSocketPath(host) ? { path: host } : { host, port };
 }
 
 /** Parses `HOST[:PORT],…` into a list of `HOST:PORT`. */

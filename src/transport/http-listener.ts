@@ -159,7 +159,9 @@ export class HttpListener {
     } else say(404, 'try /livez, /readyz or /metrics\n');
   }
 
+  /** Resolves to the actual address. With '' there is no port, and the result is ''. */
   async listen(address: string): Promise<string> {
+    if (address === '') return '';
     this.guard.checkAddress(address);
     const [host, port] = parseAddress(address, 0);
     await new Promise<void>((resolve, reject) => {

@@ -6,7 +6,7 @@ import { type ServiceDefinition, status } from '@grpc/grpc-js';
 
 import { Code } from '../core/common/codes.js';
 import { type Usage, WARNING_PERCENT } from '../core/common/shares.js';
-import { formatAddress, parseAddress } from './address.js';
+import { endpointOf, formatAddress, parseAddress } from './address.js';
 import { readerOf } from './checked.js';
 import { CLUSTER_FIELD, clusterRefusal, type OwnCluster } from './cluster-id.js';
 import { connectionLimit } from '../runtime/descriptors.js';
@@ -154,7 +154,7 @@ export class Listener implements ServiceHost {
       this.server.once('error', (error: NodeJS.ErrnoException) =>
         reject(bindError(address, error)),
       );
-      this.server.listen({ host, port }, resolve);
+      this.server.listen(endpointOf(host, port), resolve);
     });
     return formatAddress(host, (this.server.address() as AddressInfo).port);
   }

@@ -1,6 +1,8 @@
 import { Buffer } from 'node:buffer';
 import { connect, type Socket } from 'node:net';
 
+import { endpointOf } from './address.js';
+
 /** Least room for a read: twice the last read, within these limits. */
 const ROOM_BYTES = { least: 4 * 1024, most: 64 * 1024 } as const;
 /** Size of a block, as a multiple of that room. */
@@ -27,6 +29,10 @@ export function connectPlain(host: string, port: number): Socket {
     socket.emit('data', chunk);
     return true;
   };
-  const socket = connect({ host, port, noDelay: true, onread: { buffer, callback } });
+  const socket = connect({
+    ...endpointOf(host, port),
+    noDelay: true,
+    onread: { buffer, callback },
+  });
   return socket;
 }

@@ -1,143 +1,22 @@
-import { type ChildProcess, spawn } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, existsSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as pause } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 
 import { connect } from '../../client/index.js';
 import type { ClientOptions } from '../../client/types.js';
 import { ViewSource } from '../../client/view-source.js';
 import { MemberState } from '../../core/view/view.js';
+import { Daemon, environment, waitFor } from '../../embedded/daemon.js';
+import { BIN } from '../../embedded/programs.js';
 import { credentialsOf } from '../../transport/security/credentials.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 
-const BIN = fileURLToPath(new URL('../../../bin/', import.meta.url));
+export { Daemon, waitFor };
+
 /** A wait that lasts this long ends the probations of slow servers. */
 const PROBATION_MS = 10_000;
-/** Polling interval. It grows with the waiting time, so that long waits cost little. */
-const POLL_MS = { least: 50, most: 500 } as const;
-const POLL_SHARE = 0.02;
-const START_MS = 20_000;
-const STOP_MS = 15_000;
 const STATUS_MS = 2000;
 const SETTLE_MS = 60_000;
-const LOG_TAIL_LINES = 15;
-
-/** Content of the file that a daemon writes with `--ports-file`. */
-export interface Ports {
-  readonly listen: string;
-  readonly http: string;
-  readonly id: string;
-  readonly pid: number;
-}
-
-/** One kvs daemon, in a directory of its own: `data`, `ports.json` and `log`. */
-export class Daemon {
-  ports: Ports | null = null;
-  /** Like `ports`, but kept while the daemon restarts. */
-  lastPorts: Ports | null = null;
-  private child: ChildProcess | null = null;
-
-  constructor(
-    readonly name: string,
-    private readonly program: 'kvs-viewleader' | 'kvs-server',
-    readonly directory: string,
-    /** Further arguments for the program. */
-    readonly options: readonly string[],
-    private readonly detached: boolean,
-    private readonly nodeOptions: readonly string[],
-    private readonly prefix: readonly string[],
-    private readonly bin = BIN,
-  ) {
-    mkdirSync(directory, { recursive: true });
-  }
-
-  get alive(): boolean {
-    const { child } = this;
-    return child !== null && child.exitCode === null && child.signalCode === null;
-  }
-
-  get pid(): number {
-    return this.child?.pid ?? 0;
-  }
-
-  /** Listen address. Throws if the daemon is not ready. */
-  get listen(): string {
-    if (this.ports === null) throw new Error(`${this.name} is not ready`);
-    return this.ports.listen;
-  }
-
-  /** Starts or restarts the process; `ready` waits for it. `more` overrides former options. */
-  spawn(more: readonly string[] = []): void {
-    this.ports = null;
-    const portsFile = join(this.directory, 'ports.json');
-    rmSync(portsFile, { force: true });
-    const log = openSync(join(this.directory, 'log'), 'a');
-    const fixed = ['--data-dir', join(this.directory, 'data'), '--ports-file', portsFile];
-    const program = [process.execPath, ...this.nodeOptions, join(this.bin, `${this.program}.js`)];
-    const [command = '', ...args] = [
-      ...this.prefix,
-      ...program,
-      ...fixed,
-      ...this.options,
-      ...more,
-    ];
-    const { detached } = this;
-    this.child = spawn(command, args, {
-      stdio: ['ignore', log, log],
-      detached,
-      env: environment({}),
-    });
-    closeSync(log);
-  }
-
-  async ready(deadlineMs = START_MS): Promise<void> {
-    const portsFile = join(this.directory, 'ports.json');
-    await waitFor(`${this.name} to be ready`, deadlineMs, () => {
-      if (!this.alive) throw new Error(`${this.name} ended at its start\n${this.logTail()}`);
-      return existsSync(portsFile);
-    });
-    this.ports = JSON.parse(readFileSync(portsFile, 'utf8')) as Ports;
-    this.lastPorts = this.ports;
-  }
-
-  signal(signal: NodeJS.Signals): void {
-    if (this.alive) this.child?.kill(signal);
-  }
-
-  /** Asks the process to stop. Resolves to its exit code, or null if it had to be killed. */
-  async stop(): Promise<number | null> {
-    const { child } = this;
-    if (child === null) return null;
-    if (this.alive) {
-      const timer = setTimeout(() => child.kill('SIGKILL'), STOP_MS);
-      child.kill('SIGTERM');
-      await once(child, 'exit');
-      clearTimeout(timer);
-    }
-    return child.exitCode;
-  }
-
-  /** Kills the process without warning, as a crash does. */
-  async kill(): Promise<void> {
-    if (!this.alive || this.child === null) return;
-    this.child.kill('SIGKILL');
-    await once(this.child, 'exit');
-  }
-
-  /** Lets this process exit while the daemon continues. */
-  release(): void {
-    this.child?.unref();
-  }
-
-  logTail(): string {
-    const path = join(this.directory, 'log');
-    const text = existsSync(path) ? readFileSync(path, 'utf8').trimEnd() : '';
-    const lines = text.split('\n').slice(-LOG_TAIL_LINES);
-    return [`--- ${this.name} (${path})`, ...lines].join('\n');
-  }
-}
 
 export interface LocalClusterOptions {
   /** Contains one directory for each process. Created if it does not exist. */
@@ -395,26 +274,4 @@ function hasSlowServer({ members }: GetStatusResponse): boolean {
   return members.some(
     ({ member }) => member?.state === MemberState.Up && member.slowness?.endedAtMs === 0,
   );
-}
-
-/** Polls until `condition` holds. Throws after the deadline. */
-export async function waitFor(
-  what: string,
-  deadlineMs: number,
-  condition: () => boolean | Promise<boolean>,
-): Promise<void> {
-  const start = performance.now();
-  while (!(await condition())) {
-    const waitedMs = performance.now() - start;
-    if (waitedMs > deadlineMs) {
-      throw new Error(`waited ${deadlineMs / 1000} s in vain for ${what}`);
-    }
-    await pause(Math.min(POLL_MS.most, Math.max(POLL_MS.least, waitedMs * POLL_SHARE)));
-  }
-}
-
-/** Returns the environment without `KVS_…` settings for the caller's own cluster. */
-function environment(more: Record<string, string>): NodeJS.ProcessEnv {
-  const kept = Object.entries(process.env).filter(([name]) => !name.startsWith('KVS_'));
-  return { ...Object.fromEntries(kept), ...more };
 }

@@ -1,7 +1,7 @@
 import { lookup } from 'node:dns/promises';
 import { isIP } from 'node:net';
 
-import { formatAddress, parseAddress } from '../address.js';
+import { formatAddress, isLoopback, parseAddress } from '../address.js';
 
 /** Most addresses that are kept from one name, and from the answers of view leaders. */
 const MOST_ADDRESSES = 32;
@@ -39,7 +39,7 @@ export class Candidates {
     for (const address of addresses) {
       const [host] = parseAddress(address, null);
       // Both records of localhost lead to one process.
-      const isName = isIP(host) === 0 && host !== 'localhost';
+      const isName = isIP(host) === 0 && !isLoopback(host);
       const records = isName ? [] : [address];
       this.given.set(address, { isName, records, lookup: null, lookedUpMs: -Infinity });
     }

@@ -1,0 +1,1 @@
+export { open, type OpenOptions } from './open.js';

@@ -1,0 +1,1 @@
+export { type TestCluster, testCluster, type TestClusterOptions } from './test-cluster.js';
