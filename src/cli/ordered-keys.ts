@@ -97,8 +97,8 @@ class OrderedKeys implements Keys {
   }
 
   async add(key: Bytes, amount?: number, options?: AddOptions): Promise<Sum> {
-    const { value, revision } = await this.space.add(key, amount, options);
-    return { value, version: revision, ...this.place };
+    const { value, revision, ttlMs } = await this.space.add(key, amount, options);
+    return { value, version: revision, ttlMs, ...this.place };
   }
 
   async setr(writes: readonly SetrWrite[]): Promise<Committed & { readonly revision: Revision }> {

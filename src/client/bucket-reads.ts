@@ -4,7 +4,7 @@ import type { BucketId, Key, Version } from '../core/common/ids.js';
 import { isNamed, keyIn, plainKey } from '../core/view/namespace.js';
 import { OperationKind, type AnsweredRecord, type Result } from '../core/common/operation.js';
 import { bucketOf } from '../core/view/key-location.js';
-import type { OrderedRequest } from '../core/common/ordered.js';
+import type { KeyRange, OrderedRequest } from '../core/common/ordered.js';
 import { justBefore } from '../core/records/scan-pages.js';
 import type { View } from '../core/view/view.js';
 import { asBuffer } from '../wire/binary.js';
@@ -18,6 +18,8 @@ export interface BucketParts {
   readonly snapshot?: number;
   /** Beginning of the stored keys that a scan returns. */
   readonly prefix?: Key;
+  /** End of the range of a count or clear: see `Operation`. */
+  readonly end?: Key;
   /** The scan reads backwards: see `Operation`. */
   readonly isReverse?: boolean;
   readonly keysOnly?: boolean;
@@ -74,29 +76,14 @@ export class BucketReads {
     }
   }
 
-  /** See `KvsClient.ttl`. */
-  async ttl(key: Key): Promise<number | null> {
-    const bucket = bucketOf(key, await this.view());
-    for (let after: Key | null = this.before(key); after !== null;) {
-      const { records, more }: Result = await this.ask(OperationKind.Scan, after, {
-        bucket,
-        prefix: key,
-      });
-      const found = records.find((record) => record.key === key);
-      if (found !== undefined) return found.ttlMs ?? 0;
-      const last = records.at(-1)?.key ?? key;
-      after = more && last < key ? last : null;
-    }
-    return null;
-  }
-
-  /** Counts the records whose key starts with `prefix`, without expired and deleted ones. */
-  async count(prefix: Key): Promise<number> {
+  /** Counts the records of a range of the user's keys, without expired and deleted ones. */
+  async count({ start, end }: KeyRange): Promise<number> {
+    const first = keyIn(this.namespace, start);
     const buckets = await this.buckets();
     let records = 0;
     const countOn = async (): Promise<void> => {
       for (let bucket = buckets.pop(); bucket !== undefined; bucket = buckets.pop()) {
-        const { count } = await this.ask(OperationKind.Count, prefix, { bucket });
+        const { count } = await this.ask(OperationKind.Count, first, { bucket, end });
         records += count;
       }
     };

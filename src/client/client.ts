@@ -50,9 +50,12 @@ import {
   SETR_WRITES,
   SNAPSHOT,
   TEXT,
+  TTL_MS,
   valueFrom,
 } from './arguments.js';
 import { CausalSession, contextOf } from './causal-session.js';
+import { clearHashed, clearListed, clearOrdered } from './clear.js';
+import { expireRequest } from './ordered/expiry.js';
 import { PendingResult } from './pending-result.js';
 import { conditionalWrite } from './conditions.js';
 import { BucketReads, type ExportedRecord } from './bucket-reads.js';
@@ -112,12 +115,16 @@ export class KvsClient extends Locks {
     this.admin = new Admin(views);
     this.numbering = router.numbering;
     const epoch = (): Epoch => views.view?.epoch ?? 0;
-    this.factory = new OperationFactory(this.numbering, timeoutMs, space !== null, epoch);
+    this.factory = new OperationFactory(this.numbering, timeoutMs, (space?.number ?? 0) > 0, epoch);
     this.reads = this.readsWith((request) => request());
     const { factory } = this;
     const outcome = (operation: Operation): Promise<Result> => this.outcome(operation);
     this.transactions = new Transactions(factory, outcome, timeoutMs);
-    this.locked = new LockedWrites(this, this.transactions, views, timeoutMs);
+    const keys = {
+      read: (key: Key) => this.ask(this.operation(OperationKind.Get, key, null, NOTHING), asItIs),
+      locate: (key: Bytes) => this.locate(key),
+    };
+    this.locked = new LockedWrites(keys, this.transactions, views, timeoutMs);
     const ask: AskSpace = (prefix, ordered) => {
       const leastMs = 'waitMs' in ordered ? 2 * ordered.waitMs : 0;
       const context = factory.viewContext;
@@ -204,16 +211,56 @@ export class KvsClient extends Locks {
     const ttlMs = ttlOfNew(options);
     if (this.space?.history !== undefined) {
       const { epoch, bucket, primary: server } = await this.locate(key);
-      const { value, revision } = await this.orderedSpaces.of(this.space).add(key, amount, options);
-      return { value, version: revision, epoch, bucket, server };
+      const sum = await this.orderedSpaces.of(this.space).add(key, amount, options);
+      return { value: sum.value, version: sum.revision, ttlMs: sum.ttlMs, epoch, bucket, server };
     }
-    if (under !== undefined) return this.locked.add(key, this.keyOf(key), amount, ttlMs, under);
+    if (under !== undefined) {
+      return this.locked.add(key, this.keyOf(key), amount, ttlMs || (this.space?.ttlMs ?? 0), under);
+    }
     const { Add } = OperationKind;
     const operation = this.operation(Add, this.keyOf(key), toDecimal(amount), { ttlMs });
     const result = await this.ask(operation, asItIs);
     const { version, epoch, bucket } = result;
     const value = fromDecimal(result.value) ?? 0;
-    return { value, version, epoch, bucket, server: this.at(result) };
+    return { value, version, ttlMs: result.ttlMs, epoch, bucket, server: this.at(result) };
+  }
+
+  /** Replaces a key's time to live; 0 removes it. Resolves to false if there is no such key. */
+  async expire(key: Bytes, ttlMs: number, options: LockOption = NOTHING): Promise<boolean> {
+    checkCount(arguments.length, 3);
+    if (ttlMs !== 0) check('ttlMs', ttlMs ?? null, TTL_MS);
+    check('options', options, SETR_OPTIONS);
+    const { under } = options;
+    if (this.space?.history !== undefined) {
+      const space = this.orderedSpaces.of(this.space);
+      const request = expireRequest(keyFrom(key), ttlMs);
+      return (await OrderedNamespace.carryOut(space, request, under)).results[0]?.count === 1;
+    }
+    if (under !== undefined) return this.locked.expire(this.keyOf(key), ttlMs, under);
+    const operation = this.operation(OperationKind.Expire, this.keyOf(key), null, { ttlMs });
+    return (await this.ask(operation, asItIs)).found;
+  }
+
+  /** Deletes the selected keys in steps, and resolves to their number. */
+  async clear(selection: Selection, options: LockOption = NOTHING): Promise<number> {
+    checkCount(arguments.length, 2);
+    check('selection', selection, SELECTION);
+    check('options', options, SETR_OPTIONS);
+    const { under } = options;
+    const range = rangeOf(selection);
+    if (this.space?.history !== undefined) {
+      const space = this.orderedSpaces.of(this.space);
+      return clearOrdered(range, (request) => OrderedNamespace.carryOut(space, request, under));
+    }
+    if (under === undefined) return clearHashed(this.reads, range);
+    const lock = await this.locked.partOf(under);
+    return clearListed(this.storedKeys(selection), async (writes) => {
+      return (await this.transactions.commit(writes, lock)).deleted;
+    });
+  }
+
+  private async *storedKeys(selection: Selection): AsyncGenerator<Key> {
+    for await (const { key } of this.scan({ ...selection, keysOnly: true })) yield this.keyOf(key);
   }
 
   /**
@@ -231,7 +278,8 @@ export class KvsClient extends Locks {
     }
     const list = writes.map((write) => conditionalWrite(write, this.keyOf(write.key)));
     const lock = options.under === undefined ? null : await this.locked.partOf(options.under);
-    return this.transactions.commit(list, lock);
+    const { deleted: _, ...committed } = await this.transactions.commit(list, lock);
+    return committed;
   }
 
   /**
@@ -344,9 +392,9 @@ export class KvsClient extends Locks {
   /** Returns a key's remaining time to live in ms; 0: unlimited; null: there is no such key. */
   async ttl(key: Bytes): Promise<number | null> {
     checkCount(arguments.length, 1);
-    const name = this.keyOf(key);
-    this.checkKey(name);
-    return this.reads.ttl(name);
+    const operation = this.operation(OperationKind.Get, this.keyOf(key), null, { keysOnly: true });
+    const { found, ttlMs } = await this.ask(operation, asItIs);
+    return found ? ttlMs : null;
   }
 
   /**
@@ -374,16 +422,9 @@ export class KvsClient extends Locks {
     check('selection', selection, SELECTION);
     if (this.space?.history !== undefined)
       return this.orderedSpaces.of(this.space).count(selection);
-    const { prefix = '', start, end } = selection;
-    if (start === undefined && end === undefined) {
-      const name = this.keyOf(prefix, 'prefix');
-      if (prefix.length > 0) this.checkKey(name);
-      return this.reads.count(name);
-    }
-    // Servers count only prefixes.
-    let records = 0;
-    for await (const _ of this.scan({ ...selection, keysOnly: true })) records += 1;
-    return records;
+    const { prefix = '' } = selection;
+    if (prefix.length > 0) this.checkKey(this.keyOf(prefix, 'prefix'));
+    return this.reads.count(rangeOf(selection));
   }
 
   /** Returns the view leader's report on the cluster. */

@@ -1,16 +1,17 @@
 import { Code } from '../core/common/codes.js';
 import { sumOf, toDecimal } from '../core/common/decimal.js';
 import type { Key } from '../core/common/ids.js';
-import { type ConditionalWrite, ConditionKind, KEPT_TTL } from '../core/common/operation.js';
+import { type ConditionalWrite, ConditionKind, KEPT_TTL, type Result } from '../core/common/operation.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Lock } from './ordered/lock.js';
 import { lockIn, type Transactions } from './transactions.js';
-import type { Bytes, Deleted, Location, Sum, Value } from './types.js';
+import type { Bytes, Deleted, Location, Sum } from './types.js';
 import type { ViewSource } from './view-source.js';
 
 /** The client whose keys are written. */
 interface Keys {
-  get(key: Bytes): Promise<Value | null>;
+  /** Gets a stored key. */
+  read(key: Key): Promise<Result>;
   locate(key: Bytes): Promise<Location>;
 }
 
@@ -37,20 +38,33 @@ export class LockedWrites {
 
   /** `key`: as the caller names the key of the change. */
   async write(key: Bytes, change: ConditionalWrite, lock: Lock): Promise<Deleted> {
-    const { client } = this;
-    const isDelete = change.value === null;
-    const isFree = isDelete && change.condition === ConditionKind.None;
-    const before = isFree ? ((await client.get(key))?.version ?? 0) : change.ifVersion;
-    const { bucket, primary: server } = await client.locate(key);
-    const { version, epoch } = await this.transactions.commit([change], await this.partOf(lock));
-    const deleted = isDelete && before > 0;
-    return { version, epoch, previous: before, deleted, bucket, server };
+    const { bucket, primary: server } = await this.client.locate(key);
+    const done = await this.transactions.commit([change], await this.partOf(lock));
+    const { version, epoch, deleted } = done;
+    return { version, epoch, previous: change.ifVersion, deleted: deleted > 0, bucket, server };
   }
 
-  /** Adds to the value that it reads, and begins again if another write came between. */
+  /** Returns false if the stored key is absent. `ttlMs`: 0 removes the time to live. */
+  async expire(key: Key, ttlMs: number, lock: Lock): Promise<boolean> {
+    const { KeepsValue: condition } = ConditionKind;
+    const change = { key, value: new Uint8Array(0), condition, ifVersion: 0, ttlMs };
+    try {
+      await this.transactions.commit([change], await this.partOf(lock));
+      return true;
+    } catch (error) {
+      if (error instanceof KvsError && error.code === 'CONDITION_NOT_MET') return false;
+      throw error;
+    }
+  }
+
+  /**
+   * Adds to the value that it reads, and begins again if another write came between. `ttlMs`: that
+   * of a new key, which is the default of the namespace if the caller named none.
+   */
   add(key: Bytes, name: Key, amount: number, ttlMs: number, lock: Lock): Promise<Sum> {
     return untilUndisturbed(this.timeoutMs, async () => {
-      const before = await this.client.get(key);
+      const read = await this.client.read(name);
+      const before = read.found ? read : null;
       const value = checkedSum(before?.value ?? null, amount);
       const condition = before === null ? ConditionKind.IfAbsent : ConditionKind.IfVersion;
       const change = {
@@ -61,7 +75,7 @@ export class LockedWrites {
         ttlMs: before === null ? ttlMs : KEPT_TTL,
       };
       const { version, epoch, bucket, server } = await this.write(key, change, lock);
-      return { value, version, epoch, bucket, server };
+      return { value, version, ttlMs: before?.ttlMs ?? ttlMs, epoch, bucket, server };
     });
   }
 }

@@ -25,6 +25,7 @@ interface OperationParts {
   readonly snapshot?: number;
   readonly limit?: number;
   readonly prefix?: Key;
+  readonly end?: Key;
   readonly isReverse?: boolean;
   readonly keysOnly?: boolean;
   readonly ordered?: OrderedRequest;
@@ -53,6 +54,7 @@ export class OperationFactory {
     const reads = isRead(kind);
     const [condition, ifVersion] = conditionOf(options);
     const operation = Operation.draft(kind, key);
+    operation.end = options.end ?? '';
     operation.value = value;
     operation.condition = condition;
     operation.ifVersion = ifVersion;

@@ -24,11 +24,14 @@ export class Transactions {
     private readonly timeoutMs: number,
   ) {}
 
-  /** `lock`: see `lockOf`. Conflicts with other transactions are retried, with jitter. */
+  /**
+   * `lock`: see `lockOf`. Conflicts with other transactions are retried, with jitter. `deleted` is
+   * the number of existing keys that the transaction deleted.
+   */
   async commit(
     changes: readonly ConditionalWrite[],
     lock: ConditionalWrite | null,
-  ): Promise<Committed> {
+  ): Promise<Committed & { readonly deleted: number }> {
     const writes = lock === null ? changes : [lock, ...changes];
     // The lock is in a namespace.
     const parts = lock === null ? { writes } : { writes, context: this.factory.viewContext };
@@ -39,10 +42,10 @@ export class Transactions {
       const timeoutMs = Math.max(1, Math.ceil(left));
       const options = { ...parts, timeoutMs };
       const operation = this.factory.make(OperationKind.SetR, key, null, options);
-      const { code, detail, version, participants, epoch } = await this.outcome(operation);
+      const { code, detail, version, participants, epoch, count } = await this.outcome(operation);
       if (code !== Code.Conflict || left <= CONFLICT_PAUSE_MS.most) {
         if (code !== Code.Ok) throw KvsError.ofCode(code, detail);
-        return { txid: idOf(operation), version, participants, epoch };
+        return { txid: idOf(operation), version, participants, epoch, deleted: count };
       }
       const { least, most } = CONFLICT_PAUSE_MS;
       const ceiling = Math.min(most, least * 2 ** Math.min(attempt, 10));

@@ -79,6 +79,8 @@ export interface ValueOptions extends WriteOptions {
 /** The result of an add. */
 export interface Sum {
   readonly value: number;
+  /** Remaining time to live in ms; 0: unlimited. */
+  readonly ttlMs: number;
   readonly version: Version;
   readonly epoch: number;
   readonly bucket: BucketId;

@@ -9,7 +9,7 @@ import {
 
 import type { Epoch } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
-import type { Namespace } from '../core/view/namespace.js';
+import { DEFAULT_NAMESPACE, type Namespace, namespaceNamed } from '../core/view/namespace.js';
 import { applyDelta, type View } from '../core/view/view.js';
 import { parseAddresses } from '../transport/address.js';
 import { viewChannelOptions } from '../transport/channel.js';
@@ -149,11 +149,7 @@ export class ViewSource {
 
   /** Returns the namespace with this name. Waits a moment for one that was just created. */
   async namespace(name: string): Promise<Namespace> {
-    const find = async (): Promise<Namespace | undefined> => {
-      const { namespaces } = await this.current();
-      const all = Array.from(namespaces.values());
-      return all.find((namespace) => namespace.name === name && !namespace.deleted);
-    };
+    const find = async () => namespaceNamed(await this.current(), name);
     let found = await find();
     if (found === undefined && (await this.changes(NAMESPACE_MS))) found = await find();
     if (found !== undefined) return found;
@@ -163,6 +159,7 @@ export class ViewSource {
 
   /** Returns the namespace with this number. Waits a moment for one that was just created. */
   async numbered(number: number): Promise<Namespace> {
+    if (number === DEFAULT_NAMESPACE.number) return DEFAULT_NAMESPACE;
     if (!(await this.current()).namespaces.has(number)) await this.changes(NAMESPACE_MS);
     const found = this.view?.namespaces.get(number);
     if (found?.deleted === false) return found;

@@ -90,7 +90,7 @@ export class AuditedOperations implements OperationSink {
       return;
     }
     const more = code === Code.Ok ? `,"version":${version}` : '';
-    if (operation.writes === null && isPlain(operation.key)) {
+    if (operation.writes === null && !isOfBucket(kind) && isPlain(operation.key)) {
       log.write(this.origin, method, `,"keys":["${operation.key}"]`, name, more);
       return;
     }
@@ -116,7 +116,8 @@ function writtenBy(operation: Operation, result: Result): readonly Key[] {
   const { key: space, writes, ordered } = operation;
   // The first key of a transaction is among its writes, too. A lock is not written.
   if (writes !== null) return changesOf(operation).map(({ key }) => key);
-  if (ordered === null) return [operation.key];
+  // The primary records the keys of a clear: see `recordDeletion`.
+  if (ordered === null) return isOfBucket(operation.kind) ? [] : [operation.key];
   const isRestore = ordered.type === 'restore';
   const keys = isRestore ? versionsOf(ordered).map(({ key }) => key) : keysOfSteps(ordered, result);
   return Array.from(new Set(keys), (key) => space + key);

@@ -129,6 +129,7 @@ export function metaToWire(meta: ReplicaMeta): wire.ReplicaMeta {
     ballot: meta.ballot,
     version: meta.version,
     clockMs: meta.clockMs,
+    expiresInDefault: meta.expiresInDefault ?? false,
     dedup: meta.dedup.map(({ client, floor, atMs, results }) => ({
       client: fromBinary(client),
       floor,
@@ -149,6 +150,7 @@ export function metaFromWire(meta: wire.ReplicaMeta): ReplicaMeta {
     version: meta.version,
     clockMs: meta.clockMs,
     life: 0,
+    ...(meta.expiresInDefault && { expiresInDefault: true }),
     dedup: meta.dedup.map(({ client, floor, atMs, results }) => ({
       client: toBinary(client),
       floor,

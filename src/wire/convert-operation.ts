@@ -84,6 +84,7 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
     identity: operation.identity,
     reverse: operation.isReverse,
     keysOnly: operation.keysOnly,
+    end: fromBinary(operation.end),
     ...(operation.context === null ? {} : { context: contextToWire(operation.context) }),
     ...(operation.ordered === null ? {} : { ordered: orderedToWire(operation.ordered) }),
   };
@@ -151,6 +152,7 @@ export function operationFromWire(
   draft.ordered = operation.ordered === undefined ? null : orderedFromWire(operation.ordered);
   draft.isReverse = operation.reverse;
   draft.keysOnly = operation.keysOnly;
+  draft.end = toBinary(operation.end);
   return draft;
 }
 
@@ -170,6 +172,7 @@ export function resultToWire(result: Result, id: number): wire.OperationResult {
     more: result.more,
     participants: result.participants,
     count: result.count,
+    ttlMs: result.ttlMs,
     log: result.log,
     ballot: result.ballot,
     deletes: result.deletes,
@@ -194,6 +197,7 @@ export function resultFromWire(result: wire.OperationResult): Result {
   draft.more = result.more;
   draft.participants = result.participants;
   draft.count = result.count;
+  draft.ttlMs = result.ttlMs;
   draft.log = result.log;
   draft.ballot = result.ballot;
   draft.deletes = result.deletes;

@@ -29,13 +29,16 @@ function known<T extends number>(names: Readonly<Record<string, T>>, number: num
 
 function stepToWire(step: Step): wire.OrderedStep {
   if (step.type === 'put') {
-    const { key, value, lease } = step;
-    const put = { key: fromBinary(key), value: asBuffer(value), lease };
+    const { key, value, lease, ttlMs = 0 } = step;
+    const put = { key: fromBinary(key), value: asBuffer(value), lease, ttlMs };
     return { step: { $case: 'put', value: put } };
   }
   if (step.type === 'add') {
     const { key, amount, ifNew } = step;
     return { step: { $case: 'add', value: { key: fromBinary(key), amount, ifNew } } };
+  }
+  if (step.type === 'expire') {
+    return { step: { $case: 'expire', value: { key: fromBinary(step.key), grant: step.grant } } };
   }
   return { step: { $case: step.type, value: rangeToWire(step.range) } };
 }
@@ -46,8 +49,13 @@ function stepFromWire({ step }: wire.OrderedStep): Step {
     const { key, amount, ifNew } = part;
     return { type, key: toBinary(key), amount, ...(ifNew && { ifNew }) };
   }
+  if (type === 'expire') {
+    const { key, grant } = part;
+    return { type, key: toBinary(key), ...(grant && { grant }) };
+  }
   if (type !== 'put') return { type, range: rangeFromWire(part) };
-  return { type, key: toBinary(part.key), value: part.value, lease: part.lease };
+  const { key, value, lease, ttlMs } = part;
+  return { type, key: toBinary(key), value, lease, ...(ttlMs > 0 && { ttlMs }) };
 }
 
 export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {

@@ -70,7 +70,8 @@ export function writeOperation(
   const { key, kind, writes, identity } = operation;
   const { ordered } = operation;
   const isHot = ordered === null || ordered.type === 'read' || ordered.type === 'changes';
-  const isRare = operation.snapshot > 0 || operation.prefix !== '' || operation.keysOnly || !isHot;
+  const hasRange = operation.prefix !== '' || operation.end !== '';
+  const isRare = operation.snapshot > 0 || hasRange || operation.keysOnly || !isHot;
   const isPlain = operation.reads === null && operation.stamp === null && !operation.isReverse;
   const hasEnds = writes?.some(({ ttlMs = 0 }) => ttlMs > 0) ?? false;
   if (!isPlain || isRare || hasEnds || !isBrief(operation.context)) {
@@ -350,8 +351,8 @@ function contextAt(epoch: Epoch): Context {
 }
 
 function isOfOneKey(kind: number): boolean {
-  const { Get, Set, Delete, Add } = OperationKind;
-  return kind === Get || kind === Set || kind === Delete || kind === Add;
+  const { Get, Set, Delete, Add, Expire } = OperationKind;
+  return kind === Get || kind === Set || kind === Delete || kind === Add || kind === Expire;
 }
 
 function conditionOf(number: number): ConditionKind {

@@ -14,7 +14,7 @@ import type { ProtobufWriter } from './protobuf-writer.js';
 /** Tags: field number times eight, plus the wire type (0 a number, 2 bytes). */
 const Tag = { results: 10, records: 90, ordered: 122 } as const;
 /** Upper limit for all fields of a result except the value and the answer of a namespace. */
-const OVERHEAD_BYTES = 168;
+const OVERHEAD_BYTES = 180;
 /** Usual size of a record beside its key and value. */
 const RECORD_BYTES = 8;
 const EMPTY_VALUE = new Uint8Array(0);
@@ -57,6 +57,7 @@ export function writeResult(out: ProtobufWriter, result: Result, id: number): vo
   out.farNumber(20, result.log);
   out.farNumber(21, result.ballot);
   out.farNumber(22, result.deletes);
+  out.farNumber(23, result.ttlMs);
   out.end(start, guess);
 }
 
@@ -127,6 +128,7 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
   let log = 0;
   let ballot = 0;
   let deletes = 0;
+  let ttlMs = 0;
   let ordered: OrderedAnswer | null = null;
   const records: AnsweredRecord[] = [];
   while (input.at < input.end) {
@@ -208,6 +210,9 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
       case 176:
         deletes = input.varint();
         break;
+      case 184:
+        ttlMs = input.varint();
+        break;
       default:
         readRare(input, start, take);
         return;
@@ -231,6 +236,7 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
   result.log = log;
   result.ballot = ballot;
   result.deletes = deletes;
+  result.ttlMs = ttlMs;
   take(result, id);
 }
 

@@ -4,7 +4,7 @@ import { type Command, Option } from 'commander';
 
 import { type KvsClient, type KvsError, Mode, type Namespace } from '../../client/index.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { USUAL_HISTORY } from '../../core/view/namespace.js';
+import { liveNamespaces, USUAL_HISTORY } from '../../core/view/namespace.js';
 import { CommandError } from '../exit-code.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
 import { type Keys, keysIn } from '../ordered-keys.js';
@@ -125,12 +125,11 @@ async function remove(session: Session, name: string): Promise<void> {
 
 async function list(session: Session): Promise<void> {
   await session.withClient(async (client) => {
-    const { namespaces, parameters } = await client.view();
+    const view = await client.view();
     const { output } = session;
     const rows: string[][] = [];
-    for (const namespace of namespaces.values()) {
-      if (namespace.deleted) continue;
-      const told = await fieldsOf(client, namespace, parameters.replicaCount);
+    for (const namespace of liveNamespaces(view)) {
+      const told = await fieldsOf(client, namespace, view.parameters.replicaCount);
       const { name, mode, ordered, history_ms: ms = 0, ttl_ms: ttlMs, replicas, records } = told;
       if (output.json) await output.result(told, '');
       else {

@@ -1,6 +1,7 @@
 import type { Argument, Command } from 'commander';
 
 import type { KvsClient } from '../../client/index.js';
+import { liveNamespaces } from '../../core/view/namespace.js';
 import { escaped, lastWordOf, wordsOf } from './words.js';
 
 /** Most keys that are offered. */
@@ -94,8 +95,7 @@ async function namesFor(
   const find = async (): Promise<string[]> => {
     const client = await connect();
     if (isNamespace) {
-      const { namespaces } = await client.view();
-      return Array.from(namespaces.values(), (one) => one.name);
+      return liveNamespaces(await client.view()).map(({ name }) => name);
     }
     const place = namespace === undefined ? client : await client.namespace(namespace);
     const keys: string[] = [];

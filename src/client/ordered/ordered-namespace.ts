@@ -355,6 +355,11 @@ export class OrderedNamespace extends Locks {
     return Promise.resolve(OrderedNamespace.forLocks(this));
   }
 
+  /** Sends a transaction of the protocol, perhaps under a lock of this namespace. */
+  static carryOut(space: OrderedNamespace, request: Request, lock?: Lock): Promise<OrderedAnswer> {
+    return space.carryOut(request, lock);
+  }
+
   private carryOut(request: Request, lock: Lock | undefined): Promise<OrderedAnswer> {
     if (lock === undefined) return this.ask(request);
     // Only this primary can check a lock of its namespace in the same step as the write.

@@ -116,6 +116,8 @@ export interface WrittenKey {
 /** The result of an `add`. */
 export interface OrderedSum extends WrittenKey {
   readonly value: number;
+  /** Remaining time to live in ms; 0: unlimited. */
+  readonly ttlMs: number;
 }
 
 /**

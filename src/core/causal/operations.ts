@@ -182,7 +182,7 @@ export class CausalOperations {
       records = NO_RECORDS,
       more = false,
       count = 0,
-      log = 0,
+      log = 0, ttlMs = 0,
     }: CausalAnswer,
     context: Context,
   ): void {
@@ -195,6 +195,7 @@ export class CausalOperations {
     result.more = more;
     result.count = count;
     result.log = log;
+    result.ttlMs = ttlMs;
     result.context = this.buckets.proofs.signed(context);
     this.host.answer(request, result);
   }

@@ -25,6 +25,7 @@ import {
   LATE_SCAN,
   nextStep,
   partWithin,
+  rangeOfOperation,
   SCAN_BYTES,
   scanned,
   type ScanStep,
@@ -59,7 +60,7 @@ interface Callbacks {
 
 /** Result of an operation. */
 export type CausalAnswer = Pick<Result, 'found' | 'value' | 'version'> &
-  Partial<Pick<Result, 'records' | 'more' | 'previous' | 'count' | 'log'>>;
+  Partial<Pick<Result, 'records' | 'more' | 'previous' | 'count' | 'log' | 'ttlMs'>>;
 
 const LOST = 'the record was damaged, and no other server has sent it yet';
 const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
@@ -135,20 +136,23 @@ export class CausalReads {
     return (bucket.get(key, this.host.store)?.clock ?? 0) > context.clock;
   }
 
-  private get(request: number, { key }: Operation, bucket: CausalBucket, context: Context): void {
+  private get(request: number, operation: Operation, bucket: CausalBucket, context: Context): void {
+    const { key, keysOnly } = operation;
     const record = bucket.get(key, this.host.store);
     if (record === null) {
       this.callbacks.answer(request, bucket.id, NOTHING, context);
       return;
     }
     if (isLost(record)) throw new DamagedBucket(causalHalf(bucket.id), LOST, key);
-    const found = isLive(record, this.clock.timeFor(context));
-    const { value, clock: version } = record;
+    const time = this.clock.timeFor(context);
+    const found = isLive(record, time);
+    const { value, clock: version, expires } = record;
+    const ttlMs = found ? ttlOf(expires, time) : 0;
     const next = this.clock.contextWith(context, record);
     this.callbacks.answer(
       request,
       bucket.id,
-      { found, value: found ? value : null, version },
+      { found, value: found && !keysOnly ? value : null, version, ttlMs },
       next,
     );
   }
@@ -189,8 +193,7 @@ export class CausalReads {
         next = this.clock.contextWith(next, record);
         if (!isLive(record, time)) continue;
         const { key, value, clock: version, expires } = record;
-        const ttlMs = expires === 0 ? 0 : Math.ceil((expires - time) / STEPS);
-        records.push(scanned({ key, value, version }, ttlMs, operation));
+        records.push(scanned({ key, value, version }, ttlOf(expires, time), operation));
       }
       const more = isCut || (completion.more && !isLast);
       const last = completion.records.at(-1);
@@ -220,7 +223,7 @@ export class CausalReads {
       for (const record of records) if (isLive(fromStored(record), time)) count += 1;
       return true;
     };
-    walk(host, causalHalf(id), operation.key, page, (whole) => {
+    walk(host, causalHalf(id), rangeOfOperation(operation), page, (whole) => {
       if (!whole) host.onDamaged(request, operation, id);
       else
         this.callbacks.answer(
@@ -378,4 +381,9 @@ export class CausalReads {
   retryAll(): void {
     for (const id of Array.from(this.waiting.keys())) this.retry(id);
   }
+}
+
+/** Returns the time to live of a live record, ms; 0: unlimited. The arguments are in clock steps. */
+function ttlOf(expires: number, time: number): number {
+  return expires === 0 ? 0 : Math.ceil((expires - time) / STEPS);
 }

@@ -5,12 +5,13 @@ import type { View } from '../view/view.js';
 
 /** Returns why a causal namespace refuses the operation, or null. */
 export function objectionTo({ kind, condition }: Operation): string | null {
-  const { SetR, GetR, ConfirmedGet, Add, Follow } = OperationKind;
+  const { SetR, GetR, ConfirmedGet, Add, Follow, Expire, Clear } = OperationKind;
   if (kind === Follow) {
     const why = 'because its writes have no committed order';
     return `a causal namespace cannot be watched, ${why}; use a strong namespace`;
   }
-  if (kind === SetR || kind === GetR || kind === ConfirmedGet || kind === Add) {
+  const isAtomic = kind === SetR || kind === GetR || kind === Add || kind === Expire;
+  if (isAtomic || kind === ConfirmedGet || kind === Clear) {
     return 'a causal namespace takes get, set and delete: nothing orders its writes in time';
   }
   if (condition === ConditionKind.None) return null;

@@ -150,7 +150,7 @@ export class Tombstones {
       if (gone.length > 0) callbacks.change(bucket, { gone });
       return true;
     };
-    walk(host, causalHalf(bucket.id), RESERVED, page, (whole) => {
+    walk(host, causalHalf(bucket.id), { start: RESERVED, end: '' }, page, (whole) => {
       if (!whole) this.search(bucket.id);
     });
   }

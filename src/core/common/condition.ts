@@ -21,6 +21,8 @@ export function met(condition: ConditionKind, ifVersion: Version, current: Curre
       return !current.exists;
     case ConditionKind.IfVersion:
       return current.exists ? current.version === ifVersion : ifVersion === 0;
+    case ConditionKind.KeepsValue:
+      return current.exists;
     case ConditionKind.IfHeld:
       // A lock is no condition on a record.
       return false;

@@ -12,6 +12,8 @@ export const LIMITS = {
   scanRecords: 1024,
   /** Records in the later pages of a long scan of hashed keys. */
   longScanRecords: 4096,
+  /** Keys that one step of a clear deletes. */
+  clearedKeys: 512,
   /** Keys that a transaction of an ordered namespace may change, and that a lease may hold. */
   orderedKeys: 10_000,
   /** Leases that one request renews. */

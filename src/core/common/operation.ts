@@ -25,6 +25,10 @@ export const OperationKind = {
   Follow: 13,
   /** Like a scan, of all buckets that share the log of the bucket. */
   ScanLog: 14,
+  /** Replaces the time to live of a hashed key, and keeps its value. */
+  Expire: 15,
+  /** Deletes the first hashed keys of a range, in all buckets that share the log of the bucket. */
+  Clear: 16,
 } as const;
 export type OperationKind = (typeof OperationKind)[keyof typeof OperationKind];
 
@@ -35,6 +39,8 @@ export const ConditionKind = {
   IfVersion: 2,
   /** Only in a `setr`: see `lockOf`. */
   IfHeld: 3,
+  /** Only for the single write of a `setr`: the key exists, and only its time to live changes. */
+  KeepsValue: 4,
 } as const;
 export type ConditionKind = (typeof ConditionKind)[keyof typeof ConditionKind];
 
@@ -48,8 +54,8 @@ export interface ConditionalWrite {
   readonly condition: ConditionKind;
   readonly ifVersion: Version;
   /**
-   * Lifetime of a value in a namespace, ms; absent: the default of the namespace. `KEPT_TTL`: the
-   * value ends when the one that it replaces would.
+   * Time to live, ms; absent: the default of the namespace, or none with `KeepsValue`. `KEPT_TTL`:
+   * the value ends when the one that it replaces would.
    */
   readonly ttlMs?: number;
 }
@@ -98,8 +104,10 @@ export type Draft<T> = { -readonly [K in keyof T]: T[K] };
 /** Request of a client. One class with a fixed shape for every kind. */
 export class Operation {
   readonly kind: OperationKind;
-  /** First key of a transaction or getr; key that a scan starts after; prefix of a count. */
+  /** First key of a transaction or getr; key that a scan starts after; start of a range. */
   readonly key: Key;
+  /** End of the range of a count or clear, without the bytes of the namespace; '': no end. */
+  readonly end: Key;
   /** For an add, the number to add: see `decimal.ts`. */
   readonly value: Uint8Array | null;
   readonly condition: ConditionKind;
@@ -109,7 +117,7 @@ export class Operation {
   readonly clientSequence: number;
   readonly resolvedBelow: number;
   readonly writes: readonly ConditionalWrite[] | null;
-  /** Set for a scan, count, keep or follow; otherwise the server derives it from the key. */
+  /** Set for a scan, count, clear, keep or follow; otherwise the server derives it from the key. */
   readonly bucket: BucketId;
   /** Largest number of records that a scan returns. */
   readonly limit: number;
@@ -122,7 +130,7 @@ export class Operation {
   /** Set for keys in a namespace. In a strong one, only the epoch of the client's view counts. */
   readonly context: Context | null;
   /**
-   * Lifetime of a value that is set in a namespace; 0: the default of the namespace. An add uses
+   * Time to live of the value; 0: the default of the namespace, or none for an expire. An add uses
    * it only if the key does not exist.
    */
   readonly ttlMs: number;
@@ -144,12 +152,13 @@ export class Operation {
    * `prefix`.
    */
   readonly isReverse: boolean;
-  /** The scan returns its records with empty values. */
+  /** The scan or get returns empty values. */
   readonly keysOnly: boolean;
 
   private constructor(kind: OperationKind, key: Key) {
     this.kind = kind;
     this.key = key;
+    this.end = '';
     this.value = null;
     this.condition = ConditionKind.None;
     this.ifVersion = 0;
@@ -194,6 +203,7 @@ export function readdressed(
   stamp = operation.stamp,
 ): Operation {
   const draft = Operation.draft(operation.kind, operation.key);
+  draft.end = operation.end;
   draft.value = operation.value;
   draft.condition = operation.condition;
   draft.ifVersion = operation.ifVersion;
@@ -226,9 +236,16 @@ export function stamped(operation: Operation, stamp: WriteStamp | null): Operati
 }
 
 export function isRead(kind: OperationKind): boolean {
-  const { Set, Delete, SetR, Add, OrderedWrite } = OperationKind;
+  const { Set, Delete, SetR, Add, OrderedWrite, Expire, Clear } = OperationKind;
   const isChange = kind === SetR || kind === Add || kind === OrderedWrite;
-  return kind !== Set && kind !== Delete && !isChange;
+  return kind !== Set && kind !== Delete && !isChange && kind !== Expire && kind !== Clear;
+}
+
+/** True when the operation logs a stored value again, with another time to live. */
+export function keepsValue({ kind, writes, ordered }: Operation): boolean {
+  if (writes !== null) return writes.at(-1)?.condition === ConditionKind.KeepsValue;
+  if (ordered?.type === 'transact') return ordered.success[0]?.type === 'expire';
+  return kind === OperationKind.Expire;
 }
 
 export function isScan(kind: OperationKind): boolean {
@@ -237,8 +254,8 @@ export function isScan(kind: OperationKind): boolean {
 
 /** True when the operation names a bucket instead of keys. */
 export function isOfBucket(kind: OperationKind): boolean {
-  const { Count, Keep, Follow } = OperationKind;
-  return isScan(kind) || kind === Count || kind === Keep || kind === Follow;
+  const { Count, Clear, Keep, Follow } = OperationKind;
+  return isScan(kind) || kind === Count || kind === Clear || kind === Keep || kind === Follow;
 }
 
 /** True when the operation changes data, so that its outcome may be unknown. */
@@ -286,7 +303,7 @@ interface Responder {
 /** The answer to one operation. One class with a fixed shape. */
 export class Result {
   readonly code: Code;
-  /** True when the key of a read exists, or the key of a delete existed. */
+  /** True when the key of a read exists, or the key of a delete or expire existed. */
   readonly found: boolean;
   /** The value that was read, or the sum of an add. */
   readonly value: Uint8Array | null;
@@ -313,9 +330,11 @@ export class Result {
   readonly ordered: OrderedAnswer | null;
   /** Set for a value that was read in an ordered namespace. */
   readonly lineage: Lineage | null;
-  /** Number of records of a count. */
+  /** Number of records of a count, or of existing keys that a clear or a `setr` deleted. */
   readonly count: number;
-  /** The log that a `ScanLog` has read. */
+  /** Remaining time to live of the key of a get or add, ms; 0: unlimited. */
+  readonly ttlMs: number;
+  /** The log of a `ScanLog` or a clear. */
   readonly log: LogId;
   /** Set for a getr in one log. They change if an absent key may have: see `SnapshotReads`. */
   readonly ballot: Ballot;
@@ -338,6 +357,7 @@ export class Result {
     this.ordered = null;
     this.lineage = null;
     this.count = 0;
+    this.ttlMs = 0;
     this.log = 0;
     this.ballot = 0;
     this.deletes = 0;

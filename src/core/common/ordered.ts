@@ -12,6 +12,9 @@ export type Revision = number;
 /** Chosen by the client; 0: none. */
 export type LeaseId = number;
 
+/** Leases with ids from here on are times to live of keys. Each ends when its last key leaves. */
+export const FIRST_PRIVATE_LEASE = 2 ** 52;
+
 /** An ordered namespace on this server. */
 export interface Space {
   readonly bucket: BucketId;
@@ -85,7 +88,19 @@ export type Step =
       readonly key: Key;
       readonly value: Uint8Array;
       readonly lease: LeaseId;
+      /** If set, the step grants the lease with this time to live. */
+      readonly ttlMs?: number;
     }
+  /**
+   * Gives an existing key the lease that it grants, or none. The result has no value. It is the only
+   * step of its transaction.
+   */
+  | { readonly type: 'expire'; readonly key: Key; readonly grant?: LeaseGrant }
+  /**
+   * Deletes the first `LIMITS.clearedKeys` keys of the range. The result has no values. It is the
+   * only step of its transaction.
+   */
+  | { readonly type: 'clear'; readonly range: KeyRange }
   /** Changes nothing if `sumOf` has no sum. The client sees that in the result. */
   | {
       readonly type: 'add';
@@ -213,7 +228,7 @@ export interface LeaseStatus {
   readonly lease: LeaseId;
   /** Time to live, ms; 0: the lease has ended. */
   readonly ttlMs: number;
-  /** Only for `leases` and `timeToLive`: the time that is left, by the clock of the primary. */
+  /** Only for `leases`, `timeToLive` and an add: the time that is left, by the clock of the primary. */
   readonly remainingMs?: number;
   /** Only for `leases` and `timeToLive`: the number of keys that the lease holds. */
   readonly keys?: number;
@@ -233,6 +248,7 @@ export interface OrderedAnswer {
 }
 
 const NONE: readonly never[] = [];
+const NO_BYTES = new Uint8Array(0);
 
 /** Returns an answer that names the newest transaction, and what else is given. */
 export function answerAt(revision: Revision, more: Partial<OrderedAnswer> = {}): OrderedAnswer {
@@ -268,13 +284,19 @@ export function putsOf(request: OrderedRequest): { readonly value: Uint8Array | 
   return writesIn([...request.success, ...request.failure]);
 }
 
-/** Returns the keys that the steps give a value. For an add, the amount stands for the value. */
+/**
+ * Returns the keys that the steps give a value. For an add, the amount stands for the value, and for
+ * an expire an empty one.
+ */
 export function writesIn(
   steps: readonly Step[],
 ): { readonly key: Key; readonly value: Uint8Array }[] {
   return steps
     .filter((step) => 'key' in step)
-    .map((step) => (step.type === 'put' ? step : { key: step.key, value: toDecimal(step.amount) }));
+    .map((step) => {
+      if (step.type === 'put') return step;
+      return { key: step.key, value: step.type === 'add' ? toDecimal(step.amount) : NO_BYTES };
+    });
 }
 
 /** Reason for users why a write that names the lease is refused. */

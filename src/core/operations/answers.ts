@@ -1,12 +1,13 @@
 import type { ReplicaState } from '../replication/replica-state.js';
-import { type Entry, EntryKind } from '../protocol/entry.js';
+import { type Entry, EntryKind, hasFound } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { BucketId, Key } from '../common/ids.js';
+import type { BucketId } from '../common/ids.js';
 import type { DedupResult } from '../protocol/messages.js';
 import { toDecimal } from '../common/decimal.js';
-import { OperationKind, Result } from '../common/operation.js';
+import { type Draft, type Operation, OperationKind, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { bare } from '../records/stored-value.js';
+import { mayRead } from '../view/access.js';
 
 /** Why a write waits while the log ends. */
 export const ENDS = 'the bucket gets another log';
@@ -15,32 +16,46 @@ export const TOO_FEW = 'it is logged, on fewer replicas than a write needs';
 
 const EMPTY = new Uint8Array(0);
 
-/** Makes the answer for the last applied entry. `key` is the requested one, or the first one. */
+/** Makes the answer for the last applied entry. */
 export function writtenBy(
   entry: Entry,
-  key: Key,
+  operation: Operation,
   log: ReplicaState,
   host: ReplicationContext,
-): Result {
+): Draft<Result> {
   const { kind, version, transaction } = entry;
-  const bucket = log.bucketOf(key);
+  const bucket = bucketFor(operation, log);
   if (kind === EntryKind.Commit && transaction !== null) {
     const { commit, detail, participants, refusal = Code.ConditionNotMet } = transaction;
     const result = Result.from(host, bucket, commit ? Code.Ok : refusal);
     result.version = version;
     result.detail = detail;
     result.participants = participants.length;
+    result.count = entry.previous;
+    if (operation.kind === OperationKind.Clear) {
+      result.log = log.id;
+      result.more = entry.key !== '';
+      // A client that may only write gets no names of keys (S2).
+      if (result.more && mayRead(host.view.users, operation.identity, entry.key)) {
+        result.records = [{ key: entry.key, value: EMPTY, version }];
+      }
+    }
     return result;
   }
   if (kind === EntryKind.Add) {
-    const value = bare({ key: entry.key, value: entry.value ?? EMPTY });
+    const value = bare({ value: entry.value ?? EMPTY });
     return Result.read(host, bucket, value, version);
   }
   const result = Result.from(host, bucket);
   result.version = version;
   result.previous = log.previousOf(entry);
-  result.found = kind === EntryKind.Delete && result.previous > 0;
+  result.found = hasFound(entry);
   return result;
+}
+
+/** Returns the bucket to which a write and its retries are routed. */
+export function bucketFor({ kind, bucket, key }: Operation, log: ReplicaState): BucketId {
+  return kind === OperationKind.Clear ? bucket : log.bucketOf(key);
 }
 
 /** Makes the original answer again, for a retry of a write that took effect (D4). */
@@ -49,7 +64,7 @@ export function recalled(
   write: OperationKind,
   bucket: BucketId,
   host: ReplicationContext,
-): Result {
+): Draft<Result> {
   const { committed, found, version, previous, participants } = known;
   if (write === OperationKind.Add) {
     const sum = toDecimal(found ? -previous : previous);
@@ -58,7 +73,10 @@ export function recalled(
   const result = Result.from(host, bucket, committed ? Code.Ok : Code.Conflict);
   result.found = found;
   result.version = version;
-  result.previous = previous;
+  if (write === OperationKind.SetR || write === OperationKind.Clear) result.count = previous;
+  else result.previous = previous;
+  // The table does not have where the step ended, so the next one begins at the same key.
+  result.more = write === OperationKind.Clear;
   result.participants = participants;
   if (!committed) result.detail = 'the commit was aborted';
   return result;

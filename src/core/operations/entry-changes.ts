@@ -67,6 +67,6 @@ export function shown(change: Change, wantsPrevious: boolean): Change {
 }
 
 function versionOf(key: Key, value: Uint8Array | null, modified: Version): KeyVersion {
-  const stored = value === null ? null : bare({ key, value });
+  const stored = value === null ? null : bare({ value });
   return { key, value: stored, created: 0, modified, writes: 0, lease: 0 };
 }

@@ -27,23 +27,32 @@ export class Expiry {
     private readonly host: ReplicationContext,
   ) {}
 
-  /** Returns the stored form of the value. In a namespace it begins with the expiry time. */
+  /** Returns the stored form of a value. `ttlMs`: 0 for the default of the namespace. */
   stamped(key: Key, value: Uint8Array, ttlMs = 0): Uint8Array {
-    if (!isNamed(key)) return value;
-    const lives = ttlMs > 0 ? ttlMs : (this.host.view.namespaces.get(namespaceOf(key))?.ttlMs ?? 0);
-    const expiresMs = lives > 0 ? this.primary.clockMs + lives : 0;
+    if (ttlMs > 0 || !isNamed(key)) return this.livingFor(key, value, ttlMs);
+    return this.livingFor(key, value, this.host.view.namespaces.get(namespaceOf(key))?.ttlMs ?? 0);
+  }
+
+  /** Like `stamped`, but with 0 the value never expires. */
+  livingFor(key: Key, value: Uint8Array, ttlMs: number): Uint8Array {
+    const expiresMs = ttlMs > 0 ? this.primary.clockMs + ttlMs : 0;
     if (expiresMs > 0) this.hasten(this.primary.state.bucketOf(key), expiresMs);
     return withExpiry(value, expiresMs);
   }
 
+  /** False if the committed record of the key cannot be due, so that it need not be read. */
+  mayBeDue(key: Key): boolean {
+    return this.primary.state.expiresInDefault || isNamed(key);
+  }
+
   /** True when the record has expired or its namespace is deleted. */
   isDue(record: StoredRecord): boolean {
-    return isNamed(record.key) && this.primary.clockMs >= this.endOf(record);
+    const endMs = this.endOf(record);
+    return endMs < Infinity && this.primary.clockMs >= endMs;
   }
 
   /** Remaining lifetime of the record, ms. 0 if it never expires. */
   ttlOf(record: StoredRecord): number {
-    if (!isNamed(record.key)) return 0;
     const endMs = this.endOf(record);
     return endMs < Infinity ? Math.max(1, Math.ceil(endMs - this.primary.clockMs)) : 0;
   }
@@ -64,6 +73,8 @@ export class Expiry {
    */
   sweep(end: (record: StoredRecord) => boolean): boolean {
     const { primary, host } = this;
+    const { expiresInDefault } = primary.state;
+    if (!expiresInDefault && host.view.namespaces.size === 0) return false;
     if (!primary.holdsLease || !primary.writable) return false;
     const { clockMs, state: log } = primary;
     if (Math.min(...this.dueMs.values()) < Infinity) primary.keepTime();
@@ -82,7 +93,7 @@ export class Expiry {
       }
       return true;
     };
-    walk(host, bucket, RESERVED, page, (whole) => {
+    walk(host, bucket, { start: expiresInDefault ? '' : RESERVED, end: '' }, page, (whole) => {
       this.sweeping.delete(bucket);
       this.hasten(bucket, whole ? next : -Infinity);
     });
@@ -95,7 +106,7 @@ export class Expiry {
     let next = Infinity;
     for (const entry of [...prepared.range(commitPoint + 1, last), ...intents.values()]) {
       for (const { key, value } of entry.transaction?.writes ?? [entry]) {
-        if (value === null || !isNamed(key) || log.bucketOf(key) !== bucket) continue;
+        if (value === null || log.bucketOf(key) !== bucket) continue;
         next = Math.min(next, this.endOf({ key, value, version: 0 }));
       }
     }
@@ -116,8 +127,9 @@ export class Expiry {
   }
 
   private endOf(record: StoredRecord): number {
+    const { key } = record;
     const { namespaces } = this.host.view;
-    if (namespaces.get(namespaceOf(record.key))?.deleted === true) return -Infinity;
+    if (isNamed(key) && namespaces.get(namespaceOf(key))?.deleted === true) return -Infinity;
     const expiresMs = expiryOf(record);
     return expiresMs > 0 ? expiresMs : Infinity;
   }

@@ -19,6 +19,7 @@ import {
   LATE_SCAN,
   nextStep,
   partWithin,
+  rangeOfOperation,
   SCAN_BYTES,
   scanned,
   type ScanStep,
@@ -91,7 +92,7 @@ export class Scans {
    * arrived, because its client may have the outcome. It does not wait for later transactions,
    * because there may always be some.
    */
-  private isUndecided(request: number, operation: Operation): boolean {
+  isUndecided(request: number, operation: Operation): boolean {
     const { intents, id } = this.primary.state;
     const known = this.awaited.get(request);
     const before = known?.transactions ?? Array.from(intents.keys());
@@ -120,13 +121,10 @@ export class Scans {
     const { bucket } = operation;
     let records = 0;
     const page = (some: readonly StoredRecord[]): boolean => {
-      for (const record of some) {
-        const isOther = isNamed(record.key) !== isNamed(operation.key);
-        if (!isOther && !this.serving.expiry.isDue(record)) records += 1;
-      }
+      for (const record of some) if (!this.serving.expiry.isDue(record)) records += 1;
       return true;
     };
-    walk(this.host, bucket, operation.key, page, (whole) => {
+    walk(this.host, bucket, rangeOfOperation(operation), page, (whole) => {
       if (!whole) this.host.onDamaged(request, operation, this.primary.state.id);
       else if (!this.serving.mayAnswer(request)) this.host.route(request, operation);
       else {

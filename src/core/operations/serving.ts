@@ -3,22 +3,24 @@ import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
 import { type Current, met, UNKNOWN, unmetIn } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
 import { RESOLVED } from '../protocol/request-results.js';
-import { Entry, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
+import { Entry, entryBytes, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
-import { bare, unstamped, expiryOf, withExpiry } from '../records/stored-value.js';
+import { bare, unstamped, expiryOf, isStamped, withExpiry } from '../records/stored-value.js';
+import { Clears, type ClearStep } from './clears.js';
 import { Expiry } from './expiry.js';
 import { isForOrdered, OrderedSpaces } from '../ordered/ordered-spaces.js';
 import { NOBODY, OrderedAccess } from './ordered-access.js';
 import { LogFeed } from './log-feed.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
-import { isNamed } from '../view/namespace.js';
 import {
   changesOf,
   type ConditionalWrite,
   ConditionKind,
+  type Draft,
+  keepsValue,
   lockOf,
-  type Operation,
+  Operation,
   OperationKind,
   type StoredRecord,
   Result,
@@ -32,7 +34,7 @@ import { type PreparedKey, UncommittedKeys } from './uncommitted-keys.js';
 import type { Primary } from '../replication/primary.js';
 import { WritePauses } from './write-pauses.js';
 import { Code } from '../common/codes.js';
-import { ENDS, recalled, TOO_FEW, writtenBy } from './answers.js';
+import { bucketFor, ENDS, recalled, TOO_FEW, writtenBy } from './answers.js';
 import { NewClients } from './new-clients.js';
 import type { Usage } from '../common/shares.js';
 import { ReplacedValues } from './replaced-values.js';
@@ -44,6 +46,8 @@ import { logOf } from '../view/log-layout.js';
 import { fromDecimal, sumOf, toDecimal } from '../common/decimal.js';
 
 const EMPTY = new Uint8Array(0);
+/** Bound of the uncommitted values that expires have logged again, because requests are small. */
+const KEPT_VALUE_BYTES = 8 * 1024 * 1024;
 const UNCONFIRMED = 'a secondary does not answer the beacons of the primary';
 
 /** A primary with the operations on its log. */
@@ -62,6 +66,7 @@ export class Serving {
   readonly replaced: ReplacedValues;
   readonly newClients: NewClients;
   private readonly scans: Scans;
+  private readonly clears: Clears;
   private readonly ordered: OrderedSpaces;
   private readonly feed: LogFeed;
   private readonly prepared = new UncommittedKeys();
@@ -76,6 +81,8 @@ export class Serving {
   private readonly pending = new UncommittedRequests();
   /** True while a read waits for answers to beacons. */
   private isConfirming = false;
+  /** Bytes of the entries of expires since all were committed, and the last of these entries. */
+  private readonly keptValues = { bytes: 0, last: 0 };
 
   constructor(
     private readonly primary: Primary,
@@ -87,6 +94,7 @@ export class Serving {
     this.coordinator = new Coordinator(primary, this, host);
     this.expiry = new Expiry(primary, host);
     this.scans = new Scans(primary, this, host);
+    this.clears = new Clears(primary, this, host);
     this.replaced = new ReplacedValues(host, (key) => this.newest(key));
     this.feed = new LogFeed(primary, this, host);
     this.ordered = new OrderedSpaces(new OrderedAccess(primary, this, host), host, bare);
@@ -135,6 +143,12 @@ export class Serving {
       case OperationKind.Add:
         this.add(request, operation);
         break;
+      case OperationKind.Expire:
+        this.expire(request, operation);
+        break;
+      case OperationKind.Clear:
+        this.clears.submit(request, operation);
+        break;
       case OperationKind.Follow:
         this.feed.submit(request, operation);
         break;
@@ -151,12 +165,13 @@ export class Serving {
       this.host.answer(request, Result.from(this.host, bucket));
       return;
     }
-    const { value, version } = record;
-    if (!isNamed(operation.key)) {
-      this.host.answer(request, Result.read(this.host, bucket, value, version));
-    } else if (!this.awaitsEnd(request, operation, [record], 'again')) {
-      this.host.answer(request, Result.read(this.host, bucket, bare(record), version));
+    const value = operation.keysOnly ? EMPTY : bare(record);
+    const result = Result.read(this.host, bucket, value, record.version);
+    if (isStamped(record.value)) {
+      if (this.awaitsEnd(request, operation, [record], 'again')) return;
+      result.ttlMs = this.expiry.ttlOf(record);
     }
+    this.host.answer(request, result);
   }
 
   /** Reads keys of this log at one instant, which is this step. */
@@ -198,7 +213,9 @@ export class Serving {
   private write(request: number, operation: Operation): void {
     if (!this.admits(request, operation)) return;
     // A set without a condition replaces a damaged record, too. Other writes read it again.
-    if (isNamed(operation.key)) this.host.guarded(() => this.endWhatIsDue([operation.key]));
+    if (this.expiry.mayBeDue(operation.key)) {
+      this.host.guarded(() => this.endWhatIsDue([operation.key]));
+    }
     const deletes = operation.kind === OperationKind.Delete;
     const isBlind = !deletes && operation.condition === ConditionKind.None;
     const current = isBlind ? UNKNOWN : this.current(operation.key);
@@ -238,17 +255,61 @@ export class Serving {
     this.logWrite(request, operation, EntryKind.Add, value);
   }
 
+  /** Logs the value again with another expiry time, so watchers and replicas see an ordinary set. */
+  private expire(request: number, operation: Operation): void {
+    if (!this.admits(request, operation)) return;
+    const { key, ttlMs } = operation;
+    this.endWhatIsDue([key]);
+    const record = this.newest(key);
+    // An absent key gets an entry, too, so that no retry changes a later value (D4).
+    if (record === undefined) this.logWrite(request, operation, EntryKind.Delete, null);
+    else {
+      const value = this.expiry.livingFor(key, bare(record), ttlMs);
+      this.logWrite(request, operation, EntryKind.Set, value, record.version);
+    }
+  }
+
+  logClear(request: number, operation: Operation, { keys, count, last }: ClearStep): void {
+    const { bucket } = operation;
+    const writes = keys.map((key) => ({ key, value: null }));
+    const outcome = { writes, commit: true, detail: '' };
+    const body = { coordinatorBucket: bucket, participants: [bucket], ...outcome };
+    const version = this.primary.state.version + 1;
+    const entry = this.log(EntryKind.Commit, version, count, operation, last, null, body);
+    this.waits.add(entry.sequence, request, operation, 'written');
+    this.pending.add(entry);
+    if (keys.length === 0) return;
+    const { identity: user } = operation;
+    this.host.outbox.deleted({ cause: 'DeleteRange', user, keys, revision: version, lease: 0 });
+  }
+
+  isUndecided(request: number, operation: Operation): boolean {
+    return this.scans.isUndecided(request, operation);
+  }
+
+  awaitsKey(request: number, operation: Operation, key: Key): boolean {
+    return this.blocked(request, operation, key) || this.awaitsReader(request, operation, [{ key }]);
+  }
+
   /** Returns what the log stores for a write of a transaction. */
-  private storedWrite({ key, value, ttlMs }: ConditionalWrite): EntryWrite {
+  private storedWrite({ key, value, condition, ttlMs = 0 }: ConditionalWrite): EntryWrite {
     if (value === null) return { key, value };
-    const { expiry } = this;
-    const record = ttlMs === KEPT_TTL ? this.newest(key) : undefined;
+    const isKept = condition === ConditionKind.KeepsValue;
+    const record = isKept || ttlMs === KEPT_TTL ? this.newest(key) : undefined;
+    if (isKept) return { key, value: record ? this.expiry.livingFor(key, bare(record), ttlMs) : null };
     if (record !== undefined) return { key, value: renewed(record, value) };
-    return { key, value: expiry.stamped(key, value, ttlMs === KEPT_TTL ? 0 : ttlMs) };
+    return { key, value: this.expiry.stamped(key, value, ttlMs === KEPT_TTL ? 0 : ttlMs) };
+  }
+
+  /** Returns the number of existing keys that the writes delete. */
+  deletedBy(writes: readonly ConditionalWrite[]): number {
+    let count = 0;
+    for (const { key, value } of writes) if (value === null && this.current(key).exists) count += 1;
+    return count;
   }
 
   /** Returns the record that all logged entries leave, whether they are committed or not. */
-  private newest(key: Key): StoredRecord | undefined {
+  newest(key: Key): StoredRecord | undefined {
     const { state } = this.primary;
     const prepared = this.preparedOf(key);
     if (prepared === undefined) return state.recordOf(key, this.host.store);
@@ -291,7 +352,8 @@ export class Serving {
     const home = state.bucketOf(operation.key);
     const plain = { coordinatorBucket: home, participants: [home], writes, commit, detail: '' };
     const body = commit ? plain : { ...plain, detail: abort.detail, refusal: abort.code };
-    const entry = this.log(EntryKind.Commit, version, 0, operation, operation.key, null, body);
+    const count = commit ? this.deletedBy(asked) : 0;
+    const entry = this.log(EntryKind.Commit, version, count, operation, operation.key, null, body);
     this.waits.add(entry.sequence, request, operation, 'written');
     this.pending.add(entry);
   }
@@ -344,10 +406,32 @@ export class Serving {
     assert(entry.sequence <= state.commitPoint, 'a write is acknowledged only when committed');
     if (primary.hasEnough) {
       const bucket = state.bucketOf(operation.key);
-      const answer = this.ordered.answerTo(entry, operation, bucket);
-      host.answer(request, answer ?? writtenBy(entry, operation.key, state, host));
+      const ordered = this.ordered.answerTo(entry, operation, bucket);
+      if (ordered !== null) {
+        host.answer(request, ordered);
+        return;
+      }
+      const result = writtenBy(entry, operation, state, host);
+      const { kind, key, value, version } = entry;
+      if (kind === EntryKind.Add) {
+        result.ttlMs = this.expiry.ttlOf({ key, value: value ?? EMPTY, version });
+      }
+      host.answer(request, result);
     } else if (operation.client !== '') host.reroute(request, operation);
     else host.refuse(request, state.id, Code.OutcomeUnknown, TOO_FEW);
+  }
+
+  /** Answers the retry of a write. An add gets the time that its key has left now. */
+  private tellAgain(request: number, { kind, key }: Operation, result: Draft<Result>): void {
+    const { host } = this;
+    if (kind === OperationKind.Add) {
+      host.guarded(() => {
+        const record = this.primary.state.recordOf(key, host.store);
+        // 0 would mean that the key stays.
+        result.ttlMs = record === undefined ? 1 : this.expiry.ttlOf(record);
+      });
+    }
+    host.answer(request, result);
   }
 
   /** True when ticks would have no effect. */
@@ -362,6 +446,7 @@ export class Serving {
     this.retryWaiting();
     this.holds.sweep(this.host.now);
     this.scans.tick();
+    this.clears.tick();
     this.participant.tick();
     this.coordinator.tick();
     this.ordered.tick();
@@ -420,6 +505,12 @@ export class Serving {
     entry.transaction = transaction;
     entry.replaced = this.replaced.forEntry(kind, key, transaction);
     if (client !== '') this.newClients.onLogged(client);
+    if (request instanceof Operation && keepsValue(request)) {
+      const { keptValues } = this;
+      if (keptValues.last <= state.commitPoint) keptValues.bytes = 0;
+      keptValues.bytes += entryBytes(entry);
+      keptValues.last = entry.sequence;
+    }
     this.primary.append(entry);
     return entry;
   }
@@ -448,7 +539,7 @@ export class Serving {
   endWhatIsDue(keys: readonly Key[]): void {
     const { host, primary } = this;
     for (const key of keys) {
-      if (!isNamed(key) || this.preparedOf(key) !== undefined) continue;
+      if (!this.expiry.mayBeDue(key) || this.preparedOf(key) !== undefined) continue;
       const record = primary.state.recordOf(key, host.store);
       if (record !== undefined && this.expiry.isDue(record)) this.endNow(record);
     }
@@ -485,9 +576,12 @@ export class Serving {
     if (this.closed(request, operation, 'to agree that a value has expired')) return true;
     this.endWhatIsDue(due);
     const last = Math.max(...due.map((key) => this.preparedOf(key)?.sequence ?? 0));
+    // An expire may have renewed a record since it was read, so that it was never absent.
+    const isRenewed = due.some((key) => this.newest(key) !== undefined);
+    if (last > 0) this.waits.add(last, request, operation, isRenewed ? 'again' : result);
+    else if (isRenewed) this.host.slices.route(request, operation);
     // The expired values are gone already.
-    if (last === 0) return false;
-    this.waits.add(last, request, operation, result);
+    else return false;
     return true;
   }
 
@@ -582,10 +676,9 @@ export class Serving {
       return false;
     }
     if (verdict !== 'new') {
-      const { kind, key } = operation;
-      const bucket = primary.state.bucketOf(key);
+      const bucket = bucketFor(operation, primary.state);
       if (isForOrdered(operation)) this.ordered.answerAgain(request, operation, bucket, verdict);
-      else host.answer(request, recalled(verdict, kind, bucket, host));
+      else this.tellAgain(request, operation, recalled(verdict, operation.kind, bucket, host));
       return false;
     }
     const sequence = this.pending.find(operation.client, operation.clientSequence);
@@ -600,8 +693,14 @@ export class Serving {
   }
 
   private hasRoom(request: number, operation: Operation): boolean {
-    const { ordered } = operation;
-    const own = operation.writes === null ? [operation] : changesOf(operation);
+    const { bytes, last } = this.keptValues;
+    if (bytes > KEPT_VALUE_BYTES && last > this.primary.state.commitPoint && keepsValue(operation)) {
+      this.waits.add(last, request, operation, 'again');
+      return false;
+    }
+    const { kind, ordered } = operation;
+    const single = kind === OperationKind.Expire ? { value: EMPTY } : operation;
+    const own = operation.writes === null ? [single] : changesOf(operation);
     const writes = ordered === null ? own : putsOf(ordered);
     const detail = this.primary.noRoomFor(writes);
     if (detail === '') return true;
@@ -672,5 +771,5 @@ function writtenIn({ value, version, transaction }: Entry, key: Key): StoredReco
 
 /** Returns the stored form of a value that expires when the one in the record does. */
 function renewed(record: StoredRecord, value: Uint8Array): Uint8Array {
-  return isNamed(record.key) ? withExpiry(value, expiryOf(record)) : value;
+  return withExpiry(value, expiryOf(record));
 }

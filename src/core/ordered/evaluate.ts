@@ -19,6 +19,8 @@ import {
 } from '../common/ordered.js';
 import { sizeOfResults } from './page.js';
 
+const NO_BYTES = new Uint8Array(0);
+
 export type TransactRequest = Extract<OrderedRequest, { type: 'transact' }>;
 
 /** The keys of a range in key order, without deleted ones, before the transaction. */
@@ -30,7 +32,7 @@ export interface Evaluation {
   readonly results: readonly StepResult[];
   /** New versions, one for each changed key. */
   readonly changed: ReadonlyMap<Key, KeyVersion>;
-  /** The leases of the keys that adds create. */
+  /** The leases that the steps grant for their keys. */
   readonly grants: readonly LeaseGrant[];
 }
 
@@ -38,6 +40,8 @@ export interface Evaluation {
 export interface NeededRange extends KeyRange {
   /** Only the numbers of its keys are compared. */
   readonly isBare?: boolean;
+  /** Only this number of its first keys is needed. */
+  readonly limit?: number;
 }
 
 /** Identifies a range. */
@@ -51,7 +55,10 @@ function isValue({ field }: Comparison): boolean {
 
 /** Returns the ranges that the transaction may read, in any case. Those that are bare come last. */
 export function rangesOf({ conditions, success, failure }: TransactRequest): NeededRange[] {
-  const steps = [...success, ...failure].map(rangeOfStep);
+  const steps = [...success, ...failure].map((step): NeededRange => {
+    if (step.type !== 'clear') return rangeOfStep(step);
+    return { ...step.range, isBare: true, limit: LIMITS.clearedKeys };
+  });
   const bare = conditions.filter((one) => !isValue(one));
   return [
     ...steps,
@@ -100,17 +107,25 @@ export function evaluate(
       }
     }
     if (step.type === 'put') {
-      const { key, value, lease } = step;
+      const { key, value, lease, ttlMs = 0 } = step;
+      if (lease > 0 && ttlMs > 0) grants.push({ lease, ttlMs });
       changed.set(key, nextVersion(versions[0], key, value, lease, revision));
-      return { versions, count: versions.length };
     }
-    if (step.type === 'delete') {
+    if (step.type === 'expire' && versions.length > 0) {
+      const { key, grant } = step;
+      const before = versions[0]!;
+      if (grant !== undefined) grants.push(grant);
+      changed.set(key, nextVersion(before, key, before.value!, grant?.lease ?? 0, revision));
+    }
+    if (step.type === 'delete' || step.type === 'clear') {
       for (const { key, created } of versions) {
         if (created === revision) ownDeleted.add(key);
         changed.set(key, { key, value: null, created: 0, modified: revision, writes: 0, lease: 0 });
       }
     }
-    return { versions, count: versions.length };
+    const isBare = step.type === 'expire' || step.type === 'clear';
+    const shown = isBare ? versions.map((one) => ({ ...one, value: NO_BYTES })) : versions;
+    return { versions: shown, count: versions.length };
   };
   const results: StepResult[] = [];
   let bytes = 0;

@@ -4,7 +4,7 @@ import type { KeyVersion, Revision, Space } from '../common/ordered.js';
 import { type ChangedRow, recordsIn } from '../records/history-block.js';
 import { DamagedBucket } from '../protocol/outbox.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
-import { blockRow, newestRow, type BlockPosition, type SpaceState, unpackFormer } from './rows.js';
+import { APART, blockRow, newestRow, type BlockPosition, type SpaceState, unpackFormer } from './rows.js';
 import { type SpaceRows, versionFrom } from './space-rows.js';
 
 /** Approximate memory of a change beside its name and its rows. */
@@ -36,13 +36,14 @@ export class FormerVersions {
   /**
    * Returns the key's version as transaction `revision` left it. Undefined if it did not exist, or
    * if that is not in the history any more. `row`: a committed row of the key, without its stamp.
-   * Throws DamagedBucket.
+   * `isBare`: a large value is not read, and left empty. Throws DamagedBucket.
    */
   at(
     space: Space,
     key: Key,
     revision: Revision,
     row = this.rows.rowOf(space, newestRow(key)),
+    isBare = false,
   ): KeyVersion | undefined {
     const name = newestRow(key);
     let found = row;
@@ -54,7 +55,9 @@ export class FormerVersions {
         throw new DamagedBucket(space.bucket, why);
       }
       later = version.revision;
-      if (version.revision <= revision) return this.versionIn(space, key, found);
+      if (version.revision <= revision) {
+        return isBare ? versionFrom(key, found, () => APART) : this.versionIn(space, key, found);
+      }
       // The oldest of them is the last one.
       const skip = version.skips.findLast((one) => one.revision > revision);
       const change = this.changesOf(space, skip ?? version).get(name);

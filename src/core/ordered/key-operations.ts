@@ -13,6 +13,7 @@ import {
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
+import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import { type Former, keyWithin, newestRow } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -30,6 +31,7 @@ export class KeyOperations {
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
     private readonly former: FormerVersions,
+    private readonly leases: Pick<Leases, 'timeLeft'>,
   ) {}
 
   get(request: number, operation: Operation, space: Space): void {
@@ -39,7 +41,9 @@ export class KeyOperations {
       this.host.answer(request, Result.from(this.host, space.bucket));
       return;
     }
-    const result = Result.read(this.host, space.bucket, version.value, version.modified);
+    const value = operation.keysOnly ? NO_BYTES : version.value;
+    const result = Result.read(this.host, space.bucket, value, version.modified);
+    if (version.lease > 0) result.ttlMs = this.leases.timeLeft(space, version.lease);
     result.lineage = version;
     this.host.answer(request, result);
   }

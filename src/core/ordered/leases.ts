@@ -12,7 +12,7 @@ import {
   type Space,
 } from '../common/ordered.js';
 import { Shares, type Usage } from '../common/shares.js';
-import type { Entry } from '../protocol/entry.js';
+import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
@@ -130,7 +130,29 @@ export class Leases {
     this.create(null, space, lease, former ?? { ...ENDED_LEASE, ttlMs, owner });
   }
 
-  /** Ends leases that are due, because adds can create more of them than the ticks end. */
+  /** Stops the timers of the leases whose rows a transaction removes. `written`: as they are stored. */
+  onWritten({ prefix }: Space, written: readonly EntryWrite[]): void {
+    const table = this.tables.get(prefix);
+    if (table === undefined) return;
+    for (const { key, value } of written) {
+      if (value !== null || !key.startsWith(Row.lease, prefix.length)) continue;
+      const lease = leaseIn(key.slice(prefix.length));
+      table.timers.delete(lease);
+      table.unlogged.delete(lease);
+    }
+  }
+
+  /** Returns the time until the keys of a lease are deleted, ms. At least 1, also if it has ended. */
+  timeLeft(space: Space, lease: LeaseId): number {
+    const timer = this.tableOf(space).timers.get(lease);
+    const leftMs =
+      timer === undefined
+        ? this.leftOf(this.spaces.rows.leaseOf(space, lease) ?? ENDED_LEASE)
+        : timer.endMs - this.host.now;
+    return Math.max(1, Math.round(leftMs));
+  }
+
+  /** Ends leases that are due, because writes can create more of them than the ticks end. */
   keepPace(space: Space): void {
     this.host.guarded(() => this.endSmall(space, this.tableOf(space)));
   }

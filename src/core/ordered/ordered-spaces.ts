@@ -95,7 +95,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
     this.transactions = new OrderedTransactions(this, log, host, this.reader, this.leases);
-    this.keys = new KeyOperations(this, log, host, this.former);
+    this.keys = new KeyOperations(this, log, host, this.former, this.leases);
     this.reads = new RangeReads(this, log, host, this.reader, this.newest, this.former);
     this.restores = new Restores(this, log, host, (space) => {
       this.leases.suspend(space);
@@ -285,6 +285,7 @@ export class OrderedSpaces implements SpaceWriter {
       former === undefined ? rows.formerOf(space, name) : former;
     const written = rowsOf(versions, { prefix, state, formerOf, leaseOf }, log.clockMs);
     for (const { key, value } of more) written.push({ key: prefix + key, value });
+    if (written.length > 1) this.leases.onWritten(space, written);
     const { block } = headOf(written[0] as TransactionWrite);
     const change = { revision: state.revision + 1, versions, block };
     const replaced = former && former.created > 0 ? former.revision : 0;

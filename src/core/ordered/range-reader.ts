@@ -145,7 +145,7 @@ export class RangeReader {
    */
   read(
     space: Space,
-    { start, end }: KeyRange,
+    { start, end, isBare = false }: NeededRange,
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (isWhole: boolean) => void,
@@ -154,7 +154,7 @@ export class RangeReader {
     const visitRow = ({ name, bytes }: NamedRow): boolean => {
       const key = keyOfNewest(name);
       const isInside = key >= start && (end === '' || key < end);
-      const version = isInside ? this.former.at(space, key, revision, bytes) : undefined;
+      const version = isInside ? this.former.at(space, key, revision, bytes, isBare) : undefined;
       return version === undefined || visit(version);
     };
     const isBeyond = ({ name }: NamedRow): boolean => {
@@ -276,7 +276,7 @@ export class RangeReader {
         const own = needed.key.length + (needed.value?.length ?? 0);
         bytes += own;
         judged += times * (own + VERSION_BYTES);
-        return !isTooLarge();
+        return !isTooLarge() && versions.length !== range.limit;
       };
       const onRead = (isWhole: boolean): void => {
         if (!isWhole) done({ type: 'damaged' });

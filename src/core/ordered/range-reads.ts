@@ -101,7 +101,8 @@ export class RangeReads {
         this.spaces.answer(request, space, answer, page.hasMore);
       }
     };
-    this.reader.read(space, range, revision, visit, onRead, options.isReverse);
+    const needed = { ...range, isBare: options.countOnly || options.keysOnly };
+    this.reader.read(space, needed, revision, visit, onRead, options.isReverse);
   }
 
   /** Returns false if the request waits, or was refused because of its revision. */

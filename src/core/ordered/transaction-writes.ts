@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
+import { FIRST_PRIVATE_LEASE, type KeyVersion, type LeaseId, type Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import { BLOCK_BYTES, Effect, TransactionPacker } from '../records/history-block.js';
 import { packed } from '../records/packing.js';
@@ -150,7 +150,7 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
     note(to, key, true);
   }
   for (const [lease, row] of held) {
-    const isOver = row.ttlMs === 0 && row.keys === 0;
+    const isOver = row.keys === 0 && (row.ttlMs === 0 || lease >= FIRST_PRIVATE_LEASE);
     rows.push({ key: leaseRow(lease), value: isOver ? null : packLease(row) });
   }
   return rows;

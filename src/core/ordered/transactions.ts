@@ -3,7 +3,10 @@ import {
   answerAt,
   type HeldLock,
   type KeyRange,
+  type LeaseId,
+  type LeaseStatus,
   onlyKeyOf,
+  type OrderedAnswer,
   type Revision,
   type Step,
 } from '../common/ordered.js';
@@ -79,12 +82,12 @@ export class OrderedTransactions {
     const evaluation = evaluate(transaction, base.present, base.revision + 1, base.compared);
     const { succeeded, results, changed } = evaluation;
     if (this.isRefused(request, operation, space, transaction, evaluation)) return;
-    const answer = { succeeded, results };
     if (!isWrite) {
-      spaces.answer(request, space, answerAt(base.revision, answer));
+      spaces.answer(request, space, answerAt(base.revision, { succeeded, results }));
       return;
     }
     for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
+    const answer = this.answerOf(space, transaction, evaluation);
     const entry =
       changed.size > 0
         ? spaces.write(operation, space, Array.from(changed.values()), answer)
@@ -116,13 +119,30 @@ export class OrderedTransactions {
       }
       const isKept = this.spaces.rows.stateOf(space, true).compacted <= base;
       if (read.type === 'read' && isKept) {
-        const { succeeded, results } = evaluate(transaction, read.present, base + 1);
-        this.spaces.answer(request, space, answerAt(revision, { succeeded, results }));
+        const evaluation = evaluate(transaction, read.present, base + 1);
+        const answer = answerAt(revision, this.answerOf(space, transaction, evaluation));
+        this.spaces.answer(request, space, answer);
         return;
       }
       const why = 'the transaction took effect, but what it read is not in the history any more';
       this.host.refuse(request, this.log.id, Code.AlreadyResolved, why);
     });
+  }
+
+  /** The answer has the time left for the leases of the keys that the transaction adds to. */
+  private answerOf(
+    space: Space,
+    { success, failure }: TransactRequest,
+    { succeeded, results, changed }: Evaluation,
+  ): Partial<OrderedAnswer> {
+    const leases: LeaseStatus[] = [];
+    for (const step of succeeded ? success : failure) {
+      const lease = step.type === 'add' ? (changed.get(step.key)?.lease ?? 0) : 0;
+      if (lease === 0) continue;
+      const { ttlMs = 0 } = this.spaces.rows.leaseOf(space, lease) ?? {};
+      leases.push({ lease, ttlMs, remainingMs: this.leases.timeLeft(space, lease) });
+    }
+    return { succeeded, results, leases };
   }
 
   /**
@@ -146,7 +166,9 @@ export class OrderedTransactions {
     steps: readonly Step[],
     changed: Evaluation['changed'],
   ): void {
-    if (!steps.some((step) => step.type === 'delete' && onlyKeyOf(step.range) === null)) return;
+    const isOfRange = (step: Step): boolean =>
+      step.type === 'clear' || (step.type === 'delete' && onlyKeyOf(step.range) === null);
+    if (!steps.some(isOfRange)) return;
     const deleted = Array.from(changed.values()).filter(({ value }) => value === null);
     const [first] = deleted;
     if (first === undefined) return;
@@ -167,7 +189,8 @@ export class OrderedTransactions {
     let why = sizeOfResults(results) > LIMITS.getrBytes ? 'reads more than 3 MiB' : '';
     if (bytes > LIMITS.orderedBytes) why = `changes more than ${LIMITS.orderedKeys} keys or 3 MiB`;
     for (const step of succeeded ? success : failure) {
-      const grant = step.type === 'add' ? grants.find((one) => one === step.ifNew) : undefined;
+      const named = leaseNamedBy(step);
+      const grant = grants.find((one) => one.lease === named);
       const lease = step.type === 'put' ? step.lease : (grant?.lease ?? 0);
       if (lease === 0) continue;
       if (grant ? this.leases.isEnding(space, lease) : !this.leases.isThere(space, lease)) {
@@ -262,4 +285,11 @@ export class OrderedTransactions {
     if (read.type === 'damaged') host.onDamaged(request, operation, log.id);
     else host.refuse(request, log.id, Code.TooLarge, READS_TOO_MUCH);
   }
+}
+
+/** Returns the lease that a step may give its key; 0: none. */
+function leaseNamedBy(step: Step): LeaseId {
+  if (step.type === 'put') return step.lease;
+  if (step.type === 'add') return step.ifNew?.lease ?? 0;
+  return step.type === 'expire' ? (step.grant?.lease ?? 0) : 0;
 }

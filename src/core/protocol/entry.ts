@@ -68,9 +68,10 @@ export class Entry {
   readonly ballot: Ballot;
   readonly version: Version;
   /**
-   * For a delete, the version that it replaces; 0 when the key was absent. For a set, it is found
-   * when the entry is applied: see `ReplicaState.previousOf`. For a resolve, the sequence of the
-   * intent, which has the writes.
+   * For a delete, and the set of an expire, the version that it replaces; 0 when the key was absent.
+   * For other sets, it is found when the entry is applied: see `ReplicaState.previousOf`. For a
+   * resolve, the sequence of the intent, which has the writes. For an intent or commit of hashed
+   * keys, the number of existing keys that it deletes.
    */
   readonly previous: Version;
   /** Clock of the log (`LogClock`), by which values expire and retries age. */
@@ -109,6 +110,11 @@ export class Entry {
   static of(fields: Pick<Entry, 'kind' | 'sequence' | 'ballot'> & Partial<Entry>): Entry {
     return Object.assign(new Entry(fields.kind, fields.sequence, fields.ballot), fields);
   }
+}
+
+/** True for the entry of a delete or expire of a hashed key that existed. */
+export function hasFound({ kind, previous }: Entry): boolean {
+  return previous > 0 && (kind === EntryKind.Delete || kind === EntryKind.Set);
 }
 
 /** Approximate size of an entry in a message: the bytes of its values and keys. */

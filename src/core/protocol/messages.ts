@@ -151,9 +151,9 @@ export interface LearnState {
 
 export interface DedupResult {
   readonly version: Version;
-  /** Version that was replaced. For an add: the sum without its sign. */
+  /** Version that was replaced. For an add: the sum without its sign. See also `Entry`. */
   readonly previous: Version;
-  /** True when a delete found its key, or the sum of an add is negative. */
+  /** True when a delete or expire found its key, or the sum of an add is negative. */
   readonly found: boolean;
   /** False for an aborted transaction. */
   readonly committed: boolean;
@@ -202,6 +202,8 @@ export interface ReplicaMeta {
   readonly sequence: Sequence;
   readonly ballot: Ballot;
   readonly version: Version;
+  /** Set once a value of `default` had a time to live. Until then no sweep reads its records. */
+  readonly expiresInDefault?: true;
   /** The log's clock at the commit point. */
   readonly clockMs: number;
   /** The transfer by which the replica was copied; 0: it began empty. Not sent. */
@@ -279,6 +281,8 @@ export interface Vote {
   readonly yes: boolean;
   /** Least version that the commit may have; set for a yes. */
   readonly version: Version;
+  /** Number of existing keys that the writes delete; set for a yes. */
+  readonly deleted: number;
   /** Reason for a no. */
   readonly code: Code;
   readonly detail: string;

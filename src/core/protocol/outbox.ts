@@ -59,7 +59,7 @@ export interface Alarm {
   readonly detail: string;
 }
 
-/** A deletion of keys of an ordered namespace that no request names. */
+/** A deletion of keys that no request names. */
 export interface IndirectDeletion {
   readonly cause: 'DeleteRange' | 'RevokeLease' | 'ExpireLease';
   /** The user of the request, or the owner of an expired lease. */

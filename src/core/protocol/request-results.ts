@@ -239,6 +239,8 @@ export function inheritedRows(
   }
   return Array.from(clients.values(), (row) => {
     const results = row.results.filter(([number]) => number >= row.floor);
-    return { ...row, results: results.toSorted(([one], [other]) => one - other) };
+    // Of the results of one transaction, the first stays. Only the coordinator's has the count.
+    results.sort(([one, own], [other, its]) => one - other || its.previous - own.previous);
+    return { ...row, results };
   });
 }

@@ -1,6 +1,9 @@
-import { STAMP_BYTES } from './stored-value.js';
+import { STAMP_BYTES, writeStamp } from './stored-value.js';
 
 const NO_BYTES = new Uint8Array(0);
+/** The stamp of a value that never expires. */
+const NEVER = new Uint8Array(STAMP_BYTES);
+writeStamp(NEVER, 0, 0);
 /** Largest number that bit operations can take apart. */
 const MOST_BITS = 0x7fffffff;
 /** Most bytes of a number. */
@@ -26,7 +29,7 @@ export class Packer {
   /** Begins a stored value with an empty stamp: it never expires. */
   stamp(): this {
     this.reserve(STAMP_BYTES);
-    for (let at = 0; at < STAMP_BYTES; at += 1) this.bytes[this.length + at] = 0;
+    for (let at = 0; at < STAMP_BYTES; at += 1) this.bytes[this.length + at] = NEVER[at]!;
     this.length += STAMP_BYTES;
     return this;
   }

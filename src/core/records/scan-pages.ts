@@ -1,8 +1,9 @@
-import { isNamed, RESERVED } from '../view/namespace.js';
+import { isNamed, keyIn, namespaceOf, plainKey, RESERVED, storedRange } from '../view/namespace.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation, AnsweredRecord, StoredRecord } from '../common/operation.js';
+import { isInRange, type KeyRange } from '../common/ordered.js';
 
 /** A page of a scan ends with the record that reaches this size. */
 export const SCAN_BYTES = 512 * 1024;
@@ -23,6 +24,11 @@ export function justAfter(prefix: Key): Key {
   while (length > 0 && prefix.charCodeAt(length - 1) === 0xff) length -= 1;
   if (length === 0) return '';
   return prefix.slice(0, length - 1) + String.fromCharCode(prefix.charCodeAt(length - 1) + 1);
+}
+
+/** Returns the stored keys of a count or a clear. */
+export function rangeOfOperation({ key, end }: Operation): KeyRange {
+  return storedRange(keyIn(namespaceOf(key), ''), { start: plainKey(key), end });
 }
 
 /** Where a scan reads on. */
@@ -79,13 +85,13 @@ export function scanned(
 }
 
 /**
- * Reads the records of a bucket whose keys begin with `prefix`, a page at a time, in key order.
+ * Reads the records of a bucket whose keys are in the range, a page at a time, in key order.
  * `page` returns false to stop. `done` gets true if the end was reached.
  */
 export function walk(
   host: Pick<ServerContext, 'outbox' | 'expect'>,
   bucket: BucketId,
-  prefix: Key,
+  range: KeyRange,
   page: (records: readonly StoredRecord[]) => boolean,
   done: (whole: boolean) => void,
 ): void {
@@ -96,14 +102,13 @@ export function walk(
         return;
       }
       const { records, more } = completion;
-      const goesOn = page(records.filter(({ key }) => key.startsWith(prefix)));
+      const goesOn = page(records.filter(({ key }) => isInRange(key, range)));
       const last = records.at(-1);
-      const isPast = last === undefined || (last.key > prefix && !last.key.startsWith(prefix));
+      const isPast = last === undefined || (range.end !== '' && last.key >= range.end);
       if (!goesOn || !more || isPast) done(goesOn);
       else next(last.key);
     });
     host.outbox.scan(token, bucket, after, PAGE_RECORDS, PAGE_BYTES);
   };
-  // The prefix may be a key itself.
-  next(justBefore(prefix));
+  next(justBefore(range.start));
 }

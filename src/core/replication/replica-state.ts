@@ -1,6 +1,6 @@
 import { violated } from '../common/assert.js';
 import { RequestResults } from '../protocol/request-results.js';
-import { type Entry, EntryKind, type EntryWrite, withoutWrites } from '../protocol/entry.js';
+import { type Entry, EntryKind, type EntryWrite, hasFound, withoutWrites } from '../protocol/entry.js';
 import type { EntryRun } from '../protocol/entry-run.js';
 import {
   type Ballot,
@@ -28,10 +28,10 @@ import {
   type RecordCounts,
   type StateStore,
 } from '../protocol/outbox.js';
-import { bare } from '../records/stored-value.js';
+import { bare, expiryOf } from '../records/stored-value.js';
 import { PreparedEntries } from './prepared-entries.js';
 import { bucketInPool } from '../common/hash.js';
-import { placedPart } from '../view/namespace.js';
+import { isNamed, placedPart } from '../view/namespace.js';
 
 /** How keys are spread over the buckets of a pool. */
 export type KeySpace = Parameters<typeof bucketInPool>[1];
@@ -81,6 +81,8 @@ export class ReplicaState {
   private highest: Version = 0;
   /** See `ReplicaMeta`. */
   life = 0;
+  /** See `ReplicaMeta`. */
+  expiresInDefault = false;
   /** Clock of the log at the commit point, ms. */
   private committedMs = 0;
   readonly dedup = new RequestResults();
@@ -278,7 +280,7 @@ export class ReplicaState {
           this.applyTransaction(entry, version, bucket, store);
           this.replaced = entry.previous;
         } else {
-          const before = store.put(bucket, { key, value: value ?? EMPTY, version });
+          const before = this.put(store, bucket, { key, value: value ?? EMPTY, version });
           this.replaced = before < version ? before : 0;
         }
         this.recordResult(entry, bucket, true, 0);
@@ -324,11 +326,17 @@ export class ReplicaState {
     }
   }
 
+  /** Returns the version that the record replaces. */
+  private put(store: StateStore, bucket: BucketId, record: StoredRecord): Version {
+    if (expiryOf(record) > 0 && !isNamed(record.key)) this.expiresInDefault = true;
+    return store.put(bucket, record);
+  }
+
   private applyAdd(entry: Entry, bucket: BucketId, store: StateStore): void {
     const { key, value, version, client, clientSequence, resolvedBelow, atMs } = entry;
     const record = { key, value: value ?? EMPTY, version };
     const sum = fromDecimal(bare(record)) ?? 0;
-    store.put(bucket, record);
+    this.put(store, bucket, record);
     const kept = { version, previous: Math.abs(sum), found: sum < 0 };
     const result = { ...kept, committed: true, participants: 0, bucket };
     this.dedup.record(client, clientSequence, resolvedBelow, atMs, result);
@@ -380,7 +388,7 @@ export class ReplicaState {
       const bucket = this.bucketOf(key);
       if (isTransaction(write)) this.applyTransaction(write, version, bucket, store);
       else if (value === null) store.remove(bucket, key);
-      else store.put(bucket, { key, value, version });
+      else this.put(store, bucket, { key, value, version });
     }
   }
 
@@ -395,7 +403,7 @@ export class ReplicaState {
     this.dedup.record(client, clientSequence, resolvedBelow, atMs, {
       version,
       previous,
-      found: entry.kind === EntryKind.Delete && previous > 0,
+      found: hasFound(entry),
       committed,
       participants,
       bucket,
@@ -412,6 +420,7 @@ export class ReplicaState {
       version: this.version,
       clockMs: this.committedMs,
       life: this.life,
+      ...(this.expiresInDefault && { expiresInDefault: true }),
       dedup: this.dedup.rows(),
       intents: Array.from(this.intents.values()),
       decisions: Array.from(this.decisions.values()),
@@ -431,6 +440,7 @@ export class ReplicaState {
     this.dedup.load(meta?.dedup ?? []);
     this.committedMs = meta?.clockMs ?? 0;
     this.life = meta?.life ?? 0;
+    this.expiresInDefault = meta?.expiresInDefault ?? false;
     this.exact = this.life === 0;
     this.origins = meta?.origins ?? [];
     this.intents.clear();

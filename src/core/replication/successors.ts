@@ -30,6 +30,7 @@ export function successorOf(
     version: highest(({ version }) => version),
     clockMs,
     life: 0,
+    ...(former.some((one) => one.expiresInDefault) && { expiresInDefault: true }),
     dedup: inheritedRows(new Set(buckets), tables, clockMs),
     intents: [],
     decisions: [],

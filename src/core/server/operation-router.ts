@@ -105,7 +105,8 @@ export class OperationRouter {
   /** True if a bucket that the operation reads is damaged on this server. */
   private isDamaged(kind: OperationKind, bucket: BucketId, row: LogRow): boolean {
     const { scrub } = this.parts;
-    if (kind !== OperationKind.ScanLog) return scrub.isDamaged(bucket);
+    const isOfLog = kind === OperationKind.ScanLog || kind === OperationKind.Clear;
+    if (!isOfLog) return scrub.isDamaged(bucket);
     for (const one of row.buckets) if (scrub.isDamaged(one)) return true;
     return false;
   }

@@ -243,7 +243,7 @@ export class StorageServer implements ReplicationContext {
     this.beacons.tick(this.replicas.primaries);
     const tellCommit = now - this.toldMs >= TELL_COMMIT_MS;
     if (tellCommit) this.toldMs = now;
-    if (tellCommit && this.view.namespaces.size > 0) this.replicas.sweep();
+    if (tellCommit) this.replicas.sweep();
     this.replicas.tick(tellCommit, tellCommit || this.throttle.free);
     for (const { request, at, code, why } of this.parking.expired(now)) {
       this.refuse(request, at, code, why);

@@ -40,6 +40,8 @@ interface Transaction {
   readonly votes: Set<BucketId>;
   readonly confirmed: Set<BucketId>;
   version: Version;
+  /** Number of existing keys that the writes of the yes votes delete. */
+  deleted: number;
   commit: boolean;
   code: Code;
   detail: string;
@@ -118,6 +120,7 @@ export class Coordinator {
       this.decide(transaction, false);
       return;
     }
+    if (!transaction.votes.has(message.bucket)) transaction.deleted += message.deleted;
     transaction.votes.add(message.bucket);
     transaction.version = Math.max(transaction.version, message.version);
     if (transaction.votes.size < transaction.participants.length) return;
@@ -283,6 +286,7 @@ export class Coordinator {
       votes: new Set(),
       confirmed: new Set(),
       version: 0,
+      deleted: 0,
       commit: false,
       code: Code.Ok,
       detail: '',
@@ -348,7 +352,7 @@ export class Coordinator {
     const { participants, version, detail, home } = transaction;
     const kind = commit ? EntryKind.Commit : EntryKind.Decision;
     const body = { coordinatorBucket: home, participants, writes, commit, detail };
-    this.serving.log(kind, version, 0, id, transaction.key, null, body);
+    this.serving.log(kind, version, commit ? transaction.deleted : 0, id, transaction.key, null, body);
     transaction.phase = 'deciding';
     transaction.parts = new Map();
     transaction.commit = commit;
@@ -381,6 +385,7 @@ export class Coordinator {
     const { commit, code, detail, version, participants } = transaction;
     const result = Result.from(host, primary.state.bucketOf(key), commit ? Code.Ok : code);
     result.version = version;
+    result.count = commit ? transaction.deleted : 0;
     result.detail = detail;
     result.participants = participants.length;
     return result;

@@ -11,7 +11,7 @@ import {
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, ClientId, Key, Version } from '../common/ids.js';
 import { KeyLocks } from './key-locks.js';
-import type { Decide, DecideAck, VoteRequest } from '../protocol/messages.js';
+import type { Decide, DecideAck, Vote, VoteRequest } from '../protocol/messages.js';
 import { logOf } from '../view/log-layout.js';
 import { isNamed, namespaceOf } from '../view/namespace.js';
 import type { ConditionalWrite } from '../common/operation.js';
@@ -100,11 +100,11 @@ export class Participant {
     // This log has voted already, or the transaction is decided.
     if (isOurs && (this.claims.has(key) || !this.serving.coordinator.isVoting(key))) return;
     if (primary.isEnding && !isOurs) {
-      this.vote(message, false, 0, Code.Conflict, 'a log that takes part is about to end');
+      this.vote(message, null, Code.Conflict, 'a log that takes part is about to end');
       return;
     }
     if (message.log !== primary.state.id) {
-      this.vote(message, false, 0, Code.Conflict, 'the keys have got other logs meanwhile');
+      this.vote(message, null, Code.Conflict, 'the keys have got other logs meanwhile');
       return;
     }
     const no = this.objection(message, key);
@@ -113,16 +113,17 @@ export class Participant {
       return;
     }
     if (no !== null) {
-      this.vote(message, false, 0, no.code, no.detail);
+      this.vote(message, null, no.code, no.detail);
       return;
     }
-    const intent = isOurs ? null : this.logIntent(message);
+    const deleted = this.serving.deletedBy(message.writes);
+    const intent = isOurs ? null : this.logIntent(message, deleted);
     const wereFree = this.locks.lock(message.writes, key);
     assert(wereFree, 'a key is locked by at most one transaction');
     if (intent === null) {
       const version = primary.state.version + 1;
       this.claims.set(key, { writes: message.writes, version, decided: false });
-      this.vote(message, true, version, Code.Ok, '');
+      this.vote(message, { version, deleted }, Code.Ok, '');
     } else this.hold(key, intent, false);
   }
 
@@ -326,7 +327,7 @@ export class Participant {
     return true;
   }
 
-  private logIntent(message: VoteRequest): Entry {
+  private logIntent(message: VoteRequest, deleted: number): Entry {
     const version = this.primary.state.version + 1;
     const body: TransactionBody = {
       coordinatorBucket: message.coordinatorBucket,
@@ -335,7 +336,7 @@ export class Participant {
       commit: false,
       detail: '',
     };
-    return this.serving.log(EntryKind.Intent, version, 0, message, '', null, body);
+    return this.serving.log(EntryKind.Intent, version, deleted, message, '', null, body);
   }
 
   private voteYes(intent: Entry): void {
@@ -344,13 +345,13 @@ export class Participant {
     if (!this.primary.hasEnough) return;
     const coordinatorBucket = intent.transaction?.coordinatorBucket ?? 0;
     const bucket = this.placeIn(intent);
-    this.vote({ ...intent, coordinatorBucket, bucket }, true, intent.version, Code.Ok, '');
+    const yes = { version: intent.version, deleted: intent.previous };
+    this.vote({ ...intent, coordinatorBucket, bucket }, yes, Code.Ok, '');
   }
 
   private vote(
     of: Pick<VoteRequest, 'client' | 'clientSequence' | 'coordinatorBucket' | 'bucket'>,
-    yes: boolean,
-    version: Version,
+    yes: Pick<Vote, 'version' | 'deleted'> | null,
     code: Code,
     detail: string,
   ): void {
@@ -361,8 +362,9 @@ export class Participant {
       clientSequence,
       coordinatorBucket,
       bucket,
-      yes,
-      version,
+      yes: yes !== null,
+      version: yes?.version ?? 0,
+      deleted: yes?.deleted ?? 0,
       code,
       detail,
     });

@@ -42,6 +42,8 @@ export interface ServedLog extends LogOperations {
   held(key: Key): boolean;
   /** Returns what the log stores for the writes. */
   stored(writes: readonly ConditionalWrite[]): readonly EntryWrite[];
+  /** Returns the number of existing keys that the writes delete. */
+  deletedBy(writes: readonly ConditionalWrite[]): number;
   /** True when the operation names a lock that its client does not hold any more. */
   hasLost(operation: Operation): boolean;
   /** Logs deletes for those of the keys whose values have expired. */

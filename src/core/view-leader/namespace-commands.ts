@@ -1,11 +1,13 @@
 import { LIMITS, MOST_BUCKETS } from '../common/limits.js';
 import type { NextView } from './next-view.js';
 import {
+  DEFAULT_NAMESPACE,
   FIRST_ORDERED,
   type HistoryLimits,
   Mode,
   MOST_NAMESPACES,
   type Namespace,
+  namespaceNamed,
 } from '../view/namespace.js';
 import { type OperatorRefusal, unchanged } from './operator-refusal.js';
 import { withoutNamespace } from './user-commands.js';
@@ -102,6 +104,9 @@ export class NamespaceCommands {
     const { draft } = this;
     const present = this.find(name);
     if (present === null) return unchanged('NOT_FOUND', `there is no namespace ${name}`);
+    if (present === DEFAULT_NAMESPACE) {
+      return unchanged('BAD_NAME', 'the namespace default cannot be deleted; clear its keys instead');
+    }
     const namespace = { ...present, deleted: true };
     const next = new Map(draft.namespaces).set(namespace.number, namespace);
     draft.setNamespaces(next, `namespace ${name} deleted`);
@@ -146,7 +151,6 @@ export class NamespaceCommands {
   }
 
   private find(name: string): Namespace | null {
-    const all = Array.from(this.draft.namespaces.values());
-    return all.find((one) => one.name === name && !one.deleted) ?? null;
+    return namespaceNamed(this.draft, name) ?? null;
   }
 }

@@ -1,5 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
+import { namespaceNamed } from '../view/namespace.js';
 import type { NextView } from './next-view.js';
 import { type OperatorRefusal, unchanged } from './operator-refusal.js';
 import {
@@ -147,8 +148,7 @@ export class UserCommands {
       const most = LIMITS.grantPrefixBytes;
       return unchanged('BAD_PREFIX', `the prefix of a permission has at most ${most} bytes`);
     }
-    const spaces = Array.from(this.draft.namespaces.values());
-    const space = spaces.find((one) => one.name === name && !one.deleted);
+    const space = namespaceNamed(this.draft, name);
     if (name !== '' && space === undefined) {
       return unchanged('NOT_FOUND', `there is no namespace ${name}`);
     }

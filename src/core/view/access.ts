@@ -1,6 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { isScan, type Operation, OperationKind } from '../common/operation.js';
+import { isRead, isScan, type Operation, OperationKind } from '../common/operation.js';
 import {
   type KeyRange,
   only,
@@ -16,7 +16,7 @@ export type Right = (typeof Right)[keyof typeof Right];
 
 /** Permission for all keys of a namespace that begin with `prefix`. */
 export interface Grant {
-  /** Number of the namespace; 0: keys without one. */
+  /** Number of the namespace; 0: `default`. */
   readonly namespace: number;
   /** Beginning of the user's part of the keys. */
   readonly prefix: Key;
@@ -103,15 +103,14 @@ export function accessObjection(
   const { identity, kind } = operation;
   const forbidden = forbiddenKey(users, identity, operation);
   if (forbidden === null) return null;
-  const { Add, Count, Delete, Keep, Set, SetR } = OperationKind;
+  const { Add, Clear, Count, Keep } = OperationKind;
   if (kind === Keep || (isScan(kind) && operation.snapshot > 0)) {
     return `only an administrator may keep snapshots, and ${identity} is none`;
   }
   if (operation.ordered?.type === 'restore') {
     return `only an administrator may restore a history, and ${identity} is none`;
   }
-  const isWrite = kind === Set || kind === Delete || kind === SetR;
-  const writes = isWrite || kind === OperationKind.OrderedWrite;
+  const writes = !isRead(kind);
   // A write may depend on what it reads.
   const { grants = NO_GRANTS } = users.get(identity) ?? {};
   const isWriter = isGranted(grants, Right.Write, forbidden);
@@ -119,7 +118,7 @@ export function accessObjection(
   const key = plainKey(forbidden);
   const isShown = key.length <= SHOWN_BYTES && PRINTABLE.test(key);
   const name = isShown ? ` ${JSON.stringify(key)}` : '';
-  const isRange = isScan(kind) || kind === Count || kind === OperationKind.Follow;
+  const isRange = isScan(kind) || kind === Count || kind === Clear || kind === OperationKind.Follow;
   const start = key === '' ? '' : isShown ? ` that begin with${name}` : ' with this prefix';
   const what = isRange ? `all keys${start}` : `the key${name}`;
   const space = namespaces.get(namespaceOf(forbidden));
@@ -139,6 +138,7 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
       return isGranted(grants, Right.Read, key) ? null : key;
     case OperationKind.Set:
     case OperationKind.Delete:
+    case OperationKind.Expire:
       return isGranted(grants, Right.Write, key) ? null : key;
     case OperationKind.Add:
       // The answer shows the value.
@@ -163,7 +163,13 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
       return !isOfAll && isGranted(grants, Right.Read, prefix) ? null : prefix;
     }
     case OperationKind.Count:
-      return isGranted(grants, Right.Read, key) ? null : key;
+    case OperationKind.Clear: {
+      const first = plainKey(key);
+      const space = key.slice(0, key.length - first.length);
+      const start = space + commonStart({ start: first, end: operation.end });
+      const right = operation.kind === OperationKind.Count ? Right.Read : Right.Write;
+      return isGranted(grants, right, start) ? null : start;
+    }
     case OperationKind.Keep:
       return '';
     case OperationKind.Follow: {
@@ -234,7 +240,12 @@ export function commonStart({ start, end }: KeyRange): Key {
     at >= 0 &&
     start.slice(0, at) === end.slice(0, at) &&
     start.charCodeAt(at) + 1 === end.charCodeAt(at);
-  if (isOfPrefix) return start.slice(0, at + 1);
+  if (isOfPrefix || end === '') {
+    // No byte follows ff, so the range of a prefix that ends with it has the end of a shorter one.
+    let { length } = end;
+    while (start.charCodeAt(length) === 0xff) length += 1;
+    return start.slice(0, length);
+  }
   let length = 0;
   while (length < at && start.charCodeAt(length) === end.charCodeAt(length)) length += 1;
   return start.slice(0, length);

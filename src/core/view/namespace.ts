@@ -14,7 +14,7 @@ export interface HistoryLimits {
 /** History of an ordered namespace, unless its creator chooses another one. */
 export const USUAL_HISTORY: HistoryLimits = { ms: 3_600_000, bytes: 2 ** 30 };
 
-/** A named key space. The one without a name has number 0, is strong, and always there. */
+/** A named key space. */
 export interface Namespace {
   /** Never used again, so that the keys of a deleted namespace cannot appear in a new one. */
   readonly number: number;
@@ -34,7 +34,32 @@ export interface Namespace {
   readonly previous?: boolean;
 }
 
-/** Prefix of the keys of every named namespace. A plain key that begins with it is refused. */
+/** The namespace that always exists. Views do not list it, and its stored keys have no prefix. */
+export const DEFAULT_NAMESPACE: Namespace = {
+  number: 0,
+  name: 'default',
+  mode: Mode.Strong,
+  ttlMs: 0,
+  replicas: 0,
+  pool: 0,
+  deleted: false,
+};
+
+/** A view, as far as it has namespaces. */
+interface WithNamespaces {
+  readonly namespaces: ReadonlyMap<number, Namespace>;
+}
+
+/** Returns `default`, then the other namespaces that are not deleted. */
+export function liveNamespaces({ namespaces }: WithNamespaces): Namespace[] {
+  return [DEFAULT_NAMESPACE, ...Array.from(namespaces.values()).filter(({ deleted }) => !deleted)];
+}
+
+export function namespaceNamed(view: WithNamespaces, name: string): Namespace | undefined {
+  return liveNamespaces(view).find((one) => one.name === name);
+}
+
+/** Prefix of the keys of all other namespaces. A key of `default` that begins with it is refused. */
 export const RESERVED = '\xff\xff';
 const NUMBER_BYTES = 2;
 /** Length of what precedes the user's part of a key in a named namespace. */
@@ -75,13 +100,13 @@ export function storedRange(space: Key, { start, end }: KeyRange): KeyRange {
   return { start: space + start, end: end === '' ? after : space + end };
 }
 
-/** The namespace of a key as it is stored; 0 for a plain one. */
+/** The namespace of a key as it is stored; 0 for `default`. */
 export function namespaceOf(key: Key): number {
   if (!isNamed(key) || key.length < SPACE_BYTES) return 0;
   return key.charCodeAt(RESERVED.length) * 256 + key.charCodeAt(RESERVED.length + 1);
 }
 
-/** True when the key belongs to a named namespace; quicker than `namespaceOf`. */
+/** True when the key belongs to another namespace than `default`; quicker than `namespaceOf`. */
 export function isNamed(key: Key): boolean {
   return key.charCodeAt(0) === 0xff && key.charCodeAt(1) === 0xff;
 }
@@ -92,10 +117,6 @@ export function plainKey(key: Key): Key {
 }
 
 /** True when the cluster has a causal namespace. */
-export function hasCausal({
-  namespaces,
-}: {
-  readonly namespaces: ReadonlyMap<number, Namespace>;
-}): boolean {
+export function hasCausal({ namespaces }: WithNamespaces): boolean {
   return Array.from(namespaces.values()).some((one) => one.mode === Mode.Causal && !one.deleted);
 }

@@ -35,15 +35,12 @@ export function objection(
     return invalid('keys that begin with the bytes ff ff are reserved for namespaces');
   }
   if (ttlMs !== 0) {
-    const isSet = kind === OperationKind.Set || kind === OperationKind.Add;
-    const problem = ttlObjection(isSet && isNamed(operation.key), ttlMs);
+    const { Add, Expire, Set } = OperationKind;
+    const problem = ttlObjection(kind === Set || kind === Add || kind === Expire, ttlMs);
     if (problem !== null) return problem;
   }
   if (context !== null && !isForOrdered(operation) && keysOf(operation).some(isOrdered)) {
-    return invalid(
-      'an ordered namespace takes this only as a transaction (`kvs.ordered(name)`), ' +
-        'and has leases instead of times to live',
-    );
+    return invalid('an ordered namespace takes this only as a transaction');
   }
   if (hasForeignPart(operation)) {
     return invalid('the operation has a part that belongs to another kind of operation');
@@ -57,7 +54,7 @@ export function objection(
       return keyObjection(operation.key);
     case OperationKind.Delete:
     case OperationKind.Set:
-      if (operation.condition === ConditionKind.IfHeld) {
+      if (operation.condition > ConditionKind.IfVersion) {
         return invalid('only a setr has this condition');
       }
       return (
@@ -67,6 +64,9 @@ export function objection(
       );
     case OperationKind.Add:
       return keyObjection(operation.key) ?? addObjection(operation);
+    case OperationKind.Expire:
+      if (operation.condition === ConditionKind.None) return keyObjection(operation.key);
+      return invalid('an expire has no condition');
     case OperationKind.SetR:
       return writesObjection(operation);
     case OperationKind.GetR:
@@ -74,8 +74,15 @@ export function objection(
     case OperationKind.Scan:
     case OperationKind.ScanLog:
     case OperationKind.Count:
+    case OperationKind.Clear:
     case OperationKind.Keep:
     case OperationKind.Follow:
+      if (kind === OperationKind.Clear && operation.client === '') {
+        return invalid('a clear needs a client id and a request number');
+      }
+      if (kind === OperationKind.Clear && operation.condition !== ConditionKind.None) {
+        return invalid('a clear has no condition');
+      }
       if (kind === OperationKind.Follow && !isFollow(operation)) {
         return invalid('a watch of hashed keys needs a range, and the bytes of their namespace');
       }
@@ -98,10 +105,11 @@ export function objection(
 }
 
 /** True for a part that the checks of this kind do not look at, such as the writes of a read. */
-function hasForeignPart({ kind, ordered, reads, writes }: Operation): boolean {
-  const { Follow, GetR, OrderedRead, OrderedWrite, SetR } = OperationKind;
+function hasForeignPart({ kind, end, ordered, reads, writes }: Operation): boolean {
+  const { Clear, Count, Follow, GetR, OrderedRead, OrderedWrite, SetR } = OperationKind;
   if (writes !== null && kind !== SetR) return true;
   if (reads !== null && kind !== GetR) return true;
+  if (end !== '' && kind !== Count && kind !== Clear) return true;
   return ordered !== null && kind !== OrderedRead && kind !== OrderedWrite && kind !== Follow;
 }
 
@@ -147,6 +155,10 @@ function orderedObjection({
   const { conditions, success, failure } = ordered;
   if (conditions.length + success.length + failure.length > LIMITS.setrWrites) {
     return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions and steps`);
+  }
+  const isSingle = conditions.length + failure.length === 0 && success.length === 1;
+  if (!isSingle && [...success, ...failure].some(({ type }) => type === 'expire' || type === 'clear')) {
+    return invalid('an expire or a clear is the only part of its transaction');
   }
   return stepsObjection(key, success) ?? stepsObjection(key, failure);
 }
@@ -230,9 +242,7 @@ function versionObjection(version: Version): { code: Code; detail: string } | nu
 }
 
 function ttlObjection(mayExpire: boolean, ttlMs: number): { code: Code; detail: string } | null {
-  if (!mayExpire) {
-    return invalid('only keys in a namespace can expire: `kvs-client namespace create`');
-  }
+  if (!mayExpire) return invalid('only a value that is written has a time to live');
   return ttlMs > 0 && ttlMs <= LIMITS.ttlMs ? null : invalid('a value lives for 1 ms to 10 years');
 }
 
@@ -269,6 +279,10 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
   const keys = new Set<string>();
   for (const { key, value, condition, ifVersion, ttlMs = 0 } of writes) {
     if (condition === ConditionKind.IfHeld) return invalid('a setr depends on one lock at most');
+    const isExpire = writes.length === 1 && value !== null && ttlMs !== KEPT_TTL;
+    if (condition === ConditionKind.KeepsValue && !isExpire) {
+      return invalid('a write that keeps its value is the only one of its setr, and no delete');
+    }
     if (isOrdered(key)) {
       return invalid(
         'a setr writes only hashed keys; write to an ordered namespace with a transaction, ' +
@@ -276,7 +290,7 @@ function writesObjection(operation: Operation): { code: Code; detail: string } |
       );
     }
     if (ttlMs !== 0 && ttlMs !== KEPT_TTL) {
-      const refusal = ttlObjection(isNamed(key) && value !== null, ttlMs);
+      const refusal = ttlObjection(value !== null, ttlMs);
       if (refusal !== null) return refusal;
     }
     const problem = keyObjection(key) ?? valueObjection(value) ?? versionObjection(ifVersion);

@@ -202,6 +202,11 @@ export const FIELDS = {
     key: [1, 'bytes'],
     value: [2, 'bytes'],
     lease: [3, 'uint64'],
+    ttlMs: [4, 'uint64'],
+  },
+  OrderedExpire: {
+    key: [1, 'bytes'],
+    grant: [2, 'LeaseGrant'],
   },
   OrderedAdd: {
     key: [1, 'bytes'],
@@ -213,6 +218,8 @@ export const FIELDS = {
     put: [2, 'OrderedPut'],
     delete: [3, 'KeyRange'],
     add: [4, 'OrderedAdd'],
+    expire: [5, 'OrderedExpire'],
+    clear: [6, 'KeyRange'],
   },
   OrderedRead: {
     range: [1, 'KeyRange'],
@@ -353,6 +360,7 @@ export const FIELDS = {
     ordered: [64, 'OrderedRequest'],
     reverse: [65, 'bool'],
     keysOnly: [66, 'bool'],
+    end: [70, 'bytes'],
   },
   ExchangeRequest: {
     client: [1, 'bytes'],
@@ -388,6 +396,7 @@ export const FIELDS = {
     log: [20, 'uint32'],
     ballot: [21, 'uint64'],
     deletes: [22, 'uint64'],
+    ttlMs: [23, 'uint64'],
   },
   ExchangeResponse: {
     results: [1, 'OperationResult', 'repeated'],
@@ -1030,6 +1039,7 @@ export const FIELDS = {
     decisions: [6, 'Entry', 'repeated'],
     clockMs: [7, 'uint64'],
     origins: [8, 'Origin', 'repeated'],
+    expiresInDefault: [9, 'bool'],
   },
   SnapshotChunk: {
     log: [1, 'uint32'],
@@ -1068,6 +1078,7 @@ export const FIELDS = {
     version: [6, 'uint64'],
     code: [7, 'ResultCode'],
     detail: [8, 'string'],
+    deleted: [9, 'uint32'],
   },
   Decide: {
     client: [1, 'bytes'],
@@ -1204,8 +1215,8 @@ export const ENUMS = {
   AccessRight: [0, 1, 2],
   ComparedField: [0, 1, 2, 3, 4, 5],
   Relation: [0, 1, 2, 3, 4],
-  OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14],
-  ConditionKind: [0, 1, 2, 3],
+  OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
+  ConditionKind: [0, 1, 2, 3, 4],
   ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 45, 46, 60],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
 } as const;

@@ -39,7 +39,7 @@ export enum OperationKind {
   OPERATION_KIND_CONFIRMED_GET = 6,
   /** OPERATION_KIND_GETR - Reads several keys atomically. */
   OPERATION_KIND_GETR = 7,
-  /** OPERATION_KIND_COUNT - Counts the records of a namespace in one bucket. `key` is the namespace's prefix. */
+  /** OPERATION_KIND_COUNT - Counts the records from `key` to `end` in one bucket. */
   OPERATION_KIND_COUNT = 8,
   /**
    * OPERATION_KIND_KEEP - Takes a snapshot of the bucket's log, for scans that name the same `snapshot`. A server keeps a
@@ -67,6 +67,18 @@ export enum OperationKind {
    * the log in `log`.
    */
   OPERATION_KIND_SCAN_LOG = 14,
+  /**
+   * OPERATION_KIND_EXPIRE - Gives a hashed key the time to live `ttl_ms`, or with 0 none. The value stays and gets a new
+   * version. The result has `found` false if the key is absent or has expired.
+   */
+  OPERATION_KIND_EXPIRE = 15,
+  /**
+   * OPERATION_KIND_CLEAR - Deletes the first hashed keys from `key` to `end`, in all buckets that share the log of `bucket`.
+   * The result has their number in `count`, and the number of the log in `log`. If it has `more`,
+   * send the next step under a new number. That step may begin after the key in `records`, if there
+   * is one.
+   */
+  OPERATION_KIND_CLEAR = 16,
 }
 
 export enum ConditionKind {
@@ -78,6 +90,11 @@ export enum ConditionKind {
    * an ordered namespace, and `if_version` the revision that created that key.
    */
   CONDITION_KIND_IF_HELD = 3,
+  /**
+   * CONDITION_KIND_KEEPS_VALUE - Only for the single write of a setr: the key must exist. It keeps its value, and gets the time to
+   * live `ttl_ms`, or with 0 none.
+   */
+  CONDITION_KIND_KEEPS_VALUE = 4,
 }
 
 export enum ResultCode {
@@ -134,7 +151,7 @@ export interface Write {
   condition: ConditionKind;
   ifVersion: number;
   /**
-   * Time to live of a value in a namespace, in milliseconds. 0: the default of the namespace. Ten
+   * Time to live of the value, in milliseconds. 0: the default of the namespace. Ten
    * years plus 1 ms: the value keeps the expiry of the value that it replaces.
    */
   ttlMs: number;
@@ -206,7 +223,7 @@ export interface Operation {
     | Context
     | undefined;
   /**
-   * Time to live of the value of a set in a namespace, in milliseconds; 0: the default of the
+   * Time to live of the value of a set, in milliseconds; 0: the default of the
    * namespace. An add uses it only if it creates the key, and otherwise keeps the expiry.
    */
   ttlMs: number;
@@ -237,8 +254,13 @@ export interface Operation {
     | undefined;
   /** The scan reads backwards: the records before `key`, or from the end if `key` is not after `prefix`. */
   reverse: boolean;
-  /** The scan returns its records with empty values. */
+  /** The scan or get returns empty values. */
   keysOnly: boolean;
+  /**
+   * End of the range of a count or clear (exclusive), without the prefix of the namespace. Empty: the
+   * end of the namespace.
+   */
+  end: Buffer;
 }
 
 export interface ExchangeRequest {
@@ -260,7 +282,7 @@ export interface Record {
 export interface OperationResult {
   id: number;
   code: ResultCode;
-  /** True if the key of a read exists, or if the key of a delete existed. */
+  /** True if the key of a read exists, or if the key of a delete or expire existed. */
   found: boolean;
   value: Buffer;
   /**
@@ -297,9 +319,9 @@ export interface OperationResult {
   created: number;
   writes: number;
   lease: number;
-  /** For a count: the number of records. */
+  /** For a count: the number of records. For a clear or a setr: the existing keys that it deleted. */
   count: number;
-  /** For a scan of a log: the number of that log. */
+  /** For a scan of a log or a clear: the number of that log. */
   log: number;
   /**
    * For a getr in one log: the ballot of its primary, and a counter of the entries that may have
@@ -307,6 +329,8 @@ export interface OperationResult {
    */
   ballot: number;
   deletes: number;
+  /** For a get or an add: the time until the key expires, in milliseconds. 0: it does not expire. */
+  ttlMs: number;
 }
 
 export interface ExchangeResponse {
@@ -806,6 +830,7 @@ function createBaseOperation(): Operation {
     ordered: undefined,
     reverse: false,
     keysOnly: false,
+    end: Buffer.alloc(0),
   };
 }
 
@@ -885,6 +910,9 @@ export const Operation: MessageFns<Operation> = {
     }
     if (message.keysOnly !== false) {
       writer.uint32(528).bool(message.keysOnly);
+    }
+    if (message.end.length !== 0) {
+      writer.uint32(562).bytes(message.end);
     }
     return writer;
   },
@@ -1102,6 +1130,14 @@ export const Operation: MessageFns<Operation> = {
             message.keysOnly = reader.bool();
             continue;
           }
+          case 70: {
+            if (tag !== 562) {
+              break;
+            }
+
+            message.end = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1148,6 +1184,7 @@ export const Operation: MessageFns<Operation> = {
       : undefined;
     message.reverse = object.reverse ?? false;
     message.keysOnly = object.keysOnly ?? false;
+    message.end = object.end ?? Buffer.alloc(0);
     return message;
   },
 };
@@ -1346,6 +1383,7 @@ function createBaseOperationResult(): OperationResult {
     log: 0,
     ballot: 0,
     deletes: 0,
+    ttlMs: 0,
   };
 }
 
@@ -1416,6 +1454,9 @@ export const OperationResult: MessageFns<OperationResult> = {
     }
     if (message.deletes !== 0) {
       writer.uint32(176).uint64(message.deletes);
+    }
+    if (message.ttlMs !== 0) {
+      writer.uint32(184).uint64(message.ttlMs);
     }
     return writer;
   },
@@ -1609,6 +1650,14 @@ export const OperationResult: MessageFns<OperationResult> = {
             message.deletes = longToNumber(reader.uint64());
             continue;
           }
+          case 23: {
+            if (tag !== 184) {
+              break;
+            }
+
+            message.ttlMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1652,6 +1701,7 @@ export const OperationResult: MessageFns<OperationResult> = {
     message.log = object.log ?? 0;
     message.ballot = object.ballot ?? 0;
     message.deletes = object.deletes ?? 0;
+    message.ttlMs = object.ttlMs ?? 0;
     return message;
   },
 };

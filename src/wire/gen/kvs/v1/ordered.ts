@@ -67,6 +67,17 @@ export interface OrderedPut {
   value: Buffer;
   /** The key is deleted when this lease ends; 0: none. */
   lease: number;
+  /** If not 0, the step grants the lease with this time to live. */
+  ttlMs: number;
+}
+
+/**
+ * Gives an existing key the lease that the step grants, or none. The key keeps its value. The result
+ * of the step is the previous version without its value.
+ */
+export interface OrderedExpire {
+  key: Buffer;
+  grant: LeaseGrant | undefined;
 }
 
 /**
@@ -87,6 +98,12 @@ export interface OrderedStep {
     | { $case: "put"; value: OrderedPut }
     | { $case: "delete"; value: KeyRange }
     | { $case: "add"; value: OrderedAdd }
+    | //
+    /** This step and the next one must be the only part of their transaction. */
+    { $case: "expire"; value: OrderedExpire }
+    | //
+    /** Deletes the first 512 keys of the range. The result has them without their values. */
+    { $case: "clear"; value: KeyRange }
     | undefined;
 }
 
@@ -151,7 +168,7 @@ export interface HashedWatch {
 }
 
 export interface LeaseGrant {
-  /** Chosen by the client. */
+  /** Chosen by the client. A lease from 2^52 on also ends when its last key leaves it. */
   lease: number;
   ttlMs: number;
 }
@@ -247,7 +264,8 @@ export interface OrderedAnswer {
   changes: OrderedChange[];
   /**
    * The leases that were granted, renewed or listed, and those that have ended. Leases that are being granted
-   * or ended are left out: renew them again.
+   * or ended are left out: renew them again. For a transaction: the leases of the keys that it added
+   * to, with the time left.
    */
   leases: LeaseStatus[];
   /** For a watch of hashed keys: the answer has the changes of these buckets up to `revision`. */
@@ -554,7 +572,7 @@ export const Comparison: MessageFns<Comparison> = {
 };
 
 function createBaseOrderedPut(): OrderedPut {
-  return { key: Buffer.alloc(0), value: Buffer.alloc(0), lease: 0 };
+  return { key: Buffer.alloc(0), value: Buffer.alloc(0), lease: 0, ttlMs: 0 };
 }
 
 export const OrderedPut: MessageFns<OrderedPut> = {
@@ -567,6 +585,9 @@ export const OrderedPut: MessageFns<OrderedPut> = {
     }
     if (message.lease !== 0) {
       writer.uint32(24).uint64(message.lease);
+    }
+    if (message.ttlMs !== 0) {
+      writer.uint32(32).uint64(message.ttlMs);
     }
     return writer;
   },
@@ -608,6 +629,14 @@ export const OrderedPut: MessageFns<OrderedPut> = {
             message.lease = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.ttlMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -628,6 +657,76 @@ export const OrderedPut: MessageFns<OrderedPut> = {
     message.key = object.key ?? Buffer.alloc(0);
     message.value = object.value ?? Buffer.alloc(0);
     message.lease = object.lease ?? 0;
+    message.ttlMs = object.ttlMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseOrderedExpire(): OrderedExpire {
+  return { key: Buffer.alloc(0), grant: undefined };
+}
+
+export const OrderedExpire: MessageFns<OrderedExpire> = {
+  encode(message: OrderedExpire, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key.length !== 0) {
+      writer.uint32(10).bytes(message.key);
+    }
+    if (message.grant !== undefined) {
+      LeaseGrant.encode(message.grant, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): OrderedExpire {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseOrderedExpire();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.grant = LeaseGrant.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<OrderedExpire>): OrderedExpire {
+    return OrderedExpire.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<OrderedExpire>): OrderedExpire {
+    const message = createBaseOrderedExpire();
+    message.key = object.key ?? Buffer.alloc(0);
+    message.grant = (object.grant !== undefined && object.grant !== null)
+      ? LeaseGrant.fromPartial(object.grant)
+      : undefined;
     return message;
   },
 };
@@ -732,6 +831,12 @@ export const OrderedStep: MessageFns<OrderedStep> = {
       case "add":
         OrderedAdd.encode(message.step.value, writer.uint32(34).fork()).join();
         break;
+      case "expire":
+        OrderedExpire.encode(message.step.value, writer.uint32(42).fork()).join();
+        break;
+      case "clear":
+        KeyRange.encode(message.step.value, writer.uint32(50).fork()).join();
+        break;
     }
     return writer;
   },
@@ -781,6 +886,22 @@ export const OrderedStep: MessageFns<OrderedStep> = {
             message.step = { $case: "add", value: OrderedAdd.decode(reader, reader.uint32()) };
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.step = { $case: "expire", value: OrderedExpire.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.step = { $case: "clear", value: KeyRange.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -820,6 +941,18 @@ export const OrderedStep: MessageFns<OrderedStep> = {
       case "add": {
         if (object.step?.value !== undefined && object.step?.value !== null) {
           message.step = { $case: "add", value: OrderedAdd.fromPartial(object.step.value) };
+        }
+        break;
+      }
+      case "expire": {
+        if (object.step?.value !== undefined && object.step?.value !== null) {
+          message.step = { $case: "expire", value: OrderedExpire.fromPartial(object.step.value) };
+        }
+        break;
+      }
+      case "clear": {
+        if (object.step?.value !== undefined && object.step?.value !== null) {
+          message.step = { $case: "clear", value: KeyRange.fromPartial(object.step.value) };
         }
         break;
       }

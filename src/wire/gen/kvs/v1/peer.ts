@@ -291,6 +291,8 @@ export interface ReplicaMeta {
   clockMs: number;
   /** Logs that this log continues. Only the first piece has them. */
   origins: Origin[];
+  /** True once a value of the namespace `default` had a time to live. */
+  expiresInDefault: boolean;
 }
 
 export interface SnapshotChunk {
@@ -349,6 +351,8 @@ export interface Vote {
   /** Reason, if the vote is no. */
   code: ResultCode;
   detail: string;
+  /** Number of existing keys that the writes delete, if the vote is yes. */
+  deleted: number;
 }
 
 export interface Decide {
@@ -3097,7 +3101,17 @@ export const Origin: MessageFns<Origin> = {
 };
 
 function createBaseReplicaMeta(): ReplicaMeta {
-  return { sequence: 0, ballot: 0, version: 0, dedup: [], intents: [], decisions: [], clockMs: 0, origins: [] };
+  return {
+    sequence: 0,
+    ballot: 0,
+    version: 0,
+    dedup: [],
+    intents: [],
+    decisions: [],
+    clockMs: 0,
+    origins: [],
+    expiresInDefault: false,
+  };
 }
 
 export const ReplicaMeta: MessageFns<ReplicaMeta> = {
@@ -3125,6 +3139,9 @@ export const ReplicaMeta: MessageFns<ReplicaMeta> = {
     }
     for (const v of message.origins) {
       Origin.encode(v!, writer.uint32(66).fork()).join();
+    }
+    if (message.expiresInDefault !== false) {
+      writer.uint32(72).bool(message.expiresInDefault);
     }
     return writer;
   },
@@ -3206,6 +3223,14 @@ export const ReplicaMeta: MessageFns<ReplicaMeta> = {
             message.origins.push(Origin.decode(reader, reader.uint32()));
             continue;
           }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.expiresInDefault = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3231,6 +3256,7 @@ export const ReplicaMeta: MessageFns<ReplicaMeta> = {
     message.decisions = object.decisions?.map((e) => Entry.fromPartial(e)) || [];
     message.clockMs = object.clockMs ?? 0;
     message.origins = object.origins?.map((e) => Origin.fromPartial(e)) || [];
+    message.expiresInDefault = object.expiresInDefault ?? false;
     return message;
   },
 };
@@ -3663,6 +3689,7 @@ function createBaseVote(): Vote {
     version: 0,
     code: 0,
     detail: "",
+    deleted: 0,
   };
 }
 
@@ -3691,6 +3718,9 @@ export const Vote: MessageFns<Vote> = {
     }
     if (message.detail !== "") {
       writer.uint32(66).string(message.detail);
+    }
+    if (message.deleted !== 0) {
+      writer.uint32(72).uint32(message.deleted);
     }
     return writer;
   },
@@ -3772,6 +3802,14 @@ export const Vote: MessageFns<Vote> = {
             message.detail = reader.string();
             continue;
           }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.deleted = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3797,6 +3835,7 @@ export const Vote: MessageFns<Vote> = {
     message.version = object.version ?? 0;
     message.code = object.code ?? 0;
     message.detail = object.detail ?? "";
+    message.deleted = object.deleted ?? 0;
     return message;
   },
 };
