@@ -19,7 +19,10 @@ export async function clearHashed(reads: BucketReads, { start, end }: KeyRange):
   for (const bucket of starts.keys()) {
     for (let from = starts.get(bucket); from !== undefined; from = starts.get(bucket)) {
       const first = keyIn(reads.namespace, from);
-      const { count, more, records, log } = await reads.ask(OperationKind.Clear, first, { bucket, end });
+      const { count, more, records, log } = await reads.ask(OperationKind.Clear, first, {
+        bucket,
+        end,
+      });
       deleted += count;
       const last = records[0]?.key;
       const next = last === undefined ? from : `${plainKey(last)}\0`;
@@ -61,9 +64,14 @@ export async function clearOrdered(
   transact: (request: TransactRequest) => Promise<OrderedAnswer>,
 ): Promise<number> {
   const { end } = range;
-  for (let { start } = range, deleted = 0; ; ) {
+  for (let { start } = range, deleted = 0; ;) {
     const step = { type: 'clear', range: { start, end } } as const;
-    const { results } = await transact({ type: 'transact', conditions: [], success: [step], failure: [] });
+    const { results } = await transact({
+      type: 'transact',
+      conditions: [],
+      success: [step],
+      failure: [],
+    });
     const { count = 0, versions = [] } = results[0] ?? {};
     deleted += count;
     // A client that may only write gets no names of keys.

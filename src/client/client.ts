@@ -215,7 +215,13 @@ export class KvsClient extends Locks {
       return { value: sum.value, version: sum.revision, ttlMs: sum.ttlMs, epoch, bucket, server };
     }
     if (under !== undefined) {
-      return this.locked.add(key, this.keyOf(key), amount, ttlMs || (this.space?.ttlMs ?? 0), under);
+      return this.locked.add(
+        key,
+        this.keyOf(key),
+        amount,
+        ttlMs || (this.space?.ttlMs ?? 0),
+        under,
+      );
     }
     const { Add } = OperationKind;
     const operation = this.operation(Add, this.keyOf(key), toDecimal(amount), { ttlMs });

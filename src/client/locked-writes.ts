@@ -1,7 +1,12 @@
 import { Code } from '../core/common/codes.js';
 import { sumOf, toDecimal } from '../core/common/decimal.js';
 import type { Key } from '../core/common/ids.js';
-import { type ConditionalWrite, ConditionKind, KEPT_TTL, type Result } from '../core/common/operation.js';
+import {
+  type ConditionalWrite,
+  ConditionKind,
+  KEPT_TTL,
+  type Result,
+} from '../core/common/operation.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Lock } from './ordered/lock.js';
 import { lockIn, type Transactions } from './transactions.js';

@@ -284,7 +284,14 @@ describe('add', () => {
   const client = {
     add: (...args: unknown[]) => {
       calls.push(args);
-      return Promise.resolve({ value: -4, version: 7, epoch: 3, bucket: 12, server: 's' });
+      return Promise.resolve({
+        value: -4,
+        version: 7,
+        ttlMs: 0,
+        epoch: 3,
+        bucket: 12,
+        server: 's',
+      });
     },
   };
 

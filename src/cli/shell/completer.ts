@@ -95,7 +95,7 @@ async function namesFor(
   const find = async (): Promise<string[]> => {
     const client = await connect();
     if (isNamespace) {
-      return liveNamespaces(await client.view()).map(({ name }) => name);
+      return liveNamespaces(await client.view()).map((one) => one.name);
     }
     const place = namespace === undefined ? client : await client.namespace(namespace);
     const keys: string[] = [];

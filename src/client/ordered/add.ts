@@ -15,5 +15,10 @@ export function addRequest(key: Key, amount: number, ttlMs: number): TransactReq
 /** Converts the answer to `addRequest`. Throws CANNOT_ADD. */
 export function sumIn({ revision, results, leases }: OrderedAnswer, amount: number): OrderedSum {
   const { value = null, modified: previous = 0 } = results[0]?.versions[0] ?? {};
-  return { value: checkedSum(value, amount), revision, previous, ttlMs: leases[0]?.remainingMs ?? 0 };
+  return {
+    value: checkedSum(value, amount),
+    revision,
+    previous,
+    ttlMs: leases[0]?.remainingMs ?? 0,
+  };
 }

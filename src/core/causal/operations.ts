@@ -182,7 +182,8 @@ export class CausalOperations {
       records = NO_RECORDS,
       more = false,
       count = 0,
-      log = 0, ttlMs = 0,
+      log = 0,
+      ttlMs = 0,
     }: CausalAnswer,
     context: Context,
   ): void {

@@ -3,7 +3,13 @@ import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
 import { type Current, met, UNKNOWN, unmetIn } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
 import { RESOLVED } from '../protocol/request-results.js';
-import { Entry, entryBytes, EntryKind, type EntryWrite, type TransactionBody } from '../protocol/entry.js';
+import {
+  Entry,
+  entryBytes,
+  EntryKind,
+  type EntryWrite,
+  type TransactionBody,
+} from '../protocol/entry.js';
 import { UncommittedRequests } from './uncommitted-requests.js';
 import { bare, unstamped, expiryOf, isStamped, withExpiry } from '../records/stored-value.js';
 import { Clears, type ClearStep } from './clears.js';
@@ -288,7 +294,9 @@ export class Serving {
   }
 
   awaitsKey(request: number, operation: Operation, key: Key): boolean {
-    return this.blocked(request, operation, key) || this.awaitsReader(request, operation, [{ key }]);
+    return (
+      this.blocked(request, operation, key) || this.awaitsReader(request, operation, [{ key }])
+    );
   }
 
   /** Returns what the log stores for a write of a transaction. */
@@ -296,7 +304,8 @@ export class Serving {
     if (value === null) return { key, value };
     const isKept = condition === ConditionKind.KeepsValue;
     const record = isKept || ttlMs === KEPT_TTL ? this.newest(key) : undefined;
-    if (isKept) return { key, value: record ? this.expiry.livingFor(key, bare(record), ttlMs) : null };
+    if (isKept)
+      return { key, value: record ? this.expiry.livingFor(key, bare(record), ttlMs) : null };
     if (record !== undefined) return { key, value: renewed(record, value) };
     return { key, value: this.expiry.stamped(key, value, ttlMs === KEPT_TTL ? 0 : ttlMs) };
   }
@@ -694,7 +703,11 @@ export class Serving {
 
   private hasRoom(request: number, operation: Operation): boolean {
     const { bytes, last } = this.keptValues;
-    if (bytes > KEPT_VALUE_BYTES && last > this.primary.state.commitPoint && keepsValue(operation)) {
+    if (
+      bytes > KEPT_VALUE_BYTES &&
+      last > this.primary.state.commitPoint &&
+      keepsValue(operation)
+    ) {
       this.waits.add(last, request, operation, 'again');
       return false;
     }

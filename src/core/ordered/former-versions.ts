@@ -4,7 +4,14 @@ import type { KeyVersion, Revision, Space } from '../common/ordered.js';
 import { type ChangedRow, recordsIn } from '../records/history-block.js';
 import { DamagedBucket } from '../protocol/outbox.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
-import { APART, blockRow, newestRow, type BlockPosition, type SpaceState, unpackFormer } from './rows.js';
+import {
+  APART,
+  blockRow,
+  newestRow,
+  type BlockPosition,
+  type SpaceState,
+  unpackFormer,
+} from './rows.js';
 import { type SpaceRows, versionFrom } from './space-rows.js';
 
 /** Approximate memory of a change beside its name and its rows. */

@@ -1,6 +1,11 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { FIRST_PRIVATE_LEASE, type KeyVersion, type LeaseId, type Revision } from '../common/ordered.js';
+import {
+  FIRST_PRIVATE_LEASE,
+  type KeyVersion,
+  type LeaseId,
+  type Revision,
+} from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import { BLOCK_BYTES, Effect, TransactionPacker } from '../records/history-block.js';
 import { packed } from '../records/packing.js';

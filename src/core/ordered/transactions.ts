@@ -166,9 +166,7 @@ export class OrderedTransactions {
     steps: readonly Step[],
     changed: Evaluation['changed'],
   ): void {
-    const isOfRange = (step: Step): boolean =>
-      step.type === 'clear' || (step.type === 'delete' && onlyKeyOf(step.range) === null);
-    if (!steps.some(isOfRange)) return;
+    if (!steps.some(deletesRange)) return;
     const deleted = Array.from(changed.values()).filter(({ value }) => value === null);
     const [first] = deleted;
     if (first === undefined) return;
@@ -292,4 +290,8 @@ function leaseNamedBy(step: Step): LeaseId {
   if (step.type === 'put') return step.lease;
   if (step.type === 'add') return step.ifNew?.lease ?? 0;
   return step.type === 'expire' ? (step.grant?.lease ?? 0) : 0;
+}
+
+function deletesRange(step: Step): boolean {
+  return step.type === 'clear' || (step.type === 'delete' && onlyKeyOf(step.range) === null);
 }

@@ -1,6 +1,12 @@
 import { violated } from '../common/assert.js';
 import { RequestResults } from '../protocol/request-results.js';
-import { type Entry, EntryKind, type EntryWrite, hasFound, withoutWrites } from '../protocol/entry.js';
+import {
+  type Entry,
+  EntryKind,
+  type EntryWrite,
+  hasFound,
+  withoutWrites,
+} from '../protocol/entry.js';
 import type { EntryRun } from '../protocol/entry-run.js';
 import {
   type Ballot,

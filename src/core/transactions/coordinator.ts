@@ -352,7 +352,15 @@ export class Coordinator {
     const { participants, version, detail, home } = transaction;
     const kind = commit ? EntryKind.Commit : EntryKind.Decision;
     const body = { coordinatorBucket: home, participants, writes, commit, detail };
-    this.serving.log(kind, version, commit ? transaction.deleted : 0, id, transaction.key, null, body);
+    this.serving.log(
+      kind,
+      version,
+      commit ? transaction.deleted : 0,
+      id,
+      transaction.key,
+      null,
+      body,
+    );
     transaction.phase = 'deciding';
     transaction.parts = new Map();
     transaction.commit = commit;

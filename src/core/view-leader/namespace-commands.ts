@@ -105,7 +105,10 @@ export class NamespaceCommands {
     const present = this.find(name);
     if (present === null) return unchanged('NOT_FOUND', `there is no namespace ${name}`);
     if (present === DEFAULT_NAMESPACE) {
-      return unchanged('BAD_NAME', 'the namespace default cannot be deleted; clear its keys instead');
+      return unchanged(
+        'BAD_NAME',
+        'the namespace default cannot be deleted; clear its keys instead',
+      );
     }
     const namespace = { ...present, deleted: true };
     const next = new Map(draft.namespaces).set(namespace.number, namespace);

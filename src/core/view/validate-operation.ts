@@ -157,7 +157,10 @@ function orderedObjection({
     return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions and steps`);
   }
   const isSingle = conditions.length + failure.length === 0 && success.length === 1;
-  if (!isSingle && [...success, ...failure].some(({ type }) => type === 'expire' || type === 'clear')) {
+  if (
+    !isSingle &&
+    [...success, ...failure].some(({ type }) => type === 'expire' || type === 'clear')
+  ) {
     return invalid('an expire or a clear is the only part of its transaction');
   }
   return stepsObjection(key, success) ?? stepsObjection(key, failure);
