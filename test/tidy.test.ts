@@ -249,6 +249,45 @@ describe('the core is pure', () => {
   });
 });
 
+describe('the client library', () => {
+  /** The library, and all sources that it loads. */
+  const loaded = new Set(src.filter(({ path }) => roomOf(path) === 'client'));
+  const withoutTypes = (text: string): string => text.replace(/^(?:im|ex)port type [^;]*;/gm, '');
+  for (const { path, text } of loaded) {
+    const targets = targetsOf(path, withoutTypes(text));
+    for (const source of src) if (targets.includes(source.path)) loaded.add(source);
+  }
+  const others = [...loaded].filter(({ path }) => path !== 'src/runtime/clock.ts');
+
+  test('takes timers and the time from runtime/clock.ts, which fake timers do not affect', () => {
+    const banned =
+      /(?<![.\w])(?:(?:set|clear)(?:Timeout|Interval|Immediate)\(|queueMicrotask|performance\b|Date\.now|new Date\(\)|AbortSignal\.timeout)|\b(?:nextTick|hrtime)\b/;
+    expect(matches(others, banned, 'code')).toEqual([]);
+    expect(matches(others, /from 'node:timers/, 'text')).toEqual([]);
+  });
+
+  test('loads no package', () => {
+    const packages = others
+      .filter(({ path }) => !path.startsWith('src/client/adapters/'))
+      .flatMap(({ path, text }) =>
+        importsOf(withoutTypes(text))
+          .filter((name) => /^(?!node:)[@a-z]/.test(name))
+          .map((name) => `${path} imports ${name}`),
+      );
+    expect(packages).toEqual([]);
+  });
+
+  test('does not depend on the place or the format of its files, so it can be bundled', () => {
+    const banned = /\bimport\.meta\b|\b__(?:dir|file)name\b|(?<![.\w])(?:require|import)\(/;
+    expect(matches([...loaded], banned, 'code')).toEqual([]);
+  });
+
+  test('recognises the built-in classes of another realm, such as that of Jest', () => {
+    const banned = /\binstanceof (?:Uint8Array|Buffer|ArrayBuffer|Array|Promise|Date|Map|Set)\b/;
+    expect(matches([...loaded], banned, 'code')).toEqual([]);
+  });
+});
+
 describe('a fault in one call ends no process (R1)', () => {
   test('handlers return their promises to the transport, which answers when they reject', () => {
     const services = src.filter(({ path }) => /^src\/(?:leader|server)\/.*service\.ts$/.test(path));
@@ -272,9 +311,9 @@ describe('no decision is made from the text of an error', () => {
   const TRANSLATORS = [
     'src/cli/call/request-json.ts', // JSON.parse
     'src/cli/options.ts', // Commander
-    'src/client/causes.ts', // grpc-js
+    'src/client/causes.ts', // Node.js
     'src/storage/storage-error.ts', // LevelDB
-    'src/transport/grpc-errors.ts', // grpc-js
+    'src/transport/grpc/call-error.ts', // OpenSSL
     'src/viewstore/etcd-member.ts', // etcd
     'src/viewstore/local.ts', // LevelDB
   ];

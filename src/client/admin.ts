@@ -1,5 +1,6 @@
 import { createHash, randomBytes } from 'node:crypto';
 
+import { clock } from '../runtime/clock.js';
 import type { Permission, RebalanceSteering, RevokedPermission } from './types.js';
 import type { SettingsChange } from '../core/view-leader/cluster-settings.js';
 import type { HistoryLimits, Mode } from '../core/view/namespace.js';
@@ -12,8 +13,6 @@ import type {
   DrainServerResponse,
   GrantAccessRequest,
   GrantAccessResponse,
-  ListShardsResponse,
-  ListUsersResponse,
   PreviewPlacementResponse,
   RemoveServerResponse,
   RemoveShardResponse,
@@ -44,7 +43,7 @@ import {
   STEERING,
   TOKEN_OPTIONS,
 } from './arguments.js';
-import type { Start, ViewSource } from './view-source.js';
+import type { AnswerOf, LeaderMethod, RequestOf, ViewSource } from './view-source.js';
 
 const SERVERS = '`kvs-client members` lists the servers';
 const NAMESPACES = '`kvs-client namespace list` shows the namespaces and their settings';
@@ -71,11 +70,7 @@ export class Admin {
     check('options', options, REMOVE_OPTIONS);
     const { acceptDataLoss = false, dryRun = false } = options;
     const request = { id, acceptDataLoss, dryRun };
-    return this.ask(
-      (leader, deliver) => leader.removeServer(request, ...deliver),
-      SERVERS,
-      request.dryRun,
-    );
+    return this.ask('removeServer', request, SERVERS, request.dryRun);
   }
 
   /**
@@ -90,11 +85,7 @@ export class Admin {
     check('servers', servers, NAMES);
     check('options', options, DRY_RUN);
     const request = { servers: [...servers], dryRun: options.dryRun === true };
-    return this.ask(
-      (leader, deliver) => leader.changeView(request, ...deliver),
-      SERVERS,
-      request.dryRun,
-    );
+    return this.ask('changeView', request, SERVERS, request.dryRun);
   }
 
   /** Moves all data off a server, which serves until that is done. `undo` cancels it. */
@@ -106,7 +97,7 @@ export class Admin {
     check('id', id, NAME);
     check('options', options, DRAIN_OPTIONS);
     const request = { id, undo: options.undo === true };
-    return this.ask((leader, deliver) => leader.drainServer(request, ...deliver));
+    return this.ask('drainServer', request);
   }
 
   /**
@@ -130,10 +121,7 @@ export class Admin {
     check('options', options, NAMESPACE_OPTIONS);
     const { ttlMs = 0, replicas = 0, history, previous } = options;
     const request = { name, mode: mode as number, ttlMs, replicas, history, previous };
-    const answer = await this.ask<CreateNamespaceResponse>(
-      (leader, deliver) => leader.createNamespace(request, ...deliver),
-      NAMESPACES,
-    );
+    const answer = await this.ask('createNamespace', request, NAMESPACES);
     await this.views.reach(answer.epoch);
     return answer;
   }
@@ -142,7 +130,7 @@ export class Admin {
   async deleteNamespace(name: string): Promise<DeleteNamespaceResponse> {
     checkCount(arguments.length, 1);
     check('name', name, NAME);
-    return this.ask((leader, deliver) => leader.deleteNamespace({ name }, ...deliver), NAMESPACES);
+    return this.ask('deleteNamespace', { name }, NAMESPACES);
   }
 
   /**
@@ -157,11 +145,7 @@ export class Admin {
     check('wanted', wanted, SETTINGS);
     check('options', options, DRY_RUN);
     const request = { ...wanted, dryRun: options.dryRun === true };
-    return this.ask(
-      (leader, deliver) => leader.changeSettings(request, ...deliver),
-      SERVERS,
-      request.dryRun,
-    );
+    return this.ask('changeSettings', request, SERVERS, request.dryRun);
   }
 
   /** Pauses, resumes or cancels a rebalance, or changes its rate. Resolves when in force. */
@@ -169,7 +153,7 @@ export class Admin {
     checkCount(arguments.length, 1);
     check('steering', steering, STEERING);
     const request = { ...steering, cancel: steering.cancel === true };
-    return this.ask((leader, deliver) => leader.steerRebalance(request, ...deliver));
+    return this.ask('steerRebalance', request);
   }
 
   /** Previews the moves if `added` servers joined and those in `without` left. */
@@ -181,21 +165,13 @@ export class Admin {
     check('added', added, SERVER_COUNT);
     check('without', without, NAMES);
     const request = { added, without: [...without] };
-    return this.ask(
-      (leader, deliver) => leader.previewPlacement(request, ...deliver),
-      SERVERS,
-      true,
-    );
+    return this.ask('previewPlacement', request, SERVERS, true);
   }
 
   /** Returns the shards of a cluster with the policy `shards`, their servers and key counts. */
   async shards(): Promise<Shard[]> {
     checkCount(arguments.length, 0);
-    const { shards } = await this.ask<ListShardsResponse>(
-      (leader, deliver) => leader.listShards({}, ...deliver),
-      SERVERS,
-      true,
-    );
+    const { shards } = await this.ask('listShards', {}, SERVERS, true);
     return shards;
   }
 
@@ -204,7 +180,7 @@ export class Admin {
     checkCount(arguments.length, 2);
     check('shard', shard, SHARD);
     check('id', id, NAME);
-    return this.ask((leader, deliver) => leader.addShardMember({ shard, id }, ...deliver));
+    return this.ask('addShardMember', { shard, id });
   }
 
   /** Changes the number of shards. Refused if there are fewer than two servers for each. */
@@ -216,18 +192,14 @@ export class Admin {
     check('shards', shards, SHARD);
     check('options', options, DRY_RUN);
     const request = { shards, dryRun: options.dryRun === true };
-    return this.ask(
-      (leader, deliver) => leader.reshard(request, ...deliver),
-      SERVERS,
-      request.dryRun,
-    );
+    return this.ask('reshard', request, SERVERS, request.dryRun);
   }
 
   /** Drains the servers of a shard. Its data moves to the other shards. */
   async removeShard(shard: number): Promise<RemoveShardResponse> {
     checkCount(arguments.length, 1);
     check('shard', shard, SHARD);
-    return this.ask((leader, deliver) => leader.removeShard({ shard }, ...deliver));
+    return this.ask('removeShard', { shard });
   }
 
   /**
@@ -239,7 +211,7 @@ export class Admin {
     check('name', name, NAME);
     check('permission', permission, PERMISSION);
     const request = accessRequest(name, permission);
-    return this.ask((leader, deliver) => leader.grantAccess(request, ...deliver), SCOPES);
+    return this.ask('grantAccess', request, SCOPES);
   }
 
   /** Revokes a permission, which must have the namespace and prefix with which it was granted. */
@@ -248,7 +220,7 @@ export class Admin {
     check('name', name, NAME);
     check('permission', permission, REVOKED_PERMISSION);
     const request = { ...accessRequest(name, permission), all: permission.all === true };
-    return this.ask((leader, deliver) => leader.revokeAccess(request, ...deliver), USERS);
+    return this.ask('revokeAccess', request, USERS);
   }
 
   /**
@@ -261,9 +233,9 @@ export class Admin {
     check('options', asPassed(arguments), TOKEN_OPTIONS);
     const token = `${name}.${randomBytes(TOKEN_BYTES).toString('base64url')}`;
     const hash = createHash('sha256').update(token).digest();
-    const expiresMs = options.ttlMs === undefined ? 0 : Date.now() + options.ttlMs;
+    const expiresMs = options.ttlMs === undefined ? 0 : clock.wallMs() + options.ttlMs;
     const request = { name, hash, expiresMs };
-    await this.ask((leader, deliver) => leader.createToken(request, ...deliver), USERS);
+    await this.ask('createToken', request, USERS);
     return token;
   }
 
@@ -279,22 +251,23 @@ export class Admin {
     check('name', name, NAME);
     check('options', asPassed(arguments), REVOKED_TOKEN);
     const request = { name, id: options.id };
-    return this.ask((leader, deliver) => leader.revokeToken(request, ...deliver), USERS);
+    return this.ask('revokeToken', request, USERS);
   }
 
   /** Returns the clients that have permissions or a token. */
   async listUsers(): Promise<UserAccess[]> {
     checkCount(arguments.length, 0);
-    const { users } = await this.ask<ListUsersResponse>(
-      (leader, deliver) => leader.listUsers({}, ...deliver),
-      USERS,
-      true,
-    );
+    const { users } = await this.ask('listUsers', {}, USERS, true);
     return users;
   }
 
-  private ask<R>(start: Start<R>, hint = SERVERS, isRead = false): Promise<R> {
-    return this.views.askLeader(start, hint, isRead);
+  private ask<M extends LeaderMethod>(
+    name: M,
+    request: RequestOf<M>,
+    hint = SERVERS,
+    isRead = false,
+  ): Promise<AnswerOf<M>> {
+    return this.views.askLeader(name, request, { hint, isRead });
   }
 }
 

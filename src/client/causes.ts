@@ -31,7 +31,7 @@ export function standingBy(storeProblem: string): Cause {
   };
 }
 
-/** Causes by the text of the system, gRPC or the peer. The first matching row counts. */
+/** Causes by the text of the system or the peer. The first matching row counts. */
 const ROWS: readonly Row[] = [
   [
     /ECONNREFUSED/,
@@ -39,7 +39,7 @@ const ROWS: readonly Row[] = [
     'start the process there, or correct the address (`leader` takes view leaders and servers)',
   ],
   [
-    /ENOTFOUND|EAI_AGAIN|Name resolution failed/,
+    /ENOTFOUND|EAI_AGAIN/,
     (address) => `the name in ${address} was not found`,
     'correct the name, or use an IP address',
   ],
@@ -49,7 +49,7 @@ const ROWS: readonly Row[] = [
     'name it with --leader, without --server',
   ],
   [
-    /Protocol error|unimplemented|is not served here|status code 4\d\d|not SETTINGS/i,
+    /unimplemented|is not served here|status code 4\d\d|not SETTINGS/i,
     (address) => `${address} is not a kvs process`,
     'correct the address: it needs the port of --listen, not that of --http',
   ],

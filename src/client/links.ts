@@ -1,6 +1,6 @@
 import { CLIENT_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
-import { ExchangeClient } from '../transport/streams/exchange.js';
+import { ExchangeClient } from '../transport/streams/exchange-client.js';
 
 interface Shared {
   readonly link: ExchangeClient;

@@ -1,3 +1,4 @@
+import { clock } from '../runtime/clock.js';
 import { Code } from '../core/common/codes.js';
 import { sumOf, toDecimal } from '../core/common/decimal.js';
 import type { Key } from '../core/common/ids.js';
@@ -87,14 +88,14 @@ export class LockedWrites {
 
 /** Repeats a read and a conditional write while other writes come between. Throws CONFLICT. */
 async function untilUndisturbed<T>(timeoutMs: number, attempt: () => Promise<T>): Promise<T> {
-  const endMs = performance.now() + timeoutMs;
+  const endMs = clock.now() + timeoutMs;
   do {
     try {
       return await attempt();
     } catch (error) {
       if (!(error instanceof KvsError && error.code === 'CONDITION_NOT_MET')) throw error;
     }
-  } while (performance.now() < endMs);
+  } while (clock.now() < endMs);
   const hint = 'nothing was changed; try again, or keep the key in the namespace of the lock';
   throw KvsError.ofCode(Code.Conflict, 'other writes came between each read and its write', hint);
 }

@@ -1,3 +1,4 @@
+import { clock, type Timer } from '../runtime/clock.js';
 import type { BucketId, Epoch, Ordinal } from '../core/common/ids.js';
 import { holdersOf } from '../core/causal/gossip.js';
 import {
@@ -17,7 +18,7 @@ import { slownessOf } from '../core/view/slow-members.js';
 import { isUp, type Member, type View } from '../core/view/view.js';
 import { WriteClock } from '../core/common/write-clock.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
-import type { Asker, LinkBroken } from '../transport/streams/exchange.js';
+import type { Asker, LinkBroken } from '../transport/streams/exchange-client.js';
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
 import { Numbering } from './numbering.js';
@@ -137,7 +138,7 @@ export class Router implements CallKeeper {
   private readonly calls = new WindowMap<Call>();
   private lastCall = 0;
   /** Fires for the next due call. Does not keep an idle client's process running. */
-  private timer: NodeJS.Timeout | null = null;
+  private timer: Timer | null = null;
   private timerMs = Infinity;
   private turn = 0;
   /** The gateway that gets operations first. It changes when another one had to serve them. */
@@ -161,7 +162,7 @@ export class Router implements CallKeeper {
   /** Throws if the router is closed. */
   submit(operation: Operation, outcome: ResultReceiver): void {
     if (this.closed) throw closedError();
-    const now = performance.now();
+    const now = clock.now();
     const number = ++this.lastCall;
     const call = new Call(number, operation, outcome, now + operation.timeoutMs, now, this);
     if (this.calls.size === 0) this.timer?.ref();
@@ -176,7 +177,7 @@ export class Router implements CallKeeper {
    * deleted namespaces.
    */
   onView(view: View): void {
-    const now = performance.now();
+    const now = clock.now();
     for (const [, call] of this.calls.entries()) {
       const space = view.namespaces.get(namespaceOf(call.operation.key));
       if (space?.deleted === true && call.open > 0 && call.isLongPoll) {
@@ -200,7 +201,7 @@ export class Router implements CallKeeper {
     if (!this.closed) this.numbering.release();
     this.closed = true;
     for (const [, call] of this.calls.entries()) this.giveUp(call, CLOSED);
-    if (this.timer !== null) clearTimeout(this.timer);
+    clock.clear(this.timer);
     this.timer = null;
     this.timerMs = Infinity;
     this.links.close();
@@ -239,9 +240,9 @@ export class Router implements CallKeeper {
   private stamp(call: Call): void {
     const { operation, open, uncertain, refusedClocks } = call;
     const seen = operation.context?.clock ?? 0;
-    const clock = operation.stamp?.clock ?? this.clock.next(wallMs(), seen);
+    const stamp = operation.stamp?.clock ?? this.clock.next(wallMs(), seen);
     const isFirm = open > 0 || uncertain || refusedClocks >= CLOCKS_TRIED;
-    call.operation = stamped(operation, { clock, isFirm });
+    call.operation = stamped(operation, { clock: stamp, isFirm });
   }
 
   /** Retries with a later clock, which is safe because no other attempt is open. */
@@ -249,7 +250,7 @@ export class Router implements CallKeeper {
     call.refusedClocks += 1;
     call.refusal = null;
     call.operation = stamped(call.operation, null);
-    const now = performance.now();
+    const now = clock.now();
     this.attempt(call, now);
     this.wakeAt(dueOf(call), now);
   }
@@ -287,10 +288,10 @@ export class Router implements CallKeeper {
       const refusal = refused(Code.NotAllowed, why, {});
       call.lastRefusal = refusal;
       // A user may be newer than the view of the server.
-      call.deniedMs = Math.min(call.deniedMs, performance.now());
-      if (performance.now() - call.deniedMs >= DENIED_MS) call.refusal = refusal;
+      call.deniedMs = Math.min(call.deniedMs, clock.now());
+      if (clock.now() - call.deniedMs >= DENIED_MS) call.refusal = refusal;
     }
-    this.broken.set(address, { untilMs: performance.now() + AVOID_MS, why });
+    this.broken.set(address, { untilMs: clock.now() + AVOID_MS, why });
     this.views.doubt();
     if (!call.finished) this.goOn(call);
   }
@@ -298,7 +299,7 @@ export class Router implements CallKeeper {
   /** Makes a long poll late, because its server may be cut off or frozen (H1). */
   onSilent(call: Call): void {
     call.attemptMs = -Infinity;
-    if (!call.finished) this.wakeAt(dueOf(call), performance.now());
+    if (!call.finished) this.wakeAt(dueOf(call), clock.now());
   }
 
   /** Continues after a failed attempt: waits for the others, gives up, or tries again. */
@@ -315,7 +316,7 @@ export class Router implements CallKeeper {
       this.finish(call, uncertain ? afterDoubt(operation, final) : final);
       return;
     }
-    const now = performance.now();
+    const now = clock.now();
     // Too late for another attempt, whose outcome might remain unknown.
     const answerMs = Math.min(ANSWER_MS, call.operation.timeoutMs * ANSWER_SHARE);
     if (call.deadlineMs - now <= answerMs) {
@@ -332,15 +333,15 @@ export class Router implements CallKeeper {
     const delayMs = Math.max(SWEEP_MS, Math.ceil(dueMs - now));
     // Keeps an earlier timer.
     if (now + delayMs >= this.timerMs) return;
-    if (this.timer !== null) clearTimeout(this.timer);
+    clock.clear(this.timer);
     this.timerMs = now + delayMs;
-    this.timer = setTimeout(() => this.sweep(), delayMs);
+    this.timer = clock.setTimeout(() => this.sweep(), delayMs);
   }
 
   private sweep(): void {
     this.timer = null;
     this.timerMs = Infinity;
-    const now = performance.now();
+    const now = clock.now();
     let nextMs = Infinity;
     for (const [, call] of this.calls.entries()) {
       if (now >= call.deadlineMs) {
@@ -372,7 +373,7 @@ export class Router implements CallKeeper {
     const { view, replaced } = this.views;
     if (replaced !== undefined) return replaced;
     if (lastRefusal !== null) return `no result in time: ${refusalIn(view, lastRefusal)}`;
-    const now = performance.now();
+    const now = clock.now();
     const trouble = new Map(
       Array.from(this.broken).flatMap(([one, { untilMs, why }]) => {
         return untilMs < now ? [] : [[one, why] as const];
@@ -414,7 +415,7 @@ export class Router implements CallKeeper {
     }
     const row = view.rows[bucket];
     if (row === undefined) return null;
-    const now = performance.now();
+    const now = clock.now();
     const up = (servers: readonly Ordinal[]): Member[] =>
       servers
         .toSorted((left, right) => left - right)
@@ -455,8 +456,11 @@ export class Router implements CallKeeper {
   }
 }
 
+/** The wall clock when the monotonic one was 0. */
+const ORIGIN_MS = clock.wallMs() - clock.now();
+
 function wallMs(): number {
-  return performance.timeOrigin + performance.now();
+  return ORIGIN_MS + clock.now();
 }
 
 /** Returns when the call must be checked if nothing happens before. */

@@ -1,3 +1,4 @@
+import { clock, sleep } from '../runtime/clock.js';
 import { Code } from '../core/common/codes.js';
 import {
   type ConditionalWrite,
@@ -35,9 +36,9 @@ export class Transactions {
     const writes = lock === null ? changes : [lock, ...changes];
     // The lock is in a namespace.
     const parts = lock === null ? { writes } : { writes, context: this.factory.viewContext };
-    const deadline = performance.now() + this.timeoutMs;
+    const deadline = clock.now() + this.timeoutMs;
     for (let attempt = 1; ; attempt += 1) {
-      const left = deadline - performance.now();
+      const left = deadline - clock.now();
       const key = writes[0]?.key ?? '';
       const timeoutMs = Math.max(1, Math.ceil(left));
       const options = { ...parts, timeoutMs };
@@ -49,7 +50,7 @@ export class Transactions {
       }
       const { least, most } = CONFLICT_PAUSE_MS;
       const ceiling = Math.min(most, least * 2 ** Math.min(attempt, 10));
-      await new Promise((resolve) => setTimeout(resolve, ceiling * Math.random()));
+      await sleep(ceiling * Math.random());
     }
   }
 }

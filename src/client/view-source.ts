@@ -1,32 +1,24 @@
-import {
-  type CallOptions,
-  type ChannelInterface as Channel,
-  type ClientUnaryCall,
-  type Metadata,
-  type ServiceError,
-  status,
-} from '@grpc/grpc-js';
-
+import { clock, keepAlive, keepingAlive, sleep, type Timer } from '../runtime/clock.js';
 import type { Epoch } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
 import { DEFAULT_NAMESPACE, type Namespace, namespaceNamed } from '../core/view/namespace.js';
 import { applyDelta, type View } from '../core/view/view.js';
 import { parseAddresses } from '../transport/address.js';
-import { viewChannelOptions } from '../transport/channel.js';
-import { metadataFor } from '../transport/cluster-id.js';
 import { LeaderFinder, type Monitor, type Wanted } from '../transport/discovery/leader-finder.js';
 import type { Resolve } from '../transport/discovery/candidates.js';
-import { Delivery } from '../transport/grpc/delivery.js';
-import { codeOf, denialIn, hasCode, reasonOf, STANDBY } from '../transport/grpc-errors.js';
+import { CallError, STANDBY, STATUS } from '../transport/grpc/call-error.js';
+import type { Callable } from '../transport/grpc/channel-call.js';
+import type { Channel } from '../transport/grpc/channel.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import { WireError } from '../wire/binary.js';
 import { viewFromWire, viewUpdateFromWire } from '../wire/convert-view.js';
 import { KeyValueServiceService } from '../wire/gen/kvs/v1/kv.js';
-import type {
-  GetStatusResponse,
-  LeaderServiceClient,
-  ListLeadersResponse,
+import {
+  type GetStatusResponse,
+  LeaderServiceService,
+  type ListLeadersResponse,
+  type WatchViewResponse,
 } from '../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
 import { type Cause, causeOf, standingBy, unfounded } from './causes.js';
@@ -38,6 +30,11 @@ const DOUBT_MS = 1000;
 /** Interval at which a client that knows only servers requests a new view, ms. */
 const POLL_MS = 5000;
 const CALL_MS = 1000;
+/**
+ * Pings are rare, because those of hundreds of idle clients keep a machine busy. A client also
+ * learns of new views from the answers of servers.
+ */
+const PING_MS = 10_000;
 /** Interval at which a view leader with standbys is checked while no operation is late, ms. */
 const CHECK_MS = 3000;
 /** With standbys, time after the first view in which other addresses may name another cluster. */
@@ -48,27 +45,27 @@ const TAKEOVER_RETRY_MS = 50;
 const NAMESPACE_MS = 500;
 
 const NO_LEADER = 'the view leader does not answer';
-const STATUS = 'see the log of the view leader';
+const SEE_LOG = 'see the log of the view leader';
 
 interface ViewAnswer {
   readonly view?: WireView | undefined;
 }
 
-interface Deadline {
-  readonly deadline: number;
+type Methods = typeof LeaderServiceService;
+/** Name of a method of the view leader, such as `removeServer`. */
+export type LeaderMethod = keyof Methods;
+export type RequestOf<M extends LeaderMethod> = Parameters<Methods[M]['requestSerialize']>[0];
+export type AnswerOf<M extends LeaderMethod> = ReturnType<Methods[M]['responseDeserialize']>;
+
+export interface AskOptions {
+  /** What to do next if the command is refused. */
+  readonly hint: string;
+  /** True if the command changes nothing, so it may be sent again. */
+  readonly isRead?: boolean;
+  readonly wanted?: Wanted;
+  /** Default: that of the client. */
+  readonly timeoutMs?: number | undefined;
 }
-
-type Done<T> = (error: ServiceError | null, response: T) => void;
-
-/** Begins a call to the view leader. */
-export type Start<R> = (leader: LeaderServiceClient, deliver: Deliver<R>) => ClientUnaryCall;
-
-/** The arguments of a unary call after its request. */
-export type Deliver<R> = [
-  metadata: Metadata,
-  options: CallOptions,
-  done: (error: ServiceError | null, response: R) => void,
-];
 
 /**
  * Keeps the newest view. The view leader sends updates while it runs. The client requests a view
@@ -87,6 +84,8 @@ export class ViewSource {
   private readonly leaders: readonly string[];
   private readonly listeners = new Set<(view: View) => void>();
   private readonly finder: LeaderFinder;
+  /** Runs until `close`. While it is unref'ed, only calls under way keep the process alive. */
+  readonly keepAlive: Timer;
   private monitor: Monitor | null = null;
   /** The refusal of an unknown client, which waiting does not change. */
   private denial: KvsError | null = null;
@@ -119,12 +118,13 @@ export class ViewSource {
     this.finder = new LeaderFinder({
       addresses: [...this.leaders, ...this.gateways],
       credentials,
-      channel: viewChannelOptions(),
+      pingMs: PING_MS,
       clusterId: () => this.clusterId,
       followsHints: this.leaders.length > 0,
       checkMs: CHECK_MS,
       ...(resolve !== undefined && { resolve }),
     });
+    this.keepAlive = keepAlive();
   }
 
   /** Waits at most `mostMs` for a newer view. */
@@ -135,12 +135,12 @@ export class ViewSource {
     this.monitor?.hurry();
     return new Promise((resolve) => {
       const present = this.view;
-      const timer = setTimeout(() => end(false), mostMs);
+      const timer = clock.setTimeout(() => end(false), mostMs);
       const stop = this.watch((view) => {
         if (view !== present) end(true);
       });
       const end = (changed: boolean): void => {
-        clearTimeout(timer);
+        clock.clear(timer);
         stop();
         resolve(changed);
       };
@@ -176,16 +176,16 @@ export class ViewSource {
 
   /** Returns the newest view; waits for the first one. */
   async current(): Promise<View> {
-    const deadline = performance.now() + this.timeoutMs;
+    const deadline = clock.now() + this.timeoutMs;
     this.assertOpen();
     while (this.view === null) {
-      await this.fetchFirst();
+      await keepingAlive(this.fetchFirst());
       if (this.view !== null) break;
       if (this.denial !== null) throw this.denial;
-      if (performance.now() + RETRY_MS >= deadline) {
+      if (clock.now() + RETRY_MS >= deadline) {
         throw this.unreachable('the cluster cannot be used');
       }
-      await pause(RETRY_MS);
+      await sleep(RETRY_MS);
       this.assertOpen();
     }
     if (!this.following && this.leaders.length > 0) void this.follow();
@@ -203,7 +203,7 @@ export class ViewSource {
 
   /** Requests a view from the given addresses, in turn, because servers are unreachable. */
   doubt(): void {
-    const now = performance.now();
+    const now = clock.now();
     if (this.closed || now - this.doubtedMs < DOUBT_MS) return;
     this.doubtedMs = now;
     this.doubts += 1;
@@ -241,33 +241,30 @@ export class ViewSource {
 
   async status(): Promise<GetStatusResponse> {
     this.assertOpen();
-    if (this.view === null && this.relays.length > 1) await this.fetchFirst();
-    return this.askLeader((leader, deliver) => leader.getStatus({}, ...deliver), STATUS, true);
+    if (this.view === null && this.relays.length > 1) await keepingAlive(this.fetchFirst());
+    return this.askLeader('getStatus', {}, { hint: SEE_LOG, isRead: true });
   }
 
   /** Returns the view leaders as the active one knows them, or else as a standby does. */
   listLeaders(): Promise<ListLeadersResponse> {
     const request = { id: '', address: '', zone: '', machine: '' };
-    return this.askLeader(
-      (leader, deliver) => leader.listLeaders(request, ...deliver),
-      STATUS,
-      true,
-      'any',
-    );
+    return this.askLeader('listLeaders', request, { hint: SEE_LOG, isRead: true, wanted: 'any' });
   }
 
   /** Returns the connection to the active view leader; null if there are no standbys. */
   async activeLeader(): Promise<{ address: string; channel: Channel } | null> {
     const { finder } = this;
     await this.listLeaders();
-    const address = finder.isShared ? await finder.find('active', this.timeoutMs) : null;
+    const address = finder.isShared
+      ? await keepingAlive(finder.find('active', this.timeoutMs))
+      : null;
     if (address === null) return null;
-    return { address: finder.nameOf(address), channel: finder.clientOf(address).getChannel() };
+    return { address: finder.nameOf(address), channel: finder.channelTo(address) };
   }
 
   /** Returns true if a server at this address answers. */
   answers(address: string): Promise<boolean> {
-    return this.fromServer(address, true);
+    return keepingAlive(this.fromServer(address, true));
   }
 
   /** Addresses that serve operator commands: view leaders, and servers that forward them. */
@@ -275,81 +272,82 @@ export class ViewSource {
     return [...this.leaders, ...this.gateways];
   }
 
-  /**
-   * Sends a command to the active view leader, and waits for one during a takeover. `hint`: what to
-   * do next if it is refused. `isRead`: the command changes nothing, so it may be sent again.
-   */
-  async askLeader<R>(
-    start: Start<R>,
-    hint: string,
-    isRead = false,
-    wanted: Wanted = 'relayed',
-  ): Promise<R> {
-    const { finder } = this;
-    const deadline = Date.now() + this.timeoutMs;
-    for (;;) {
-      this.assertOpen();
-      // A standby is asked after half of the time at the latest.
-      const address = await finder.find(
-        wanted,
-        (deadline - Date.now()) / (wanted === 'any' ? 2 : 1),
-      );
-      this.assertOpen();
-      if (address === null) throw this.notFound();
-      const delivery = new Delivery(deadline);
-      const answer = await this.send(address, start, delivery);
-      if (!(answer instanceof Error)) return answer.response;
-      finder.onFailure(address, answer);
-      const denial = denialIn(answer) ?? this.foreignIn(answer, address);
-      if (denial !== null) throw denial;
-      if (answer.code === status.FAILED_PRECONDITION) {
-        throw KvsError.ofProcess(codeOf(answer), answer.details, hint, answer);
-      }
-      if (answer.code === status.INVALID_ARGUMENT) {
-        throw KvsError.ofCode(Code.Invalid, reasonOf(answer));
-      }
-      const cause = this.note(address, reasonOf(answer));
-      if (!isRead && delivery.mayHaveEffect(answer)) throw unanswered(cause);
-      const isRefused = answer.code === status.RESOURCE_EXHAUSTED;
-      // A command that is sent just before the deadline would end with an unknown outcome.
-      if (!finder.isShared || isRefused || Date.now() + 2 * RETRY_MS >= deadline) {
-        throw this.unreachable(NO_LEADER, [address]);
-      }
-      await pause(TAKEOVER_RETRY_MS);
-    }
+  /** Sends a command to the active view leader, and waits for one during a takeover. */
+  askLeader<M extends LeaderMethod>(
+    name: M,
+    request: RequestOf<M>,
+    options: AskOptions,
+  ): Promise<AnswerOf<M>> {
+    const method = LeaderServiceService[name] as object as Callable<RequestOf<M>, AnswerOf<M>>;
+    return keepingAlive(this.ask(method, request, options));
   }
 
   close(): void {
     this.closed = true;
+    clock.clear(this.keepAlive);
     this.stopFollowing();
     this.finder.close();
   }
 
+  private async ask<Request, Answer>(
+    method: Callable<Request, Answer>,
+    request: Request,
+    { hint, isRead = false, wanted = 'relayed', timeoutMs = this.timeoutMs }: AskOptions,
+  ): Promise<Answer> {
+    const { finder } = this;
+    const deadline = clock.now() + timeoutMs;
+    const leftMs = (): number => deadline - clock.now();
+    for (;;) {
+      this.assertOpen();
+      // A standby is asked after half of the time at the latest.
+      const address = await finder.find(wanted, leftMs() / (wanted === 'any' ? 2 : 1));
+      this.assertOpen();
+      if (address === null) throw this.notFound();
+      const answer = await this.send(address, method, request, leftMs());
+      if (!(answer instanceof CallError)) return answer;
+      finder.onFailure(address, answer);
+      const denial = answer.denial() ?? this.foreignIn(answer, address);
+      if (denial !== null) throw denial;
+      if (answer.status === STATUS.FAILED_PRECONDITION) {
+        throw KvsError.ofProcess(answer.code, answer.details, hint, answer);
+      }
+      if (answer.status === STATUS.INVALID_ARGUMENT) {
+        throw KvsError.ofCode(Code.Invalid, answer.reason);
+      }
+      const cause = this.note(address, answer.reason);
+      if (!isRead && answer.mayHaveEffect) throw unanswered(cause);
+      const isRefused = answer.status === STATUS.RESOURCE_EXHAUSTED;
+      // A command that is sent just before the deadline would end with an unknown outcome.
+      if (!finder.isShared || isRefused || leftMs() <= 2 * RETRY_MS) {
+        throw this.unreachable(NO_LEADER, [address]);
+      }
+      await sleep(TAKEOVER_RETRY_MS);
+    }
+  }
+
   /** Makes one call, and cancels it when another view leader has taken over. */
-  private send<R>(
+  private send<Request, Answer>(
     address: string,
-    start: Start<R>,
-    { options }: Delivery,
-  ): Promise<{ response: R } | ServiceError> {
+    method: Callable<Request, Answer>,
+    request: Request,
+    timeoutMs: number,
+  ): Promise<Answer | CallError> {
     return new Promise((resolve) => {
-      const { finder } = this;
+      const { finder, clusterId } = this;
       let monitor: Monitor | undefined;
-      let isReplaced = false;
-      const look = setInterval(() => {
+      const look = clock.setInterval(() => {
         if (this.closed) return;
-        monitor ??= finder.monitor(address, () => {
-          isReplaced = true;
-          call.cancel();
-        });
+        monitor ??= finder.monitor(address, () =>
+          call.cancel('another view leader has taken over'),
+        );
         if (finder.isShared) monitor.hurry();
       }, CALL_MS / 2);
-      const done = (error: ServiceError | null, response: R): void => {
-        clearInterval(look);
+      const done = (outcome: Answer | CallError): void => {
+        clock.clear(look);
         monitor?.stop();
-        if (error !== null && isReplaced) error.details = 'another view leader has taken over';
-        resolve(error ?? { response });
+        resolve(outcome);
       };
-      const call = start(finder.clientOf(address), [metadataFor(this.clusterId), options, done]);
+      const call = finder.channelTo(address).unary(method, request, { clusterId, timeoutMs }, done);
     });
   }
 
@@ -358,7 +356,7 @@ export class ViewSource {
     for (const { address, answer, failure } of this.finder.peers) {
       const foreign = failure === null ? null : this.foreignIn(failure, address);
       if (foreign !== null) this.problems.set(address, foreign);
-      else if (failure !== null) this.note(address, reasonOf(failure));
+      else if (failure !== null) this.note(address, failure.reason);
       else if (answer === null || answer.role === 'active') this.note(address, 'no answer');
       else this.problems.set(address, standingBy(answer.store?.problem ?? ''));
     }
@@ -379,7 +377,7 @@ export class ViewSource {
   /** Sets `replaced` to `why` if no process of the own cluster answers, and clears it otherwise. */
   private async verify(why: string): Promise<void> {
     const { view, gateways, witness } = this;
-    if (view === null || this.closed || performance.now() - this.suspectedMs < DOUBT_MS) return;
+    if (view === null || this.closed || clock.now() - this.suspectedMs < DOUBT_MS) return;
     this.suspectedMs = Infinity;
     const members = Array.from(view.members.values(), ({ address }) => address);
     // A client with gateways sends operations nowhere else.
@@ -387,15 +385,15 @@ export class ViewSource {
     const isThere =
       (all.includes(witness) && (await this.from(witness))) ||
       (!this.closed && (await anyOf(all.map((address) => this.from(address)))));
-    this.suspectedMs = performance.now();
+    this.suspectedMs = clock.now();
     if (this.closed) return;
     this.replaced = isThere ? undefined : why;
     if (!isThere) this.onReplaced();
   }
 
   /** Returns the error if the process refused a call because it belongs to another cluster. */
-  private foreignIn(error: ServiceError, address: string): KvsError | null {
-    if (codeOf(error) !== CODES[Code.WrongCluster].name) return null;
+  private foreignIn(error: CallError, address: string): KvsError | null {
+    if (error.code !== CODES[Code.WrongCluster].name) return null;
     this.suspect(address);
     const why = `${address} leads to another cluster than this client's; nothing was changed`;
     return KvsError.ofCode(Code.WrongCluster, why);
@@ -462,27 +460,12 @@ export class ViewSource {
 
   /** Resolves to true if the view leader has a view. */
   private async fromLeader(address: string): Promise<boolean> {
-    const answer = await this.call<ViewAnswer>(address, (done, metadata, options) =>
-      this.finder.clientOf(address).getView({}, metadata, options, done),
-    );
-    return this.offer(answer, address);
+    return this.offer(await this.call(address, LeaderServiceService.getView), address);
   }
 
   private async fromServer(address: string, isGuess = false): Promise<boolean> {
-    const { path, requestSerialize, responseDeserialize } = KeyValueServiceService.getServerView;
-    const start = (done: Done<ViewAnswer>, metadata: Metadata, options: Deadline): unknown =>
-      this.finder
-        .clientOf(address)
-        .makeUnaryRequest(
-          path,
-          requestSerialize,
-          responseDeserialize,
-          {},
-          metadata,
-          options,
-          (error, response = { view: undefined }) => done(error, response),
-        );
-    return this.offer(await this.call(address, start, isGuess), address);
+    const { getServerView } = KeyValueServiceService;
+    return this.offer(await this.call(address, getServerView, isGuess), address);
   }
 
   private offer(answer: ViewAnswer | null, address: string): boolean {
@@ -529,70 +512,78 @@ export class ViewSource {
       let pauseMs = this.finder.isShared ? 0 : POLL_MS / this.leaders.length;
       if (address === null) void this.fetch(turn);
       else pauseMs = await this.watchAt(address);
-      await new Promise((resolve) => setTimeout(resolve, pauseMs).unref());
+      await sleep(pauseMs, { ref: false });
     }
   }
 
   /** Takes views from one stream. Resolves to the pause before the next one when it has ended. */
   private watchAt(address: string): Promise<number> {
-    const { finder } = this;
-    const stream = finder.clientOf(address).watchView({}, metadataFor(this.clusterId));
-    const monitor = finder.monitor(address, () => stream.cancel());
-    this.monitor = monitor;
-    this.stopFollowing = () => stream.cancel();
-    stream.on('data', (response) => {
-      const { update: sent } = response;
-      const update = sent === undefined ? null : this.read(address, () => viewUpdateFromWire(sent));
-      if (update === null) return;
-      const next =
-        update.view ?? (this.view && update.delta ? applyDelta(this.view, update.delta) : null);
-      if (next !== null) this.take(next);
-      if (this.replaced !== undefined) void this.verify(this.replaced);
-    });
-    let pauseMs = RETRY_MS * 5;
-    stream.on('error', (error: ServiceError) => {
-      if (this.closed) return;
-      finder.onFailure(address, error);
-      const isGone = hasCode(error) ? codeOf(error) === STANDBY : denialIn(error) === null;
-      if (finder.isShared && isGone) pauseMs = TAKEOVER_RETRY_MS;
-      if (error.code !== status.FAILED_PRECONDITION) return;
-      if (this.foreignIn(error, address) !== null) return;
-      // The address is a server, which has a view but sends no updates.
-      void this.fromServer(address);
-      pauseMs = POLL_MS / this.leaders.length;
-    });
+    const { finder, clusterId } = this;
     return new Promise((resolve) => {
-      stream.on('close', () => {
-        monitor.stop();
-        resolve(pauseMs);
-      });
+      const call = finder.channelTo(address).stream(
+        LeaderServiceService.watchView,
+        { clusterId },
+        {
+          onMessage: (response) => this.onUpdate(address, response),
+          onEnd: (error) => {
+            monitor.stop();
+            resolve(this.onStreamEnd(address, error));
+          },
+        },
+      );
+      call.write({});
+      call.end();
+      const monitor = finder.monitor(address, () => call.cancel());
+      this.monitor = monitor;
+      this.stopFollowing = () => call.cancel();
     });
   }
 
-  /** `isGuess`: a failure is expected and not reported. */
-  private call<T>(
+  private onUpdate(address: string, { update: sent }: WatchViewResponse): void {
+    const update = sent === undefined ? null : this.read(address, () => viewUpdateFromWire(sent));
+    if (update === null) return;
+    const next =
+      update.view ?? (this.view && update.delta ? applyDelta(this.view, update.delta) : null);
+    if (next !== null) this.take(next);
+    if (this.replaced !== undefined) void this.verify(this.replaced);
+  }
+
+  /** Returns the pause before the next stream of views, ms. */
+  private onStreamEnd(address: string, error: CallError | null): number {
+    const usualMs = RETRY_MS * 5;
+    if (error === null || this.closed) return usualMs;
+    this.finder.onFailure(address, error);
+    if (error.status === STATUS.FAILED_PRECONDITION && this.foreignIn(error, address) === null) {
+      // The address is a server, which has a view but sends no updates.
+      void this.fromServer(address);
+      return POLL_MS / this.leaders.length;
+    }
+    const isGone = error.refusal === '' ? error.denial() === null : error.refusal === STANDBY;
+    return this.finder.isShared && isGone ? TAKEOVER_RETRY_MS : usualMs;
+  }
+
+  /** Requests a view. `isGuess`: a failure is expected and not reported. */
+  private async call(
     address: string,
-    start: (done: Done<T>, metadata: Metadata, options: Deadline) => unknown,
+    method: Callable<object, ViewAnswer>,
     isGuess = false,
-  ): Promise<T | null> {
-    if (this.closed) return Promise.resolve(null);
-    return new Promise((resolve) => {
-      const deadline = Date.now() + Math.min(CALL_MS, this.timeoutMs);
-      start(
-        (error, response) => {
-          this.denial = error === null ? null : (denialIn(error) ?? this.denial);
-          const foreign = error === null ? null : this.foreignIn(error, address);
-          if (error !== null && !isGuess) {
-            if (foreign === null) this.note(address, reasonOf(error));
-            else this.problems.set(address, foreign);
-            if (codeOf(error) === STANDBY) this.finder.onFailure(address, error);
-          }
-          resolve(error === null ? response : null);
-        },
-        metadataFor(this.clusterId),
-        { deadline },
-      );
+  ): Promise<ViewAnswer | null> {
+    if (this.closed) return null;
+    const options = { clusterId: this.clusterId, timeoutMs: Math.min(CALL_MS, this.timeoutMs) };
+    const outcome = await new Promise<ViewAnswer | CallError>((resolve) => {
+      this.finder.channelTo(address).unary(method, {}, options, resolve);
     });
+    if (!(outcome instanceof CallError)) {
+      this.denial = null;
+      return outcome;
+    }
+    this.denial = outcome.denial() ?? this.denial;
+    const foreign = this.foreignIn(outcome, address);
+    if (isGuess) return null;
+    if (foreign === null) this.note(address, outcome.reason);
+    else this.problems.set(address, foreign);
+    if (outcome.code === STANDBY) this.finder.onFailure(address, outcome);
+    return null;
   }
 
   /** Returns the error if no address can be used: all reasons, and a hint for the first. */
@@ -634,16 +625,12 @@ function anyOf(answers: readonly Promise<boolean>[]): Promise<boolean> {
   });
 }
 
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
-}
-
 /** Resolves to true if `work` has not ended after `ms`, and to false when it ends earlier. */
 function isLaterThan(work: Promise<unknown>, ms: number): Promise<boolean> {
   return new Promise((resolve) => {
-    const timer = setTimeout(() => resolve(true), ms);
+    const timer = clock.setTimeout(() => resolve(true), ms);
     const end = (): void => {
-      clearTimeout(timer);
+      clock.clear(timer);
       resolve(false);
     };
     work.then(end, end);

@@ -6,7 +6,7 @@ import type { Ordinal } from '../core/common/ids.js';
 import type { ConnectFailure } from '../core/view-leader/outbox.js';
 import { ClientCall } from '../transport/grpc/client-call.js';
 import type { Ended } from '../transport/grpc/method.js';
-import { reasonOf } from '../transport/grpc-errors.js';
+import { reasonOf } from '../transport/grpc/call-error.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import { SEND } from '../transport/methods.js';
 import type { Credentials } from '../transport/security/credentials.js';
@@ -62,7 +62,7 @@ export class Connector {
       if (code === status.OK) end('');
       // The server has registered, but has not received its membership yet: no result.
       else if (code === status.ABORTED) end(null);
-      else end(reasonOf({ details }));
+      else end(reasonOf(details));
     });
   }
 

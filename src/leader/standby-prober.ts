@@ -1,10 +1,9 @@
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import type { Probe, ProbeResult } from '../core/election/succession.js';
-import { leaderChannelOptions } from '../transport/channel.js';
+import { CallError, STATUS } from '../transport/grpc/call-error.js';
+import { Channel } from '../transport/grpc/channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import {
-  LeaderServiceClient,
+  LeaderServiceService,
   type ListLeadersRequest,
   type ListLeadersResponse,
 } from '../wire/gen/kvs/v1/leader.js';
@@ -16,7 +15,7 @@ export class StandbyProber {
   /** The last answer of the view leader that is probed. */
   answer: ListLeadersResponse | null = null;
   answeredMs = 0;
-  private client: LeaderServiceClient | null = null;
+  private channel: Channel | null = null;
   private targetId = '';
 
   constructor(
@@ -26,25 +25,23 @@ export class StandbyProber {
 
   /** Calls `done` with the result. Silence is none. */
   probe({ to, isCheck }: Probe, done: (result: ProbeResult) => void): void {
-    if (isCheck || to.id !== this.targetId) this.close();
+    const { credentials, channel: present } = this;
+    if (isCheck || to.id !== this.targetId || present?.isUsable === false) this.close();
     this.targetId = to.id;
-    const { address } = to;
-    let client: LeaderServiceClient;
+    let channel: Channel;
     try {
-      client =
-        this.client ??
-        new LeaderServiceClient(address, this.credentials.channel(address), leaderChannelOptions());
+      channel = this.channel ?? new Channel(to.address, { credentials });
     } catch {
       // The address comes from the store, and may be malformed.
       return;
     }
-    this.client = client;
-    const onEnd = (error: ServiceError | null, answer: ListLeadersResponse): void => {
-      if (error !== null) {
-        if (this.client !== client) return;
-        // A new connection does not wait for the back-off of this one.
+    this.channel = channel;
+    const onEnd = (answer: ListLeadersResponse | CallError): void => {
+      if (answer instanceof CallError) {
+        if (this.channel !== channel) return;
+        // The packets of this connection may be lost.
         this.close();
-        if (error.code === status.UNAVAILABLE) done('refused');
+        if (answer.status === STATUS.UNAVAILABLE) done('refused');
       } else if (answer.id !== to.id || answer.relayed) done('refused');
       else {
         this.answer = answer;
@@ -52,11 +49,12 @@ export class StandbyProber {
         done(answer.store?.problem ? 'storeless' : 'healthy');
       }
     };
-    client.listLeaders(this.self, { deadline: Date.now() + PROBE_MS } as never, onEnd);
+    channel.unary(LeaderServiceService.listLeaders, this.self, { timeoutMs: PROBE_MS }, onEnd);
   }
 
   close(): void {
-    this.client?.close();
-    this.client = null;
+    // Probes that are open still get their answers.
+    this.channel?.retire(() => undefined);
+    this.channel = null;
   }
 }

@@ -1,20 +1,15 @@
-import {
-  type ClientDuplexStream,
-  type ClientUnaryCall,
-  Metadata,
-  type ServiceError,
-  status,
-} from '@grpc/grpc-js';
+import type { ServiceError } from '@grpc/grpc-js';
 import type { Logger } from 'pino';
 
 import type { ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
-import { leaderChannelOptions } from '../transport/channel.js';
-import { metadataFor } from '../transport/cluster-id.js';
 import { LeaderFinder, type Monitor } from '../transport/discovery/leader-finder.js';
-import { reasonOf, STANDBY, unavailableError } from '../transport/grpc-errors.js';
+import { unavailableError } from '../transport/grpc-errors.js';
+import { CallError, STANDBY, STATUS } from '../transport/grpc/call-error.js';
+import type { Cancellable, ChannelCall } from '../transport/grpc/channel-call.js';
+import type { Channel } from '../transport/grpc/channel.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { leaderMessageToWire } from '../wire/convert-leader.js';
 import { required, WireError } from '../wire/binary.js';
@@ -22,21 +17,18 @@ import { viewFromWire, viewUpdateFromWire } from '../wire/convert-view.js';
 import {
   type HeartbeatRequest,
   type HeartbeatResponse,
-  type LeaderServiceClient,
+  LeaderServiceService,
   type RegisterRequest,
   type RegisterResponse,
 } from '../wire/gen/kvs/v1/leader.js';
-import { notLeader } from './leader-relay.js';
+import { IS_A_SERVER } from './leader-relay.js';
 
 /** Time without an answer after which the next attempt begins: the first, and the longest, ms. */
 const CALL_MS = { least: 300, most: 2000 } as const;
 /** Deadline of a registration, ms. Its answer may wait for two writes to a slow view store. */
 const REGISTER_MS = 15_000;
-const NO_ANSWER = {
-  code: status.DEADLINE_EXCEEDED,
-  details: 'no answer in time',
-  metadata: new Metadata(),
-} as ServiceError;
+const NO_ANSWER = new CallError(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
+const PING_MS = 1000;
 const RETRY_MS = 200;
 /** Pause before the next attempt while a standby may take over. */
 const TAKEOVER_RETRY_MS = 25;
@@ -84,9 +76,9 @@ export class LeaderLink {
   private monitor: Monitor | null = null;
   /** The cluster of the heartbeat stream. Without one any view leader is tried: see `--recover`. */
   private clusterId = '';
-  private stream: ClientDuplexStream<HeartbeatRequest, HeartbeatResponse> | null = null;
-  /** Open calls of clients that this server has forwarded. */
-  private readonly relayed = new Set<ClientUnaryCall>();
+  private stream: ChannelCall<HeartbeatRequest, HeartbeatResponse> | null = null;
+  /** Open calls of clients that this server has forwarded. A takeover cancels them (H1). */
+  readonly relayed = new Set<Cancellable>();
   private closed = false;
   /** True if this process has been a member. */
   private registered = false;
@@ -95,7 +87,7 @@ export class LeaderLink {
   private attempt = 0;
   private attemptMs = -Infinity;
   /** Open registrations. A later attempt does not end them, and the first success counts. */
-  private readonly calls = new Set<ClientUnaryCall>();
+  private readonly calls = new Set<Cancellable>();
   /** The last logged reason why the view leader refused this server. */
   private refusal = '';
   /** Number of servers in the view of this server; 0 if it is new. */
@@ -116,7 +108,7 @@ export class LeaderLink {
     this.finder = new LeaderFinder({
       addresses,
       credentials,
-      channel: leaderChannelOptions(),
+      pingMs: PING_MS,
       clusterId: () => this.clusterId,
       followsHints: true,
       checkMs: CHECK_MS,
@@ -124,19 +116,13 @@ export class LeaderLink {
   }
 
   /** The view leader to forward calls to; otherwise the refusal of such a call. */
-  get leader(): LeaderServiceClient | Partial<ServiceError> {
+  get leader(): Channel | Partial<ServiceError> {
     const { finder, address, stream, monitor } = this;
     if (finder.isShared && (stream === null || monitor?.isSilent === true)) {
       return unavailableError(STANDBY, 'this server waits for a standby view leader to take over');
     }
-    if (address !== '' && !this.closed) return finder.clientOf(address);
+    if (address !== '' && !this.closed) return finder.channelTo(address);
     return unavailableError('UNAVAILABLE', `view leader: ${this.problem}`);
-  }
-
-  /** Cancels the call at a takeover, because a view leader that is cut off never ends it (H1). */
-  onRelayed(call: ClientUnaryCall): void {
-    this.relayed.add(call);
-    call.once('status', () => this.relayed.delete(call));
   }
 
   /** Starts registering, until `close`. */
@@ -199,10 +185,10 @@ export class LeaderLink {
       return;
     }
     this.address = address;
-    const client = finder.clientOf(address);
+    const channel = finder.channelTo(address);
     const callMs = Math.min(CALL_MS.most, CALL_MS.least * 2 ** Math.min(failures, 8));
     let isLate = false;
-    const fail = (error: ServiceError): void => {
+    const fail = (error: CallError): void => {
       finder.onFailure(address, error);
       this.onFailure(error, failures, saidMs);
     };
@@ -210,36 +196,38 @@ export class LeaderLink {
       isLate = true;
       fail(NO_ANSWER);
     });
-    const options = { deadline: Date.now() + REGISTER_MS } as never;
-    const call = client.register(request, options, (error, response) => {
+    const options = { timeoutMs: REGISTER_MS };
+    const call = channel.unary(LeaderServiceService.register, request, options, (outcome) => {
       if (!this.calls.delete(call)) return;
-      if (error === null) {
+      if (!(outcome instanceof CallError)) {
         this.endAttempts();
         this.address = address;
-        this.onResponse(client, response, failures, saidMs);
-      } else if (isFinal(error) || (!isLate && attempt === this.attempt)) fail(error);
+        this.onResponse(channel, outcome, failures, saidMs);
+      } else if (isFinal(outcome) || (!isLate && attempt === this.attempt)) fail(outcome);
     });
     this.calls.add(call);
   }
 
-  private whyNotFound(): Failure {
+  private whyNotFound(): CallError {
     const { peers, isShared } = this.finder;
     // The list of addresses may name servers, too, as that of clients does, but not only servers.
     if (peers.length > 0 && peers.every(({ answer }) => answer?.relayed === true)) {
-      return notLeader() as Failure;
+      return new CallError(STATUS.FAILED_PRECONDITION, IS_A_SERVER, NOT_LEADER);
     }
     const reasons = peers.map(({ answer, failure }) => {
-      if (failure !== null) return reasonOf(failure);
+      if (failure !== null) return failure.reason;
       if (answer === null || answer.role === 'active') return 'no answer in time';
       const problem = answer.store?.problem ?? '';
       return problem === '' ? 'no standby has taken over yet' : `no standby takes over: ${problem}`;
     });
     const details = [...new Set(reasons)].join('; ') || 'its name was not resolved in time';
-    return isShared ? (unavailableError(STANDBY, details) as Failure) : { details };
+    return isShared
+      ? new CallError(STATUS.UNAVAILABLE, details, STANDBY)
+      : new CallError(STATUS.UNKNOWN, details);
   }
 
-  private onFailure(error: Failure, failures: number, saidMs: number): void {
-    const code = String(error.metadata?.get('kvs-code')[0] ?? UNNAMED);
+  private onFailure(error: CallError, failures: number, saidMs: number): void {
+    const code = error.refusal || UNNAMED;
     if (isFinal(error) && (!this.registered || code === GIVEN_UP)) {
       this.endAttempts();
       this.onRefused(new RegistrationRefused(code, error.details));
@@ -251,7 +239,7 @@ export class LeaderLink {
       this.log.error(`refused by the view leader, serving on without it: ${error.details}`);
       this.refusal = error.details;
     }
-    this.problem = reasonOf(error);
+    this.problem = error.reason;
     const now = performance.now();
     let said = saidMs;
     if (code === ADDRESS_REFUSED) {
@@ -265,7 +253,7 @@ export class LeaderLink {
       this.log.warn(`waiting for the view leader at ${leaders}: ${this.problem}`);
       said = now;
     }
-    const isGone = error.code === status.UNAVAILABLE || error.code === status.DEADLINE_EXCEEDED;
+    const isGone = error.status === STATUS.UNAVAILABLE || error.status === STATUS.DEADLINE_EXCEEDED;
     const isTakeover = this.finder.isShared && isGone && (code === STANDBY || code === UNNAMED);
     const pause = Math.min(
       code === TOO_EARLY ? RETRY_MS : mostPauseMs(this.members),
@@ -276,7 +264,7 @@ export class LeaderLink {
   }
 
   private onResponse(
-    client: LeaderServiceClient,
+    channel: Channel,
     response: RegisterResponse,
     failures: number,
     saidMs: number,
@@ -286,7 +274,7 @@ export class LeaderLink {
     try {
       view = viewFromWire(required(response.view, 'view'));
     } catch (error) {
-      this.onFailure({ details: invalid(error) }, failures, saidMs);
+      this.onFailure(new CallError(STATUS.UNKNOWN, invalid(error)), failures, saidMs);
       return;
     }
     if (this.registered && this.finder.isShared) {
@@ -296,12 +284,10 @@ export class LeaderLink {
     this.problem = '';
     this.refusal = '';
     this.onRegistered({ ordinal, clusterId, heartbeatIntervalMs, view });
-    this.beat(client, clusterId);
+    this.beat(channel, clusterId);
   }
 
-  private beat(client: LeaderServiceClient, clusterId: string): void {
-    const stream = client.heartbeat(metadataFor(clusterId));
-    this.stream = stream;
+  private beat(channel: Channel, clusterId: string): void {
     let ended = false;
     const again = (why: string): void => {
       if (ended || this.closed) return;
@@ -315,12 +301,8 @@ export class LeaderLink {
       const pauseMs = this.finder.isShared ? TAKEOVER_RETRY_MS : RETRY_MS;
       this.after(pauseMs, () => this.connect(0, performance.now()));
     };
-    this.clusterId = clusterId;
-    this.monitor = this.finder.monitor(this.address, () => {
-      for (const call of this.relayed) call.cancel();
-      again('another view leader has taken over');
-    });
-    stream.on('data', (response: HeartbeatResponse) => {
+    const onMessage = (response: HeartbeatResponse): void => {
+      if (ended) return;
       const { message } = response;
       if (message?.$case === 'notice') this.log.warn(message.value.message);
       if (message?.$case === 'refused') again(message.value.message);
@@ -333,9 +315,21 @@ export class LeaderLink {
         return;
       }
       this.onUpdate(update);
+    };
+    const onEnd = (error: CallError | null): void =>
+      again(error?.reason ?? 'closed by the view leader');
+    const stream = channel.stream(
+      LeaderServiceService.heartbeat,
+      { clusterId },
+      { onMessage, onEnd },
+    );
+    this.stream = stream;
+    this.clusterId = clusterId;
+    this.monitor = this.finder.monitor(this.address, () => {
+      const why = 'another view leader has taken over';
+      for (const call of this.relayed) call.cancel(why);
+      again(why);
     });
-    stream.on('error', (error: ServiceError) => again(reasonOf(error)));
-    stream.on('end', () => again('closed by the view leader'));
   }
 }
 
@@ -346,12 +340,9 @@ function mostPauseMs(members: number): number {
   return Math.min(RETRY_CAP_MS, Math.max(least, members * perServer));
 }
 
-/** Why a call failed; without a code if the answer was invalid. */
-type Failure = Pick<ServiceError, 'details'> & Partial<Pick<ServiceError, 'code' | 'metadata'>>;
-
 /** True for a refusal that waiting does not change. */
-function isFinal({ code }: Failure): boolean {
-  return code === status.FAILED_PRECONDITION || code === status.INVALID_ARGUMENT;
+function isFinal({ status }: CallError): boolean {
+  return status === STATUS.FAILED_PRECONDITION || status === STATUS.INVALID_ARGUMENT;
 }
 
 /** Returns the message for a WireError, and rethrows all other errors. */

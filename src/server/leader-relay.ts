@@ -1,29 +1,28 @@
-import {
-  type ClientUnaryCall,
-  type ServerDuplexStream,
-  type ServerUnaryCall,
-  type sendUnaryData,
-  type ServiceError,
-  type UntypedServiceImplementation,
+import type {
+  ServerDuplexStream,
+  ServerUnaryCall,
+  sendUnaryData,
+  ServiceError,
+  UntypedServiceImplementation,
 } from '@grpc/grpc-js';
 
 import { Code, CODES } from '../core/common/codes.js';
 import { type Resource, Shares } from '../core/common/shares.js';
 import { NOT_LEADER } from '../core/view-leader/registration.js';
-import { metadataFor } from '../transport/cluster-id.js';
-import { Delivery } from '../transport/grpc/delivery.js';
+import { CallError, LEADER_FIELD } from '../transport/grpc/call-error.js';
+import type { Callable, Cancellable } from '../transport/grpc/channel-call.js';
+import { Channel } from '../transport/grpc/channel.js';
 import {
   serviceError,
-  hasCode,
   preconditionError,
-  reasonOf,
   refusalError,
   unavailableError,
 } from '../transport/grpc-errors.js';
 import { senderOf } from '../transport/grpc/method.js';
+import type { HeaderField } from '../transport/http2/hpack.js';
 import { ADDRESS_FIELD, TOKEN_FIELD, USER_FIELD } from '../transport/security/guard.js';
 import { ownerOf, Role } from '../transport/security/identity.js';
-import { type LeaderServiceClient, LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
+import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 
 /** Methods for servers only, which are not forwarded. */
 const DIRECT: ReadonlySet<string> = new Set(['register', 'heartbeat', 'watchView']);
@@ -35,17 +34,18 @@ export const RELAYED: Resource = {
 };
 /** A forwarded call ends this long before its deadline, so that the caller learns the outcome. */
 const ANSWER_MS = 100;
+export const IS_A_SERVER = 'this is a server; name its view leader';
 
 /**
  * The view leader's service as offered by every server, which forwards the call and returns the
  * answer. A client that reaches any server can therefore change the view or read its status. The
  * view leader learns for which user and which cluster the call is. `leader` returns a refusal while
- * there is no view leader to call. `onRelayed` receives each call to the view leader.
+ * there is no view leader to call. `calls` is given the open calls to the view leader.
  */
 export function leaderRelay(
-  leader: () => LeaderServiceClient | Partial<ServiceError> | null,
+  leader: () => Channel | Partial<ServiceError> | null,
   clusterId: () => string,
-  onRelayed: (call: ClientUnaryCall) => void = () => undefined,
+  calls: () => Set<Cancellable> | undefined = () => undefined,
 ): UntypedServiceImplementation {
   const relay: UntypedServiceImplementation = {};
   const open = new Shares(RELAYED);
@@ -55,36 +55,33 @@ export function leaderRelay(
       continue;
     }
     relay[name] = (call: ServerUnaryCall<unknown, unknown>, done: sendUnaryData<unknown>) => {
-      const client = leader();
+      const channel = leader();
       const owner = ownerOf(senderOf(call));
       if (DIRECT.has(name)) done(notLeader());
-      else if (client === null) done(unavailableError('UNAVAILABLE', 'this server just starts'));
-      else if (!('makeUnaryRequest' in client)) done(client);
+      else if (channel === null) done(unavailableError('UNAVAILABLE', 'this server just starts'));
+      else if (!(channel instanceof Channel)) done(channel);
       else if (!open.hasRoom(owner)) done(serviceError(Code.Overloaded, open.refusal(owner)));
       else {
         const { role, name: user, address, tokenHash } = senderOf(call);
-        const metadata = metadataFor(clusterId());
+        const fields: HeaderField[] = [];
         if (role === Role.User) {
-          metadata.set(USER_FIELD, user);
-          metadata.set(ADDRESS_FIELD, address);
-          if (tokenHash !== undefined) metadata.set(TOKEN_FIELD, tokenHash);
+          fields.push([USER_FIELD, user], [ADDRESS_FIELD, address]);
+          if (tokenHash !== undefined) fields.push([TOKEN_FIELD, tokenHash]);
         }
-        const delivery = new Delivery(Number(call.getDeadline()) - ANSWER_MS);
-        const forwarded = client.makeUnaryRequest(
-          method.path,
-          method.requestSerialize as (value: unknown) => Buffer,
-          method.responseDeserialize,
+        const timeoutMs = Number(call.getDeadline()) - ANSWER_MS - Date.now();
+        const forwarded = channel.unary(
+          method as Callable<unknown, object>,
           call.request,
-          metadata,
-          delivery.options,
-          (error: ServiceError | null, response?: unknown) => {
+          { clusterId: clusterId(), timeoutMs, fields },
+          (outcome) => {
             open.add(owner, -1);
-            if (error !== null) done(relayed(error, delivery));
-            else done(null, name === 'listLeaders' ? { ...response!, relayed: true } : response);
+            calls()?.delete(forwarded);
+            if (outcome instanceof CallError) done(relayed(outcome));
+            else done(null, name === 'listLeaders' ? { ...outcome, relayed: true } : outcome);
           },
         );
         open.add(owner, 1);
-        onRelayed(forwarded);
+        calls()?.add(forwarded);
       }
     };
   }
@@ -93,14 +90,14 @@ export function leaderRelay(
 
 /** Returns a server's refusal of a call that only a view leader serves. */
 export function notLeader(): Partial<ServiceError> {
-  return preconditionError(NOT_LEADER, 'this is a server; name its view leader');
+  return preconditionError(NOT_LEADER, IS_A_SERVER);
 }
 
 /** Passes a refusal on. Any other failure gets the code that states whether the call was sent. */
-function relayed(error: ServiceError, delivery: Delivery): Partial<ServiceError> {
-  const { code, details, metadata } = error;
-  if (hasCode(error)) return { code, details: `view leader: ${details}`, metadata };
-  const why = `view leader: ${reasonOf(error)}`;
-  const { name } = CODES[delivery.mayHaveEffect(error) ? Code.OutcomeUnknown : Code.Unavailable];
-  return refusalError(code, name, why);
+function relayed(error: CallError): Partial<ServiceError> {
+  const { name } = CODES[error.mayHaveEffect ? Code.OutcomeUnknown : Code.Unavailable];
+  const why = `view leader: ${error.refusal === '' ? error.reason : error.details}`;
+  const refusal = refusalError(error.status, error.refusal || name, why);
+  if (error.active !== '') refusal.metadata!.set(LEADER_FIELD, error.active);
+  return refusal;
 }

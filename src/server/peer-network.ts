@@ -5,7 +5,7 @@ import { isUp, type View } from '../core/view/view.js';
 import { PEER_PATIENCE } from '../transport/limits.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import { PeerLink, type Sender } from '../transport/streams/peer-link.js';
-import { ExchangeClient } from '../transport/streams/exchange.js';
+import { ExchangeClient } from '../transport/streams/exchange-client.js';
 import type { Network } from './driver.js';
 
 /** Interval at which streams that have forwarded nothing in the last one are closed, ms. */

@@ -332,7 +332,7 @@ export class ServerProcess {
     const relay = leaderRelay(
       () => this.link?.leader ?? null,
       () => this.inbound.clusterId,
-      (call) => this.link?.onRelayed(call),
+      () => this.link?.relayed,
     );
     listener.addService(LeaderServiceService, relay);
   }

@@ -6,7 +6,7 @@ import { fromDecimal, toDecimal } from '../core/common/decimal.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { KeyValueHandlers } from '../transport/methods.js';
 import type { AuditLog } from '../transport/security/audit-log.js';
-import { ExchangeServer } from '../transport/streams/exchange.js';
+import { ExchangeServer } from '../transport/streams/exchange-server.js';
 import { serviceError } from '../transport/grpc-errors.js';
 import { senderOf } from '../transport/grpc/method.js';
 import { userOf } from '../transport/security/identity.js';

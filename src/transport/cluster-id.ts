@@ -1,10 +1,7 @@
-import { Metadata, type ServiceError } from '@grpc/grpc-js';
+import type { ServiceError } from '@grpc/grpc-js';
 
 import { Code } from '../core/common/codes.js';
 import { serviceError, unavailableError } from './grpc-errors.js';
-
-/** Field of a request that names the cluster for which it is meant (I1). It is optional. */
-export const CLUSTER_FIELD = 'kvs-cluster';
 
 /** The cluster of a process that listens. */
 export interface OwnCluster {
@@ -12,13 +9,6 @@ export interface OwnCluster {
   readonly id: string;
   /** Why the process has no cluster with data yet; '' if it has one. */
   readonly obstacle: string;
-}
-
-/** Returns the metadata of a call to this cluster; '': to any. */
-export function metadataFor(clusterId: string): Metadata {
-  const metadata = new Metadata();
-  if (clusterId !== '') metadata.set(CLUSTER_FIELD, clusterId);
-  return metadata;
 }
 
 /**

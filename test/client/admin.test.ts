@@ -1,17 +1,17 @@
 // What is known of a command to the view leader that got no answer (U1).
 import { connect as connectTo, createServer } from 'node:net';
 
-import { credentials, type sendUnaryData } from '@grpc/grpc-js';
+import type { sendUnaryData } from '@grpc/grpc-js';
 import { afterEach, describe, expect, test } from '@jest/globals';
 
 import { Admin } from '../../src/client/admin.js';
 import { ViewSource } from '../../src/client/view-source.js';
 import { Mode } from '../../src/core/view/namespace.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
-import { channelOptions } from '../../src/transport/channel.js';
+import { Channel } from '../../src/transport/grpc/channel.js';
 import { preconditionError, unavailableError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
-import { LeaderServiceClient, LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
+import { LeaderServiceService } from '../../src/wire/gen/kvs/v1/leader.js';
 
 const undo: (() => unknown)[] = [];
 
@@ -51,7 +51,7 @@ async function resettingLeader(): Promise<string> {
 }
 
 function relayTo(leader: string): Promise<string> {
-  const client = new LeaderServiceClient(leader, credentials.createInsecure(), channelOptions());
+  const client = new Channel(leader);
   undo.push(() => client.close());
   return listening(() =>
     leaderRelay(
@@ -63,7 +63,7 @@ function relayTo(leader: string): Promise<string> {
 
 const UNKNOWN = { code: 'OUTCOME_UNKNOWN', outcome: 'unknown', exitCode: 6 };
 const UNAVAILABLE = { code: 'UNAVAILABLE', outcome: 'not-done', exitCode: 5 };
-/** Words that the gRPC library uses for calls that were sent. */
+/** Words that suggest that a call was sent. */
 const MISLEADING = 'connection dropped, remote_addr=127.0.0.1:1';
 
 describe.each([

@@ -12,7 +12,7 @@ import {
   retireCas,
 } from '../../src/cli/files/certs-directory.js';
 import { connect, type KvsError, type KvsClient } from '../../src/client/index.js';
-import { channelOptions } from '../../src/transport/channel.js';
+import { channelCredentials, channelOptions } from '../../src/tools/harness/grpc-js.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { KeyValueServiceClient } from '../../src/wire/gen/kvs/v1/kv.js';
 import { LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
@@ -142,7 +142,7 @@ longTest(
     };
     const { PERMISSION_DENIED, OK } = status;
     for (const user of ['reader', 'writer', 'nobody']) {
-      const credentials = credentialsOf({ certsDir, user }).channel(listen);
+      const credentials = channelCredentials(credentialsOf({ certsDir, user }), listen);
       const client = new KeyValueServiceClient(listen, credentials, channelOptions());
       afterTest(() => client.close());
       for (const [name, [right, call]] of Object.entries(calls)) {
@@ -164,7 +164,7 @@ longTest('no user can number the writes of another user', async () => {
   const { listen } = cluster.servers[0]!;
   const { certsDir = '' } = cluster.clientOptions;
   const write = (user: string, key: string, value: string): Promise<number> => {
-    const credentials = credentialsOf({ certsDir, user }).channel(listen);
+    const credentials = channelCredentials(credentialsOf({ certsDir, user }), listen);
     const client = new KeyValueServiceClient(listen, credentials, channelOptions());
     afterTest(() => client.close());
     // Both know the client id.

@@ -125,7 +125,6 @@ test('new certificates are used for the next attempt, although the connection is
   const { server, sockets } = await lossy(port, 0);
   const credentials = {
     ...PLAIN,
-    channel: PLAIN.channel,
     get version() {
       return certificates.version;
     },

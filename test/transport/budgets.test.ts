@@ -8,14 +8,14 @@ import { Client, type ServiceError, status } from '@grpc/grpc-js';
 import { describe, expect, test } from '@jest/globals';
 
 import { type Operation, Result } from '../../src/core/common/operation.js';
-import { channelOptions, insecure } from '../../src/transport/channel.js';
+import { channelOptions, insecure } from '../../src/tools/harness/grpc-js.js';
 import type { Ended } from '../../src/transport/grpc/method.js';
 import { Memory } from '../../src/transport/http2/memory.js';
 import { MESSAGE_BYTES, STREAM_LIMITS } from '../../src/transport/limits.js';
 import { servePeer } from '../../src/transport/streams/peer-link.js';
 import { EXCHANGE, PEER_METHODS, type PeerHandlers, SEND } from '../../src/transport/methods.js';
 import { Outflow } from '../../src/transport/streams/outflow.js';
-import { ExchangeServer } from '../../src/transport/streams/exchange.js';
+import { ExchangeServer } from '../../src/transport/streams/exchange-server.js';
 import { TRUSTED } from '../../src/transport/security/identity.js';
 import { type FrameCall } from '../../src/transport/streams/frame-call.js';
 import { beginRequest, writeOperation } from '../../src/wire/exchange-codec.js';

@@ -14,7 +14,7 @@ import type { View } from '../../src/core/view/view.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { LeaderLink } from '../../src/server/leader-link.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
-import { insecure } from '../../src/transport/channel.js';
+import { insecure } from '../../src/tools/harness/grpc-js.js';
 import type { Resolve } from '../../src/transport/discovery/candidates.js';
 import { codeOf, standbyError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
@@ -173,7 +173,7 @@ function relayOf(link: LeaderLink): Promise<string> {
   const forward = leaderRelay(
     () => link.leader,
     () => '',
-    (call) => link.onRelayed(call),
+    () => link.relayed,
   );
   relay.addService(LeaderServiceService, forward);
   return relay.listen('127.0.0.1:0');

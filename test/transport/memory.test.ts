@@ -4,6 +4,7 @@ import { Buffer } from 'node:buffer';
 import { credentials, type ServiceError, status } from '@grpc/grpc-js';
 import { expect, jest, test } from '@jest/globals';
 
+import { clock } from '../../src/runtime/clock.js';
 import { Operation, OperationKind, type Result } from '../../src/core/common/operation.js';
 import { Code } from '../../src/core/common/codes.js';
 import { Flag, Setting, settingsOf } from '../../src/transport/http2/frame.js';
@@ -134,7 +135,7 @@ test('unread answers are counted, and the stream ends when there is no capacity'
 });
 
 test('a connection that keeps its memory for longer than any request takes is closed', () => {
-  const now = jest.spyOn(performance, 'now').mockReturnValue(0);
+  const now = jest.spyOn(clock, 'now').mockReturnValue(0);
   undo.push(() => now.mockRestore());
   const memory = new Memory(1000);
   const closed: string[] = [];

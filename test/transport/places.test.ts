@@ -19,7 +19,7 @@ import { Listener } from '../../src/transport/listener.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { OpenGuard, TlsGuard } from '../../src/transport/security/guard.js';
-import { ExchangeClient } from '../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../src/transport/streams/exchange-client.js';
 import { ask, exchange, get, resultOf, undo, until } from './support.js';
 import { hashOf, userOf } from './security/support.js';
 import { longTest } from '../support/suite.js';

@@ -27,7 +27,7 @@ import { ClientLimits } from '../../src/transport/security/client-limits.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { TlsGuard } from '../../src/transport/security/guard.js';
 import { STRANGERS, userCalled } from '../../src/transport/security/identity.js';
-import { ExchangeClient } from '../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../src/transport/streams/exchange-client.js';
 import { ScanQueue } from '../../src/transport/streams/scan-queue.js';
 import { ask, exchange, get, resultOf, sinkOf, undo, until } from './support.js';
 

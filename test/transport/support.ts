@@ -6,11 +6,8 @@ import { Code } from '../../src/core/common/codes.js';
 import { CLIENT_PATIENCE } from '../../src/transport/limits.js';
 import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
 import { Listener } from '../../src/transport/listener.js';
-import {
-  ExchangeServer,
-  ExchangeClient,
-  type LinkBroken,
-} from '../../src/transport/streams/exchange.js';
+import { ExchangeClient, type LinkBroken } from '../../src/transport/streams/exchange-client.js';
+import { ExchangeServer } from '../../src/transport/streams/exchange-server.js';
 import type { OperationSink } from '../../src/transport/streams/operation-sink.js';
 
 /** What is to be undone after the test, last first. */

@@ -1,27 +1,21 @@
-import { type ServiceError, status } from '@grpc/grpc-js';
-
 import { causeOf } from '../../client/causes.js';
 import { Code, CODES } from '../../core/common/codes.js';
-import { codeOf, denialIn, hasCode, reasonOf } from '../../transport/grpc-errors.js';
+import { type CallError, STATUS } from '../../transport/grpc/call-error.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { Exit } from '../exit-code.js';
 
 /** Exit codes of refusals that have no row in `CODES`. All others end with `Exit.Refused`. */
-const EXIT_CODES: ReadonlyMap<status, number> = new Map([
-  [status.INVALID_ARGUMENT, Exit.Usage],
-  [status.NOT_FOUND, Exit.NotFound],
-  [status.UNAVAILABLE, Exit.Unavailable],
-  [status.RESOURCE_EXHAUSTED, Exit.Unavailable],
+const EXIT_CODES: ReadonlyMap<number, number> = new Map([
+  [STATUS.INVALID_ARGUMENT, Exit.Usage],
+  [STATUS.NOT_FOUND, Exit.NotFound],
+  [STATUS.UNAVAILABLE, Exit.Unavailable],
+  [STATUS.RESOURCE_EXHAUSTED, Exit.Unavailable],
 ]);
 
 /** Converts the gRPC error of any method of the process at `address`. */
-export function failureOfCall(
-  error: ServiceError,
-  address: string,
-  mayHaveEffect: boolean,
-): KvsError {
-  const name = codeOf(error);
-  const isOfProcess = hasCode(error);
+export function failureOfCall(error: CallError, address: string, mayHaveEffect: boolean): KvsError {
+  const name = error.code;
+  const isOfProcess = error.refusal !== '';
   const row = Object.values(CODES).find((one) => one.name === name);
   if (isOfProcess && row !== undefined) {
     const { hint, exitCode, retryable, noEffect } = row;
@@ -30,22 +24,22 @@ export function failureOfCall(
     const outcome = noEffect ? 'not-done' : 'unknown';
     return new KvsError(name, what, hint, exitCode, retryable, outcome, error);
   }
-  const denial = denialIn(error);
+  const denial = error.denial();
   if (denial !== null) return denial;
   if (!isOfProcess && mayHaveEffect) {
-    const { what } = causeOf(reasonOf(error), address);
+    const { what } = causeOf(error.reason, address);
     const hint = 'it may have taken effect, or may do so later: read what it changes';
     return KvsError.ofCode(Code.OutcomeUnknown, what, hint);
   }
-  if (!isOfProcess && [status.UNAVAILABLE, status.DEADLINE_EXCEEDED].includes(error.code)) {
-    const { what, hint } = causeOf(reasonOf(error), address);
+  if (!isOfProcess && [STATUS.UNAVAILABLE, STATUS.DEADLINE_EXCEEDED].includes(error.status)) {
+    const { what, hint } = causeOf(error.reason, address);
     return KvsError.ofCode(Code.Unavailable, what, hint === '' ? undefined : hint);
   }
-  const exitCode = EXIT_CODES.get(error.code) ?? Exit.Refused;
+  const exitCode = EXIT_CODES.get(error.status) ?? Exit.Refused;
   const hint =
     exitCode === Exit.Usage
       ? 'add --describe to see what the method takes'
       : 'see `kvs-client status`';
   const isRetryable = exitCode === Exit.Unavailable;
-  return new KvsError(name, reasonOf(error), hint, exitCode, isRetryable, 'not-done', error);
+  return new KvsError(name, error.reason, hint, exitCode, isRetryable, 'not-done', error);
 }

@@ -1,3 +1,5 @@
+import { Readable } from 'node:stream';
+
 import {
   createFileRegistry,
   type DescMethod,
@@ -7,15 +9,15 @@ import {
   toBinary,
 } from '@bufbuild/protobuf';
 import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt';
-import { type ChannelInterface, Metadata, type ServiceError } from '@grpc/grpc-js';
 
-import { leaderChannelOptions } from '../../transport/channel.js';
-import { Delivery } from '../../transport/grpc/delivery.js';
+import { clock, keepAlive } from '../../runtime/clock.js';
+import { CallError } from '../../transport/grpc/call-error.js';
+import { Channel } from '../../transport/grpc/channel.js';
 import type { Credentials } from '../../transport/security/credentials.js';
 import {
   type ServerReflectionRequest,
   type ServerReflectionResponse,
-  ServerReflectionClient,
+  ServerReflectionService,
 } from '../../wire/gen/grpc/reflection/v1/reflection.js';
 import { failureOfCall } from './call-failure.js';
 
@@ -24,21 +26,15 @@ type Answer = NonNullable<ServerReflectionResponse['messageResponse']>;
 
 /** A process whose services are read from it by gRPC server reflection, not from generated code. */
 export class ReflectedProcess {
-  private readonly client: ServerReflectionClient;
+  private readonly keepAlive = keepAlive();
 
   constructor(
     readonly address: string,
     credentials: Credentials,
     private readonly timeoutMs: number,
     /** An open connection to use, because a new one may lead to another process. */
-    channelOverride?: ChannelInterface,
-  ) {
-    const channel = credentials.channel(address);
-    this.client = new ServerReflectionClient(address, channel, {
-      ...leaderChannelOptions(),
-      ...(channelOverride !== undefined && { channelOverride }),
-    });
-  }
+    private readonly channel = new Channel(address, { credentials }),
+  ) {}
 
   /** Returns the full names of the services. */
   async serviceNames(): Promise<string[]> {
@@ -70,33 +66,39 @@ export class ReflectedProcess {
     requests: AsyncIterable<Message> | Iterable<Message>,
     interrupted: AbortSignal,
   ): AsyncGenerator<Message> {
-    const delivery = new Delivery(methodKind === 'unary' ? Date.now() + this.timeoutMs : Infinity);
-    const stream = this.client.makeBidiStreamRequest(
-      `/${parent.typeName}/${name}`,
-      (message: Message) => Buffer.from(toBinary(input, message)),
-      (bytes: Buffer): Message => fromBinary(output, bytes),
-      new Metadata(),
-      delivery.options,
+    const method = {
+      path: `/${parent.typeName}/${name}`,
+      requestSerialize: (message: Message) => Buffer.from(toBinary(input, message)),
+      responseDeserialize: (bytes: Buffer): Message => fromBinary(output, bytes),
+    };
+    const answers = new Readable({ objectMode: true, read: () => call.setPaused(false) });
+    let failure: Error | null = null;
+    const call = this.channel.stream(
+      method,
+      methodKind === 'unary' ? { timeoutMs: this.timeoutMs } : {},
+      {
+        onMessage: (message): void => call.setPaused(!answers.push(message)),
+        onEnd: (error) => {
+          if (error !== null) failure ??= failureOfCall(error, this.address, error.mayHaveEffect);
+          answers.push(null);
+        },
+      },
     );
-    const cancel = (): void => stream.cancel();
+    const cancel = (): void => call.cancel();
     interrupted.addEventListener('abort', cancel);
-    let fault: Error | null = null;
     const send = async (): Promise<void> => {
       for await (const request of requests) {
-        if (stream.write(request)) continue;
-        await new Promise((resolve) => stream.once('drain', resolve));
+        await new Promise((resolve) => call.write(request, resolve));
       }
-      stream.end();
+      call.end();
     };
     send().catch((error: Error) => {
-      fault = error;
+      failure = error;
       cancel();
     });
     try {
-      for await (const message of stream) yield message as Message;
-    } catch (error) {
-      const failure = error as ServiceError;
-      throw fault ?? failureOfCall(failure, this.address, delivery.mayHaveEffect(failure));
+      for await (const message of answers) yield message as Message;
+      if (failure !== null) throw failure;
     } finally {
       interrupted.removeEventListener('abort', cancel);
       cancel();
@@ -104,23 +106,20 @@ export class ReflectedProcess {
   }
 
   close(): void {
-    this.client.close();
+    clock.clear(this.keepAlive);
+    this.channel.close();
   }
 
   /** Returns null if the process does not know what is asked for. */
   private ask(question: Question): Promise<Answer | null> {
     return new Promise((resolve, reject) => {
-      const deadline = Date.now() + this.timeoutMs;
-      const stream = this.client.serverReflectionInfo(new Metadata(), { deadline });
-      stream.on('data', ({ messageResponse }: ServerReflectionResponse) => {
-        stream.end();
-        resolve(messageResponse ?? null);
-      });
-      stream.on('error', (error: ServiceError) => {
+      const { serverReflectionInfo: method } = ServerReflectionService;
+      const request = { host: '', messageRequest: question };
+      this.channel.unary(method, request, { timeoutMs: this.timeoutMs }, (outcome) => {
         // No reflection changes anything, so a late answer is no unknown outcome.
-        reject(failureOfCall(error, this.address, false));
+        if (outcome instanceof CallError) reject(failureOfCall(outcome, this.address, false));
+        else resolve(outcome.messageResponse ?? null);
       });
-      stream.write({ host: '', messageRequest: question });
     });
   }
 }

@@ -1,11 +1,11 @@
 import { createInterface } from 'node:readline';
 
 import type { DescMessage, DescMethod, DescService, Message } from '@bufbuild/protobuf';
-import type { ChannelInterface } from '@grpc/grpc-js';
 import { type Command, Option } from 'commander';
 
 import type { ReflectedProcess } from '../call/reflected-process.js';
 import { MemberState } from '../../core/view/view.js';
+import type { Channel } from '../../transport/grpc/channel.js';
 import type { Credentials } from '../../transport/security/credentials.js';
 import type { Session } from '../session.js';
 import { CommandError } from '../exit-code.js';
@@ -16,7 +16,7 @@ const FIND_MS = 3000;
 
 interface Place {
   readonly address: string;
-  readonly channel?: ChannelInterface;
+  readonly channel?: Channel;
 }
 
 const HELP = `

@@ -1,5 +1,6 @@
 import { randomInt } from 'node:crypto';
 
+import { clock, type Timer } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { LeaseId, LeaseStatus, Revision } from '../../core/common/ordered.js';
@@ -20,7 +21,7 @@ export interface Moment {
 }
 
 export function momentNow(): Moment {
-  return { monotonicMs: performance.now(), wallMs: Date.now() };
+  return { monotonicMs: clock.now(), wallMs: clock.wallMs() };
 }
 
 /**
@@ -97,7 +98,7 @@ export class LeaseRenewals {
   private readonly leases = new Map<Renewer, Set<LeaseTime>>();
   /** Renewers whose leases must not keep the process running. */
   private readonly closed = new WeakSet<Renewer>();
-  private timer: NodeJS.Timeout | undefined;
+  private timer: Timer | undefined;
   /** When the timer ends, by the monotonic clock. */
   private wakesMs = Infinity;
 
@@ -142,11 +143,11 @@ export class LeaseRenewals {
     if (monotonicMs + delayMs >= this.wakesMs) return;
     this.stop();
     this.wakesMs = monotonicMs + delayMs;
-    this.timer = setTimeout(() => this.wake(), Math.max(1, Math.ceil(delayMs)));
+    this.timer = clock.setTimeout(() => this.wake(), Math.max(1, Math.ceil(delayMs)));
   }
 
   private stop(): void {
-    clearTimeout(this.timer);
+    clock.clear(this.timer);
     this.wakesMs = Infinity;
   }
 

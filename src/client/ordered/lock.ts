@@ -1,8 +1,8 @@
 import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
 import process from 'node:process';
-import { setTimeout as sleep } from 'node:timers/promises';
 
+import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { KeyRange, KeyVersion, OrderedAnswer, Revision } from '../../core/common/ordered.js';
@@ -155,7 +155,7 @@ export class Lock {
           signal?.throwIfAborted();
           // If the lease has ended meanwhile, others may have the lock.
           if (!lock.held) continue;
-          setTimeout(() => void lock.guard(seen, quietMs), UNWATCHED_MS).unref();
+          clock.setTimeout(() => void lock.guard(seen, quietMs), UNWATCHED_MS).unref();
           return lock;
         } catch (error) {
           const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
@@ -269,7 +269,7 @@ export class Lock {
       if (!(error instanceof KvsError)) throw error;
       // The next read reports a failure that lasts. Only a waiter keeps the process running.
       const pauseMs = error.code === 'COMPACTED' ? 0 : AGAIN_MS;
-      await sleep(pauseMs, undefined, { signal, ref: signal !== undefined });
+      await sleep(pauseMs, { signal, ref: signal !== undefined });
     }
     return null;
   }
@@ -286,7 +286,7 @@ class Wait {
   hasBegun = false;
   isLate = false;
   private present = new AbortController();
-  private timer: NodeJS.Timeout | undefined;
+  private timer: Timer | undefined;
 
   constructor(
     private readonly waitMs: number,
@@ -317,24 +317,24 @@ class Wait {
     if (this.hasBegun) return;
     this.hasBegun = true;
     if (this.waitMs === Infinity) return;
-    this.timer = setTimeout(() => {
+    this.timer = clock.setTimeout(() => {
       this.isLate = true;
       this.endAttempt();
     }, this.waitMs);
   }
 
   end(): void {
-    clearTimeout(this.timer);
+    clock.clear(this.timer);
     this.signal?.removeEventListener('abort', this.endAttempt);
   }
 }
 
 /** Resolves when the promise is settled, or after `LEAVE_MS`. */
 async function briefly(leaving: Promise<void>): Promise<void> {
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise((resolve) => (timer = setTimeout(resolve, LEAVE_MS)));
+  let timer: Timer | undefined;
+  const late = new Promise<void>((resolve) => (timer = clock.setTimeout(resolve, LEAVE_MS)));
   await Promise.race([leaving.catch(() => undefined), late]);
-  clearTimeout(timer);
+  clock.clear(timer);
 }
 
 /** Yields the oldest key of a lock's queue whenever it changes; null: the queue is empty. */

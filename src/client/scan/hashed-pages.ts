@@ -1,5 +1,4 @@
-import { setTimeout as sleep } from 'node:timers/promises';
-
+import { clock, sleep } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
 import type { BucketId, Key, LogId } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
@@ -48,7 +47,7 @@ export class HashedPages implements Pages<ExportedRecord> {
   async fetch(): Promise<readonly ExportedRecord[]> {
     const { start, end } = this.position.range;
     if (end !== '' && start >= end) return this.merge([]);
-    const untilMs = performance.now() + this.timeoutMs;
+    const untilMs = clock.now() + this.timeoutMs;
     do {
       const streams = (this.streams ??= await this.open());
       const filled = await Promise.all(streams.map((one) => this.fill(one, streams.length)));
@@ -56,7 +55,7 @@ export class HashedPages implements Pages<ExportedRecord> {
       // An answer from a newer view makes the client fetch that view.
       this.streams = null;
       await sleep(REGROUP_MS);
-    } while (performance.now() < untilMs);
+    } while (clock.now() < untilMs);
     const why = 'the scan did not end in time, because the servers are regrouping their buckets';
     throw KvsError.ofCode(Code.Unavailable, why, 'continue with the cursor of the scan');
   }

@@ -2,6 +2,7 @@ import { lookup } from 'node:dns/promises';
 import { isIP } from 'node:net';
 
 import { formatAddress, isLoopback, parseAddress } from '../address.js';
+import { clock } from '../../runtime/clock.js';
 
 /** Most addresses that are kept from one name, and from the answers of view leaders. */
 const MOST_ADDRESSES = 32;
@@ -84,7 +85,7 @@ export class Candidates {
   /** Looks the names up again whose records are older than `ageMs`. */
   refresh(ageMs: number): void {
     for (const [address, given] of this.given) {
-      if (!given.isName || performance.now() - given.lookedUpMs < ageMs) continue;
+      if (!given.isName || clock.now() - given.lookedUpMs < ageMs) continue;
       given.lookup ??= this.lookUp(address, given);
     }
   }
@@ -106,7 +107,7 @@ export class Candidates {
     if (records.length > 0) given.records = records;
     else if (given.records.length === 0) given.records = [address];
     given.lookup = null;
-    given.lookedUpMs = performance.now();
+    given.lookedUpMs = clock.now();
     this.onChange();
   }
 }

@@ -1,7 +1,6 @@
-import { connectivityState, type ServiceError } from '@grpc/grpc-js';
-
-import type { LeaderServiceClient } from '../../wire/gen/kvs/v1/leader.js';
-import { codeOf, denialIn, STANDBY } from '../grpc-errors.js';
+import { clock, type Timer } from '../../runtime/clock.js';
+import { type CallError, STANDBY } from '../grpc/call-error.js';
+import type { Channel } from '../grpc/channel.js';
 import { canWork, PATIENCE_MS, type Peer, Prober, type ProberOptions } from './prober.js';
 
 /**
@@ -36,12 +35,12 @@ export interface Monitor {
 /**
  * Finds the active view leader for servers and clients (H1). It asks all candidates at once, so a
  * silent one delays nothing. A single address is used without asking until it proves to be one of
- * several view leaders.
+ * several view leaders. It does not keep the process alive.
  */
 export class LeaderFinder {
   private readonly prober: Prober;
   /** When a view leader last answered that was active and reached its store. */
-  private workedMs = performance.now();
+  private workedMs = clock.now();
   /** The highest number of takeovers in any answer. */
   private takeovers = 0;
   /** The peer of a call that has just failed. The next search prefers another one. */
@@ -53,7 +52,7 @@ export class LeaderFinder {
       const answer = peer?.answer ?? null;
       if (answer === null) return;
       this.takeovers = Math.max(this.takeovers, answer.takeovers);
-      if (canWork(answer) && !answer.relayed) this.workedMs = performance.now();
+      if (canWork(answer) && !answer.relayed) this.workedMs = clock.now();
     });
   }
 
@@ -67,9 +66,9 @@ export class LeaderFinder {
     return this.prober.all;
   }
 
-  /** Returns a client for the view leader or server at any address. */
-  clientOf(address: string): LeaderServiceClient {
-    return this.prober.connectionTo(this.prober.peerAt(address)).client;
+  /** Returns a usable channel to the view leader or server at any address. */
+  channelTo(address: string): Channel {
+    return this.prober.connectionTo(this.prober.peerAt(address));
   }
 
   /** Returns the address as the user gave it, for messages. */
@@ -83,16 +82,16 @@ export class LeaderFinder {
   }
 
   /** Call when a call to an address that `find` returned has failed, or a standby refused one. */
-  onFailure(address: string, error: ServiceError): void {
+  onFailure(address: string, error: CallError): void {
     const peer = this.prober.peerAt(address);
-    if (codeOf(error) !== STANDBY) this.failed = peer;
+    if (error.code !== STANDBY) this.failed = peer;
     this.prober.onFailure(peer, error);
   }
 
   /** Drops connections that are not established, because their packets may have been lost. */
   reconnect(): void {
     for (const peer of this.prober.all) {
-      if (peer.connection?.state !== connectivityState.READY) this.prober.disconnect(peer);
+      if (peer.connection?.isReady !== true) this.prober.disconnect(peer);
     }
   }
 
@@ -110,10 +109,10 @@ export class LeaderFinder {
       let fallback: Peer | null = null;
       /** True while a single address is connected to, without a probe. */
       let isPatient = wanted !== 'any';
-      let choosing: NodeJS.Timeout | undefined;
-      let next: NodeJS.Timeout | undefined;
+      let choosing: Timer | undefined;
+      let next: Timer | undefined;
       const end = (peer: Peer | null): void => {
-        for (const timer of [deadline, choosing, next]) clearTimeout(timer);
+        for (const timer of [deadline, choosing, next]) clock.clear(timer);
         if (listeners.delete(look)) this.failed = null;
         resolve(peer?.address ?? null);
       };
@@ -125,7 +124,7 @@ export class LeaderFinder {
         if (fallback === null || rankOf(peer) > rankOf(fallback)) fallback = peer;
         // A standby's answer counts only when the active view leader has had all its time.
         if (peer.answer?.role !== 'standby')
-          choosing ??= setTimeout(() => end(fallback), CHOICE_MS);
+          choosing ??= clock.setTimeout(() => end(fallback), CHOICE_MS).unref();
       };
       const look = (probed: Peer | null): void => {
         if (prober.isClosed) end(null);
@@ -134,11 +133,10 @@ export class LeaderFinder {
         const { all } = prober;
         if (!prober.isShared && candidates.only !== null && isPatient) {
           const connection = prober.connectionTo(all[0]!);
-          connection.open(PATIENCE_MS, () => {
+          connection.whenSettled(() => {
+            if (!isPatient || !listeners.has(look)) return;
             // The name may have another record by now.
-            if (connection.state === connectivityState.READY || !candidates.isLookingUp) {
-              end(all[0]!);
-            }
+            if (connection.isReady || !candidates.isLookingUp) end(all[0]!);
           });
           return;
         }
@@ -151,7 +149,7 @@ export class LeaderFinder {
       };
       const round = (): void => {
         const isAlone = isPatient && !prober.isShared && candidates.only !== null;
-        next = setTimeout(again, isAlone ? PATIENCE_MS : this.roundMs());
+        next = clock.setTimeout(again, isAlone ? PATIENCE_MS : this.roundMs()).unref();
         candidates.refresh(RECORDS_MS.searching);
         asked.clear();
         look(null);
@@ -160,7 +158,7 @@ export class LeaderFinder {
         isPatient = false;
         round();
       };
-      const deadline = setTimeout(() => end(fallback), mostMs);
+      const deadline = clock.setTimeout(() => end(fallback), mostMs).unref();
       listeners.add(look);
       round();
     });
@@ -178,9 +176,9 @@ export class LeaderFinder {
     let isAnswered = true;
     let isSilent = false;
     let checks = 0;
-    let timer: NodeJS.Timeout | undefined;
+    let timer: Timer | undefined;
     const stop = (): void => {
-      clearTimeout(timer);
+      clock.clear(timer);
       isSilent = false;
       if (prober.listeners.delete(look) && !prober.all.includes(own)) prober.disconnect(own);
     };
@@ -201,7 +199,7 @@ export class LeaderFinder {
       }
     };
     const check = (): void => {
-      clearTimeout(timer);
+      clock.clear(timer);
       isSilent = prober.isShared && !isAnswered;
       // A view leader that is cut off from its store cannot learn that it was replaced.
       const isDoubted = isSilent || (known !== null && !canWork(known));
@@ -212,7 +210,7 @@ export class LeaderFinder {
       for (const peer of new Set([own, ...(isRound ? prober.all : [])])) {
         prober.probe(peer, isDoubted);
       }
-      timer = setTimeout(check, isDoubted ? this.roundMs() : this.options.checkMs).unref();
+      timer = clock.setTimeout(check, isDoubted ? this.roundMs() : this.options.checkMs).unref();
     };
     const hurry = (): void => {
       if (!prober.listeners.has(look)) return;
@@ -240,7 +238,7 @@ export class LeaderFinder {
     // The call itself reports the reason of a failure that waiting does not change.
     const isAlone = !this.isShared && this.prober.candidates.only !== null;
     if (isAlone) return 'best';
-    if (answer === null) return failure !== null && denialIn(failure) !== null ? 'usable' : 'none';
+    if (answer === null) return failure !== null && failure.denial() !== null ? 'usable' : 'none';
     if (answer.role !== 'active') return wanted === 'any' ? 'usable' : 'none';
     if (answer.relayed) return wanted === 'active' ? 'none' : 'usable';
     const isNewest = answer.takeovers >= this.takeovers;
@@ -250,7 +248,7 @@ export class LeaderFinder {
 
   private roundMs(): number {
     const { least, most, share } = ROUND_MS;
-    const grownMs = (performance.now() - this.workedMs) * share;
+    const grownMs = (clock.now() - this.workedMs) * share;
     return Math.max(least, Math.min(most, 2 * this.options.checkMs, grownMs));
   }
 }

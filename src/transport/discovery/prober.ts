@@ -1,16 +1,10 @@
-import {
-  type ChannelOptions,
-  type ClientUnaryCall,
-  connectivityState,
-  type ServiceError,
-} from '@grpc/grpc-js';
-
-import type { ListLeadersResponse } from '../../wire/gen/kvs/v1/leader.js';
-import { metadataFor } from '../cluster-id.js';
-import { activeIn, codeOf, STANDBY } from '../grpc-errors.js';
+import { clock } from '../../runtime/clock.js';
+import { LeaderServiceService, type ListLeadersResponse } from '../../wire/gen/kvs/v1/leader.js';
+import { CallError, STANDBY } from '../grpc/call-error.js';
+import type { Cancellable } from '../grpc/channel-call.js';
+import { Channel } from '../grpc/channel.js';
 import type { Credentials } from '../security/credentials.js';
 import { Candidates, type Resolve } from './candidates.js';
-import { Connection } from './connection.js';
 
 /** Timeout of a probe. It is long, because a slow answer is still of use. */
 const PROBE_MS = 5000;
@@ -26,7 +20,8 @@ export interface ProberOptions {
   /** `HOST:PORT` of view leaders or servers. A name may have several records. */
   readonly addresses: readonly string[];
   readonly credentials: Credentials;
-  readonly channel: ChannelOptions;
+  /** See `ChannelOptions`. */
+  readonly pingMs: number;
   /** Returns the cluster that probes name (I1); '': any. */
   readonly clusterId: () => string;
   /** False if only the given addresses may be called. */
@@ -36,10 +31,10 @@ export interface ProberOptions {
 
 /** What is known of the process at one address. */
 export class Peer {
-  connection: Connection | null = null;
+  connection: Channel | null = null;
   /** The outcome of the last probe; null before the first. */
-  outcome: ListLeadersResponse | ServiceError | null = null;
-  readonly probes = new Set<ClientUnaryCall>();
+  outcome: ListLeadersResponse | CallError | null = null;
+  readonly probes = new Set<Cancellable>();
   probedMs = -Infinity;
   isCandidate = false;
 
@@ -50,11 +45,11 @@ export class Peer {
   ) {}
 
   get answer(): ListLeadersResponse | null {
-    return this.outcome instanceof Error ? null : this.outcome;
+    return this.outcome instanceof CallError ? null : this.outcome;
   }
 
-  get failure(): ServiceError | null {
-    return this.outcome instanceof Error ? this.outcome : null;
+  get failure(): CallError | null {
+    return this.outcome instanceof CallError ? this.outcome : null;
   }
 }
 
@@ -67,7 +62,7 @@ export class Prober {
   /** Receive each peer whose probe has ended; null if the candidates changed, and at `close`. */
   readonly listeners = new Set<(peer: Peer | null) => void>();
   private readonly peers = new Map<string, Peer>();
-  private readonly connections = new Set<Connection>();
+  private readonly connections = new Set<Channel>();
 
   constructor(private readonly options: ProberOptions) {
     this.candidates = new Candidates(options.addresses, () => this.onChange(), options.resolve);
@@ -88,20 +83,22 @@ export class Prober {
     return peer;
   }
 
-  /** Replaces a connection with former certificates, because the peer may refuse them. */
-  connectionTo(peer: Peer): Connection {
-    const { credentials, channel } = this.options;
-    if (peer.connection?.version === credentials.version) return peer.connection;
+  /** Also replaces a connection with former certificates, because the peer may refuse them. */
+  connectionTo(peer: Peer): Channel {
+    const { credentials, pingMs } = this.options;
+    const present = peer.connection;
+    if (present?.isUsable === true && present.version === credentials.version) return present;
     this.disconnect(peer);
-    peer.connection = new Connection(peer.address, peer.name, credentials, channel);
-    this.connections.add(peer.connection);
+    peer.connection = new Channel(peer.address, { credentials, name: peer.name, pingMs });
+    if (this.isClosed) peer.connection.close();
+    else this.connections.add(peer.connection);
     return peer.connection;
   }
 
   /** `isEager`: a load balancer that has chosen a standby gets another chance. */
   probe(peer: Peer, isEager: boolean): void {
     if (this.isClosed) return;
-    const now = performance.now();
+    const now = clock.now();
     const { probes } = peer;
     if (probes.size > 0) {
       const patienceMs = this.candidates.isOnlyGiven(peer.address)
@@ -112,16 +109,17 @@ export class Prober {
     } else if (isEager && mayBeBalanced(peer)) this.disconnect(peer);
     peer.probedMs = now;
     const connection = this.connectionTo(peer);
-    const call = connection.client.listLeaders(
+    const call = connection.unary(
+      LeaderServiceService.listLeaders,
       { id: '', address: '', zone: '', machine: '' },
-      metadataFor(this.options.clusterId()),
-      { deadline: Date.now() + PROBE_MS },
-      (error, answer) => {
+      { clusterId: this.options.clusterId(), timeoutMs: PROBE_MS },
+      (outcome) => {
         if (!probes.delete(call) || this.isClosed) return;
-        if (error === null) this.settleOn(peer, connection);
-        peer.outcome = error ?? answer;
-        if (error === null) this.learnFrom(answer);
-        else if (peer.connection === connection) this.onFailure(peer, error);
+        peer.outcome = outcome;
+        if (!(outcome instanceof CallError)) {
+          this.settleOn(peer, connection);
+          this.learnFrom(outcome);
+        } else if (peer.connection === connection) this.onFailure(peer, outcome);
         for (const listener of this.listeners) listener(peer);
       },
     );
@@ -129,12 +127,12 @@ export class Prober {
   }
 
   /** Call when any call to the peer has failed. */
-  onFailure(peer: Peer, error: ServiceError): void {
-    const isStandby = codeOf(error) === STANDBY;
-    if (isStandby || peer.connection?.state !== connectivityState.READY) this.disconnect(peer);
+  onFailure(peer: Peer, error: CallError): void {
+    const isStandby = error.code === STANDBY;
+    if (isStandby || peer.connection?.isReady !== true) this.disconnect(peer);
     if (!isStandby) return;
     this.isShared = true;
-    if (this.options.followsHints) this.candidates.learn([activeIn(error)], false);
+    if (this.options.followsHints) this.candidates.learn([error.active], false);
   }
 
   /** The next call opens a new connection. Calls on the former one continue. */
@@ -153,7 +151,7 @@ export class Prober {
   }
 
   /** Keeps the connection that has answered first, and gives up the probes on other ones. */
-  private settleOn(peer: Peer, connection: Connection): void {
+  private settleOn(peer: Peer, connection: Channel): void {
     cancelProbes(peer);
     if (peer.connection === connection || this.peers.get(peer.address) !== peer) return;
     this.disconnect(peer);

@@ -1,22 +1,20 @@
 import { Buffer } from 'node:buffer';
 import { EventEmitter } from 'node:events';
 import { isIP, type Socket } from 'node:net';
-import { unescape } from 'node:querystring';
 import { TLSSocket } from 'node:tls';
 
-import { status } from '@grpc/grpc-js';
-
+import { clock, type Timer } from '../../runtime/clock.js';
 import { parseAddress } from '../address.js';
-import { CLUSTER_FIELD } from '../cluster-id.js';
 import { ClientConnection } from '../http2/client-connection.js';
 import { HEAD_BYTES } from '../http2/frame.js';
-import { encodeFields, type HeaderField, type HeaderFields, valueOf } from '../http2/hpack.js';
 import type { Stream, OnWritten } from '../http2/stream.js';
 import { chainOf, ownEndOf } from '../security/chain.js';
 import { type Credentials, PLAIN } from '../security/credentials.js';
+import { STATUS } from './call-error.js';
 import { frameFor, withRoom } from './frame-for.js';
 import { MessageReader } from './message-reader.js';
 import type { Ended } from './method.js';
+import { endIn, requestBlock } from './request-fields.js';
 
 const EMPTY = Buffer.alloc(0);
 /** Time that a server has to end a stream after the client has ended it. */
@@ -62,12 +60,12 @@ export class ClientCall extends EventEmitter {
   isPolled: () => boolean = () => false;
   /** Time that the connection took to open, ms. A slow link or server gets more for pings. */
   private openingMs = 0;
-  private readonly beganMs = performance.now();
+  private readonly beganMs = clock.now();
   private isOver = false;
   private wroteMs = 0;
   private pingedMs = 0;
   /** Runs until the server is heard after the last write, so an idle client is not woken. */
-  private pinger: NodeJS.Timeout | null = null;
+  private pinger: Timer | null = null;
 
   constructor(
     address: string,
@@ -83,35 +81,30 @@ export class ClientCall extends EventEmitter {
     this.socket.once('error', (error) => {
       this.isRefused = isRefusal(error);
     });
-    this.connection = new ClientConnection(this.socket, {
+    const onGone = (why: string): void => this.close(STATUS.UNAVAILABLE, why);
+    this.connection = new ClientConnection(this.socket, true, {
       onBegun: () => this.onBegun(),
-      onFields: (fields, last) => this.onFields(fields, last),
-      onData: (chunk, start, end, last) => {
-        this.reader.read(chunk, start, end);
-        if (last) this.close(status.UNKNOWN, 'the server closed the stream');
-      },
-      onGone: (why) => this.close(status.UNAVAILABLE, why),
+      onClosed: onGone,
     });
     this.reader = new MessageReader(
       (message, isCompressed) => {
-        if (isCompressed) this.close(status.INTERNAL, 'a compressed message');
+        if (isCompressed) this.close(STATUS.INTERNAL, 'a compressed message');
         else this.emit('data', message);
       },
-      (why) => this.close(status.RESOURCE_EXHAUSTED, why),
+      (why) => this.close(STATUS.RESOURCE_EXHAUSTED, why),
       this.connection.memory,
     );
-    const { authorization } = credentials;
-    const fields: HeaderField[] = [
-      [':method', 'POST'],
-      [':scheme', 'http'],
-      [':path', path],
-      [':authority', address],
-      ['te', 'trailers'],
-      ['content-type', 'application/grpc'],
-    ];
-    if (authorization !== '') fields.push(['authorization', authorization]);
-    if (clusterId !== '') fields.push([CLUSTER_FIELD, clusterId]);
-    this.stream = this.connection.begin(encodeFields(fields));
+    this.stream = this.connection.begin(requestBlock({ address, path, clusterId }, credentials), {
+      onFields: (fields, last) => {
+        const ended = endIn(fields, last);
+        if (ended !== null) this.close(ended.status, ended.details);
+      },
+      onData: (chunk, start, end, last) => {
+        this.reader.read(chunk, start, end);
+        if (last) this.close(STATUS.UNKNOWN, 'the server closed the stream');
+      },
+      onGone,
+    });
     // Set after the name is resolved, because that may take longer than an answer may take.
     const wait = (): void => {
       this.socket.setTimeout(patience.connectMs);
@@ -157,15 +150,15 @@ export class ClientCall extends EventEmitter {
    * wait for room, because a dead connection would otherwise never be written to again.
    */
   expectLife(): void {
-    this.wroteMs = performance.now();
+    this.wroteMs = clock.now();
     if (this.socket.destroyed) return;
-    this.pinger ??= setInterval(() => this.look(), this.patience.pingMs).unref();
+    this.pinger ??= clock.setInterval(() => this.look(), this.patience.pingMs).unref();
   }
 
   /** Ends the client's side; the server then ends the stream. */
   end(): void {
     this.stream.end(EMPTY);
-    setTimeout(() => this.socket.destroy(), LINGER_MS).unref();
+    clock.setTimeout(() => this.socket.destroy(), LINGER_MS).unref();
   }
 
   /** Ends the call now, without an event. */
@@ -175,7 +168,7 @@ export class ClientCall extends EventEmitter {
     this.connection.close('cancelled');
   }
 
-  private close(code: status, details: string): void {
+  private close(code: number, details: string): void {
     if (this.isOver) return;
     this.cancel();
     this.emit('closed', { code, details } satisfies Ended);
@@ -185,7 +178,7 @@ export class ClientCall extends EventEmitter {
   private onTimeout(): void {
     const { socket } = this;
     const { connecting, bytesRead } = socket;
-    setImmediate(() => {
+    clock.setImmediate(() => {
       const isAsBefore = socket.connecting === connecting && socket.bytesRead === bytesRead;
       if (isAsBefore) this.timeOut('no answer in time');
     });
@@ -193,37 +186,30 @@ export class ClientCall extends EventEmitter {
 
   private timeOut(details: string): void {
     this.hasTimedOut = true;
-    this.close(status.UNAVAILABLE, details);
+    this.close(STATUS.UNAVAILABLE, details);
   }
 
   private onBegun(): void {
-    this.openingMs = performance.now() - this.beganMs;
+    this.openingMs = clock.now() - this.beganMs;
     this.socket.setTimeout(0);
     this.socket.once('close', () => this.stopPinger());
     this.emit('open');
   }
 
-  private onFields(fields: HeaderFields, last: boolean): void {
-    if (!last) return;
-    const code = Number(valueOf(fields, 'grpc-status') ?? status.UNKNOWN);
-    const details = unescape(valueOf(fields, 'grpc-message') ?? '');
-    this.close(code, details === '' ? 'the server closed the stream' : details);
-  }
-
   private stopPinger(): void {
-    if (this.pinger !== null) clearInterval(this.pinger);
+    clock.clear(this.pinger);
     this.pinger = null;
   }
 
   /** Sends pings, because the system does not close a connection that was cut silently. */
   private look(): void {
-    const now = performance.now();
+    const now = clock.now();
     const { pingMs, answerMs } = this.patience;
     const { heardMs } = this.connection;
     if (heardMs <= this.pingedMs) {
       const isOver = now - this.pingedMs >= answerMs + 2 * this.openingMs;
       // The answer may have arrived already if only the event loop is late.
-      setImmediate(() => {
+      clock.setImmediate(() => {
         if (this.connection.heardMs >= this.pingedMs) return;
         if (isOver) this.timeOut('no answer to a ping');
         else this.emit('silent');
@@ -236,9 +222,8 @@ export class ClientCall extends EventEmitter {
 }
 
 /** A name with several addresses fails with the errors of all. */
-function isRefusal(error: NodeJS.ErrnoException): boolean {
-  if (error instanceof AggregateError) return error.errors.every(isRefusal);
-  return error.code === 'ECONNREFUSED';
+function isRefusal({ code, errors }: NodeJS.ErrnoException & { errors?: Error[] }): boolean {
+  return errors === undefined ? code === 'ECONNREFUSED' : errors.every(isRefusal);
 }
 
 function ignore(): void {}

@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer';
 import type { Socket } from 'node:net';
 
+import { runFakeTicks } from '../../runtime/clock.js';
 import { Http2Connection } from './connection.js';
 import {
-  ConnectionError,
   DEFAULT_WINDOW_BYTES,
   frameOf,
   FrameType,
@@ -17,54 +17,76 @@ import {
 } from './frame.js';
 import type { HeaderFields } from './hpack.js';
 import { Memory } from './memory.js';
-import { Stream, type StreamOwner } from './stream.js';
+import { type OnWritten, Stream, type StreamOwner } from './stream.js';
 
-/** First bytes that a client sends. A server that supports `Direct` then accepts large frames. */
-const HELLO = Buffer.concat([
-  PREFACE,
-  settingsOf([
-    [Setting.Direct, 1],
-    [Setting.HeaderTableSize, 0],
-    [Setting.EnablePush, 0],
-    [Setting.InitialWindowSize, LARGEST_WINDOW_BYTES],
-    [Setting.MaxFrameSize, LARGEST_FRAME_BYTES],
-  ]),
-  windowUpdate(0, LARGEST_WINDOW_BYTES - DEFAULT_WINDOW_BYTES),
-]);
-/** Limit of the data that waits because the server does not accept it. */
-const UNSENT_BYTES = 256 * 1024 * 1024;
-/** The only stream of a connection; streams of clients have odd numbers. */
-const STREAM = 1;
+/** Bytes that a server may send on a stream of a shared connection before they are read. */
+const SHARED_WINDOW_BYTES = 4 * 1024 * 1024;
 
-/** Receives what a server sends on the only stream. */
-export interface ClientOwner extends StreamOwner {
-  /** The server's settings have arrived. Nothing that was written before has left. */
-  onBegun(): void;
-  /** The head or the end of the answer has arrived. */
-  onFields(fields: HeaderFields, last: boolean): void;
+function helloOf(windowBytes: number, ...more: [number, number][]): Buffer {
+  return Buffer.concat([
+    PREFACE,
+    settingsOf([
+      ...more,
+      [Setting.HeaderTableSize, 0],
+      [Setting.EnablePush, 0],
+      [Setting.InitialWindowSize, windowBytes],
+      [Setting.MaxFrameSize, LARGEST_FRAME_BYTES],
+    ]),
+    windowUpdate(0, LARGEST_WINDOW_BYTES - DEFAULT_WINDOW_BYTES),
+  ]);
 }
 
-/** The client's end of a connection with one stream. */
+/** First bytes that a client sends. A server that supports `Direct` then accepts large frames. */
+const HELLO = {
+  direct: helloOf(LARGEST_WINDOW_BYTES, [Setting.Direct, 1]),
+  shared: helloOf(SHARED_WINDOW_BYTES),
+} as const;
+/** Limit of the data that waits because the server does not accept it. */
+const UNSENT_BYTES = 256 * 1024 * 1024;
+
+export interface ConnectionCallbacks {
+  /** The server's settings have arrived. */
+  onBegun(): void;
+  /** The server takes no further requests. It still answers those that it has begun. */
+  onGoAway?(): void;
+  onClosed(why: string): void;
+}
+
+/** Receives what a server sends on one stream. */
+export interface ClientOwner extends StreamOwner {
+  /** The head or the end of the answer has arrived. */
+  onFields(fields: HeaderFields, last: boolean): void;
+  /** The server has refused the stream before it read the request (§8.7). */
+  onRefused?(): void;
+}
+
+/** The client's end of a connection. Its socket does not keep the process alive. */
 export class ClientConnection extends Http2Connection {
+  /** `isDirect`: the connection has one stream, and no flow control but TCP's. */
   constructor(
     socket: Socket,
-    private readonly owner: ClientOwner,
+    isDirect: boolean,
+    private readonly callbacks: ConnectionCallbacks,
   ) {
     super(socket, new Memory(UNSENT_BYTES));
-    this.isDirect = true;
+    this.isDirect = isDirect;
     // The server reads no more until its answers are read, so each end would wait for the other.
     this.cloggedBytes = Infinity;
     this.reader.maxFrameBytes = LARGEST_FRAME_BYTES;
-    socket.write(HELLO);
+    runFakeTicks();
+    socket.unref();
+    socket.write(isDirect ? HELLO.direct : HELLO.shared);
   }
 
-  /** Sends the request; `block`: its encoded fields. */
-  begin(block: Buffer): Stream {
-    this.lastId = STREAM;
-    const stream = new Stream(this, STREAM, this.peerWindow, LARGEST_WINDOW_BYTES);
-    stream.owner = this.owner;
-    this.streams.set(STREAM, stream);
-    this.writeFields(STREAM, block, false);
+  /** Sends a request; `block`: its encoded fields. */
+  begin(block: Buffer, owner: ClientOwner): Stream {
+    // Streams of clients have odd numbers.
+    this.lastId += this.lastId === 0 ? 1 : 2;
+    const windowBytes = this.isDirect ? LARGEST_WINDOW_BYTES : SHARED_WINDOW_BYTES;
+    const stream = new Stream(this, this.lastId, this.peerWindow, windowBytes);
+    stream.owner = owner;
+    this.streams.set(stream.id, stream);
+    this.writeFields(stream.id, block, false);
     return stream;
   }
 
@@ -72,21 +94,40 @@ export class ClientConnection extends Http2Connection {
     this.writeFrame(frameOf(FrameType.Ping, 0, 0, Buffer.alloc(8)));
   }
 
+  override writeFrame(frame: Buffer, written?: OnWritten): boolean {
+    runFakeTicks();
+    return super.writeFrame(frame, written);
+  }
+
+  override frame(type: number, flags: number, id: number, payload: Buffer): void {
+    if (type === FrameType.GoAway) this.callbacks.onGoAway?.();
+    const owner = type === FrameType.ResetStream ? this.ownerOf(id) : undefined;
+    if (owner !== undefined && payload.readUInt32BE() === Reason.Refused) owner.onRefused?.();
+    super.frame(type, flags, id, payload);
+    // `Stream.lose` does not notify an owner that has ended its side and waits for the window.
+    owner?.onGone('the peer gave the stream up');
+  }
+
   protected override onBegun(): void {
-    this.owner.onBegun();
+    this.callbacks.onBegun();
   }
 
   protected onFields(id: number, fields: HeaderFields, last: boolean): void {
-    if (id !== STREAM) throw new ConnectionError(Reason.Protocol, `fields of stream ${id}`);
     const stream = this.streams.get(id);
-    if (stream === undefined || stream.isReset) return;
-    stream.isRead = last;
-    this.owner.onFields(fields, last);
+    if (stream === undefined) this.checkEnded(id);
+    else if (!stream.isReset) {
+      stream.isRead = last;
+      this.ownerOf(id)?.onFields(fields, last);
+    }
   }
 
   onEnded(): void {}
 
   protected override onClosed(why: string): void {
-    this.owner.onGone(why);
+    this.callbacks.onClosed(why);
+  }
+
+  private ownerOf(id: number): ClientOwner | undefined {
+    return this.streams.get(id)?.owner as ClientOwner | undefined;
   }
 }

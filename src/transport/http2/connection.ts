@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import type { Socket } from 'node:net';
 
+import { clock } from '../../runtime/clock.js';
 import { ProtobufWriter } from '../../wire/protobuf-writer.js';
 import {
   ConnectionError,
@@ -54,7 +55,7 @@ export abstract class Http2Connection implements FrameSink {
   protected isOver = false;
   private isFailing = false;
   /** When data last arrived, monotonic ms. */
-  heardMs = performance.now();
+  heardMs = clock.now();
   /** True when the peer's settings have arrived. */
   protected isBegun = false;
   /** The highest stream that the client has begun. */
@@ -100,7 +101,7 @@ export abstract class Http2Connection implements FrameSink {
     this.memory = allMemory.share(() => this.fail(UNREAD));
     socket.on('data', (chunk: Buffer) => this.guard(() => this.receive(chunk)));
     socket.on('drain', () => this.guard(() => this.onDrain()));
-    socket.on('error', (error) => this.close(error.message));
+    socket.on('error', (error) => this.close(messageOf(error)));
     for (const event of ['end', 'close']) {
       socket.on(event, () => this.close('the connection was closed'));
     }
@@ -112,7 +113,7 @@ export abstract class Http2Connection implements FrameSink {
   }
 
   protected receive(chunk: Buffer): void {
-    this.heardMs = performance.now();
+    this.heardMs = clock.now();
     if (this.rest === null) this.read(chunk);
     else this.rest = Buffer.concat([this.rest, chunk]);
   }
@@ -126,11 +127,11 @@ export abstract class Http2Connection implements FrameSink {
       turns.wait(() => this.guard(() => this.readRest()));
       return;
     }
-    this.sinceMs = performance.now();
+    this.sinceMs = clock.now();
     try {
       this.readSlice(chunk);
     } finally {
-      turns?.spend(performance.now() - this.sinceMs);
+      turns?.spend(clock.now() - this.sinceMs);
     }
   }
 
@@ -142,7 +143,7 @@ export abstract class Http2Connection implements FrameSink {
     if (at === chunk.length || this.isOver) return;
     this.rest = chunk.subarray(at);
     this.socket.pause();
-    setImmediate(() => this.guard(() => this.readRest()));
+    clock.setImmediate(() => this.guard(() => this.readRest()));
   }
 
   private readRest(): void {
@@ -154,7 +155,7 @@ export abstract class Http2Connection implements FrameSink {
 
   isLate(): boolean {
     this.steps = (this.steps + 1) % STEPS;
-    return this.steps === 0 && performance.now() - this.sinceMs > SLICE_MS;
+    return this.steps === 0 && clock.now() - this.sinceMs > SLICE_MS;
   }
 
   private flushBlocked(): void {
@@ -202,7 +203,7 @@ export abstract class Http2Connection implements FrameSink {
     this.flush();
     this.end(message);
     this.socket.end();
-    setTimeout(() => this.socket.destroy(), LINGER_MS).unref();
+    clock.setTimeout(() => this.socket.destroy(), LINGER_MS).unref();
   }
 
   private end(why: string): void {
@@ -243,7 +244,7 @@ export abstract class Http2Connection implements FrameSink {
   private flushSoon(): void {
     if (this.isScheduled) return;
     this.isScheduled = true;
-    setImmediate(() => {
+    clock.setImmediate(() => {
       this.isScheduled = false;
       this.flush();
     });
@@ -486,6 +487,11 @@ export abstract class Http2Connection implements FrameSink {
   protected wasLeft(id: number): boolean {
     return this.ended.includes(id * 2);
   }
+}
+
+/** A name with several addresses fails with the errors of all, and has no text of its own. */
+function messageOf({ message, errors = [] }: Error & { errors?: Error[] }): string {
+  return message || (errors.at(-1)?.message ?? 'the connection has failed');
 }
 
 function lateFrame(id: number): ConnectionError {

@@ -1,6 +1,7 @@
 import { constrainedMemory } from 'node:process';
 import { totalmem } from 'node:os';
 
+import { clock } from '../../runtime/clock.js';
 import { STRANGERS, UNLIMITED } from '../security/identity.js';
 import { TurnBudget } from './turn-budget.js';
 
@@ -79,7 +80,7 @@ export class Memory {
 
   /** Ends connections that do not give back their memory. */
   relieve(): void {
-    const now = performance.now();
+    const now = clock.now();
     if (now - this.lookedMs < LOOK_MS) return;
     this.lookedMs = now;
     for (const share of Array.from(this.shares)) if (share.isStuck(now)) share.onStuck();
@@ -185,7 +186,7 @@ export class MemoryShare {
 
   /** Counts bytes that are in memory already. A negative number gives them back. */
   add(bytes: number): void {
-    if (bytes < 0 || this.used === 0) this.movedMs = performance.now();
+    if (bytes < 0 || this.used === 0) this.movedMs = clock.now();
     this.used += bytes;
     this.account.used += bytes;
     this.memory.used += bytes;

@@ -1,3 +1,5 @@
+import { clock } from '../../runtime/clock.js';
+
 /** Time for which the connections of one user are read before all others have their turn, ms. */
 const TURN_MS = 20;
 
@@ -17,7 +19,7 @@ export class TurnBudget {
   spend(ms: number): void {
     const wasUsedUp = this.isUsedUp;
     this.spentMs += ms;
-    if (this.isUsedUp && !wasUsedUp) setImmediate(() => this.next());
+    if (this.isUsedUp && !wasUsedUp) clock.setImmediate(() => this.next());
   }
 
   /** Calls `read` in a later turn, after those that wait already. */

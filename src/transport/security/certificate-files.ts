@@ -3,6 +3,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { createSecureContext } from 'node:tls';
 
+import { clock } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { type Chain, endOf, pathToRoot } from './chain.js';
 
@@ -37,7 +38,7 @@ export interface Validity {
 export class CertificateFiles {
   private pem: Pem;
   private stamp: string;
-  private lookedMs = performance.now();
+  private lookedMs = clock.now();
   private said = '';
   /** Subject of the certificate in use; '' if there is none. */
   private subject = '';
@@ -86,6 +87,11 @@ export class CertificateFiles {
     return new CertificateFiles(directory, own, () => undefined);
   }
 
+  /** Identifies these files within the process. */
+  get name(): string {
+    return `${this.directory} ${this.own}`;
+  }
+
   /** Returns the newest content. */
   get content(): Pem {
     this.look();
@@ -96,7 +102,7 @@ export class CertificateFiles {
   accepts(chain: Chain): boolean {
     this.look();
     const known = this.accepted.get(chain);
-    const now = Date.now();
+    const now = clock.wallMs();
     if (known?.version === this.version) return now < known.endsMs;
     const path = pathToRoot(chain, this.trusted);
     const endsMs = path === null ? 0 : endOf(path);
@@ -112,7 +118,7 @@ export class CertificateFiles {
 
   /** Reads the files again if they have changed. Returns true if their new content is in use. */
   look(): boolean {
-    const now = performance.now();
+    const now = clock.now();
     if (now - this.lookedMs < LOOK_MS) return false;
     this.lookedMs = now;
     const stamp = this.stampNow();
@@ -181,7 +187,7 @@ export class CertificateFiles {
     const renew = `create it again with \`kvs-client cert create-${this.kind} --force\``;
     const own = chain[0]!;
     const path = pathToRoot(chain, trusted);
-    const expired = (path ?? [own]).find((one) => endOf([one]) <= Date.now());
+    const expired = (path ?? [own]).find((one) => endOf([one]) <= clock.wallMs());
     if (expired !== undefined) {
       const what = `${expired === own ? '' : 'a CA of '}${file} expired on ${expired.validTo}`;
       throw KvsError.ofProcess('CERTIFICATES', what, renew);

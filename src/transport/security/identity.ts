@@ -1,6 +1,7 @@
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 
+import { clock } from '../../runtime/clock.js';
 import { isUserName } from '../../core/view/access.js';
 import { type Chain, chainOf, endOf } from './chain.js';
 
@@ -59,7 +60,7 @@ export function isForwarded({ hops }: { readonly hops: number }, { role }: Ident
 
 /** Returns the longest timeout that an operation of the sender may have (promise S2), ms. */
 export function timeLeftOf({ endsMs }: Identity): number {
-  return endsMs === undefined ? Infinity : Math.max(1, endsMs - Date.now());
+  return endsMs === undefined ? Infinity : Math.max(1, endsMs - clock.wallMs());
 }
 
 /** Owner of the share of all senders without an identity. No user has this name. */

@@ -1,6 +1,7 @@
 // A lease never counts as held for longer than at the server, whatever happens to this process.
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 
+import { useFakeClock } from '../../support/fake-clock.js';
 import { Lease, LeaseRenewals, LeaseTime, momentNow } from '../../../src/client/ordered/lease.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
@@ -11,8 +12,9 @@ const TTL_MS = 9000;
 
 type Renew = (leases: LeaseId[]) => Promise<readonly LeaseStatus[]>;
 
-beforeEach(() => void jest.useFakeTimers());
-afterEach(() => void jest.useRealTimers());
+let useRealClock: () => void;
+beforeEach(() => void (useRealClock = useFakeClock()));
+afterEach(() => useRealClock());
 
 const answers: Renew = (leases) =>
   Promise.resolve(leases.map((lease) => ({ lease, ttlMs: TTL_MS })));

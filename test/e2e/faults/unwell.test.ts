@@ -11,7 +11,7 @@ import { processSurroundings, run } from '../../../src/cli/client-main.js';
 import { freePort } from '../../../src/tools/harness/free-port.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { type ClientOptions, connect } from '../../../src/client/index.js';
-import { insecure } from '../../../src/transport/channel.js';
+import { insecure } from '../../../src/tools/harness/grpc-js.js';
 import { LeaderServiceClient } from '../../../src/wire/gen/kvs/v1/leader.js';
 import {
   afterTest,

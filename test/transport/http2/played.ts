@@ -4,6 +4,7 @@ import { Duplex } from 'node:stream';
 
 import { jest } from '@jest/globals';
 
+import { clock } from '../../../src/runtime/clock.js';
 import { frameOf, FrameType, PREFACE, settingsOf } from '../../../src/transport/http2/frame.js';
 import { encodeFields, type HeaderFields } from '../../../src/transport/http2/hpack.js';
 import { type Serve, ServerConnection } from '../../../src/transport/http2/server-connection.js';
@@ -35,9 +36,9 @@ export function played(serve: Serve, hello = settingsOf([]), isRead = true): Pla
   const connection = new ServerConnection(socket as never, serve);
   const push = (bytes: Buffer): void => {
     // A connection reads what takes long in several turns. By this clock nothing does.
-    const clock = jest.spyOn(performance, 'now').mockReturnValue(performance.now());
+    const now = jest.spyOn(clock, 'now').mockReturnValue(clock.now());
     socket.emit('data', bytes);
-    clock.mockRestore();
+    now.mockRestore();
   };
   push(Buffer.concat([PREFACE, hello]));
   return {

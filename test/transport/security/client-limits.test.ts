@@ -7,7 +7,7 @@ import { array, assert, integer, property, tuple } from 'fast-check';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
-import { channelOptions, insecure } from '../../../src/transport/channel.js';
+import { channelOptions, insecure } from '../../../src/tools/harness/grpc-js.js';
 import { type HeaderFields, valueOf } from '../../../src/transport/http2/hpack.js';
 import { Listener } from '../../../src/transport/listener.js';
 import { KEY_VALUE_METHODS } from '../../../src/transport/methods.js';
@@ -16,7 +16,7 @@ import { PLAIN } from '../../../src/transport/security/credentials.js';
 import { OpenGuard } from '../../../src/transport/security/guard.js';
 import { type Identity, userCalled } from '../../../src/transport/security/identity.js';
 import { TokenBucket } from '../../../src/transport/security/token-bucket.js';
-import { ExchangeClient } from '../../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../../src/transport/streams/exchange-client.js';
 import { GetRequest, GetResponse } from '../../../src/wire/gen/kvs/v1/kv.js';
 import { ask, exchange, get, resultOf, undo, until } from '../support.js';
 

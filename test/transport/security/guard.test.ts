@@ -12,6 +12,9 @@ import { connect as connectTls } from 'node:tls';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { Client, type ServiceError, status } from '@grpc/grpc-js';
 
+import type { PemOptions } from '../../../src/transport/security/given-certificates.js';
+import type { CallError } from '../../../src/transport/grpc/call-error.js';
+import { Channel } from '../../../src/transport/grpc/channel.js';
 import {
   createCa,
   createClient,
@@ -22,7 +25,7 @@ import { Code, CODES } from '../../../src/core/common/codes.js';
 import type { Result } from '../../../src/core/common/operation.js';
 import type { Users } from '../../../src/core/view/access.js';
 import { parseAddress } from '../../../src/transport/address.js';
-import { channelOptions } from '../../../src/transport/channel.js';
+import { channelCredentials, channelOptions } from '../../../src/tools/harness/grpc-js.js';
 import { deferred } from '../../../src/runtime/deferred.js';
 import { ClientCall } from '../../../src/transport/grpc/client-call.js';
 import { CLIENT_PATIENCE } from '../../../src/transport/limits.js';
@@ -32,6 +35,7 @@ import { KEY_VALUE_METHODS, PEER_METHODS } from '../../../src/transport/methods.
 import { CertificateFiles } from '../../../src/transport/security/certificate-files.js';
 import {
   type Credentials,
+  type ClientIdentity,
   credentialsOf,
   TlsCredentials,
 } from '../../../src/transport/security/credentials.js';
@@ -41,7 +45,7 @@ import {
   TOKEN_FIELD,
   USER_FIELD,
 } from '../../../src/transport/security/guard.js';
-import { ExchangeClient } from '../../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../../src/transport/streams/exchange-client.js';
 import { REQUESTS } from '../../../src/wire/gen/fields.js';
 import { HealthService } from '../../../src/wire/gen/grpc/health/v1/health.js';
 import { LeaderServiceService } from '../../../src/wire/gen/kvs/v1/leader.js';
@@ -121,7 +125,7 @@ function withoutIdentity(): Credentials {
  * also if its fields are out of range.
  */
 function call(address: string, credentials: Credentials, path: string): Promise<status> {
-  const client = new Client(address, credentials.channel(address), channelOptions());
+  const client = new Client(address, channelCredentials(credentials, address), channelOptions());
   undo.push(() => client.close());
   return new Promise((resolve) => {
     const nothing = (): Buffer => Buffer.alloc(0);
@@ -421,18 +425,16 @@ test('a retired CA loses its open connections, although its successor has the sa
   const { credentials } = guardIn(own);
   const socket = credentials.connect(...parseAddress(address, null)).on('error', () => undefined);
   undo.push(() => socket.destroy());
-  const client = new Client(address, credentials.channel(address), channelOptions());
-  undo.push(() => client.close());
-  await new Promise((resolve) => client.waitForReady(Infinity, resolve));
-  const { watch } = HealthService;
-  const watching = client.makeServerStreamRequest(
-    watch.path,
-    watch.requestSerialize,
-    watch.responseDeserialize,
-    { service: '' },
-  );
-  const ended = new Promise<ServiceError>((resolve) => watching.on('error', resolve));
-  await once(watching, 'data');
+  const channel = new Channel(address, { credentials });
+  undo.push(() => channel.close());
+  let isWatching = false;
+  const ended = new Promise((onEnd) => {
+    const onMessage = (): void => void (isWatching = true);
+    const watching = channel.stream(HealthService.watch, {}, { onMessage, onEnd });
+    watching.write({ service: '' });
+    watching.end();
+  });
+  await until(() => isWatching);
 
   await createCa(own, { force: true });
   rmSync(join(own, 'client.root.crt'));
@@ -444,11 +446,6 @@ test('a retired CA loses its open connections, although its successor has the sa
   while ((await begin(thief, path)()) === SERVED)
     await new Promise((resolve) => setTimeout(resolve, 50));
   expect(await begin(thief, path)()).toBe(NOBODY);
-  // The channel has the former CA, and must not connect again.
-  const deadline = Date.now() + 300;
-  expect(await new Promise((resolve) => client.waitForReady(deadline, resolve))).toBeInstanceOf(
-    Error,
-  );
 });
 
 test('chains with an intermediate CA are accepted, and end when the first of their certificates does', async () => {
@@ -498,4 +495,39 @@ test('the timeout of an operation ends with its token or certificate', async () 
     expect(timeoutMs).toBeLessThanOrEqual(validMs);
     expect(timeoutMs).toBeGreaterThan(1);
   }
+});
+
+describe('certificates that the application passes', () => {
+  const file = (name: string, directory = certs): Buffer => readFileSync(join(directory, name));
+  const root = (): PemOptions => {
+    return { ca: file('ca.crt'), cert: file('client.root.crt'), key: file('client.root.key') };
+  };
+
+  test.each<[string, () => ClientIdentity, string]>([
+    ['Buffers', () => ({ tls: root() }), 'DATA_LOSS'],
+    [
+      'text and a token',
+      () => ({ tls: { ca: String(file('ca.crt')) }, token: SECRET }),
+      'DATA_LOSS',
+    ],
+    ['no identity', () => ({ tls: { ca: file('ca.crt') } }), 'UNAUTHENTICATED'],
+    ['the roots of the system', () => ({ tls: {} }), 'another CA'],
+    ['no TLS', () => ({}), 'may require TLS'],
+  ])('a call with %s', async (_, identity, expected) => {
+    const channel = new Channel(await listener(), { credentials: credentialsOf(identity()) });
+    undo.push(() => channel.close());
+    const { code, reason } = (await new Promise<object>((resolve) => {
+      channel.unary(LeaderServiceService.getView, {}, {}, resolve);
+    })) as CallError;
+    expect(`${code} ${reason}`).toContain(expected);
+  });
+
+  test.each<[string, () => PemOptions]>([
+    ['tls.ca is not PEM text', () => ({ ca: 'certs/ca.crt' })],
+    ['tls.ca has no valid certificate', () => ({ ca: file('client.root.key') })],
+    ['tls.cert is given without tls.key', () => ({ ...root(), key: undefined })],
+    ['tls.key cannot be used', () => ({ ...root(), key: file('client.root.key', foreign) })],
+  ])('are refused if %s', (why, tls) => {
+    expect(() => credentialsOf({ tls: tls() })).toThrow(why);
+  });
 });

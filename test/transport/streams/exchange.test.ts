@@ -13,6 +13,7 @@ import {
 } from '@grpc/grpc-js';
 import { describe, expect, jest, test } from '@jest/globals';
 
+import { clock } from '../../../src/runtime/clock.js';
 import { ClientCall } from '../../../src/transport/grpc/client-call.js';
 import { PREFIX_BYTES, writePrefix } from '../../../src/transport/grpc/message-reader.js';
 import type { Ended } from '../../../src/transport/grpc/method.js';
@@ -159,7 +160,7 @@ describe('a direct stream', () => {
     const stream = new ClientCall(address, EXCHANGE.path, patience);
     undo.push(() => stream.cancel());
     await once(stream, 'open');
-    const [begun, ended] = [jest.spyOn(global, 'setInterval'), jest.spyOn(global, 'clearInterval')];
+    const [begun, ended] = [jest.spyOn(clock, 'setInterval'), jest.spyOn(clock, 'clear')];
     undo.push(() => jest.restoreAllMocks());
     stream.write(Buffer.alloc(0));
     const pinger: unknown = begun.mock.results[0]?.value;

@@ -4,6 +4,7 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import { credentials, status } from '@grpc/grpc-js';
 import { describe, expect, jest, test } from '@jest/globals';
 
+import { clock } from '../../../src/runtime/clock.js';
 import { Inbound } from '../../../src/server/inbound.js';
 import type { Driver } from '../../../src/server/driver.js';
 import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
@@ -15,7 +16,7 @@ import { Memory } from '../../../src/transport/http2/memory.js';
 import { Role } from '../../../src/transport/security/identity.js';
 import { Listener } from '../../../src/transport/listener.js';
 import { CLIENT_PATIENCE, STREAM_LIMITS } from '../../../src/transport/limits.js';
-import { ExchangeClient } from '../../../src/transport/streams/exchange.js';
+import { ExchangeClient } from '../../../src/transport/streams/exchange-client.js';
 import { type FrameCall } from '../../../src/transport/streams/frame-call.js';
 import {
   PeerServiceClient,
@@ -373,7 +374,7 @@ test('a link that may not send more finds out that its server is dead', async ()
     `127.0.0.1:${(server.address() as AddressInfo).port}`,
     patience,
   );
-  const ended = jest.spyOn(global, 'clearInterval');
+  const ended = jest.spyOn(clock, 'clear');
   undo.push(() => client.close());
   undo.push(() => ended.mockRestore());
   void ask(client, set('k', new Uint8Array(outstandingBytes)));

@@ -7,7 +7,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import { Memory } from '../../../src/transport/http2/memory.js';
 import { TRUSTED } from '../../../src/transport/security/identity.js';
-import { ExchangeServer } from '../../../src/transport/streams/exchange.js';
+import { ExchangeServer } from '../../../src/transport/streams/exchange-server.js';
 import { beginRequest, writeOperation } from '../../../src/wire/exchange-codec.js';
 import { readResponse } from '../../../src/wire/result-codec.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';

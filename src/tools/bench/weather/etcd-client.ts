@@ -5,7 +5,7 @@ import { Client, type ServiceError, status } from '@grpc/grpc-js';
 
 import type { EtcdCluster, EtcdMember } from '../../harness/etcd-cluster.js';
 import { waitFor } from '../../harness/local-cluster.js';
-import { insecure } from '../../../transport/channel.js';
+import { insecure } from '../../harness/grpc-js.js';
 import type { LoadClient } from '../steady-load.js';
 
 /** The default of a kvs client. */

@@ -10,7 +10,7 @@ import type { View } from '../../../core/view/view.js';
 import { EtcdCluster, type EtcdMember } from '../../harness/etcd-cluster.js';
 import { KubeApiServer } from '../../harness/kube-api-server.js';
 import { Daemon, waitFor } from '../../harness/local-cluster.js';
-import { insecure, leaderChannelOptions } from '../../../transport/channel.js';
+import { insecure, channelOptions } from '../../harness/grpc-js.js';
 import { viewFromWire } from '../../../wire/convert-view.js';
 import { KeyValueServiceService } from '../../../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../../wire/gen/kvs/v1/leader.js';
@@ -202,7 +202,7 @@ async function hasCaughtUp({ address }: EtcdMember): Promise<boolean> {
 export function viewAt({ listen }: Daemon, kind: 'leader' | 'server'): Promise<View | null> {
   const { path, responseDeserialize: decode } =
     kind === 'leader' ? LeaderServiceService.getView : KeyValueServiceService.getServerView;
-  const client = new Client(listen, insecure(), leaderChannelOptions());
+  const client = new Client(listen, insecure(), channelOptions());
   const options = { deadline: Date.now() + CALL_MS };
   return new Promise((resolve) => {
     client.makeUnaryRequest(

@@ -1,0 +1,114 @@
+import { Code, CODES } from '../../core/common/codes.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+
+/** The status codes of gRPC, by number. */
+const STATUS_NAMES = [
+  'OK',
+  'CANCELLED',
+  'UNKNOWN',
+  'INVALID_ARGUMENT',
+  'DEADLINE_EXCEEDED',
+  'NOT_FOUND',
+  'ALREADY_EXISTS',
+  'PERMISSION_DENIED',
+  'RESOURCE_EXHAUSTED',
+  'FAILED_PRECONDITION',
+  'ABORTED',
+  'OUT_OF_RANGE',
+  'UNIMPLEMENTED',
+  'INTERNAL',
+  'UNAVAILABLE',
+  'DATA_LOSS',
+  'UNAUTHENTICATED',
+] as const;
+
+/** Equals `status` of grpc-js, which the client library does not load. */
+export const STATUS = Object.fromEntries(
+  STATUS_NAMES.map((name, code) => [name, code]),
+) as Readonly<Record<(typeof STATUS_NAMES)[number], number>>;
+
+/** Field of a request that names the cluster for which it is meant (I1). It is optional. */
+export const CLUSTER_FIELD = 'kvs-cluster';
+/** Field that carries the name of a refusal. */
+export const CODE_FIELD = 'kvs-code';
+/** Code of every refusal by a standby view leader. It proves that nothing was changed. */
+export const STANDBY = 'STANDBY';
+/** Field of such a refusal that carries the address of the active view leader. */
+export const LEADER_FIELD = 'kvs-leader';
+
+/** Statuses that only a process sends which has not carried out the request. */
+const REFUSALS: ReadonlySet<number> = new Set([
+  STATUS.INVALID_ARGUMENT,
+  STATUS.NOT_FOUND,
+  STATUS.PERMISSION_DENIED,
+  STATUS.FAILED_PRECONDITION,
+  STATUS.UNIMPLEMENTED,
+  STATUS.UNAUTHENTICATED,
+]);
+
+/** Exit code when a client is unknown or has no permission. */
+const NOT_ALLOWED = 7;
+
+/** Why an outgoing call has failed. */
+export class CallError extends Error {
+  override readonly name = 'CallError';
+  /** True if the request has left this process, which decides the outcome (D4). */
+  isSent = false;
+
+  constructor(
+    /** One of `STATUS`. */
+    readonly status: number,
+    readonly details: string,
+    /** Name of the refusal if a kvs process sent the error, otherwise ''. */
+    readonly refusal = '',
+    /** In the refusal of a standby: address of the active view leader; '' if unknown. */
+    readonly active = '',
+  ) {
+    super(details);
+  }
+
+  /** Name of the refusal, or else of the status. */
+  get code(): string {
+    return this.refusal || (STATUS_NAMES[this.status] ?? 'UNKNOWN');
+  }
+
+  /** The cause in plain words. */
+  get reason(): string {
+    return reasonOf(this.details);
+  }
+
+  /** True if the request was sent, and the error is no refusal by its receiver. */
+  get mayHaveEffect(): boolean {
+    if (this.refusal !== '') return this.refusal === CODES[Code.OutcomeUnknown].name;
+    return this.isSent && !REFUSALS.has(this.status);
+  }
+
+  /** Returns the refusal if the client is unknown or has no permission. */
+  denial(): KvsError | null {
+    const isUnknown = this.status === STATUS.UNAUTHENTICATED;
+    if (!isUnknown && this.status !== STATUS.PERMISSION_DENIED) return null;
+    const hint = isUnknown
+      ? 'name a valid certificate (tls; --certs-dir, --user) or token (token; --token-file)'
+      : 'an administrator may change permissions with `kvs-client user grant`';
+    return new KvsError(this.code, this.details, hint, NOT_ALLOWED, false, 'not-done', this);
+  }
+}
+
+/** Returns plain words for the text of a failed call. */
+export function reasonOf(details: string): string {
+  return TLS_REASONS.find(([pattern]) => pattern.test(details))?.[1] ?? details;
+}
+
+/** Errors of connections of which one end, or neither, trusts the other. */
+const TLS_REASONS: readonly (readonly [RegExp, string])[] = [
+  [
+    /wrong version number|packet length too long|WRONG_VERSION_NUMBER/,
+    'it has no TLS, but this process does (see kvss:// and --certs-dir)',
+  ],
+  [/certificate has expired/, 'its certificate has expired; create it again with --force'],
+  [/altnames/, 'its certificate is for other names; create it again with this one'],
+  [
+    /self.signed|unable to (?:get|verify)|certificate signature failure/,
+    'its certificate is from another CA than those trusted here (tls.ca, or ca.crt)',
+  ],
+];

@@ -1,0 +1,179 @@
+import { Buffer } from 'node:buffer';
+
+import { clock, type Timer } from '../../runtime/clock.js';
+import type { ClientOwner } from '../http2/client-connection.js';
+import { Reason } from '../http2/frame.js';
+import type { HeaderField, HeaderFields } from '../http2/hpack.js';
+import type { OnWritten, Stream } from '../http2/stream.js';
+import { MESSAGE_BYTES } from '../limits.js';
+import { CallError, STATUS } from './call-error.js';
+import { frameFor } from './frame-for.js';
+import { MessageReader } from './message-reader.js';
+import { endIn } from './request-fields.js';
+
+const EMPTY = Buffer.alloc(0);
+/** Largest number in the field `grpc-timeout`. */
+const LONGEST_MS = 99_999_999;
+
+/** A method as the generated code describes it, as far as a caller needs that. */
+export interface Callable<Request, Response> {
+  readonly path: string;
+  readonly requestSerialize: (request: Request) => Buffer;
+  readonly responseDeserialize: (bytes: Buffer) => Response;
+}
+
+export interface CallOptions {
+  /** Default: the call has no deadline. */
+  readonly timeoutMs?: number;
+  /** The cluster that the server must belong to (I1). Default: any. */
+  readonly clusterId?: string;
+  readonly fields?: readonly HeaderField[];
+}
+
+/**
+ * They are called in a later step of the event loop, because a connection would swallow their
+ * exceptions.
+ */
+export interface CallCallbacks<Response> {
+  onMessage(message: Response): void;
+  /** Called once, at last. Null: the server has ended the call with OK. */
+  onEnd(error: CallError | null): void;
+}
+
+/** A call that its caller can end. */
+export interface Cancellable {
+  /** Ends the call with the status CANCELLED. */
+  cancel(why?: string): void;
+}
+
+/** One call of a `Channel`, of any kind of method. */
+export class ChannelCall<Request, Response> implements ClientOwner, Cancellable {
+  private stream: Stream | null = null;
+  private reader: MessageReader | null = null;
+  /** What was written before the stream began. */
+  private readonly early: ((stream: Stream) => void)[] = [];
+  private readonly deadlineMs: number;
+  private readonly timer: Timer | null = null;
+  private isOver = false;
+  private isCancelled = false;
+
+  constructor(
+    private readonly method: Callable<Request, Response>,
+    private readonly options: CallOptions,
+    private readonly callbacks: CallCallbacks<Response>,
+    /** Called as soon as the call needs its connection no more. */
+    private readonly onOver: () => void,
+  ) {
+    const { timeoutMs = Infinity } = options;
+    this.deadlineMs = clock.now() + timeoutMs;
+    if (timeoutMs === Infinity) return;
+    // The answer may have arrived already if only the event loop is late.
+    this.timer = clock.setTimeout(() => clock.setImmediate(() => this.timeOut()), timeoutMs);
+    this.timer.unref();
+  }
+
+  /** Called by the channel when it has a connection. `open` sends the head with these fields. */
+  begin(open: (fields: readonly HeaderField[]) => Stream): void {
+    const leftMs = Math.ceil(this.deadlineMs - clock.now());
+    if (leftMs <= 0) this.timeOut();
+    if (this.isOver) return;
+    const fields = [...(this.options.fields ?? [])];
+    if (leftMs <= LONGEST_MS) fields.push(['grpc-timeout', `${leftMs}m`]);
+    const stream = open(fields);
+    this.stream = stream;
+    this.reader = new MessageReader(
+      (bytes) => this.receive(bytes),
+      (why) => this.fail(STATUS.RESOURCE_EXHAUSTED, why),
+      stream.memory,
+    );
+    for (const step of this.early.splice(0)) step(stream);
+  }
+
+  /** Sends a message. `written` is called when the system has taken it, unless the call is over. */
+  write(request: Request, written?: OnWritten): void {
+    let bytes: Buffer;
+    try {
+      bytes = this.method.requestSerialize(request);
+    } catch (error) {
+      this.fail(STATUS.INVALID_ARGUMENT, `the request cannot be encoded: ${String(error)}`);
+      return;
+    }
+    if (bytes.length > MESSAGE_BYTES) {
+      const why = `a message of ${bytes.length} bytes; at most ${MESSAGE_BYTES} are allowed`;
+      this.fail(STATUS.INVALID_ARGUMENT, why);
+    } else this.withStream((stream) => stream.write(frameFor(bytes, 0), written));
+  }
+
+  /** Ends the requests. */
+  end(): void {
+    this.withStream((stream) => stream.end(EMPTY));
+  }
+
+  /** While paused, the server can send no more than one window of the stream. */
+  setPaused(isPaused: boolean): void {
+    this.withStream((stream) => (isPaused ? stream.pause(false) : stream.resume()));
+  }
+
+  cancel(why = 'the call was cancelled'): void {
+    this.isCancelled ||= !this.isOver;
+    this.fail(STATUS.CANCELLED, why);
+  }
+
+  onData(chunk: Buffer, start: number, end: number, last: boolean): void {
+    this.reader?.read(chunk, start, end);
+    if (last) this.fail(STATUS.UNKNOWN, 'the server closed the stream');
+  }
+
+  onFields(fields: HeaderFields, last: boolean): void {
+    const end = endIn(fields, last);
+    if (end !== null) this.finish(end);
+  }
+
+  onRefused(): void {
+    this.finish(new CallError(STATUS.UNAVAILABLE, 'the server takes no more requests'), false);
+  }
+
+  onGone(why: string): void {
+    this.fail(STATUS.UNAVAILABLE, why);
+  }
+
+  private withStream(step: (stream: Stream) => void): void {
+    if (this.isOver) return;
+    if (this.stream === null) this.early.push(step);
+    else step(this.stream);
+  }
+
+  private receive(bytes: Buffer): void {
+    let message: Response;
+    try {
+      message = this.method.responseDeserialize(bytes);
+    } catch (error) {
+      this.fail(STATUS.INTERNAL, `the answer is not valid: ${String(error)}`);
+      return;
+    }
+    clock.setImmediate(() => {
+      if (!this.isCancelled) this.callbacks.onMessage(message);
+    });
+  }
+
+  private timeOut(): void {
+    this.fail(STATUS.DEADLINE_EXCEEDED, 'no answer in time');
+  }
+
+  private fail(status: number, why: string): void {
+    if (!this.isOver) this.finish(new CallError(status, why));
+  }
+
+  private finish(end: CallError, isSent = this.stream !== null): void {
+    if (this.isOver) return;
+    this.isOver = true;
+    end.isSent = isSent;
+    clock.clear(this.timer);
+    this.reader?.stop();
+    // A server that has ended its answer has closed the stream.
+    if (this.stream?.isRead === true) this.stream.finish();
+    else this.stream?.reset(Reason.Cancel);
+    clock.setImmediate(() => this.callbacks.onEnd(end.status === STATUS.OK ? null : end));
+    this.onOver();
+  }
+}
