@@ -6,6 +6,7 @@ import {
   isOfBucket,
   isWrite,
   type Operation,
+  OperationKind,
   refused,
   type Result,
   stamped,
@@ -19,6 +20,13 @@ import { isUp, type Member, type View } from '../core/view/view.js';
 import { WriteClock } from '../core/common/write-clock.js';
 import { type Credentials, PLAIN } from '../transport/security/credentials.js';
 import type { Asker, LinkBroken } from '../transport/streams/exchange-client.js';
+import {
+  CallOrder,
+  type CallSender,
+  operationBehind,
+  type OrderedCall,
+  type Place,
+} from './call-order.js';
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
 import { Numbering } from './numbering.js';
@@ -37,6 +45,7 @@ const AVOID_MS = 2000;
 /** A user that no server knows for this time is refused. */
 const DENIED_MS = 500;
 const CLOSED = 'the client was closed';
+const WAITED = 'the call waited for an earlier call of this client on the key';
 const BACKOFF_MS = { least: 25, most: 400 } as const;
 /** Number of clocks that a causal write tries before it counts as concurrent with the later one. */
 const CLOCKS_TRIED = 3;
@@ -47,7 +56,7 @@ export interface ResultReceiver {
 }
 
 /** One operation until its outcome is reported. Receives the results of its attempts. */
-class Call implements Asker {
+class Call implements Asker, OrderedCall {
   bucketEpoch = 0;
   timeoutMs = 0;
   attempts = 0;
@@ -68,6 +77,11 @@ class Call implements Asker {
   deniedMs = Infinity;
   /** Number of clocks of a causal write that were refused as too early. */
   refusedClocks = 0;
+  /** A causal write needs a later clock than this one. */
+  leastClock = 0;
+  place: Place | null = null;
+  /** False if the call is exempt from the order of calls. */
+  isOrdered = true;
   /** After this time without an answer, a second attempt is sent in parallel, ms. */
   readonly patienceMs: number;
 
@@ -131,9 +145,10 @@ export interface Views {
  * until it is answered or its time is over (D4). Reports done, not done, or unknown. "Not done"
  * means that no attempt can have taken effect.
  */
-export class Router implements CallKeeper {
+export class Router implements CallKeeper, CallSender<Call> {
   /** All handles of a connection write under one client id. */
   readonly numbering = Numbering.take();
+  readonly order = new CallOrder<Call>(this);
   private readonly links: Links;
   private readonly calls = new WindowMap<Call>();
   private lastCall = 0;
@@ -159,15 +174,50 @@ export class Router implements CallKeeper {
     this.links = new Links(credentials);
   }
 
-  /** Throws if the router is closed. */
-  submit(operation: Operation, outcome: ResultReceiver): void {
+  /**
+   * Throws if the router is closed. `isOrdered`: false exempts the operation from the order of
+   * calls (D8), as is needed for those of a task that holds a place there.
+   */
+  submit(operation: Operation, outcome: ResultReceiver, isOrdered = true): void {
     if (this.closed) throw closedError();
     const now = clock.now();
     const number = ++this.lastCall;
     const call = new Call(number, operation, outcome, now + operation.timeoutMs, now, this);
     if (this.calls.size === 0) this.timer?.ref();
     this.calls.set(number, call);
-    this.attempt(call, now);
+    call.isOrdered = isOrdered;
+    if (!isOrdered || this.order.admit(call)) this.send(call, now);
+    this.wakeAt(dueOf(call), now);
+  }
+
+  open(number: number): Call | undefined {
+    const call = this.calls.get(number);
+    return call?.isOrdered === true ? call : undefined;
+  }
+
+  mayFollow({ operation }: Call, before: Call): boolean {
+    const { view } = this.views;
+    if (view === null || before.open === 0) return false;
+    if (!isWrite(operation) && (operation.kind !== OperationKind.Get || isCausal(operation, view))) {
+      return false;
+    }
+    const rowOf = (one: Operation): unknown => view.rows[this.bucketOf(one, view)]?.log;
+    return operation.key === before.operation.key || rowOf(operation) === rowOf(before.operation);
+  }
+
+  begin(call: Call, before: readonly Call[]): void {
+    if (this.closed || call.refusal !== null) return;
+    const now = clock.now();
+    if (isTooLate(call, now)) {
+      this.giveUp(call);
+      return;
+    }
+    const { operation, leastClock } = operationBehind(call, before, call.uncertain || call.open > 0);
+    call.operation = operation;
+    call.leastClock = leastClock;
+    if (call.open === 0) call.attempts = 0;
+    // A stream keeps the order of its operations.
+    this.send(call, now, false, before[0]?.address);
     this.wakeAt(dueOf(call), now);
   }
 
@@ -209,9 +259,18 @@ export class Router implements CallKeeper {
 
   /** `isDirect`: to the primary, although it is the turn of another server. */
   private attempt(call: Call, now: number, isDirect = false): void {
+    if (!this.isRecalled(call)) this.send(call, now, isDirect);
+  }
+
+  /** True if the order of calls decides when the call is sent again. */
+  private isRecalled({ place }: Call): boolean {
+    return place !== null && this.order.recall(place);
+  }
+
+  private send(call: Call, now: number, isDirect = false, to?: string): void {
     const { view } = this.views;
     const bucket = this.bucketOf(call.operation, view);
-    const address = this.addressOf(call, bucket, view, isDirect);
+    const address = to ?? this.addressOf(call, bucket, view, isDirect);
     if (address === null) {
       call.attemptMs = now;
       call.retryMs = now + BACKOFF_MS.most;
@@ -239,7 +298,7 @@ export class Router implements CallKeeper {
    */
   private stamp(call: Call): void {
     const { operation, open, uncertain, refusedClocks } = call;
-    const seen = operation.context?.clock ?? 0;
+    const seen = Math.max(operation.context?.clock ?? 0, call.leastClock);
     const stamp = operation.stamp?.clock ?? this.clock.next(wallMs(), seen);
     const isFirm = open > 0 || uncertain || refusedClocks >= CLOCKS_TRIED;
     call.operation = stamped(operation, { clock: stamp, isFirm });
@@ -304,6 +363,7 @@ export class Router implements CallKeeper {
 
   /** Continues after a failed attempt: waits for the others, gives up, or tries again. */
   private goOn(call: Call): void {
+    if (call.refusal === null && this.isRecalled(call)) return;
     // Other attempts matter only to a write, which one of them may have carried out.
     if (call.open > 0 && (call.refusal === null || isWrite(call.operation))) return;
     // A write that may have taken effect keeps its clock.
@@ -317,9 +377,7 @@ export class Router implements CallKeeper {
       return;
     }
     const now = clock.now();
-    // Too late for another attempt, whose outcome might remain unknown.
-    const answerMs = Math.min(ANSWER_MS, call.operation.timeoutMs * ANSWER_SHARE);
-    if (call.deadlineMs - now <= answerMs) {
+    if (isTooLate(call, now)) {
       this.giveUp(call);
       return;
     }
@@ -348,6 +406,10 @@ export class Router implements CallKeeper {
         this.giveUp(call);
         continue;
       }
+      if (call.place?.isWaiting === true) {
+        nextMs = Math.min(nextMs, call.deadlineMs);
+        continue;
+      }
       const isLate = now - call.attemptMs >= call.patienceMs;
       if (isLate) this.views.late?.();
       const isDue = isLate || now >= call.retryMs;
@@ -369,7 +431,7 @@ export class Router implements CallKeeper {
     this.finish(call, refused(code, reason, lastRefusal ?? {}));
   }
 
-  private reasonFor({ lastRefusal, address, operation }: Call): string {
+  private reasonFor({ lastRefusal, address, operation, place }: Call): string {
     const { view, replaced } = this.views;
     if (replaced !== undefined) return replaced;
     if (lastRefusal !== null) return `no result in time: ${refusalIn(view, lastRefusal)}`;
@@ -383,7 +445,8 @@ export class Router implements CallKeeper {
     const silent =
       address === '' || trouble.has(address) ? '' : `${address} has not answered${waits}`;
     const others = silenceIn(view, trouble);
-    return `no answer in time: ${[silent, others].filter((part) => part !== '').join('; ')}`;
+    const waited = address === '' && place?.before ? WAITED : '';
+    return `no answer in time: ${[waited, silent, others].filter((part) => part !== '').join('; ')}`;
   }
 
   private finish(call: Call, result: Result): void {
@@ -392,6 +455,7 @@ export class Router implements CallKeeper {
     this.calls.delete(call.number);
     if (this.calls.size === 0) this.timer?.unref();
     call.outcome.done(result);
+    if (call.place !== null) this.order.end(call.place, result);
   }
 
   /**
@@ -464,8 +528,15 @@ function wallMs(): number {
 }
 
 /** Returns when the call must be checked if nothing happens before. */
-function dueOf({ deadlineMs, refusal: final, retryMs, attemptMs, patienceMs }: Call): number {
-  return final === null ? Math.min(deadlineMs, retryMs, attemptMs + patienceMs) : deadlineMs;
+function dueOf(call: Call): number {
+  const { deadlineMs, refusal: final, retryMs, attemptMs, patienceMs, place } = call;
+  if (final !== null || place?.isWaiting === true) return deadlineMs;
+  return Math.min(deadlineMs, retryMs, attemptMs + patienceMs);
+}
+
+/** True if it is too late for another attempt, whose outcome might remain unknown. */
+function isTooLate({ deadlineMs, operation }: Call, now: number): boolean {
+  return deadlineMs - now <= Math.min(ANSWER_MS, operation.timeoutMs * ANSWER_SHARE);
 }
 
 function isCausal({ context, key }: Operation, { namespaces }: View): boolean {

@@ -68,6 +68,7 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
     condition: operation.condition as number,
     ifVersion: operation.ifVersion,
     clientSequence: operation.clientSequence,
+    after: operation.after?.slice() ?? [],
     writes: operation.writes === null ? [] : operation.writes.map(writeToWire),
     bucket: operation.bucket,
     limit: operation.limit,
@@ -136,6 +137,7 @@ export function operationFromWire(
   draft.client = client;
   draft.clientSequence = operation.clientSequence;
   draft.resolvedBelow = resolvedBelow;
+  draft.after = operation.after.length === 0 ? null : operation.after;
   draft.writes = writes;
   draft.bucket = operation.bucket;
   draft.limit = operation.limit;

@@ -46,6 +46,8 @@ const Tag = {
 const CONTEXT = 16;
 const IDENTITY = 63;
 const ORDERED = 64;
+const AFTER = 80;
+const NUMBER_BYTES = 8;
 /** Upper limit for all fields of an operation or result except key and value. */
 const OVERHEAD_BYTES = 128;
 /** Approximate overhead of one write of a transaction. */
@@ -94,6 +96,10 @@ export function writeOperation(
   out.number(40, operation.condition);
   out.number(48, operation.ifVersion);
   out.number(56, operation.clientSequence);
+  if (operation.after !== null) {
+    out.reserve(OVERHEAD_BYTES + identity.length + NUMBER_BYTES * operation.after.length);
+    out.farNumbers(AFTER, operation.after);
+  }
   if (writes !== null) {
     for (const write of writes) {
       writeWrite(out, Tag.writes, write, write.condition, write.ifVersion);
@@ -131,6 +137,7 @@ const MOST = {
   epoch: RANGES.Context.epoch.most,
   ttlMs: RANGES.Operation.ttlMs.most,
   writes: RANGES.Operation.writes.most,
+  after: RANGES.Operation.after.most,
   identity: RANGES.Operation.identity.most,
   operations: RANGES.ExchangeRequest.operations.most,
 } as const;
@@ -216,6 +223,7 @@ function readOperation(
   let condition = 0;
   let ifVersion = 0;
   let clientSequence = 0;
+  let after: number[] | null = null;
   let writes: ConditionalWrite[] | null = null;
   let bucket = 0;
   let limit = 0;
@@ -285,6 +293,13 @@ function readOperation(
       case 136:
         ttlMs = input.varint();
         break;
+      case 8 * AFTER + 2:
+        input.end = input.lengthEnd();
+        while (isPlain && input.at < input.end) {
+          isPlain = (after ??= []).push(input.varint()) <= MOST.after;
+        }
+        input.end = end;
+        break;
       case 8 * IDENTITY + 2:
         named = input.text();
         break;
@@ -329,6 +344,7 @@ function readOperation(
   operation.client = client;
   operation.clientSequence = clientSequence;
   operation.resolvedBelow = resolvedBelow;
+  operation.after = after;
   operation.writes = writes;
   operation.bucket = bucket;
   operation.limit = limit;

@@ -71,6 +71,13 @@ export class ProtobufWriter {
     this.varint(value);
   }
 
+  /** Writes a packed list of integers, for a field above 15. */
+  farNumbers(field: number, values: readonly number[]): void {
+    const start = this.beginFar(field, 0);
+    for (const value of values) this.varint(value);
+    this.end(start, 0);
+  }
+
   /** Writes ASCII text, for a field above 15. */
   farAscii(field: number, text: string): void {
     this.varint(field * 8 + 2);

@@ -244,6 +244,7 @@ const OPERATIONS = {
     value: VALUE,
     ...CONDITIONAL,
     clientSequence: NUMBER,
+    after: many(LIMITS.setrWrites, NUMBER),
     writes: WRITES_UNDER_LOCK,
     bucket: BUCKET,
     limit: whole(0, LIMITS.longScanRecords),

@@ -4,7 +4,7 @@ import { ConditionKind, keysOf, type Operation, OperationKind } from '../common/
 import type { View } from '../view/view.js';
 
 /** Returns why a causal namespace refuses the operation, or null. */
-export function objectionTo({ kind, condition }: Operation): string | null {
+export function objectionTo({ kind, condition, after }: Operation): string | null {
   const { SetR, GetR, ConfirmedGet, Add, Follow, Expire, Clear } = OperationKind;
   if (kind === Follow) {
     const why = 'because its writes have no committed order';
@@ -13,6 +13,9 @@ export function objectionTo({ kind, condition }: Operation): string | null {
   const isAtomic = kind === SetR || kind === GetR || kind === Add || kind === Expire;
   if (isAtomic || kind === ConfirmedGet || kind === Clear) {
     return 'a causal namespace takes get, set and delete: nothing orders its writes in time';
+  }
+  if (kind === OperationKind.Get && after !== null) {
+    return 'a causal get names the writes that it must see in its context, not in `after`';
   }
   if (condition === ConditionKind.None) return null;
   return 'a causal namespace takes no condition: another replica may write at the same time';

@@ -16,7 +16,7 @@ import { murmur3 } from '../common/hash.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, ClientId } from '../common/ids.js';
 import { namespaceOf } from '../view/namespace.js';
-import { type Operation, OperationKind, Result } from '../common/operation.js';
+import { type Operation, OperationKind, OUT_OF_ORDER, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { Shares } from '../common/shares.js';
 import { including, provisional } from '../common/version-vector.js';
@@ -107,6 +107,10 @@ export class CausalWrites {
     }
     const latest = bucket.latest(key, this.host.store);
     const origin = originOf(client, clientSequence);
+    if (!isInTurn(operation, latest)) {
+      this.host.refuse(request, bucket.id, Code.Unavailable, OUT_OF_ORDER);
+      return;
+    }
     if (stamp === null) {
       const clock = this.clock.next(Math.max(context.clock, latest?.clock ?? 0, bucket.horizon));
       this.log(request, operation, bucket, { clock, origin, context }, latest);
@@ -254,6 +258,13 @@ export class CausalWrites {
   private answer({ request, bucket, found, context }: Pending): void {
     this.ports.answer(request, bucket, found, context);
   }
+}
+
+/** False unless the write in `after` is the latest one of the key, and has an earlier clock (D8). */
+function isInTurn({ after, client, stamp }: Operation, latest: CausalRecord | null): boolean {
+  if (after === null) return true;
+  if (latest === null || (stamp !== null && stamp.clock <= latest.clock)) return false;
+  return after.every((number) => originOf(client, number) === latest.origin);
 }
 
 /** See `Stamp.origin`. */

@@ -116,6 +116,11 @@ export class Operation {
   /** 0 for reads. */
   readonly clientSequence: number;
   readonly resolvedBelow: number;
+  /**
+   * Numbers of writes of the client that must take effect first (D8). The operation is refused
+   * unless the log of its key has them. Only for a write or a get.
+   */
+  readonly after: readonly number[] | null;
   readonly writes: readonly ConditionalWrite[] | null;
   /** Set for a scan, count, clear, keep or follow; otherwise the server derives it from the key. */
   readonly bucket: BucketId;
@@ -165,6 +170,7 @@ export class Operation {
     this.client = '';
     this.clientSequence = 0;
     this.resolvedBelow = 0;
+    this.after = null;
     this.writes = null;
     this.bucket = 0;
     this.limit = 0;
@@ -210,6 +216,7 @@ export function readdressed(
   draft.client = operation.client;
   draft.clientSequence = operation.clientSequence;
   draft.resolvedBelow = operation.resolvedBelow;
+  draft.after = operation.after;
   draft.writes = operation.writes;
   draft.bucket = operation.bucket;
   draft.limit = operation.limit;
@@ -292,6 +299,8 @@ export function sizeOf(
 export const NO_RECORDS: readonly AnsweredRecord[] = [];
 /** Why a write under a lock is refused. */
 export const LOCK_LOST = 'the lock was lost, so nothing was written';
+/** Why an operation is refused that names earlier writes in `after`. */
+export const OUT_OF_ORDER = 'an earlier write of the client to the key has not taken effect';
 const NO_WRITES: readonly ConditionalWrite[] = [];
 
 /** The server that answers an operation. */

@@ -1,5 +1,5 @@
 import type { Epoch, Ordinal } from './ids.js';
-import { NOTHING_SEEN, type Vector } from './version-vector.js';
+import { covers, joined, NOTHING_SEEN, type Vector } from './version-vector.js';
 
 /** Steps of the clock in a millisecond. */
 export const STEPS = 1024;
@@ -27,3 +27,22 @@ export interface Proof {
 }
 
 export const NO_CONTEXT: Context = { clock: 0, epoch: 0, seen: NOTHING_SEEN, ended: 0 };
+
+/** Merges two contexts, because operations that ran at the same time do not include each other. */
+export function bothOf(left: Context, right: Context): Context {
+  // A merged context has no proof, so one that includes the other is kept as it is.
+  const epoch = Math.max(left.epoch, right.epoch);
+  if (includes(right, left)) return { ...right, epoch };
+  if (includes(left, right)) return { ...left, epoch };
+  return {
+    clock: Math.max(left.clock, right.clock),
+    epoch,
+    seen: joined(left.seen, right.seen),
+    ended: Math.max(left.ended, right.ended),
+  };
+}
+
+function includes(context: Context, other: Context): boolean {
+  const isLater = context.clock >= other.clock && context.ended >= other.ended;
+  return isLater && covers(context.seen, other.seen);
+}

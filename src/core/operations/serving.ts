@@ -2,6 +2,7 @@ import { assert } from '../common/assert.js';
 import { WaitingForCommit, type Waiting } from './waiting-for-commit.js';
 import { type Current, met, UNKNOWN, unmetIn } from '../common/condition.js';
 import { Coordinator } from '../transactions/coordinator.js';
+import type { DedupResult } from '../protocol/messages.js';
 import { RESOLVED } from '../protocol/request-results.js';
 import {
   Entry,
@@ -32,6 +33,7 @@ import {
   Result,
   sizeOf,
   LOCK_LOST,
+  OUT_OF_ORDER,
   KEPT_TTL,
 } from '../common/operation.js';
 import { Participant } from '../transactions/participant.js';
@@ -119,6 +121,8 @@ export class Serving {
       this.park(request, operation, 'the new primary is taking over');
       return;
     }
+    const isBehind = operation.after !== null && operation.kind === OperationKind.Get;
+    if (isBehind && !this.isInTurn(request, operation)) return;
     if (isForOrdered(operation)) {
       this.ordered.submit(request, operation, bucket);
       return;
@@ -692,12 +696,36 @@ export class Serving {
     }
     const sequence = this.pending.find(operation.client, operation.clientSequence);
     if (sequence === undefined) {
+      if (operation.after !== null && !this.isInTurn(request, operation)) return false;
       const why = this.newClients.objection(operation.client, host.now);
       if (why === '') return this.hasRoom(request, operation);
       host.refuse(request, id, Code.Overloaded, why);
       return false;
     }
     this.waits.add(sequence, request, operation, 'written');
+    return false;
+  }
+
+  /**
+   * Returns false if the operation is refused because a write in `after` is not in this log (D8),
+   * or if it is a read that waits until they are committed. An aborted `setr` does not count,
+   * because its client may repeat it under a new number.
+   */
+  private isInTurn(request: number, operation: Operation): boolean {
+    const { client, after, kind } = operation;
+    const { dedup, prepared, id } = this.primary.state;
+    let last = 0;
+    for (const number of after!) {
+      const sequence = this.pending.find(client, number);
+      const known = sequence === undefined ? dedup.lookup(client, number) : prepared.get(sequence)!;
+      if (typeof known === 'string' || !(isForOrdered(operation) || hasEffect(known))) {
+        this.host.refuse(request, id, Code.Unavailable, OUT_OF_ORDER);
+        return false;
+      }
+      last = Math.max(last, sequence ?? 0);
+    }
+    if (kind !== OperationKind.Get || last === 0) return true;
+    this.waits.add(last, request, operation, 'again');
     return false;
   }
 
@@ -775,6 +803,10 @@ export class Serving {
   private preparedOf(key: Key): PreparedKey | undefined {
     return this.prepared.get(key, this.primary.state.prepared);
   }
+}
+
+function hasEffect(write: Entry | DedupResult): boolean {
+  return write instanceof Entry ? write.transaction?.commit !== false : write.committed;
 }
 
 function writtenIn({ value, version, transaction }: Entry, key: Key): StoredRecord {

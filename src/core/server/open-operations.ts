@@ -90,8 +90,9 @@ export class OpenOperations {
 }
 
 /** Estimates the bytes that an operation takes until it is answered. */
-function memoryOf({ key, end, value, writes, reads, ordered }: Operation): number {
+function memoryOf({ key, end, value, writes, reads, ordered, after }: Operation): number {
   let bytes = OPERATION_BYTES + key.length + end.length + (value?.length ?? 0);
+  if (after !== null) bytes += 8 * after.length;
   if (writes !== null) bytes += PART_BYTES * writes.length + sizeOf(writes);
   if (reads !== null) for (const one of reads.keys) bytes += PART_BYTES + one.length;
   return ordered === null ? bytes : bytes + memoryOfRequest(ordered);

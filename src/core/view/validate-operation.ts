@@ -3,6 +3,7 @@ import { DECIMAL_RANGE, fromDecimal } from '../common/decimal.js';
 import {
   changesOf,
   ConditionKind,
+  isRead,
   KEPT_TTL,
   keysOf,
   lockOf,
@@ -105,8 +106,10 @@ export function objection(
 }
 
 /** True for a part that the checks of this kind do not look at, such as the writes of a read. */
-function hasForeignPart({ kind, end, ordered, reads, writes }: Operation): boolean {
+function hasForeignPart(operation: Operation): boolean {
+  const { kind, end, ordered, reads, writes, after, client } = operation;
   const { Clear, Count, Follow, GetR, OrderedRead, OrderedWrite, SetR } = OperationKind;
+  if (after !== null && (client === '' || (isRead(kind) && kind !== OperationKind.Get))) return true;
   if (writes !== null && kind !== SetR) return true;
   if (reads !== null && kind !== GetR) return true;
   if (end !== '' && kind !== Count && kind !== Clear) return true;

@@ -25,6 +25,7 @@ import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-clie
 import { ContextForger } from './clients/context-forger.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
+import { PipeliningClient } from './clients/pipelining-client.js';
 import { PreviousClients } from './clients/previous-clients.js';
 import { OrderedClients } from './clients/ordered-clients.js';
 import { Client, type Patience, type Script } from './clients/client.js';
@@ -70,6 +71,8 @@ const MOVED_WITHIN_MS = 10_000;
 const BRIEF_CLIENTS = 2;
 /** Share of the runs in which clients have users with changing permissions. */
 const WITH_USERS = 0.4;
+/** Share of the runs in which a client sends operations behind unanswered writes. */
+const WITH_PIPELINES = 0.3;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
 
@@ -230,12 +233,21 @@ class Run {
       const own = random.fork(`client ${index}`);
       this.addClient(own, index === 0 ? openAccounts(own, play) : work(own, play));
     }
+    this.beginPipelines();
     this.beginCausal();
     this.beginOrdered();
     this.beginWatchers();
     const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
     const early = this.limits.early === true;
     return new Faults(world, random.fork('faults'), settings, only, early, this.sabotage.faults);
+  }
+
+  private beginPipelines(): void {
+    const { world, history, play, sabotage, limits, violations } = this;
+    const random = this.random.fork('pipelines');
+    const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_PIPELINES);
+    if (!isDrawn && sabotage.pipelines !== true) return;
+    new PipeliningClient(world, history, random, play, violations).begin();
   }
 
   private beginCausal(): void {

@@ -1,3 +1,4 @@
+import { CALL_ORDER } from './call-order.js';
 import { CAUSAL } from './causal.js';
 import { CAUSAL_CLOCKS } from './causal-clocks.js';
 import { CHANGES } from './changes.js';
@@ -39,4 +40,5 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...ORDERED,
   ...WATCHES,
   ...PERMISSIONS,
+  ...CALL_ORDER,
 ];

@@ -27,6 +27,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly watchers?: number;
   /** True if clients need users with changing permissions. Other sabotages run without users. */
   readonly users?: boolean;
+  /** True if a client is needed that sends operations behind unanswered writes. */
+  readonly pipelines?: boolean;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }

@@ -200,6 +200,12 @@ export interface Operation {
    * retry carries the same number and takes effect at most once. 0 for reads.
    */
   clientSequence: number;
+  /**
+   * Numbers of earlier writes of this client to the same keys that must take effect first. If the
+   * server does not have them, the result is UNAVAILABLE: send the operation again without `after`
+   * when they have ended. Only for a write, or a get of a strong key.
+   */
+  after: number[];
   /** Writes of a setr, in the order given. The bucket of the first key coordinates the transaction. */
   writes: Write[];
   /** Bucket that a scan reads. */
@@ -812,6 +818,7 @@ function createBaseOperation(): Operation {
     condition: 0,
     ifVersion: 0,
     clientSequence: 0,
+    after: [],
     writes: [],
     bucket: 0,
     limit: 0,
@@ -856,6 +863,13 @@ export const Operation: MessageFns<Operation> = {
     }
     if (message.clientSequence !== 0) {
       writer.uint32(56).uint64(message.clientSequence);
+    }
+    if (message.after.length !== 0) {
+      writer.uint32(642).fork();
+      for (const v of message.after) {
+        writer.uint64(v);
+      }
+      writer.join();
     }
     for (const v of message.writes) {
       Write.encode(v!, writer.uint32(66).fork()).join();
@@ -985,6 +999,24 @@ export const Operation: MessageFns<Operation> = {
 
             message.clientSequence = longToNumber(reader.uint64());
             continue;
+          }
+          case 80: {
+            if (tag === 640) {
+              message.after.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 642) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.after.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
           }
           case 8: {
             if (tag !== 66) {
@@ -1162,6 +1194,7 @@ export const Operation: MessageFns<Operation> = {
     message.condition = object.condition ?? 0;
     message.ifVersion = object.ifVersion ?? 0;
     message.clientSequence = object.clientSequence ?? 0;
+    message.after = object.after?.map((e) => e) || [];
     message.writes = object.writes?.map((e) => Write.fromPartial(e)) || [];
     message.bucket = object.bucket ?? 0;
     message.limit = object.limit ?? 0;

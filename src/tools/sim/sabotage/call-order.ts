@@ -1,0 +1,26 @@
+import { OperationKind } from '../../../core/common/operation.js';
+import { Serving } from '../../../core/operations/serving.js';
+import { wrap } from './patch.js';
+import type { Sabotage } from './sabotage.js';
+
+/** Sabotages of the order of one client's calls. */
+export const CALL_ORDER: readonly Sabotage[] = [
+  {
+    name: 'write-overtakes',
+    breaks: 'D8: a write is logged before the earlier one that it names',
+    pipelines: true,
+    install: () =>
+      wrap(Serving.prototype, 'isInTurn', (original, _, [request, operation]) => {
+        return operation.kind !== OperationKind.Get || original(request, operation);
+      }),
+  },
+  {
+    name: 'read-overtakes',
+    breaks: 'D8: a read is answered before the write that it names is committed',
+    pipelines: true,
+    install: () =>
+      wrap(Serving.prototype, 'isInTurn', (original, _, [request, operation]) => {
+        return operation.kind === OperationKind.Get || original(request, operation);
+      }),
+  },
+];
