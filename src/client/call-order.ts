@@ -13,6 +13,7 @@ import {
 import { isInRange, type KeyRange, onlyKeyOf, rangeOfStep } from '../core/common/ordered.js';
 import { bothOf, type Context } from '../core/common/session-context.js';
 import { storedRange } from '../core/view/namespace.js';
+import { KeyTable } from './key-table.js';
 
 /** A read is entered into the table after this number of later calls, if no write came before. */
 const UNLISTED_CALLS = 4096;
@@ -102,7 +103,7 @@ export class Place {
  */
 export class CallOrder<Call extends OrderedCall> {
   /** The last place of each key, unless that is in `ranges`. */
-  private readonly last = new Map<Key, Place>();
+  private readonly last = new KeyTable<Place>();
   private readonly ranges = new Map<Place, readonly KeyRange[]>();
   /** Reads after this call are not in the table yet, so that reads alone cost nothing. */
   private listed = 0;
@@ -121,9 +122,7 @@ export class CallOrder<Call extends OrderedCall> {
     this.listReads(number - (writes ? 1 : UNLISTED_CALLS));
     const { ordered, reads } = operation;
     const isOneRead = !writes && ordered === null && reads === null;
-    if (isOneRead && this.ranges.size === 0) {
-      if (this.last.size === 0 || !this.last.has(operation.key)) return true;
-    }
+    if (isOneRead && this.ranges.size === 0 && !this.last.get(operation.key)) return true;
     const scope = scopeOf(operation);
     if (scope === null) return true;
     const place = new Place(call, scope.keys);
@@ -156,7 +155,8 @@ export class CallOrder<Call extends OrderedCall> {
   afterWrites(range: KeyRange, onTurn: () => void): Place {
     const place = new Place(null, NONE);
     place.onTurn = onTurn;
-    for (const [key, last] of this.last) if (isInRange(key, range)) waitFor(place, writeOf(last));
+    const within = this.last.select((key) => isInRange(key, range));
+    for (const [, last] of within) waitFor(place, writeOf(last));
     this.waitForRanges(place, { keys: NONE, ranges: [range] });
     this.advance(place);
     return place;
@@ -184,7 +184,9 @@ export class CallOrder<Call extends OrderedCall> {
       place.clock = call.operation.stamp.clock;
       place.context = result.context;
     }
-    if (place.blockers === 0) this.advance(place);
+    if (place.blockers > 0) return;
+    if (place.followers === null) this.clear(place);
+    else this.advance(place);
   }
 
   /** Enters the open reads up to a number into the table. No write came after any of them. */
@@ -202,16 +204,13 @@ export class CallOrder<Call extends OrderedCall> {
   private enterWrite(place: Place, scope: KeyScope): void {
     const { last, ranges } = this;
     if (ranges.size > 0) this.waitForRanges(place, scope);
-    for (const key of scope.keys) {
-      waitFor(place, last.get(key));
-      last.set(key, place);
-    }
+    for (const key of scope.keys) waitFor(place, last.swap(key, place));
     if (scope.ranges.length === 0) return;
     // Later calls wait for what this one covers through this one.
-    for (const [key, earlier] of last) {
-      if (!scope.ranges.some((range) => isInRange(key, range))) continue;
+    const isCovered = (key: Key): boolean => scope.ranges.some((range) => isInRange(key, range));
+    for (const [key, earlier] of last.select(isCovered)) {
       waitFor(place, earlier);
-      last.delete(key);
+      last.remove(key, earlier);
     }
     for (const [earlier, own] of ranges) {
       if (own.every((one) => scope.ranges.some((range) => covers(range, one)))) {
@@ -237,7 +236,7 @@ export class CallOrder<Call extends OrderedCall> {
         reads = new Place(null, [key], true);
         reads.state = State.Ended;
         waitFor(reads, write);
-        this.last.set(key, reads);
+        this.last.swap(key, reads);
       }
       reads.blockers += 1;
       (read.followers ??= []).push(reads);
@@ -307,10 +306,7 @@ export class CallOrder<Call extends OrderedCall> {
     place.state = State.Cleared;
     place.before = null;
     place.followers = null;
-    for (const key of place.keys) {
-      // A place that replaces this one in the table follows it.
-      if (followers === null || last.get(key) === place) last.delete(key);
-    }
+    for (const key of place.keys) last.remove(key, place);
     if (ranges.size > 0) ranges.delete(place);
     if (followers === null) return;
     const streak = hasFailed ? 0 : place.streak + 1;
