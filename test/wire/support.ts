@@ -466,10 +466,11 @@ const single = fc
           ),
         ),
         ttl,
+        fc.option(fc.array(whole, { minLength: 1, maxLength: 40 })),
       )
       .map(([name, data, how, ifVersion, id, clientSequence, ...more]) => {
         const [resolvedBelow, writes, bucket, limit, bucketEpoch, timeoutMs, ...last] = more;
-        const [hops, reads, seen, ttlMs] = last;
+        const [hops, reads, seen, ttlMs, after] = last;
         return Operation.of({
           kind,
           key: name,
@@ -488,6 +489,7 @@ const single = fc
           reads,
           context: seen,
           ttlMs,
+          after,
         });
       }),
   );
