@@ -31,7 +31,7 @@ export interface OrderedCall {
   readonly number: number;
   readonly operation: Operation;
   /** Null for a call that no other call waits for, and that waits for none. */
-  place: Place | null;
+  place: CallPlace | null;
 }
 
 /** The router, which sends the calls. */
@@ -58,13 +58,13 @@ const State = {
 type State = (typeof State)[keyof typeof State];
 
 /** The place of a call, of a task, or of consecutive reads of a key, in the order of calls. */
-export class Place {
+export class CallPlace {
   state: State = State.Waiting;
   /** Number of earlier places that are not cleared. */
   blockers = 0;
   /** The places that it waits for. For consecutive reads: only the write before them. */
-  before: Place[] | null = null;
-  followers: Place[] | null = null;
+  before: CallPlace[] | null = null;
+  followers: CallPlace[] | null = null;
   /** Number of calls that may be sent one behind the other behind this one. */
   credit = 0;
   /** Number of calls directly before this one that succeeded in one pipeline. */
@@ -103,13 +103,13 @@ export class Place {
  */
 export class CallOrder<Call extends OrderedCall> {
   /** The last place of each key, unless that is in `ranges`. */
-  private readonly last = new KeyTable<Place>();
-  private readonly ranges = new Map<Place, readonly KeyRange[]>();
+  private readonly last = new KeyTable<CallPlace>();
+  private readonly ranges = new Map<CallPlace, readonly KeyRange[]>();
   /** Reads after this call are not in the table yet, so that reads alone cost nothing. */
   private listed = 0;
   private lastCall = 0;
   /** Places that may have become free. A list avoids a recursion as deep as a pipeline is long. */
-  private readonly due: Place[] = [];
+  private readonly due: CallPlace[] = [];
   private isAdvancing = false;
 
   constructor(private readonly sender: CallSender<Call>) {}
@@ -125,7 +125,7 @@ export class CallOrder<Call extends OrderedCall> {
     if (isOneRead && this.ranges.size === 0 && !this.last.get(operation.key)) return true;
     const scope = scopeOf(operation);
     if (scope === null) return true;
-    const place = new Place(call, scope.keys);
+    const place = new CallPlace(call, scope.keys);
     call.place = place;
     if (writes || scope.ranges.length > 0) this.enterWrite(place, scope);
     else this.enterRead(place);
@@ -142,9 +142,9 @@ export class CallOrder<Call extends OrderedCall> {
    * Calls `onTurn` when the earlier calls have ended, perhaps at once. Later calls wait until the
    * task is passed to `end`.
    */
-  hold(scope: KeyScope, onTurn: () => void): Place {
+  hold(scope: KeyScope, onTurn: () => void): CallPlace {
     this.listReads(this.lastCall);
-    const place = new Place(null, scope.keys);
+    const place = new CallPlace(null, scope.keys);
     place.onTurn = onTurn;
     this.enterWrite(place, scope);
     this.advance(place);
@@ -152,8 +152,8 @@ export class CallOrder<Call extends OrderedCall> {
   }
 
   /** Like `hold`, but the task waits only for writes, and delays no call. */
-  afterWrites(range: KeyRange, onTurn: () => void): Place {
-    const place = new Place(null, NONE);
+  afterWrites(range: KeyRange, onTurn: () => void): CallPlace {
+    const place = new CallPlace(null, NONE);
     place.onTurn = onTurn;
     const within = this.last.select((key) => isInRange(key, range));
     for (const [, last] of within) waitFor(place, writeOf(last));
@@ -166,7 +166,7 @@ export class CallOrder<Call extends OrderedCall> {
    * Call before a retry. Returns true if the call waits or was pipelined. Then the caller must not
    * send it, because `sender.begin` gets it when it is its turn, perhaps at once.
    */
-  recall(place: Place): boolean {
+  recall(place: CallPlace): boolean {
     if (place.state === State.Leading) return false;
     place.state = State.Waiting;
     if (place.blockers === 0) this.advance(place);
@@ -174,7 +174,7 @@ export class CallOrder<Call extends OrderedCall> {
   }
 
   /** Call when a call or a task has ended, also if it never began. */
-  end(place: Place, result: Result | null = null): void {
+  end(place: CallPlace, result: Result | null = null): void {
     if (place.state >= State.Ended) return;
     const { call } = place;
     place.state = State.Ended;
@@ -195,13 +195,13 @@ export class CallOrder<Call extends OrderedCall> {
       const call = this.sender.open(++this.listed);
       const scope = call?.place === null ? scopeOf(call.operation) : null;
       if (call === undefined || scope === null) continue;
-      call.place = new Place(call, scope.keys);
+      call.place = new CallPlace(call, scope.keys);
       lead(call.place);
       this.joinReads(call.place);
     }
   }
 
-  private enterWrite(place: Place, scope: KeyScope): void {
+  private enterWrite(place: CallPlace, scope: KeyScope): void {
     const { last, ranges } = this;
     if (ranges.size > 0) this.waitForRanges(place, scope);
     for (const key of scope.keys) waitFor(place, last.swap(key, place));
@@ -220,7 +220,7 @@ export class CallOrder<Call extends OrderedCall> {
     ranges.set(place, scope.ranges);
   }
 
-  private enterRead(place: Place): void {
+  private enterRead(place: CallPlace): void {
     const { keys } = place;
     if (this.ranges.size > 0) this.waitForRanges(place, { keys, ranges: NONE });
     for (const key of keys) waitFor(place, writeOf(this.last.get(key)));
@@ -228,12 +228,12 @@ export class CallOrder<Call extends OrderedCall> {
   }
 
   /** Makes the next write of each key wait for the read. */
-  private joinReads(read: Place): void {
+  private joinReads(read: CallPlace): void {
     for (const key of read.keys) {
       let reads = this.last.get(key);
       if (reads?.isReads !== true) {
         const write = reads;
-        reads = new Place(null, [key], true);
+        reads = new CallPlace(null, [key], true);
         reads.state = State.Ended;
         waitFor(reads, write);
         this.last.swap(key, reads);
@@ -243,7 +243,7 @@ export class CallOrder<Call extends OrderedCall> {
     }
   }
 
-  private waitForRanges(place: Place, { keys, ranges }: KeyScope): void {
+  private waitForRanges(place: CallPlace, { keys, ranges }: KeyScope): void {
     for (const [earlier, own] of this.ranges) {
       const isMet = own.some((range) => {
         return keys.some((key) => isInRange(key, range)) || ranges.some((one) => meet(one, range));
@@ -253,7 +253,7 @@ export class CallOrder<Call extends OrderedCall> {
   }
 
   /** Clears or begins the place if it can, and then the places that this frees. */
-  private advance(first: Place): void {
+  private advance(first: CallPlace): void {
     const { due } = this;
     due.push(first);
     if (this.isAdvancing) return;
@@ -269,7 +269,7 @@ export class CallOrder<Call extends OrderedCall> {
     }
   }
 
-  private begin(place: Place): void {
+  private begin(place: CallPlace): void {
     const call = place.call as Call | null;
     const before = place.blockers === 0 ? NONE : this.pipelineOf(place);
     if (before === null) return;
@@ -283,7 +283,7 @@ export class CallOrder<Call extends OrderedCall> {
   }
 
   /** Returns the writes behind which the place can be sent now; null if it must wait. */
-  private pipelineOf(place: Place): Call[] | null {
+  private pipelineOf(place: CallPlace): Call[] | null {
     const call = place.call as Call | null;
     if (call === null || place.before!.length > LIMITS.setrWrites) return null;
     const calls: Call[] = [];
@@ -300,7 +300,7 @@ export class CallOrder<Call extends OrderedCall> {
     return calls;
   }
 
-  private clear(place: Place): void {
+  private clear(place: CallPlace): void {
     const { last, ranges } = this;
     const { followers, hasFailed, clock, context } = place;
     place.state = State.Cleared;
@@ -344,13 +344,13 @@ export function operationBehind(
   return { operation: draft, leastClock };
 }
 
-function lead(place: Place): void {
+function lead(place: CallPlace): void {
   place.state = State.Leading;
   place.credit = 2 * place.streak;
   place.streak = 0;
 }
 
-function waitFor(place: Place, earlier: Place | undefined): void {
+function waitFor(place: CallPlace, earlier: CallPlace | undefined): void {
   if (earlier === undefined || earlier === place || earlier.state === State.Cleared) return;
   if (earlier.followers?.at(-1) === place) return;
   (earlier.followers ??= []).push(place);
@@ -359,7 +359,7 @@ function waitFor(place: Place, earlier: Place | undefined): void {
 }
 
 /** Returns the last write of a key from its last place. */
-function writeOf(last: Place | undefined): Place | undefined {
+function writeOf(last: CallPlace | undefined): CallPlace | undefined {
   return last?.isReads === true ? last.before?.[0] : last;
 }
 

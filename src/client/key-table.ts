@@ -1,7 +1,7 @@
 import { murmur3 } from '../core/common/hash.js';
 import type { Key } from '../core/common/ids.js';
 
-/** Least number of slots; a power of two. */
+/** Least number of cells; a power of two. */
 const LEAST = 256;
 
 /**
@@ -11,20 +11,20 @@ const LEAST = 256;
 export class KeyTable<T> {
   size = 0;
   private hashes = new Int32Array(LEAST);
-  /** '' in a free slot. */
+  /** '' in a free cell. */
   private keys = filled(LEAST, '');
   private values = filled<T | undefined>(LEAST, undefined);
 
   get(key: Key): T | undefined {
-    return this.size === 0 ? undefined : this.values[this.slotOf(key, murmur3(key) | 0)];
+    return this.size === 0 ? undefined : this.values[this.cellOf(key, murmur3(key) | 0)];
   }
 
   /** Sets the value of a key, and returns the former one. */
   swap(key: Key, value: T): T | undefined {
     const hash = murmur3(key) | 0;
-    const slot = this.slotOf(key, hash);
-    const former = this.values[slot];
-    this.put(slot, hash, key, value);
+    const cell = this.cellOf(key, hash);
+    const former = this.values[cell];
+    this.put(cell, hash, key, value);
     if (former === undefined && ++this.size * 4 > this.keys.length) this.resize(4);
     return former;
   }
@@ -33,13 +33,13 @@ export class KeyTable<T> {
   remove(key: Key, value: T): void {
     const { hashes, keys, values } = this;
     const mask = keys.length - 1;
-    let free = this.slotOf(key, murmur3(key) | 0);
+    let free = this.cellOf(key, murmur3(key) | 0);
     if (values[free] !== value) return;
-    for (let slot = (free + 1) & mask; values[slot] !== undefined; slot = (slot + 1) & mask) {
-      // An entry must not move to a slot before the one that its hash names.
-      if (((slot - hashes[slot]!) & mask) < ((slot - free) & mask)) continue;
-      this.put(free, hashes[slot]!, keys[slot]!, values[slot]);
-      free = slot;
+    for (let cell = (free + 1) & mask; values[cell] !== undefined; cell = (cell + 1) & mask) {
+      // An entry must not move to a cell before the one that its hash names.
+      if (((cell - hashes[cell]!) & mask) < ((cell - free) & mask)) continue;
+      this.put(free, hashes[cell]!, keys[cell]!, values[cell]);
+      free = cell;
     }
     this.put(free, 0, '', undefined);
     this.size -= 1;
@@ -47,44 +47,44 @@ export class KeyTable<T> {
 
   /** Returns the entries whose keys are wanted, in no particular order. */
   select(isWanted: (key: Key) => boolean): (readonly [Key, T])[] {
-    // Only this method depends on the number of free slots.
+    // Only this method depends on the number of free cells.
     while (this.keys.length > LEAST && this.size * 64 < this.keys.length) this.resize(1 / 4);
     const found: (readonly [Key, T])[] = [];
-    for (let slot = 0, left = this.size; left > 0; slot += 1) {
-      const value = this.values[slot];
+    for (let cell = 0, left = this.size; left > 0; cell += 1) {
+      const value = this.values[cell];
       if (value === undefined) continue;
       left -= 1;
-      if (isWanted(this.keys[slot]!)) found.push([this.keys[slot]!, value]);
+      if (isWanted(this.keys[cell]!)) found.push([this.keys[cell]!, value]);
     }
     return found;
   }
 
-  /** Returns the slot of the key, or the free one where it belongs. */
-  private slotOf(key: Key, hash: number): number {
+  /** Returns the cell of the key, or the free one where it belongs. */
+  private cellOf(key: Key, hash: number): number {
     const { hashes, keys, values } = this;
     const mask = keys.length - 1;
-    let slot = hash & mask;
-    while (values[slot] !== undefined && (hashes[slot] !== hash || keys[slot] !== key)) {
-      slot = (slot + 1) & mask;
+    let cell = hash & mask;
+    while (values[cell] !== undefined && (hashes[cell] !== hash || keys[cell] !== key)) {
+      cell = (cell + 1) & mask;
     }
-    return slot;
+    return cell;
   }
 
-  private put(slot: number, hash: number, key: Key, value: T | undefined): void {
-    this.hashes[slot] = hash;
-    this.keys[slot] = key;
-    this.values[slot] = value;
+  private put(cell: number, hash: number, key: Key, value: T | undefined): void {
+    this.hashes[cell] = hash;
+    this.keys[cell] = key;
+    this.values[cell] = value;
   }
 
   private resize(factor: number): void {
     const { hashes, keys, values } = this;
-    const slots = keys.length * factor;
-    this.hashes = new Int32Array(slots);
-    this.keys = filled(slots, '');
-    this.values = filled<T | undefined>(slots, undefined);
-    for (const [slot, value] of values.entries()) {
-      const [hash, key] = [hashes[slot]!, keys[slot]!];
-      if (value !== undefined) this.put(this.slotOf(key, hash), hash, key, value);
+    const cells = keys.length * factor;
+    this.hashes = new Int32Array(cells);
+    this.keys = filled(cells, '');
+    this.values = filled<T | undefined>(cells, undefined);
+    for (const [cell, value] of values.entries()) {
+      const [hash, key] = [hashes[cell]!, keys[cell]!];
+      if (value !== undefined) this.put(this.cellOf(key, hash), hash, key, value);
     }
   }
 }

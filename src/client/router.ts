@@ -25,7 +25,7 @@ import {
   type CallSender,
   operationBehind,
   type OrderedCall,
-  type Place,
+  type CallPlace,
 } from './call-order.js';
 import { refusalIn, silenceIn } from './causes.js';
 import { Links } from './links.js';
@@ -79,7 +79,7 @@ class Call implements Asker, OrderedCall {
   refusedClocks = 0;
   /** A causal write needs a later clock than this one. */
   leastClock = 0;
-  place: Place | null = null;
+  place: CallPlace | null = null;
   /** False if the call is exempt from the order of calls. */
   isOrdered = true;
   /** After this time without an answer, a second attempt is sent in parallel, ms. */
@@ -198,7 +198,10 @@ export class Router implements CallKeeper, CallSender<Call> {
   mayFollow({ operation }: Call, before: Call): boolean {
     const { view } = this.views;
     if (view === null || before.open === 0) return false;
-    if (!isWrite(operation) && (operation.kind !== OperationKind.Get || isCausal(operation, view))) {
+    if (
+      !isWrite(operation) &&
+      (operation.kind !== OperationKind.Get || isCausal(operation, view))
+    ) {
       return false;
     }
     const rowOf = (one: Operation): unknown => view.rows[this.bucketOf(one, view)]?.log;
@@ -212,7 +215,11 @@ export class Router implements CallKeeper, CallSender<Call> {
       this.giveUp(call);
       return;
     }
-    const { operation, leastClock } = operationBehind(call, before, call.uncertain || call.open > 0);
+    const { operation, leastClock } = operationBehind(
+      call,
+      before,
+      call.uncertain || call.open > 0,
+    );
     call.operation = operation;
     call.leastClock = leastClock;
     if (call.open === 0) call.attempts = 0;

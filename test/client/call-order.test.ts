@@ -147,36 +147,46 @@ function randomCall(caller: Caller, random: Prng, value: number, deletes: boolea
 }
 
 describe.each(KINDS)('%s keys', (kind) => {
-  test.each([1, 2, 3])('unawaited calls equal a sequence, despite faults (seed %i)', async (seed) => {
-    const random = new Prng(seed);
-    const caller = new Caller(kind, seed === 1 ? ONE_LOG : TWO_LOGS);
-    const { machines } = caller;
-    // Once a tombstone is gone, the retry of a causal write after a broken link ends as unknown.
-    const deletes = kind !== 'causal' || seed === 1;
-    const fates = kind === 'causal' && deletes ? FATES : [...FATES, ...BREAKS];
-    machines.fate = () => (random.chance(0.15) ? random.pick(fates) : 'served');
-    const judges: Judge[] = [];
-    const [whole] = ONE_LOG;
-    const halves = [0, 1].map((at) => ({ ...whole!, epoch: 2, log: 7 + at, buckets: [at] }));
-    const turned = TWO_LOGS.map((row) => ({ ...row, epoch: 2, replicas: row.replicas.toReversed() }));
-    const { promise: all, resolve } = deferred<void>();
-    const more = (): void => {
-      for (let left = random.whole(0, 8); left > 0 && judges.length < 200; left -= 1) {
-        if (judges.push(randomCall(caller, random, judges.length, deletes)) !== 100) continue;
-        // The log is split, or the primaries change.
-        machines.adopt(2, seed === 1 ? following(ONE_LOG, halves) : turned);
-      }
-      if (judges.length === 200) resolve();
-    };
-    const judge = async (): Promise<void> => {
-      await all;
-      const model = new Map<string, string>();
-      for (const one of judges) await one(model);
-      const values = await Promise.all(KEYS.map(async (key) => text(await caller.call(Get, key))));
-      expect(values).toEqual(KEYS.map((key) => model.get(key) ?? null));
-    };
-    await machines.until(judge(), more);
-  }, 60_000);
+  test.each([1, 2, 3])(
+    'unawaited calls equal a sequence, despite faults (seed %i)',
+    async (seed) => {
+      const random = new Prng(seed);
+      const caller = new Caller(kind, seed === 1 ? ONE_LOG : TWO_LOGS);
+      const { machines } = caller;
+      // Once a tombstone is gone, the retry of a causal write after a broken link ends as unknown.
+      const deletes = kind !== 'causal' || seed === 1;
+      const fates = kind === 'causal' && deletes ? FATES : [...FATES, ...BREAKS];
+      machines.fate = () => (random.chance(0.15) ? random.pick(fates) : 'served');
+      const judges: Judge[] = [];
+      const [whole] = ONE_LOG;
+      const halves = [0, 1].map((at) => ({ ...whole!, epoch: 2, log: 7 + at, buckets: [at] }));
+      const turned = TWO_LOGS.map((row) => ({
+        ...row,
+        epoch: 2,
+        replicas: row.replicas.toReversed(),
+      }));
+      const { promise: all, resolve } = deferred<void>();
+      const more = (): void => {
+        for (let left = random.whole(0, 8); left > 0 && judges.length < 200; left -= 1) {
+          if (judges.push(randomCall(caller, random, judges.length, deletes)) !== 100) continue;
+          // The log is split, or the primaries change.
+          machines.adopt(2, seed === 1 ? following(ONE_LOG, halves) : turned);
+        }
+        if (judges.length === 200) resolve();
+      };
+      const judge = async (): Promise<void> => {
+        await all;
+        const model = new Map<string, string>();
+        for (const one of judges) await one(model);
+        const values = await Promise.all(
+          KEYS.map(async (key) => text(await caller.call(Get, key))),
+        );
+        expect(values).toEqual(KEYS.map((key) => model.get(key) ?? null));
+      };
+      await machines.until(judge(), more);
+    },
+    60_000,
+  );
 
   test('500 writes of a key share one commit', async () => {
     const caller = new Caller(kind);

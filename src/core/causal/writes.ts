@@ -260,7 +260,7 @@ export class CausalWrites {
   }
 }
 
-/** False unless the write in `after` is the latest one of the key, and has an earlier clock (D8). */
+/** False unless the write in `after` is the latest of the key, with an earlier clock (D8). */
 function isInTurn({ after, client, stamp }: Operation, latest: CausalRecord | null): boolean {
   if (after === null) return true;
   if (latest === null || (stamp !== null && stamp.clock <= latest.clock)) return false;

@@ -109,7 +109,8 @@ export function objection(
 function hasForeignPart(operation: Operation): boolean {
   const { kind, end, ordered, reads, writes, after, client } = operation;
   const { Clear, Count, Follow, GetR, OrderedRead, OrderedWrite, SetR } = OperationKind;
-  if (after !== null && (client === '' || (isRead(kind) && kind !== OperationKind.Get))) return true;
+  if (after !== null && (client === '' || (isRead(kind) && kind !== OperationKind.Get)))
+    return true;
   if (writes !== null && kind !== SetR) return true;
   if (reads !== null && kind !== GetR) return true;
   if (end !== '' && kind !== Count && kind !== Clear) return true;

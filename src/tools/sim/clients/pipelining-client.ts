@@ -58,7 +58,8 @@ export class PipeliningClient {
     const { random, play } = this;
     const clientSequence = ++this.sequence;
     const unique = (): Uint8Array => toBytes(play.values.unique('p'));
-    if (random.chance(0.7)) return { kind: OperationKind.Set, key, value: unique(), clientSequence };
+    if (random.chance(0.7))
+      return { kind: OperationKind.Set, key, value: unique(), clientSequence };
     const keys = Array.from(new Set([random.pick(play.keys), key]));
     const writes = keys.map((one) => {
       return { key: one, value: unique(), condition: ConditionKind.None, ifVersion: 0 };
