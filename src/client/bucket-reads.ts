@@ -1,14 +1,20 @@
 import { randomInt } from 'node:crypto';
 
-import type { BucketId, Key, Version } from '../core/common/ids.js';
-import { isNamed, keyIn, plainKey } from '../core/view/namespace.js';
-import { OperationKind, type AnsweredRecord, type Result } from '../core/common/operation.js';
+import { Code } from '../core/common/codes.js';
+import type { BucketId, Key, LogId, Version } from '../core/common/ids.js';
+import { keyIn, plainKey } from '../core/view/namespace.js';
+import { OperationKind, type Result } from '../core/common/operation.js';
 import { bucketOf } from '../core/view/key-location.js';
 import type { KeyRange, OrderedRequest } from '../core/common/ordered.js';
-import { justBefore } from '../core/records/scan-pages.js';
+import { justAfter } from '../core/records/scan-pages.js';
+import { logOf } from '../core/view/log-layout.js';
 import type { View } from '../core/view/view.js';
-import { asBuffer } from '../wire/binary.js';
-import { LogSnapshot } from './log-snapshot.js';
+import { clock, sleep } from '../runtime/clock.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import { LogSnapshot, SnapshotGone } from './log-snapshot.js';
+import { HashedPages, REGROUP_MS } from './scan/hashed-pages.js';
+import { ScanPosition } from './scan/position.js';
+import { TokenScope } from './token-scope.js';
 
 /** Fields of a bucket operation in addition to its kind and key. */
 export interface BucketParts {
@@ -36,15 +42,8 @@ export interface ExportedRecord {
   readonly server: string;
 }
 
-/** A page of the records of a bucket. */
-interface Page {
-  readonly bucket: BucketId;
-  readonly records: readonly ExportedRecord[];
-  /** Last key of the page, from which the next one continues; null at the end. */
-  readonly last: Key | null;
-}
-
-const AT_ONCE = 8;
+/** Time for which an export or a count waits while logs are split or merged, ms. */
+const REGROUP_WAIT_MS = 30_000;
 
 /** Reads whole buckets, for the keys of one namespace. Keys have their stored form. */
 export class BucketReads {
@@ -56,50 +55,78 @@ export class BucketReads {
     readonly addressOf: (result: Result) => string,
   ) {}
 
-  /** Yields records whose key starts with `prefix`, in no particular order. */
+  /** Yields the records whose key starts with `prefix`. */
   async *export(prefix: Key): AsyncGenerator<ExportedRecord> {
-    const buckets = await this.buckets();
-    const before = this.before(prefix);
-    const pages: Promise<Page>[] = [];
-    const read = (bucket: BucketId, after: Key): void => {
-      const page = this.page(bucket, prefix, after);
-      // A later page may fail before it is awaited, which must not be unhandled.
-      page.catch(() => undefined);
-      pages.push(page);
-    };
-    for (const bucket of buckets.splice(0, AT_ONCE)) read(bucket, before);
-    for (let page = pages.shift(); page !== undefined; page = pages.shift()) {
-      const { bucket, records, last } = await page;
-      if (last !== null) read(bucket, last);
-      else for (const next of buckets.splice(0, 1)) read(next, before);
+    const start = plainKey(prefix);
+    const scope = new TokenScope('', this.namespace);
+    const position = new ScanPosition({ start, end: justAfter(start) }, {}, false, scope);
+    const pages = new HashedPages(this, position, start, REGROUP_WAIT_MS);
+    for (let next: Promise<readonly ExportedRecord[]> | null = pages.fetch(); next !== null;) {
+      const records = await next;
+      next = position.isDone ? null : pages.fetch();
+      // The next page may fail before it is awaited, which must not be unhandled.
+      next?.catch(() => undefined);
       yield* records;
     }
   }
 
   /** Counts the records of a range of the user's keys, without expired and deleted ones. */
-  async count({ start, end }: KeyRange): Promise<number> {
-    const first = keyIn(this.namespace, start);
-    const buckets = await this.buckets();
-    let records = 0;
-    const countOn = async (): Promise<void> => {
-      for (let bucket = buckets.pop(); bucket !== undefined; bucket = buckets.pop()) {
-        const { count } = await this.ask(OperationKind.Count, first, { bucket, end });
-        records += count;
+  async count(range: KeyRange): Promise<number> {
+    const untilMs = clock.now() + REGROUP_WAIT_MS;
+    for (;;) {
+      const logs = await this.logs();
+      const counts = await Promise.all(
+        Array.from(logs, ([log, bucket]) => this.countIn(log, bucket, range)),
+      );
+      if (counts.every((count) => count !== null)) return counts.reduce((sum, one) => sum + one, 0);
+      if (clock.now() >= untilMs) {
+        const why =
+          'the count did not end in time, because the servers are regrouping their buckets';
+        throw KvsError.ofCode(Code.Unavailable, why, 'try again');
       }
-    };
-    await Promise.all(Array.from({ length: AT_ONCE }, countOn));
-    return records;
+      await sleep(REGROUP_MS);
+    }
+  }
+
+  /** Counts in the buckets of one log. Returns null if `bucket` has got another log. */
+  private async countIn(
+    log: LogId,
+    bucket: BucketId,
+    { start, end }: KeyRange,
+  ): Promise<number | null> {
+    for (let [from, count] = [start, 0]; ;) {
+      const result = await this.ask(OperationKind.Count, keyIn(this.namespace, from), {
+        bucket,
+        end,
+      });
+      if (result.log !== log) return null;
+      count += result.count;
+      if (!result.more) return count;
+      from = `${plainKey(result.records[0]!.key)}\0`;
+      if (end !== '' && from >= end) return count;
+    }
+  }
+
+  /** Returns the logs that may have keys of the namespace, each with one of its buckets. */
+  async logs(): Promise<Map<LogId, BucketId>> {
+    const buckets = await this.buckets();
+    const view = await this.view();
+    return new Map(buckets.map((bucket) => [logOf(bucket, view), bucket]));
   }
 
   /** See `KvsClient.keepLog`. */
   async keep(buckets: readonly BucketId[]): Promise<LogSnapshot> {
     const snapshot = randomInt(1, 2 ** 48 - 1);
-    await this.ask(OperationKind.Keep, '', { bucket: buckets[0]!, snapshot });
+    const { log } = await this.ask(OperationKind.Keep, '', { bucket: buckets[0]!, snapshot });
+    const { rows } = await this.view();
+    if (buckets.length > 1 && buckets.some((bucket) => rows[bucket]?.log !== log)) {
+      throw new SnapshotGone(`bucket ${buckets[0]} no longer shares a log with the other buckets`);
+    }
     return this.kept(buckets, snapshot);
   }
 
   kept(buckets: readonly BucketId[], snapshot: number): LogSnapshot {
-    return new LogSnapshot(this.ask, buckets, snapshot);
+    return new LogSnapshot(this.ask, this.view, buckets, snapshot);
   }
 
   /** Returns the buckets that may have keys of the namespace. */
@@ -110,36 +137,4 @@ export class BucketReads {
     const start = first - (first % bucketCount);
     return Array.from({ length: bucketCount }, (_, at) => start + at);
   }
-
-  /** Returns a key before all that start with `prefix`, and after most others. */
-  private before(prefix: Key): Key {
-    return keyIn(this.namespace, justBefore(plainKey(prefix)));
-  }
-
-  private async page(bucket: BucketId, prefix: Key, after: Key): Promise<Page> {
-    const result = await this.ask(OperationKind.Scan, after, { bucket, prefix });
-    const records: ExportedRecord[] = [];
-    for (const record of result.records) {
-      const { key } = record;
-      if (key.startsWith(prefix) && isNamed(key) === this.namespace > 0) {
-        records.push(exported(record, this.addressOf(result)));
-        // Keys are in order, so no further ones match.
-      } else if (key > prefix) return { bucket, records, last: null };
-    }
-    const last = result.more ? (result.records.at(-1)?.key ?? after) : null;
-    return { bucket, records, last };
-  }
-}
-
-export function exported(
-  { key, value, version, ttlMs = 0 }: AnsweredRecord,
-  server: string,
-): ExportedRecord {
-  return {
-    key: Buffer.from(plainKey(key), 'latin1'),
-    value: asBuffer(value),
-    version,
-    ttlMs,
-    server,
-  };
 }

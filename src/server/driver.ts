@@ -2,16 +2,15 @@ import { performance } from 'node:perf_hooks';
 
 import type { Entry } from '../core/protocol/entry.js';
 import type { ServerSettings } from '../core/protocol/server-context.js';
-import type { BucketId, LogId, Key, Ordinal, Sequence } from '../core/common/ids.js';
+import type { BucketId, LogId, Ordinal, Sequence } from '../core/common/ids.js';
 import type { LeaderMessage, PeerMessage, ViewUpdate } from '../core/protocol/messages.js';
+import { isRead, type Operation, readdressed, type Result } from '../core/common/operation.js';
 import {
-  isRead,
-  type Operation,
-  readdressed,
-  type Result,
-  type StoredRecord,
-} from '../core/common/operation.js';
-import { DamagedBucket } from '../core/protocol/outbox.js';
+  DamagedBucket,
+  type KeptPageRequest,
+  type PageRequest,
+  type RecordsByBucket,
+} from '../core/protocol/outbox.js';
 import type { Alarm, Completion, LogRecord, Outbox, SelfMessage } from '../core/protocol/outbox.js';
 import { WindowMap } from '../core/common/window-map.js';
 import type { Recovered } from '../core/server/log-replay.js';
@@ -304,20 +303,9 @@ export class Driver implements Outbox {
     });
   }
 
-  scan(
-    token: number,
-    bucket: BucketId,
-    after: Key,
-    records: number,
-    bytes: number,
-    snapshot = 0,
-    isReverse = false,
-  ): void {
+  scan(token: number, request: PageRequest | KeptPageRequest): void {
     const { store } = this.storage;
-    const page =
-      snapshot > 0
-        ? store.scanKept(snapshot, bucket, after, records, bytes)
-        : store.scan(bucket, after, records, bytes, isReverse);
+    const page = 'snapshot' in request ? store.scanKept(request) : store.scan(request);
     this.completes<ScanPage | null>(token, page, (read) =>
       read === null ? { type: 'released', token } : { type: 'scanned', token, ...read },
     );
@@ -327,8 +315,8 @@ export class Driver implements Outbox {
     this.storage.store.keep(snapshot, buckets);
   }
 
-  ingest(token: number, bucket: BucketId, records: readonly StoredRecord[], first: boolean): void {
-    this.completes(token, this.storage.store.ingest(bucket, records, first), () => ({
+  ingest(token: number, parts: RecordsByBucket, first: boolean): void {
+    this.completes(token, this.storage.store.ingest(parts, first), () => ({
       type: 'ingested',
       token,
     }));
@@ -342,11 +330,11 @@ export class Driver implements Outbox {
     );
   }
 
-  digest(token: number, bucket: BucketId): void {
-    this.completes(token, this.storage.store.digest(bucket), (digest) => ({
+  digest(token: number, buckets: readonly BucketId[]): void {
+    this.completes(token, this.storage.store.digest(buckets), (digests) => ({
       type: 'digested',
       token,
-      digest,
+      digests,
     }));
   }
 

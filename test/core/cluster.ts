@@ -29,6 +29,9 @@ import type {
   RecordCounts,
   SelfMessage,
   StateStore,
+  KeptPageRequest,
+  PageRequest,
+  RecordsByBucket,
 } from '../../src/core/protocol/outbox.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
 import { DamagedBucket } from '../../src/core/protocol/outbox.js';
@@ -85,16 +88,17 @@ export class MapStore implements StateStore {
     // There is nothing to be fetched.
   }
 
-  page(
-    bucket: BucketId,
-    after: Key,
-    limit: number,
-    isReverse = false,
-  ): { records: StoredRecord[]; more: boolean } {
-    const rows = Array.from(this.buckets.get(bucket)?.values() ?? [])
-      .filter(({ key }) => (isReverse ? after === '' || key < after : key > after))
+  page(bucket: BucketId, after: Key, records: number): { records: StoredRecord[]; more: boolean } {
+    return this.scan({ buckets: [bucket], start: `${after}\0`, end: '', records, bytes: Infinity });
+  }
+
+  scan(request: PageRequest): { records: StoredRecord[]; more: boolean } {
+    const { buckets, start, end, isReverse = false, records } = request;
+    const rows = buckets
+      .flatMap((bucket) => Array.from(this.buckets.get(bucket)?.values() ?? []))
+      .filter(({ key }) => key >= start && (end === '' || key < end))
       .toSorted((a, b) => (a.key < b.key !== isReverse ? -1 : 1));
-    return { records: rows.slice(0, limit), more: rows.length > limit };
+    return { records: rows.slice(0, records), more: rows.length > records };
   }
 }
 
@@ -190,19 +194,13 @@ export class Node implements Outbox {
     target?.machine.submit(forwarded, operation, now, target);
   }
 
-  scan(
-    token: number,
-    bucket: BucketId,
-    after: Key,
-    limit: number,
-    _bytes?: number,
-    snapshot = 0,
-    isReverse = false,
-  ): void {
+  scan(token: number, request: PageRequest | KeptPageRequest): void {
     this.completes(() => {
-      const store = snapshot > 0 ? this.kept.get(snapshot) : this.store;
+      if (!('snapshot' in request)) return { type: 'scanned', token, ...this.store.scan(request) };
+      const store = this.kept.get(request.snapshot);
       if (store === undefined) return { type: 'released', token };
-      return { type: 'scanned', token, ...store.page(bucket, after, limit, isReverse) };
+      const buckets = Array.from(this.machine.view.rows.keys());
+      return { type: 'scanned', token, ...store.scan({ ...request, buckets }) };
     });
   }
 
@@ -214,10 +212,12 @@ export class Node implements Outbox {
     this.kept.set(snapshot, copy);
   }
 
-  ingest(token: number, bucket: BucketId, records: readonly StoredRecord[], first: boolean): void {
+  ingest(token: number, parts: RecordsByBucket, first: boolean): void {
     this.completes(() => {
-      if (first) this.store.clear(bucket);
-      for (const record of records) this.store.put(bucket, record);
+      for (const [bucket, records] of parts) {
+        if (first) this.store.clear(bucket);
+        for (const record of records) this.store.put(bucket, record);
+      }
       return { type: 'ingested', token };
     });
   }
@@ -232,11 +232,14 @@ export class Node implements Outbox {
     });
   }
 
-  digest(token: number, bucket: BucketId): void {
-    const digest = this.store
-      .page(bucket, '', Infinity)
-      .records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`);
-    this.completes(() => ({ type: 'digested', token, digest: digest.join(';') }));
+  digest(token: number, buckets: readonly BucketId[]): void {
+    const digests = buckets.map((bucket) =>
+      this.store
+        .page(bucket, '', Infinity)
+        .records.map(({ key, version, value }) => `${key}@${version}=${value.join()}`)
+        .join(';'),
+    );
+    this.completes(() => ({ type: 'digested', token, digests }));
   }
 
   /** Every input here ends a batch. */

@@ -74,7 +74,7 @@ async function changeEngine() {
     else if (action < 410) engine.put(bucket, block(round));
     else if (action < 415) engine.remove(bucket, block(round).key);
     else engine.put(bucket, record(round));
-    if (action === 1) void engine.ingest(COPIED, [record(round)], true);
+    if (action === 1) void engine.ingest(new Map([[COPIED, [record(round)]]]), true);
     if (random(50) === 0) await engine.settled();
     if (round % 100 === 0) process.stdout.write(`${round}\n`);
   }

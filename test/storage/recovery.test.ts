@@ -24,7 +24,7 @@ import { FIRST_LOG } from '../../src/core/view/log-layout.js';
 import { MemberState, tableOf, type View } from '../../src/core/view/view.js';
 import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
 import { openStorage, type Storage } from '../../src/storage/storage.js';
-import { bytes, meta, noFatal, temporaryDirectory, view } from './support.js';
+import { pageAfter, bytes, meta, noFatal, temporaryDirectory, view } from './support.js';
 import { sweep } from '../support/suite.js';
 
 const SETTINGS = {
@@ -186,7 +186,7 @@ function entryOf(kind: EntryKind, sequence: number, key: string, value: Uint8Arr
 
 async function recordsOf(storage: Storage, buckets: readonly number[]): Promise<Records> {
   const pages = await Promise.all(
-    buckets.map((bucket) => storage.store.scan(bucket, '', 1000, 1e9)),
+    buckets.map((bucket) => storage.store.scan(pageAfter(bucket, '', 1000, 1e9))),
   );
   const records = pages.flatMap((page) => page.records);
   return new Map(records.map(({ key, value }) => [key, Buffer.from(value).toString()]));
@@ -216,7 +216,7 @@ async function checkCrash(path: string, source: Storage, held: Held): Promise<vo
     expect(state.counts(storage.store).records).toBe(records.size);
     expect(state.buckets).toEqual(held.logs.get(id)?.buckets);
     // Reads every row, and counts them.
-    for (const bucket of state.buckets) await storage.store.digest(bucket);
+    for (const bucket of state.buckets) await storage.store.digest([bucket]);
   }
   for (const [id, { last, empty }] of held.logs) if (!empty) expect(logs.get(id)?.last).toBe(last);
   await storage.close();
@@ -259,7 +259,10 @@ test('what a snapshot replaced does not come back', async () => {
   storage.store.put(2, { key: 'key', value: bytes('old'), version: 1 });
   await storage.checkpoint(new Map([[log, { ...meta(1), buckets }]]), view(1));
   storage.append({ type: 'dropped', log, buckets });
-  await storage.store.ingest(2, [{ key: 'key', value: bytes('new'), version: 2 }], true);
+  await storage.store.ingest(
+    new Map([[2, [{ key: 'key', value: bytes('new'), version: 2 }]]]),
+    true,
+  );
   storage.append({ type: 'installed', log, meta: { ...meta(2), buckets, life: 5 } });
   await new Promise<void>((resolve) => storage.whenDurable(resolve));
   const copy = join(await temporaryDirectory(), 'copy');

@@ -12,7 +12,7 @@ import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import { compareContents } from '../support/equality.js';
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
 import type { ReplicaMeta } from '../../src/core/protocol/messages.js';
-import type { LogRecord } from '../../src/core/protocol/outbox.js';
+import type { KeptPageRequest, LogRecord, PageRequest } from '../../src/core/protocol/outbox.js';
 import { NO_CHANGE, type View, type ViewDelta } from '../../src/core/view/view.js';
 
 compareContents();
@@ -158,4 +158,18 @@ export class Child {
       this.wake = resolve;
     });
   }
+}
+
+/** Selects the records of one bucket after a key. */
+export function pageAfter(
+  bucket: number,
+  after: string,
+  records: number,
+  most: number,
+): PageRequest {
+  return { buckets: [bucket], start: `${after}\0`, end: '', records, bytes: most };
+}
+
+export function keptAfter(snapshot: number, after: string, records: number): KeptPageRequest {
+  return { snapshot, skipped: [], start: `${after}\0`, end: '', records, bytes: 1e9 };
 }

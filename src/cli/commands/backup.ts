@@ -90,7 +90,7 @@ async function backUp(session: Session, path: string): Promise<void> {
     if (damaged > 0) {
       session.exitCode = Exit.Refused;
       output.note(
-        `records of ${plural(damaged, 'bucket')} are missing: the only copy of one is damaged; ` +
+        `records are missing in ${plural(damaged, 'place')}: the only copy of one is damaged; ` +
           '`kvs-client status` names them',
       );
     }

@@ -35,7 +35,7 @@ interface Begun {
  */
 export class Backup {
   records = 0;
-  /** Number of pages that are unreadable, because the only copy of a record is damaged. */
+  /** Number of pages that lack records, because the only copy of a record is damaged. */
   damaged = 0;
   /** Buckets of the complete parts. */
   private readonly buckets = new Set<number>();
@@ -187,7 +187,7 @@ export class Backup {
       records.push({ namespace, key: asBuffer(key), value: asBuffer(value), ttlMs });
       bytes += key.length + value.length;
       if (records.length < PAGE_RECORDS && bytes < PAGE_BYTES) continue;
-      await this.writePage(records, { bucket: 0, after: '' });
+      await this.writePage(records, '');
       records = [];
       bytes = 0;
     }
@@ -197,12 +197,10 @@ export class Backup {
   }
 
   private async writePage(records: readonly BackupRecord[], next: LogCursor | null): Promise<void> {
-    const { bucket = 0, after = '' } = next ?? {};
     const page = {
       records: [...records],
       more: next !== null,
-      bucket,
-      after: Buffer.from(after, 'latin1'),
+      after: Buffer.from(next ?? '', 'latin1'),
       readMs: Date.now(),
     };
     await this.writer.write({ page });
@@ -260,7 +258,7 @@ export class Backup {
       for (const bucket of part.buckets) this.buckets.add(bucket);
       this.begun = null;
     } else if (part.namespace === 0) {
-      begun.next = { bucket: page.bucket, after: Buffer.from(page.after).toString('latin1') };
+      begun.next = Buffer.from(page.after).toString('latin1');
     }
   }
 }

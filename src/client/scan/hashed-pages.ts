@@ -4,16 +4,16 @@ import type { BucketId, Key, LogId } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { OperationKind, type AnsweredRecord, sizeOf } from '../../core/common/operation.js';
 import { justBefore, SCAN_BYTES } from '../../core/records/scan-pages.js';
-import { logOf } from '../../core/view/log-layout.js';
 import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';
 import { KvsError } from '../../runtime/kvs-error.js';
-import { type BucketReads, exported, type ExportedRecord } from '../bucket-reads.js';
+import { asBuffer } from '../../wire/binary.js';
+import type { BucketReads, ExportedRecord } from '../bucket-reads.js';
 import type { Pages } from './paged.js';
 import type { ScanPosition } from './position.js';
 
 const LEAST_PAGE = 16;
 /** Pause before the next attempt while client and server have different logs in their views. */
-const REGROUP_MS = 25;
+export const REGROUP_MS = 25;
 
 /** The records of one log, which its server has merged. */
 interface Stream {
@@ -63,9 +63,7 @@ export class HashedPages implements Pages<ExportedRecord> {
   /** Returns a stream for each log of the present view, from the position of the scan on. */
   private async open(): Promise<Stream[]> {
     const { reads } = this;
-    const buckets = await reads.buckets();
-    const view = await reads.view();
-    const logs = new Map(buckets.map((bucket) => [logOf(bucket, view), bucket]));
+    const logs = await reads.logs();
     const after = keyIn(reads.namespace, this.firstAfter());
     return Array.from(logs, ([log, bucket]) => ({
       log,
@@ -141,8 +139,21 @@ function nearestOf(streams: readonly Stream[], isReverse: boolean): Stream | und
   return nearest;
 }
 
-/** Small records get longer pages, because each page may cost a read of every bucket. */
+/** Small records get longer pages, which need fewer round trips. */
 function pageRecordsAfter(records: readonly AnsweredRecord[]): number {
   const fitting = Math.floor((SCAN_BYTES * records.length) / Math.max(1, sizeOf(records)));
   return Math.min(LIMITS.longScanRecords, Math.max(LIMITS.scanRecords, fitting));
+}
+
+function exported(
+  { key, value, version, ttlMs = 0 }: AnsweredRecord,
+  server: string,
+): ExportedRecord {
+  return {
+    key: Buffer.from(plainKey(key), 'latin1'),
+    value: asBuffer(value),
+    version,
+    ttlMs,
+    server,
+  };
 }

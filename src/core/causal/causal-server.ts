@@ -285,6 +285,7 @@ export class CausalServer {
   /** Call at the end of a batch of inputs. */
   flush(): void {
     this.gossip.flush();
+    this.sync.flush();
   }
 
   /** Call when the log records durably that the bucket's causal half is dropped. */

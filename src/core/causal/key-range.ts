@@ -1,20 +1,13 @@
 import type { CausalBucket } from './bucket.js';
 import type { KeyStamp } from '../protocol/causal-messages.js';
-import {
-  bytesOf,
-  type CausalRecord,
-  causalHalf,
-  fromStored,
-  isLost,
-} from '../protocol/causal-record.js';
+import { bytesOf, type CausalRecord, fromStored, isLost } from '../protocol/causal-record.js';
 import { murmur3 } from '../common/hash.js';
-import type { ServerContext } from '../protocol/server-context.js';
+import type { StoredRecord } from '../common/operation.js';
+import type { SharedWalks } from './shared-walks.js';
 import type { BucketId, Key } from '../common/ids.js';
 import type { StateStore } from '../protocol/outbox.js';
 
 const LEAVES = 64;
-const SCAN_RECORDS = 2048;
-const SCAN_BYTES = 1024 * 1024;
 /** Approximate bytes of a stamp on the wire, without its key. */
 const STAMP_BYTES = 32;
 
@@ -30,7 +23,7 @@ export interface RangeStamps {
  * `done` gets null if a record is damaged.
  */
 export function readRange(
-  host: Pick<ServerContext, 'outbox' | 'expect'>,
+  walks: SharedWalks,
   bucket: BucketId,
   after: Key,
   end: Key,
@@ -39,32 +32,32 @@ export function readRange(
 ): void {
   const stamps: KeyStamp[] = [];
   let bytes = 0;
-  const next = (from: Key): void => {
-    const token = host.expect((completion) => {
-      if (completion.type !== 'scanned') {
-        done(null);
-        return;
+  let last = end;
+  const page = (records: readonly StoredRecord[]): boolean => {
+    for (const stored of records) {
+      if (bytes >= mostBytes) {
+        last = stamps.at(-1)!.key;
+        return false;
       }
-      for (const stored of completion.records) {
-        const { key, clock, origin, writer, number } = fromStored(stored);
-        if (end !== '' && key > end) {
-          done({ stamps, end });
-          return;
-        }
-        if (bytes >= mostBytes) {
-          done({ stamps, end: stamps.at(-1)!.key });
-          return;
-        }
-        stamps.push({ key, clock, origin, writer, number });
-        bytes += stampBytes(key);
-      }
-      const last = completion.records.at(-1);
-      if (completion.more && last !== undefined) next(last.key);
-      else done({ stamps, end });
-    });
-    host.outbox.scan(token, causalHalf(bucket), from, SCAN_RECORDS, SCAN_BYTES);
+      const { key, clock, origin, writer, number } = fromStored(stored);
+      stamps.push({ key, clock, origin, writer, number });
+      bytes += stampBytes(key);
+    }
+    return true;
   };
-  next(after);
+  walks.add({
+    bucket,
+    start: `${after}\0`,
+    end: end === '' ? '' : `${end}\0`,
+    page,
+    done: (isIntact) => done(isIntact ? { stamps, end: last } : null),
+  });
+}
+
+/** Returns the part of a range after a key; null if it ends there. */
+export function rangeAfter({ stamps, end }: RangeStamps, after: Key): RangeStamps | null {
+  if (end !== '' && end <= after) return null;
+  return { stamps: stamps.filter(({ key }) => key > after), end };
 }
 
 /** Approximate bytes of a stamp of that key on the wire. */

@@ -3,13 +3,13 @@ import { lacks } from './confirmation.js';
 import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
-import { readMerged, type Scanned } from '../records/merged-page.js';
-import { DamagedBucket } from '../protocol/outbox.js';
+import { type Completion, DamagedBucket } from '../protocol/outbox.js';
 import { causalHalf, fromStored, isLive, isLost } from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import {
+  isOfLog,
   isScan,
   type Operation,
   OperationKind,
@@ -21,15 +21,12 @@ import { Code } from '../common/codes.js';
 import { lastOf, type Vector } from '../common/version-vector.js';
 import { type LogRow, isGivenUp } from '../view/view.js';
 import {
+  countStep,
   firstStep,
   LATE_SCAN,
   nextStep,
-  partWithin,
-  rangeOfOperation,
-  SCAN_BYTES,
   scanned,
   type ScanStep,
-  walk,
 } from '../records/scan-pages.js';
 
 /** A read that waits for writes that its session has seen. */
@@ -89,7 +86,7 @@ export class CausalReads {
   /** Answers the read, keeps it until the missing writes arrive, or forwards it. */
   private serve(read: Waiting, bucket: BucketId): void {
     const { request, operation } = read;
-    const id = operation.kind === OperationKind.ScanLog ? this.awaitedBy(operation) : bucket;
+    const id = isOfLog(operation) ? this.awaitedBy(operation) : bucket;
     const row = this.host.view.rows[id]!;
     const isHere = this.callbacks.serves(id, row);
     if (isHere && this.tryRead(request, operation, id, row)) return;
@@ -122,7 +119,7 @@ export class CausalReads {
     const context = this.callbacks.verified(sent) ?? sent;
     if (isScan(operation.kind)) {
       this.scan(request, operation, row, firstStep(operation, this.host.now), context);
-    } else if (operation.kind === OperationKind.Count) this.count(request, operation, id, context);
+    } else if (operation.kind === OperationKind.Count) this.count(request, operation, row, context);
     else this.get(request, operation, bucket, context);
     return true;
   }
@@ -165,24 +162,21 @@ export class CausalReads {
     context: Context,
   ): void {
     const { host } = this;
-    const { bucket: id, isReverse } = operation;
-    const isOfLog = operation.kind === OperationKind.ScanLog;
-    const buckets = isOfLog ? row.buckets : [id];
-    const log = isOfLog ? row.log : 0;
-    const onRead = (completion: Scanned): void => {
+    const { bucket: id } = operation;
+    const buckets = isOfLog(operation) ? row.buckets : [id];
+    const log = isOfLog(operation) ? row.log : 0;
+    const onRead = (completion: Completion): void => {
       if (completion.type === 'damaged') host.onDamaged(request, operation, id);
       if (completion.type !== 'scanned') return;
-      // A bucket that has left this server meanwhile may have been read as empty.
-      if (!buckets.every((one) => this.callbacks.serves(one, host.view.rows[one]!))) {
+      if (!this.servesAll(buckets)) {
         host.route(request, operation);
         return;
       }
       const time = this.clock.timeFor(context);
-      const { records: found, isLast } = partWithin(completion.records, operation);
       const records: AnsweredRecord[] = [];
       let next = context;
       let isCut = false;
-      for (const stored of found) {
+      for (const stored of completion.records) {
         isCut = records.length >= operation.limit;
         if (isCut) break;
         const record = fromStored(stored);
@@ -195,7 +189,7 @@ export class CausalReads {
         const { key, value, clock: version, expires } = record;
         records.push(scanned({ key, value, version }, ttlOf(expires, time), operation));
       }
-      const more = isCut || (completion.more && !isLast);
+      const more = isCut || completion.more;
       const last = completion.records.at(-1);
       // The next page begins after the last returned record, so a page must not be empty.
       if (more && records.length === 0 && last !== undefined) {
@@ -211,28 +205,27 @@ export class CausalReads {
         next,
       );
     };
-    const page = { after: step.after, records: step.records, bytes: SCAN_BYTES, isReverse };
-    readMerged(host, buckets.map(causalHalf), page, onRead);
+    host.outbox.scan(host.expect(onRead), { ...step, buckets: buckets.map(causalHalf) });
   }
 
-  private count(request: number, operation: Operation, id: BucketId, context: Context): void {
+  private count(request: number, operation: Operation, row: LogRow, context: Context): void {
     const { host } = this;
+    const { bucket } = operation;
     const time = this.clock.timeFor(context);
-    let count = 0;
-    const page = (records: readonly StoredRecord[]): boolean => {
-      for (const record of records) if (isLive(fromStored(record), time)) count += 1;
-      return true;
-    };
-    walk(host, causalHalf(id), rangeOfOperation(operation), page, (whole) => {
-      if (!whole) host.onDamaged(request, operation, id);
-      else
-        this.callbacks.answer(
-          request,
-          id,
-          { found: true, value: null, version: 0, count },
-          context,
-        );
+    const isCounted = (record: StoredRecord): boolean => isLive(fromStored(record), time);
+    countStep(host, row.buckets.map(causalHalf), operation, isCounted, (step) => {
+      if (step === null) host.onDamaged(request, operation, bucket);
+      else if (!this.servesAll(row.buckets)) host.route(request, operation);
+      else {
+        const found = { ...NOTHING, ...step, found: true, log: row.log };
+        this.callbacks.answer(request, bucket, found, context);
+      }
     });
+  }
+
+  /** A bucket that has left this server during a read may have been read as empty. */
+  private servesAll(buckets: readonly BucketId[]): boolean {
+    return buckets.every((one) => this.callbacks.serves(one, this.host.view.rows[one]!));
   }
 
   /** First server from which writes that the context names may be missing here, or null. */

@@ -14,12 +14,14 @@ import {
   leafOf,
   portionOf,
   type RangeStamps,
+  rangeAfter,
   readRange,
   recordsOf,
   stampBytes,
 } from './key-range.js';
 import { isLater, isLost, isSameWrite } from '../protocol/causal-record.js';
 import type { PeerStarts } from './peer-starts.js';
+import { SharedWalks } from './shared-walks.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import { RESERVED } from '../view/namespace.js';
@@ -47,6 +49,11 @@ interface Round {
   /** Last key that has been compared. */
   after: Key;
   range: RangeStamps | null;
+  /**
+   * The part of the last range that the other server has not compared. Reading it again could take
+   * a pass over all other buckets for each range, while this one is nearly empty.
+   */
+  rest: RangeStamps | null;
   work: Work | null;
   part: number;
   asked: CausalMessage | null;
@@ -87,6 +94,7 @@ interface Callbacks {
  */
 export class RecordComparison {
   private readonly rounds = new Map<BucketId, Round>();
+  private readonly walks: SharedWalks;
   private lastRound: number;
 
   constructor(
@@ -99,6 +107,12 @@ export class RecordComparison {
   ) {
     // Answers to the previous process of this server must not fit a round of this one.
     this.lastRound = starts.own;
+    this.walks = new SharedWalks(host);
+  }
+
+  /** Call at the end of a batch of inputs, so that its reads share a pass. */
+  flush(): void {
+    this.walks.flush();
   }
 
   /** Fetches what we lack from `from`, and sends it what it lacks. */
@@ -113,6 +127,7 @@ export class RecordComparison {
       horizon: 0,
       after: RESERVED,
       range: null,
+      rest: null,
       work: null,
       part: 0,
       asked: null,
@@ -148,7 +163,7 @@ export class RecordComparison {
     const known = bucket.isHurt ? NOTHING_SEEN : bucket.stored();
     const former = Array.from(bucket.former);
     const { host } = this;
-    readRange(host, bucket.id, after, end, host.settings.chunkBytes, (range) => {
+    readRange(this.walks, bucket.id, after, end, host.settings.chunkBytes, (range) => {
       if (range === null) return;
       const own = digestsOf(range.stamps);
       const isWhole = range.end === end;
@@ -179,6 +194,7 @@ export class RecordComparison {
     round.theirs ??= message;
     round.horizon = Math.max(round.horizon, message.horizon);
     const { end, horizon } = message;
+    round.rest = rangeAfter(range, end);
     const work = this.workOf(message, bucket);
     const leaves = new Set(message.leaves);
     const theirs = new Set(message.stamps.map(({ key }) => key));
@@ -293,7 +309,7 @@ export class RecordComparison {
     const { host } = this;
     const { after } = round;
     round.asked = null;
-    readRange(host, bucket, after, '', host.settings.chunkBytes, (range) => {
+    const compare = (range: RangeStamps | null): void => {
       if (this.rounds.get(bucket) !== round) return;
       if (range === null) {
         this.stop(bucket);
@@ -310,7 +326,9 @@ export class RecordComparison {
         end: range.end,
         leaves,
       });
-    });
+    };
+    if (round.rest !== null) compare(round.rest);
+    else readRange(this.walks, bucket, after, '', host.settings.chunkBytes, compare);
   }
 
   private pull(round: Round, work: Work, bucket: CausalBucket): void {

@@ -13,10 +13,10 @@ import type { BucketId, Key } from '../common/ids.js';
 import { namespaceOf, RESERVED } from '../view/namespace.js';
 import type { StoredRecord } from '../common/operation.js';
 import { covers, type Vector } from '../common/version-vector.js';
-import { walk } from '../records/scan-pages.js';
+import { SharedWalks } from './shared-walks.js';
 
-/** Number of buckets that are swept at a time. */
-const SWEEPS_AT_ONCE = 16;
+/** A sweep of any bucket passes all causal records here. It is followed by a pause in proportion. */
+const RECORDS_PER_TICK = 100_000;
 /** Number of records that one log record removes. */
 const GONE_AT_ONCE = 1024;
 /** Tombstones remembered for a bucket. A new sweep finds the rest when these are gone. */
@@ -57,13 +57,18 @@ export class Tombstones {
   private readonly due = new Map<BucketId, number>();
   /** Buckets with more tombstones than are remembered. */
   private readonly crowded = new Set<BucketId>();
+  private readonly walks: SharedWalks;
+  /** Records of the last sweep that the pause has not made up for. */
+  private owed = 0;
 
   constructor(
     private readonly host: Pick<ServerContext, 'view' | 'store' | 'outbox' | 'expect'>,
     private readonly clock: Pick<CausalClock, 'time' | 'isConfirmed'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,
-  ) {}
+  ) {
+    this.walks = new SharedWalks(host);
+  }
 
   /** Sweeps the bucket soon, because the process began or a namespace was deleted. */
   search(bucket: BucketId): void {
@@ -91,14 +96,21 @@ export class Tombstones {
 
   /** Call about once a second. */
   tick(): void {
-    let left = SWEEPS_AT_ONCE;
-    for (const [id, at] of this.due) {
-      const bucket = this.buckets.get(id);
-      if (at > this.clock.time || bucket === undefined || left === 0) continue;
-      left -= 1;
-      this.sweep(bucket);
-    }
+    this.owed -= RECORDS_PER_TICK;
+    if (this.owed <= 0 && this.walks.isIdle) this.sweepDue();
     for (const bucket of this.buckets.values()) this.dropTombs(bucket);
+  }
+
+  private sweepDue(): void {
+    this.owed = 0;
+    for (const [id, at] of Array.from(this.due)) {
+      const bucket = this.buckets.get(id);
+      if (at <= this.clock.time && bucket !== undefined) this.sweep(bucket);
+    }
+    if (this.walks.isIdle) return;
+    for (const id of this.buckets.keys())
+      this.owed += this.host.store.counts(causalHalf(id)).records;
+    this.walks.flush();
   }
 
   private isDeleted(key: Key): boolean {
@@ -150,9 +162,10 @@ export class Tombstones {
       if (gone.length > 0) callbacks.change(bucket, { gone });
       return true;
     };
-    walk(host, causalHalf(bucket.id), { start: RESERVED, end: '' }, page, (whole) => {
-      if (!whole) this.search(bucket.id);
-    });
+    const done = (isIntact: boolean): void => {
+      if (!isIntact) this.search(bucket.id);
+    };
+    this.walks.add({ bucket: bucket.id, start: RESERVED, end: '', page, done });
   }
 
   private dropTombs(bucket: CausalBucket): void {

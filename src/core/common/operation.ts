@@ -259,6 +259,12 @@ export function isScan(kind: OperationKind): boolean {
   return kind === OperationKind.Scan || kind === OperationKind.ScanLog;
 }
 
+/** True if the operation reads all buckets of the log that has its bucket. */
+export function isOfLog({ kind, snapshot }: Operation): boolean {
+  const { Clear, Count, Scan, ScanLog } = OperationKind;
+  return kind === ScanLog || kind === Count || kind === Clear || (kind === Scan && snapshot > 0);
+}
+
 /** True when the operation names a bucket instead of keys. */
 export function isOfBucket(kind: OperationKind): boolean {
   const { Count, Clear, Keep, Follow } = OperationKind;

@@ -1,10 +1,7 @@
-import { Code } from '../common/codes.js';
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import type { Operation, StoredRecord } from '../common/operation.js';
-import { isInRange } from '../common/ordered.js';
-import { readMerged, type Scanned } from '../records/merged-page.js';
-import { justBefore, LATE_SCAN, rangeOfOperation, SCAN_BYTES } from '../records/scan-pages.js';
+import { rangeOfOperation, SCAN_BYTES } from '../records/scan-pages.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Expiry } from './expiry.js';
@@ -60,9 +57,7 @@ export class Clears {
     this.found.delete(request);
     if (!this.serving.admitWrite(request, operation)) return;
     if (found !== undefined) this.delete(request, operation, found);
-    else if (!this.serving.isUndecided(request, operation)) {
-      this.read(request, operation, justBefore(operation.key));
-    }
+    else if (!this.serving.isUndecided(request, operation)) this.read(request, operation);
   }
 
   /** Forgets requests that were answered while they waited. */
@@ -72,32 +67,18 @@ export class Clears {
     }
   }
 
-  private read(
-    request: number,
-    operation: Operation,
-    after: Key,
-    untilMs = this.host.now + operation.timeoutMs,
-  ): void {
+  private read(request: number, operation: Operation): void {
     const { host } = this;
     const { id, buckets } = this.primary.state;
-    const range = rangeOfOperation(operation);
-    const onRead = (page: Scanned): void => {
-      if (page.type === 'damaged') {
-        host.onDamaged(request, operation, id);
-        return;
-      }
-      const last = page.records.at(-1)?.key ?? range.start;
-      const hasMore = page.more && (last < range.start || isInRange(last, range));
-      const keys = page.records.map(({ key }) => key).filter((key) => isInRange(key, range));
-      if (keys.length > 0 || !hasMore) {
-        this.found.set(request, { keys, hasMore });
-        // The role, the permission and the request's number are checked again.
-        host.route(request, operation);
-      } else if (host.now < untilMs) this.read(request, operation, last, untilMs);
-      else host.refuse(request, id, Code.Unavailable, LATE_SCAN);
-    };
+    const token = host.expect((page) => {
+      if (page.type === 'damaged') host.onDamaged(request, operation, id);
+      if (page.type !== 'scanned') return;
+      this.found.set(request, { keys: page.records.map(({ key }) => key), hasMore: page.more });
+      // The role, the permission and the request's number are checked again.
+      host.route(request, operation);
+    });
     const size = { records: LIMITS.clearedKeys, bytes: SCAN_BYTES };
-    readMerged(host, buckets, { after, isReverse: false, ...size }, onRead);
+    host.outbox.scan(token, { buckets, ...rangeOfOperation(operation), ...size });
   }
 
   /** Deletes the keys up to the first one that must wait. */

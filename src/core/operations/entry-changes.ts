@@ -21,7 +21,7 @@ export function intentFor({ kind, transaction, previous }: Entry): Sequence {
 }
 
 /** Returns the records that a committed entry wrote or deleted. `intent`: see `intentFor`. */
-export function writesIn(entry: Entry, intent: Entry | null): readonly EntryWrite[] {
+function writesIn(entry: Entry, intent: Entry | null): readonly EntryWrite[] {
   const { kind, transaction } = entry;
   const { Add, Commit, Delete, Resolve, Set } = EntryKind;
   if (kind === Set || kind === Add || kind === Delete) return [entry];

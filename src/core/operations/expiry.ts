@@ -1,15 +1,33 @@
 import type { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import type { BucketId, Key } from '../common/ids.js';
+import type { Key } from '../common/ids.js';
+import type { KeyRange } from '../common/ordered.js';
 import { isNamed, namespaceOf, RESERVED } from '../view/namespace.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { Primary } from '../replication/primary.js';
 import { walk } from '../records/scan-pages.js';
 import { expiryOf, withExpiry } from '../records/stored-value.js';
 
-/** Deletes that one sweep of a bucket logs. */
+/** Deletes that one sweep logs. */
 const SWEEP_DELETES = 512;
 const AGAIN_MS = 1000;
+/** A sweep splits its section into parts of this many records, or of this share of the log's. */
+const SECTION = { records: 1024, share: 1 / 1024 } as const;
+/** With more sections, most are empty. They are then found again. */
+const MOST_SECTIONS = 4096;
+
+/** The keys from `start` up to the next section, which a sweep reads together. */
+interface Section {
+  readonly start: Key;
+  /** Earliest time at which a value expires, by the log's clock; -Infinity if it is unknown. */
+  dueMs: number;
+  isSweeping: boolean;
+}
+
+/** Returns one section for the default namespace, and one for all others. */
+function firstSections(): Section[] {
+  return ['', RESERVED].map((start) => ({ start, dueMs: -Infinity, isSweeping: false }));
+}
 
 /**
  * Expires values of strong namespaces. The primary compares with the clock of the log (`LogClock`),
@@ -17,10 +35,8 @@ const AGAIN_MS = 1000;
  * whatever the clocks do. Records of deleted namespaces are removed in the same way.
  */
 export class Expiry {
-  /** Earliest time at which a value of a bucket expires, by the log's clock. Absent: unknown. */
-  private readonly dueMs = new Map<BucketId, number>();
-  /** Buckets that a sweep is reading. */
-  private readonly sweeping = new Set<BucketId>();
+  /** In key order. A sweep reads only a section that is due, and not all keys of the log. */
+  private sections = firstSections();
 
   constructor(
     private readonly primary: Primary,
@@ -36,7 +52,7 @@ export class Expiry {
   /** Like `stamped`, but with 0 the value never expires. */
   livingFor(key: Key, value: Uint8Array, ttlMs: number): Uint8Array {
     const expiresMs = ttlMs > 0 ? this.primary.clockMs + ttlMs : 0;
-    if (expiresMs > 0) this.hasten(this.primary.state.bucketOf(key), expiresMs);
+    if (expiresMs > 0) hasten(this.sectionOf(key), expiresMs);
     return withExpiry(value, expiresMs);
   }
 
@@ -57,18 +73,25 @@ export class Expiry {
     return endMs < Infinity ? Math.max(1, Math.ceil(endMs - this.primary.clockMs)) : 0;
   }
 
-  /** Call when a namespace was deleted. All buckets are swept again. */
+  /** Call when a namespace was deleted. All named ones are swept again. */
   wake(): void {
-    this.dueMs.clear();
+    for (const section of this.sections) if (section.start >= RESERVED) section.dueMs = -Infinity;
   }
 
-  private hasten(bucket: BucketId, dueMs: number): void {
-    const before = this.dueMs.get(bucket);
-    if (before !== undefined && dueMs < before) this.dueMs.set(bucket, dueMs);
+  private sectionOf(key: Key): Section {
+    const { sections } = this;
+    let low = 0;
+    let high = sections.length - 1;
+    while (low < high) {
+      const middle = (low + high + 1) >>> 1;
+      if (sections[middle]!.start <= key) low = middle;
+      else high = middle - 1;
+    }
+    return sections[low]!;
   }
 
   /**
-   * Sweeps the bucket that is most overdue. Returns false if none is due. `end` logs the delete of
+   * Sweeps the section that is most overdue. Returns false if none is due. `end` logs the delete of
    * a record, and returns false if that is not possible now.
    */
   sweep(end: (record: StoredRecord) => boolean): boolean {
@@ -76,54 +99,66 @@ export class Expiry {
     const { expiresInDefault } = primary.state;
     if (!expiresInDefault && host.view.namespaces.size === 0) return false;
     if (!primary.holdsLease || !primary.writable) return false;
-    const { clockMs, state: log } = primary;
-    if (Math.min(...this.dueMs.values()) < Infinity) primary.keepTime();
-    const bucket = this.mostOverdue(log.buckets);
-    if (bucket === undefined || clockMs < this.dueIn(bucket)) return false;
-    this.sweeping.add(bucket);
-    this.dueMs.set(bucket, Math.max(clockMs + AGAIN_MS, this.nextLogged(bucket, log)));
-    let next = Infinity;
-    let ended = 0;
-    const page = (records: readonly StoredRecord[]): boolean => {
-      if (!primary.holdsLease || !primary.writable) return false;
-      for (const record of records) {
-        const isOver = this.isDue(record) && ended < SWEEP_DELETES && end(record);
-        if (isOver) ended += 1;
-        else next = Math.min(next, this.endOf(record));
-      }
-      return true;
-    };
-    walk(host, bucket, { start: expiresInDefault ? '' : RESERVED, end: '' }, page, (whole) => {
-      this.sweeping.delete(bucket);
-      this.hasten(bucket, whole ? next : -Infinity);
-    });
+    if (this.sections.length > MOST_SECTIONS) this.sections = firstSections();
+    if (this.sections.some(({ dueMs }) => Number.isFinite(dueMs))) primary.keepTime();
+    let most: Section | undefined;
+    for (const section of this.sections) {
+      if (section.isSweeping || (!expiresInDefault && section.start < RESERVED)) continue;
+      if (section.dueMs < (most?.dueMs ?? Infinity)) most = section;
+    }
+    if (most === undefined || primary.clockMs < most.dueMs) return false;
+    this.sweepSection(most, end);
     return true;
   }
 
+  private sweepSection(first: Section, end: (record: StoredRecord) => boolean): void {
+    const { primary, host, sections } = this;
+    const { clockMs, state: log } = primary;
+    const range = { start: first.start, end: sections[sections.indexOf(first) + 1]?.start ?? '' };
+    const size = Math.max(SECTION.records, log.counts(host.store).records * SECTION.share);
+    let section = first;
+    section.isSweeping = true;
+    section.dueMs = Math.max(clockMs + AGAIN_MS, this.nextLogged(range, log));
+    let [next, kept, ended] = [Infinity, 0, 0];
+    const finish = (): void => {
+      section.isSweeping = false;
+      hasten(section, next);
+      [next, kept] = [Infinity, 0];
+    };
+    const page = (records: readonly StoredRecord[]): boolean => {
+      if (!primary.holdsLease || !primary.writable) return false;
+      for (const record of records) {
+        if (kept >= size) {
+          const rest = { start: record.key, dueMs: section.dueMs, isSweeping: true };
+          sections.splice(sections.indexOf(section) + 1, 0, rest);
+          finish();
+          section = rest;
+        }
+        if (this.isDue(record) && ended < SWEEP_DELETES && end(record)) ended += 1;
+        else {
+          kept += 1;
+          next = Math.min(next, this.endOf(record));
+        }
+      }
+      return true;
+    };
+    walk(host, log.buckets, range, page, (whole) => {
+      if (!whole) next = -Infinity;
+      finish();
+    });
+  }
+
   /** Returns when the first value ends that is logged, but that a sweep of the store may miss. */
-  private nextLogged(bucket: BucketId, log: ReplicaState): number {
+  private nextLogged({ start, end }: KeyRange, log: ReplicaState): number {
     const { commitPoint, intents, last, prepared } = log;
     let next = Infinity;
     for (const entry of [...prepared.range(commitPoint + 1, last), ...intents.values()]) {
       for (const { key, value } of entry.transaction?.writes ?? [entry]) {
-        if (value === null || log.bucketOf(key) !== bucket) continue;
+        if (value === null || key < start || (end !== '' && key >= end)) continue;
         next = Math.min(next, this.endOf({ key, value, version: 0 }));
       }
     }
     return next;
-  }
-
-  private mostOverdue(buckets: readonly BucketId[]): BucketId | undefined {
-    let most: BucketId | undefined;
-    for (const bucket of buckets) {
-      if (this.sweeping.has(bucket)) continue;
-      if (most === undefined || this.dueIn(bucket) < this.dueIn(most)) most = bucket;
-    }
-    return most;
-  }
-
-  private dueIn(bucket: BucketId): number {
-    return this.dueMs.get(bucket) ?? -Infinity;
   }
 
   private endOf(record: StoredRecord): number {
@@ -133,4 +168,8 @@ export class Expiry {
     const expiresMs = expiryOf(record);
     return expiresMs > 0 ? expiresMs : Infinity;
   }
+}
+
+function hasten(section: Section, dueMs: number): void {
+  if (dueMs < section.dueMs) section.dueMs = dueMs;
 }

@@ -1,7 +1,6 @@
 import type { Expiry } from './expiry.js';
 import type { Participant } from '../transactions/participant.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { isNamed } from '../view/namespace.js';
 import {
   isScan,
   type Operation,
@@ -9,21 +8,19 @@ import {
   Result,
   type StoredRecord,
 } from '../common/operation.js';
-import type { Completion } from '../protocol/outbox.js';
+import type { Completion, KeptPageRequest } from '../protocol/outbox.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
-import { LogPages } from './log-pages.js';
+import type { BucketId } from '../common/ids.js';
+import { rowOf } from '../view/log-layout.js';
 import {
+  countStep,
   firstStep,
   LATE_SCAN,
   nextStep,
-  partWithin,
-  rangeOfOperation,
-  SCAN_BYTES,
   scanned,
   type ScanStep,
-  walk,
 } from '../records/scan-pages.js';
 import { unstamped } from '../records/stored-value.js';
 
@@ -56,15 +53,12 @@ interface ScanCallbacks {
  */
 export class Scans {
   private readonly awaited = new Map<number, Awaited>();
-  readonly pages: LogPages;
 
   constructor(
     private readonly primary: Primary,
     private readonly serving: ScanCallbacks,
     private readonly host: ReplicationContext,
-  ) {
-    this.pages = new LogPages(primary, host, (entry) => serving.participant.intentOf(entry));
-  }
+  ) {}
 
   submit(request: number, operation: Operation): void {
     if (operation.kind === OperationKind.Scan && operation.snapshot > 0) {
@@ -80,7 +74,6 @@ export class Scans {
 
   /** Forgets requests that were given up by their clients. */
   tick(): void {
-    this.pages.tick();
     for (const [request, { sinceMs }] of this.awaited) {
       if (this.host.now - sinceMs < LIMITS.timeoutMs) break;
       this.awaited.delete(request);
@@ -114,88 +107,79 @@ export class Scans {
     const { host, primary } = this;
     const { buckets } = primary.state;
     host.outbox.keep(operation.snapshot, buckets);
-    host.answer(request, Result.read(host, operation.bucket, null, 0));
+    const result = Result.read(host, operation.bucket, null, 0);
+    result.log = primary.state.id;
+    host.answer(request, result);
   }
 
   private count(request: number, operation: Operation): void {
-    const { bucket } = operation;
-    let records = 0;
-    const page = (some: readonly StoredRecord[]): boolean => {
-      for (const record of some) if (!this.serving.expiry.isDue(record)) records += 1;
-      return true;
-    };
-    walk(this.host, bucket, rangeOfOperation(operation), page, (whole) => {
-      if (!whole) this.host.onDamaged(request, operation, this.primary.state.id);
-      else if (!this.serving.mayAnswer(request)) this.host.route(request, operation);
+    const { host, serving } = this;
+    const { id, buckets } = this.primary.state;
+    const isCounted = (record: StoredRecord): boolean => !serving.expiry.isDue(record);
+    countStep(host, buckets, operation, isCounted, (step) => {
+      if (step === null) host.onDamaged(request, operation, id);
+      else if (!serving.mayAnswer(request)) host.route(request, operation);
       else {
-        const result = Result.read(this.host, bucket, null, 0);
-        result.count = records;
-        this.host.answer(request, result);
+        const result = Result.page(host, operation.bucket, step.records);
+        result.count = step.count;
+        result.more = step.more;
+        result.log = id;
+        host.answer(request, result);
       }
     });
   }
 
+  /** `skipped`: see `KeptPageRequest`. */
   private scan(
     request: number,
     operation: Operation,
     step = firstStep(operation, this.host.now),
+    skipped: readonly BucketId[] = [],
   ): void {
     const { host, primary } = this;
-    const { bucket, kind, snapshot, isReverse } = operation;
-    const { after, records } = step;
-    const onRead = (completion: Completion): void => {
-      if (completion.type === 'damaged') host.onDamaged(request, operation, primary.state.id);
-      else if (completion.type === 'released') {
-        host.answer(request, Result.from(host, bucket));
-      } else if (completion.type !== 'scanned') return;
-      else if (this.serving.mayAnswer(request) || snapshot > 0)
-        this.answer(request, operation, step, completion);
-      else host.route(request, operation);
-    };
-    if (kind === OperationKind.ScanLog) {
-      let isLater = false;
-      this.pages.page({ after, records, bytes: SCAN_BYTES, isReverse }, (page) => {
-        // A page may have one of two transactions that depend on each other only if none is open.
-        if (isLater && primary.state.intents.size > 0) host.route(request, operation);
-        else onRead(page);
-      });
-      isLater = true;
-      return;
-    }
-    host.outbox.scan(host.expect(onRead), bucket, after, records, SCAN_BYTES, snapshot, isReverse);
+    const { bucket, kind, snapshot } = operation;
+    const { id } = primary.state;
+    const token = host.expect((completion) => {
+      if (completion.type === 'damaged') {
+        // A backup saves what is left, unless another replica has all records.
+        if (snapshot > 0 && rowOf(host.view, id)?.replicas.length === 1) {
+          this.scan(request, operation, step, [...skipped, completion.error.bucket]);
+        } else host.onDamaged(request, operation, id);
+      } else if (completion.type === 'released') host.answer(request, Result.from(host, bucket));
+      else if (completion.type !== 'scanned') return;
+      else if (!this.serving.mayAnswer(request) && snapshot === 0) host.route(request, operation);
+      else this.answer(request, operation, { ...step, skipped }, completion);
+    });
+    const buckets = kind === OperationKind.ScanLog ? primary.state.buckets : [bucket];
+    host.outbox.scan(token, snapshot > 0 ? { ...step, snapshot, skipped } : { ...step, buckets });
   }
 
-  /**
-   * Answers with the records that begin with the prefix, and are of one kind: either in namespaces,
-   * or outside of them.
-   */
+  /** Answers with the records of a page that have not expired. */
   private answer(
     request: number,
     operation: Operation,
-    step: ScanStep,
+    { skipped, ...step }: ScanStep & Pick<KeptPageRequest, 'skipped'>,
     { records: page, more: isMore }: Extract<Completion, { type: 'scanned' }>,
   ): void {
     const { host, serving } = this;
-    const { bucket, key, kind, limit, snapshot } = operation;
+    const { bucket, kind, limit, snapshot } = operation;
     const { expiry } = serving;
-    const end = page.findIndex((record) => isNamed(record.key) !== isNamed(key));
-    const { records: read, isLast } = partWithin(end < 0 ? page : page.slice(0, end), operation);
-    const due = read.filter((record) => expiry.isDue(record));
-    const left = due.length === 0 ? read : read.filter((record) => !due.includes(record));
+    const due: StoredRecord[] = [];
+    const left: StoredRecord[] = [];
+    for (const record of page) (expiry.isDue(record) ? due : left).push(record);
     const records = left
       .slice(0, limit)
       .map((record) => scanned(unstamped(record), expiry.ttlOf(record), operation));
-    const more = left.length > limit || (isMore && end < 0 && !isLast);
-    const last = page.at(-1);
+    const more = left.length > limit || isMore;
     // The client reads on after the last record that it gets. A snapshot keeps expired records.
-    const isSkipped = snapshot > 0 || due.length === 0;
-    if (isSkipped && more && records.length === 0 && last !== undefined) {
-      if (host.now < step.untilMs) this.scan(request, operation, nextStep(step, last.key));
-      else host.refuse(request, bucket, Code.Unavailable, LATE_SCAN);
+    if (snapshot > 0 && more && records.length === 0) {
+      if (host.now >= step.untilMs) host.refuse(request, bucket, Code.Unavailable, LATE_SCAN);
+      else this.scan(request, operation, nextStep(step, page.at(-1)!.key), skipped);
       return;
     }
     const result = Result.page(host, bucket, records);
     result.more = more;
+    result.count = skipped.length;
     if (kind === OperationKind.ScanLog) result.log = this.primary.state.id;
     if (snapshot === 0 && serving.awaitsEnd(request, operation, due, result)) return;
     host.answer(request, result);

@@ -391,7 +391,6 @@ export class Serving {
     if (kind === EntryKind.Digest) this.host.onDigestEntry(this.primary.state, entry);
     this.feed.onCommitted(entry);
     this.ordered.onCommitted(entry);
-    this.scans.pages.onCommitted(entry);
     this.participant.onCommitted(entry);
     this.coordinator.onCommitted(entry);
     for (let one = this.waits.take(sequence); one !== null; one = one.next) {
@@ -449,8 +448,8 @@ export class Serving {
 
   /** True when ticks would have no effect. */
   get quiet(): boolean {
-    const { feed, holds, scans } = this;
-    if (this.isConfirming || holds.any || feed.isWatched || scans.pages.isUsed) return false;
+    const { feed, holds } = this;
+    if (this.isConfirming || holds.any || feed.isWatched) return false;
     return this.participant.quiet && this.coordinator.quiet && this.ordered.quiet;
   }
 
@@ -491,7 +490,6 @@ export class Serving {
     this.coordinator.end();
     this.ordered.end();
     this.feed.end();
-    this.scans.pages.end();
   }
 
   /** Logs an entry under the next sequence. Throws DamagedBucket, and then logs nothing. */

@@ -12,7 +12,7 @@ import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
 import type { Completion } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import { justAfter } from '../records/scan-pages.js';
+import { justAfter, keysWith, restOf } from '../records/scan-pages.js';
 import type { FormerVersions } from './former-versions.js';
 import {
   type BareOf,
@@ -96,18 +96,17 @@ export class RangeReader {
         done(null, false);
         return;
       }
-      const { records, more } = completion;
-      const end = records.findIndex(({ key }) => !key.startsWith(prefix));
-      const own = end < 0 ? records : records.slice(0, end);
-      const rows = own.map((record) => {
+      const rows = completion.records.map((record) => {
         return { name: record.key.slice(prefix.length), bytes: this.bareOf(record) };
       });
-      done(rows, more && end < 0);
+      done(rows, completion.more);
     };
-    const from = isReverse && after === '' ? justAfter(prefix) : prefix + after;
+    const all = keysWith(prefix);
+    const { start, end } = after === '' ? all : restOf(all, prefix + after, isReverse);
+    const request = { buckets: [bucket], start, end, isReverse, records: limit, bytes: PAGE_BYTES };
     const begin = (): void => {
       const token = this.tokenFor(user, onRead);
-      this.host.outbox.scan(token, bucket, from, limit, PAGE_BYTES, 0, isReverse);
+      this.host.outbox.scan(token, request);
     };
     if (this.continuing === user) {
       this.continuing = null;

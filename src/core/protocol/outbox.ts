@@ -4,7 +4,7 @@ import type { EntryRun } from './entry-run.js';
 import type { BucketId, Key, LogId, Ordinal, Sequence, Version } from '../common/ids.js';
 import type { ReplicaMeta, LeaderMessage, PeerMessage } from './messages.js';
 import type { Operation, Result, StoredRecord } from '../common/operation.js';
-import type { LeaseId, Revision } from '../common/ordered.js';
+import type { KeyRange, LeaseId, Revision } from '../common/ordered.js';
 import type { View, ViewDelta } from '../view/view.js';
 
 /**
@@ -84,9 +84,29 @@ export class DamagedBucket extends Error {
   }
 }
 
+/** Selects a page of the records with keys in a range. */
+export interface PageRequest extends KeyRange {
+  /** Buckets that are read in one key order: either strong ones, or causal halves. */
+  readonly buckets: readonly BucketId[];
+  readonly isReverse?: boolean;
+  /** Most records of the page. */
+  readonly records: number;
+  /** The page ends with the record that reaches this size of keys and values, at the latest. */
+  readonly bytes: number;
+}
+
+/** Selects a page of a kept snapshot, which has the records of all its buckets in key order. */
+export interface KeptPageRequest extends Omit<PageRequest, 'buckets' | 'isReverse'> {
+  readonly snapshot: number;
+  /** Damaged buckets, whose records the page may lack. */
+  readonly skipped: readonly BucketId[];
+}
+
+export type RecordsByBucket = ReadonlyMap<BucketId, readonly StoredRecord[]>;
+
 /** Completion of asynchronous work that the server machine requested. */
 export type Completion =
-  /** Answer to `scan`: records in key order after the given key. */
+  /** Answer to `scan`: records in the order of the scan, at least one if there may be `more`. */
   | {
       readonly type: 'scanned';
       readonly token: number;
@@ -103,8 +123,8 @@ export type Completion =
       readonly token: number;
       readonly entries: readonly Entry[] | null;
     }
-  /** Answer to `digest`, which is equal for equal records. */
-  | { readonly type: 'digested'; readonly token: number; readonly digest: string }
+  /** Answer to `digest`: one for each bucket, which is equal for equal records. */
+  | { readonly type: 'digested'; readonly token: number; readonly digests: readonly string[] }
   /** Instead of any other answer: a record failed its checksum. */
   | {
       readonly type: 'damaged';
@@ -134,33 +154,24 @@ export interface Outbox {
    */
   forward(to: Ordinal, request: number, operation: Operation): void;
   /**
-   * Reads up to `limitRecords` / `limitBytes` of a bucket after `after`, from the state store, or
-   * from the snapshot of it with that number if it is not 0. In reverse: the records before
-   * `after`, or from the end if it is ''; a snapshot is not read in reverse.
+   * Reads a page as it is at the call. The store passes the records of all buckets here, up to the
+   * last key of the page or to the end of the range. So read buckets together, and name the end.
    */
-  scan(
-    token: number,
-    bucket: BucketId,
-    after: Key,
-    limitRecords: number,
-    limitBytes: number,
-    snapshot?: number,
-    isReverse?: boolean,
-  ): void;
+  scan(token: number, request: PageRequest | KeptPageRequest): void;
   /** Keeps a snapshot of these buckets as they are at the call, for a limited time. */
   keep(snapshot: number, buckets: readonly BucketId[]): void;
   /**
    * Writes snapshot records durably, and with them all earlier writes to the state store. `first`
-   * empties the bucket before.
+   * empties all buckets of `parts` before.
    */
-  ingest(token: number, bucket: BucketId, records: readonly StoredRecord[], first: boolean): void;
+  ingest(token: number, parts: RecordsByBucket, first: boolean): void;
   /**
    * Reads entries of a log that is held here, or, if `isFormer`, committed entries of one that was
    * held before.
    */
   readLog(token: number, log: LogId, from: Sequence, limitBytes: number, isFormer?: boolean): void;
-  /** Reads all records of a bucket, as they are at the call, and digests keys, versions, values. */
-  digest(token: number, bucket: BucketId): void;
+  /** Digests the keys, versions and values of these buckets, as they are at the call. */
+  digest(token: number, buckets: readonly BucketId[]): void;
   alarm(alarm: Alarm): void;
   /** Reports deleted keys for the audit log, when their entry is logged. */
   deleted(deletion: IndirectDeletion): void;

@@ -2,14 +2,21 @@ import { isNamed, keyIn, namespaceOf, plainKey, RESERVED, storedRange } from '..
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import type { Operation, AnsweredRecord, StoredRecord } from '../common/operation.js';
-import { isInRange, type KeyRange } from '../common/ordered.js';
+import type { KeyRange } from '../common/ordered.js';
+import {
+  type Operation,
+  type AnsweredRecord,
+  sizeOf,
+  type StoredRecord,
+} from '../common/operation.js';
 
 /** A page of a scan ends with the record that reaches this size. */
 export const SCAN_BYTES = 512 * 1024;
 const NO_VALUE = new Uint8Array(0);
-const PAGE_RECORDS = 2048;
-const PAGE_BYTES = 1024 * 1024;
+/** One step of a count ends with the page that reaches this size, so that it ends in time. */
+const COUNT_STEP = { records: 16_384, bytes: 16 * 1024 * 1024 } as const;
+/** Size of the pages that a server reads for itself. */
+export const WALK_PAGE = { records: 2048, bytes: 1024 * 1024 } as const;
 
 /** Returns a text shortly before `prefix` in the order; '' if there is none. */
 export function justBefore(prefix: Key): Key {
@@ -31,48 +38,44 @@ export function rangeOfOperation({ key, end }: Operation): KeyRange {
   return storedRange(keyIn(namespaceOf(key), ''), { start: plainKey(key), end });
 }
 
-/** Where a scan reads on. */
-export interface ScanStep {
-  readonly after: Key;
+/** Returns the stored keys with a prefix, either those in namespaces or the others. */
+export function keysWith(prefix: Key, areNamed = isNamed(prefix)): KeyRange {
+  const end = justAfter(prefix);
+  if (areNamed) return { start: prefix > RESERVED ? prefix : RESERVED, end };
+  return { start: prefix, end: end === '' || end > RESERVED ? RESERVED : end };
+}
+
+/** Returns the keys of a range that come after `key` in the order of a scan. */
+export function restOf({ start, end }: KeyRange, key: Key, isReverse = false): KeyRange {
+  if (isReverse) return { start, end: end === '' || key < end ? key : end };
+  return { start: key < start ? start : `${key}\0`, end };
+}
+
+/** What a scan still has to read. */
+export interface ScanStep extends KeyRange {
+  readonly isReverse: boolean;
   /** Most records that are read at once. */
   readonly records: number;
+  readonly bytes: number;
   /** When the client stops waiting, monotonic ms. */
   readonly untilMs: number;
 }
 
-/** Returns the first step of a scan, which skips the records that come before those it wants. */
+/** Returns the first step of a scan. In reverse, a key up to the prefix stands for the end. */
 export function firstStep(operation: Operation, now: number): ScanStep {
   const { key, prefix, limit, timeoutMs, isReverse } = operation;
-  const skipped = isReverse ? endOf(prefix) : justBefore(prefix);
-  const isLater = key > (isReverse ? prefix : skipped);
-  return { after: isLater ? key : skipped, records: limit, untilMs: now + timeoutMs };
-}
-
-/** Keys outside of namespaces come before those in namespaces. */
-function endOf(prefix: Key): Key {
-  const end = justAfter(prefix);
-  return end === '' && !isNamed(prefix) ? RESERVED : end;
+  const all = keysWith(prefix, isNamed(key));
+  const { start, end } = isReverse && key <= prefix ? all : restOf(all, key, isReverse);
+  return { start, end, isReverse, records: limit, bytes: SCAN_BYTES, untilMs: now + timeoutMs };
 }
 
 /** Returns the step after a page without any record for the client. It reads a full page. */
-export function nextStep({ untilMs }: ScanStep, after: Key): ScanStep {
-  return { after, records: LIMITS.scanRecords, untilMs };
+export function nextStep(step: ScanStep, last: Key): ScanStep {
+  return { ...step, ...restOf(step, last, step.isReverse), records: LIMITS.scanRecords };
 }
 
 /** Why a scan is refused whose client has stopped waiting. */
 export const LATE_SCAN = 'the scan did not end in time';
-
-/** Returns the records of a page with a prefix, and true if no later page can have any. */
-export function partWithin(
-  page: readonly StoredRecord[],
-  { prefix, isReverse }: Pick<Operation, 'prefix' | 'isReverse'>,
-): { readonly records: readonly StoredRecord[]; readonly isLast: boolean } {
-  if (prefix === '') return { records: page, isLast: false };
-  const records = page.filter(({ key }) => key.startsWith(prefix));
-  const last = page.at(-1)?.key ?? prefix;
-  const isLast = isReverse ? last <= prefix : last > prefix && !last.startsWith(prefix);
-  return { records, isLast };
-}
 
 /** Returns a record as a scan answers with it. `ttlMs`: 0 if it does not expire. */
 export function scanned(
@@ -85,30 +88,55 @@ export function scanned(
 }
 
 /**
- * Reads the records of a bucket whose keys are in the range, a page at a time, in key order.
- * `page` returns false to stop. `done` gets true if the end was reached.
+ * Reads the records of some buckets in a range, a page at a time, in key order. `page` returns false
+ * to stop. `done` gets true if the end was reached.
  */
 export function walk(
   host: Pick<ServerContext, 'outbox' | 'expect'>,
-  bucket: BucketId,
+  buckets: readonly BucketId[],
   range: KeyRange,
   page: (records: readonly StoredRecord[]) => boolean,
   done: (whole: boolean) => void,
 ): void {
-  const next = (after: Key): void => {
-    const token = host.expect((completion) => {
-      if (completion.type !== 'scanned') {
-        done(false);
-        return;
-      }
-      const { records, more } = completion;
-      const goesOn = page(records.filter(({ key }) => isInRange(key, range)));
-      const last = records.at(-1);
-      const isPast = last === undefined || (range.end !== '' && last.key >= range.end);
-      if (!goesOn || !more || isPast) done(goesOn);
-      else next(last.key);
-    });
-    host.outbox.scan(token, bucket, after, PAGE_RECORDS, PAGE_BYTES);
+  const token = host.expect((completion) => {
+    if (completion.type !== 'scanned') {
+      done(false);
+      return;
+    }
+    const { records, more } = completion;
+    const goesOn = page(records);
+    if (goesOn && more) walk(host, buckets, restOf(range, records.at(-1)!.key), page, done);
+    else done(goesOn);
+  });
+  host.outbox.scan(token, { buckets, start: range.start, end: range.end, ...WALK_PAGE });
+}
+
+/** The answer to one step of a count. With `more`, the only record has the last key that was read. */
+interface Counted {
+  readonly count: number;
+  readonly more: boolean;
+  readonly records: AnsweredRecord[];
+}
+
+/** Counts among the first records of the operation's range. `done` gets null if one is damaged. */
+export function countStep(
+  host: Pick<ServerContext, 'outbox' | 'expect'>,
+  buckets: readonly BucketId[],
+  operation: Operation,
+  isCounted: (record: StoredRecord) => boolean,
+  done: (step: Counted | null) => void,
+): void {
+  let [count, read, bytes] = [0, 0, 0];
+  const last: AnsweredRecord[] = [];
+  const page = (records: readonly StoredRecord[]): boolean => {
+    for (const record of records) if (isCounted(record)) count += 1;
+    read += records.length;
+    bytes += sizeOf(records);
+    if (read < COUNT_STEP.records && bytes < COUNT_STEP.bytes) return true;
+    last.push({ key: records.at(-1)!.key, value: NO_VALUE, version: 0 });
+    return false;
   };
-  next(justBefore(range.start));
+  walk(host, buckets, rangeOfOperation(operation), page, (whole) => {
+    done(whole || last.length > 0 ? { count, more: !whole, records: last } : null);
+  });
 }

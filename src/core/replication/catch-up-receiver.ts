@@ -2,7 +2,8 @@ import { assert } from '../common/assert.js';
 import type { ReplicaState } from './replica-state.js';
 import { keepCommitted } from './lineage.js';
 import type { ReplicationContext } from './replication-context.js';
-import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
+import type { Epoch, Ordinal } from '../common/ids.js';
+import type { StoredRecord } from '../common/operation.js';
 import type { ReplicaMeta, LearnProbe, SnapshotChunk } from '../protocol/messages.js';
 import { wholeOf } from '../protocol/meta-pieces.js';
 
@@ -23,8 +24,6 @@ export class CatchUpReceiver {
   /** Number of chunks given to the store, and of those that it has made durable. */
   private asked = 0;
   private done = 0;
-  /** Bucket that the last chunk was written to. */
-  private into: BucketId = -1;
   /** Records of the last installed snapshot, and the view change in which it was installed. */
   private taken = 0;
   private takenIn: Epoch = 0;
@@ -68,13 +67,11 @@ export class CatchUpReceiver {
     if (message.index === 0) this.pieces = [];
     if (message.meta !== null) this.pieces.push(message.meta);
     const token = host.expect(() => this.onIngested(message, host));
-    // A chunk has records of one bucket. The buckets are sent one after the other.
-    const { records } = message;
-    const into = this.state.bucketOf(records[0]?.key ?? '');
-    const isFirst = records.length > 0 && into !== this.into;
-    if (isFirst) this.into = into;
+    const parts = new Map(this.state.buckets.map((bucket) => [bucket, [] as StoredRecord[]]));
+    // Records of other buckets are missed when the records are counted.
+    for (const record of message.records) parts.get(this.state.bucketOf(record.key))?.push(record);
     assert(this.state.empty, 'a log is void before a snapshot overwrites its records');
-    host.outbox.ingest(token, into, records, isFirst);
+    host.outbox.ingest(token, parts, message.index === 0);
   }
 
   /** Call when the old state is durably void. Writes the first chunk, which was held back. */
@@ -93,7 +90,6 @@ export class CatchUpReceiver {
     const { state } = this;
     this.asked = 0;
     this.done = 0;
-    this.into = -1;
     if (state.empty) {
       // The store may hold a part of an earlier, aborted snapshot.
       this.clear(host);

@@ -3,7 +3,7 @@ import { EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
 import type { ReplicationContext } from './replication-context.js';
-import { type Ballot, type BucketId, type Epoch, type Ordinal } from '../common/ids.js';
+import { type Ballot, type Epoch, type Ordinal } from '../common/ids.js';
 import type { ReplicaState } from './replica-state.js';
 import {
   type LearnState,
@@ -367,8 +367,7 @@ export class CatchUpSender {
       reading: false,
       index: 0,
       total: 0,
-      bucket: this.bucketAfter(-1) ?? state.buckets[0] ?? 0,
-      after: '',
+      start: '',
       isRead: false,
       isWhole: false,
       attempts: 0,
@@ -431,7 +430,9 @@ export class CatchUpSender {
       const { records, more } = completion;
       this.sendChunk(follower, transfer, records, more);
     });
-    host.outbox.scan(token, transfer.bucket, transfer.after, CHUNK_RECORDS, chunkBytes);
+    const { buckets } = this.primary.state;
+    const { start } = transfer;
+    host.outbox.scan(token, { buckets, start, end: '', records: CHUNK_RECORDS, bytes: chunkBytes });
   }
 
   /** Sends the records as a chunk, and reads the next one. */
@@ -459,7 +460,7 @@ export class CatchUpSender {
     return isFirst ? 1 : this.host.settings.transfersAtOnce;
   }
 
-  /** Makes a chunk and advances the transfer. `more`: the bucket has more records. */
+  /** Makes a chunk and advances the transfer. `more`: the log has more records. */
   private nextChunk(
     transfer: Transfer,
     records: readonly StoredRecord[],
@@ -468,11 +469,9 @@ export class CatchUpSender {
     const { state, ballot } = this.primary;
     const { index, transfer: number } = transfer;
     const meta = transfer.pieces.shift() ?? null;
-    const next = more ? transfer.bucket : this.bucketAfter(transfer.bucket);
-    transfer.isRead ||= next === undefined;
+    transfer.isRead ||= !more;
     transfer.isWhole = transfer.isRead && transfer.pieces.length === 0;
-    transfer.bucket = next ?? transfer.bucket;
-    transfer.after = more ? (records.at(-1)?.key ?? transfer.after) : '';
+    if (more) transfer.start = `${records.at(-1)!.key}\0`;
     transfer.index += 1;
     transfer.total += records.length;
     const { isWhole, total } = transfer;
@@ -487,13 +486,6 @@ export class CatchUpSender {
       meta,
       total,
     };
-  }
-
-  /** Next bucket with records. The log has what is written to the empty ones from now on. */
-  private bucketAfter(last: BucketId): BucketId | undefined {
-    const { store } = this.host;
-    const { buckets } = this.primary.state;
-    return buckets.find((bucket) => bucket > last && store.counts(bucket).records > 0);
   }
 
   private tickSnapshot(follower: FollowerProgress, now: number): void {

@@ -134,9 +134,8 @@ export interface Transfer {
   /** Index of the next chunk, and number of records in the chunks before it. */
   index: number;
   total: number;
-  /** Position of the next read: the bucket, and the last key that was read of it. */
-  bucket: BucketId;
-  after: string;
+  /** The next read begins with this key. */
+  start: string;
   /** True when all records are read. Pieces may be left. */
   isRead: boolean;
   /** The last chunk was sent. */

@@ -2,7 +2,7 @@ import type { CausalServer } from '../causal/causal-server.js';
 import { Code } from '../common/codes.js';
 import type { BucketId, Epoch, LogId } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { isOfBucket, type Operation, OperationKind } from '../common/operation.js';
+import { isOfLog, isOfBucket, type Operation, OperationKind } from '../common/operation.js';
 import { ENDS } from '../operations/answers.js';
 import type { ChangeHistory } from '../operations/change-history.js';
 import type { ServedPrimary } from '../operations/serving.js';
@@ -87,7 +87,7 @@ export class OperationRouter {
       primary.serving.park(request, operation, ENDS);
     }
     // After one damaged record, others may have vanished, so absence proves nothing.
-    else if (this.isDamaged(kind, bucket, row) && row.replicas.length > 1) {
+    else if (this.isDamaged(operation, bucket, row) && row.replicas.length > 1) {
       host.onDamaged(request, operation, log);
     } else primary.serving.submit(request, operation, bucket);
   }
@@ -103,10 +103,9 @@ export class OperationRouter {
   }
 
   /** True if a bucket that the operation reads is damaged on this server. */
-  private isDamaged(kind: OperationKind, bucket: BucketId, row: LogRow): boolean {
+  private isDamaged(operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { scrub } = this.parts;
-    const isOfLog = kind === OperationKind.ScanLog || kind === OperationKind.Clear;
-    if (!isOfLog) return scrub.isDamaged(bucket);
+    if (!isOfLog(operation)) return scrub.isDamaged(bucket);
     for (const one of row.buckets) if (scrub.isDamaged(one)) return true;
     return false;
   }

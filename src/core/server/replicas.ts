@@ -440,7 +440,7 @@ export class Replicas {
     return metas;
   }
 
-  /** Deletes expired values in at most `SWEEPS_AT_ONCE` buckets. */
+  /** Deletes expired values in at most `SWEEPS_AT_ONCE` ranges of keys. */
   sweep(): void {
     let left = SWEEPS_AT_ONCE;
     for (const primary of Array.from(this.primaries)) {

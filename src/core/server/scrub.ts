@@ -20,10 +20,17 @@ interface Round {
 const REPORTED = 32;
 
 /**
- * What is checked in one interval, on average. A larger bucket is followed by a longer pause, so
+ * What is checked in one interval, on average. A larger group is followed by a longer pause, so
  * the cost does not grow with the data.
  */
 const PER_INTERVAL = { records: 20_000, bytes: 64 * 2 ** 20 } as const;
+/**
+ * Groups into which the buckets of a pool are divided. Each group costs a pass over the rows of all
+ * buckets here, but a larger one delays clients while its newest writes are copied.
+ */
+const GROUPS = 4;
+/** Cost of skipping a row of another bucket, in checked records. */
+const SKIP_COST = 1 / 4;
 /** Pauses are this many times as long while data moves, which needs the same disks and cores. */
 const WHILE_MOVING = 10;
 /** Its multiples are spread evenly between whole numbers (Knuth, TAOCP 3, section 6.4). */
@@ -32,9 +39,9 @@ const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 const NO_REQUEST = { client: '', clientSequence: 0, resolvedBelow: 0 };
 
 /**
- * Checks the stored records (D7). At intervals the primary of the next bucket logs a digest entry.
- * Each replica that applies it reads all records of the bucket as of that entry, which verifies
- * every checksum, and digests them. The primary compares the digests.
+ * Checks the stored records (D7). At intervals the primary of the next group of buckets logs a digest
+ * entry. Each replica that applies it reads all their records as of that entry, which verifies every
+ * checksum, and digests each bucket. The primary compares the digests.
  *
  * A damaged bucket, found this way or by a read, is replaced as a whole. The view leader removes
  * the replica, which drops the bucket and fetches it again from an in-sync replica. A difference
@@ -95,7 +102,7 @@ export class Scrub {
   }
 
   tick(primaries: ReadonlySet<ServedPrimary>): void {
-    const { now, store, settings } = this.host;
+    const { now, settings } = this.host;
     const pauseMs = settings.digestEveryMs * this.intervals;
     if (now - this.lastMs < pauseMs) return;
     if (now - this.lastMs < pauseMs * WHILE_MOVING && this.isMoving) return;
@@ -104,16 +111,36 @@ export class Scrub {
     const next = this.choose(primaries);
     if (next === undefined) return;
     const { primary, bucket } = next;
-    this.last = bucket;
+    const group = this.groupOf(bucket, primary.state);
+    this.last = group.at(-1)!;
     if (!primary.ready || !primary.writable) return;
-    const { records, bytes } = store.counts(bucket);
-    this.intervals = Math.max(1, records / PER_INTERVAL.records, bytes / PER_INTERVAL.bytes);
+    this.intervals = this.intervalsAfter(group);
     const { ballot, serving } = primary;
     const { version } = primary.state;
-    // The field for the replaced version has the bucket.
+    // The field for the replaced version has a bucket of the group.
     const named: number = bucket;
     const { sequence } = serving.log(EntryKind.Digest, version, named, NO_REQUEST, '', null, null);
-    this.rounds.set(bucket, { sequence, ballot, own: null, others: new Map() });
+    for (const one of group)
+      this.rounds.set(one, { sequence, ballot, own: null, others: new Map() });
+  }
+
+  /** Returns the buckets of a log that are checked together with this one. */
+  private groupOf(bucket: BucketId, { buckets }: ReplicaState): BucketId[] {
+    const size = Math.ceil(this.host.view.parameters.bucketCount / GROUPS);
+    const first = Math.floor(buckets.indexOf(bucket) / size) * size;
+    return first < 0 ? [] : buckets.slice(first, first + size);
+  }
+
+  private intervalsAfter(group: readonly BucketId[]): number {
+    const { store, view } = this.host;
+    let [records, bytes] = [0, 0];
+    for (const bucket of view.rows.keys()) {
+      const counts = store.counts(bucket);
+      const isChecked = group.includes(bucket);
+      records += counts.records * (isChecked ? 1 : SKIP_COST);
+      if (isChecked) bytes += counts.bytes;
+    }
+    return Math.max(1, records / PER_INTERVAL.records, bytes / PER_INTERVAL.bytes);
   }
 
   /** True while a learner can take a copy. A view change that only waits slows nothing. */
@@ -125,14 +152,19 @@ export class Scrub {
   }
 
   /** Digests the records after a digest entry was applied, before later entries change them. */
-  onEntry({ blurredUpTo }: ReplicaState, { sequence, previous }: Entry): void {
+  onEntry(state: ReplicaState, { sequence, previous }: Entry): void {
     const { host } = this;
-    if (sequence <= blurredUpTo) return;
+    if (sequence <= state.blurredUpTo) return;
     const bucket: number = previous;
+    // Known damage would end the check of the other buckets.
+    const group = this.groupOf(bucket, state).filter((one) => !this.isDamaged(one));
     const token = host.expect((completion) => {
-      if (completion.type === 'digested') this.onDigested(bucket, sequence, completion.digest);
+      if (completion.type !== 'digested') return;
+      for (const [at, digest] of completion.digests.entries()) {
+        this.onDigested(group[at]!, sequence, digest);
+      }
     });
-    host.outbox.digest(token, bucket);
+    host.outbox.digest(token, group);
   }
 
   onReport(from: Ordinal, { bucket, sequence, digest }: DigestReport): void {

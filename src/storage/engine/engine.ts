@@ -5,7 +5,13 @@ import { ClassicLevel } from 'classic-level';
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
-import type { RecordCounts, StateStore } from '../../core/protocol/outbox.js';
+import type {
+  KeptPageRequest,
+  PageRequest,
+  RecordCounts,
+  RecordsByBucket,
+  StateStore,
+} from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import type { View } from '../../core/view/view.js';
 import {
@@ -16,15 +22,15 @@ import {
   markOpen,
   type StoredCounts,
 } from './open.js';
-import { BUCKETS, recordBytes, recordKey, rangeAfter, recordVersion } from './rows.js';
-import { digestMerged, type Merging, rowsOf, scanMerged, type ScanPage } from './scan.js';
-import { Layer, type PageOfRecords, recordsOf } from './layer.js';
+import { BUCKETS, recordBytes, recordKey, recordVersion } from './rows.js';
+import { digestsOf, Merge, pageOf, type ScanPage } from './scan.js';
+import { Layer, recordsOf } from './layer.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { Counts, NO_COUNTS, StoredRows } from './stored-rows.js';
 import { BlockFiles } from './block-files.js';
 import { Checkpoint } from './checkpoint.js';
-import { type NewerRecords, Snapshots } from './snapshots.js';
+import { Snapshots, type State } from './snapshots.js';
 import { remedyFor, StorageError, toError } from '../storage-error.js';
 
 export interface EngineSettings {
@@ -52,6 +58,10 @@ const DRAIN_DELAY_MS = 30_000;
 const DRAIN_BYTES = 8 * 1024 * 1024;
 /** If as much is gathered while older writes go into the engine, these do not pause for clients. */
 const BEHIND_BYTES = 3 * 1024 * 1024;
+
+/** Deletes in the layers that a scan copies for each record of its page, at first. */
+const DELETES_PER_RECORD = 16;
+const WHOLE = { start: '', end: '', records: Infinity, bytes: Infinity } as const;
 
 const TABLE_BYTES = 4 * 1024 * 1024;
 /**
@@ -172,7 +182,7 @@ export class Engine implements StateStore {
     const { memory } = this;
     const place = memory.find(bucket, key);
     if (place !== NOWHERE) return memory.peek(place, key);
-    const rowKey = recordKey(bucket, key);
+    const rowKey = recordKey(bucket, this.stored.generation(bucket), key);
     const row = this.storedRow(bucket, rowKey);
     const record = row === undefined ? undefined : this.blocks.decode(rowKey, row);
     const { value = null, version = 0 } = record ?? {};
@@ -256,47 +266,45 @@ export class Engine implements StateStore {
   }
 
   /**
-   * Writes records durably. `first` empties the bucket before; after that each key may come once.
-   * Until the last records are here, the bucket may only be cleared, which also ends this.
+   * Writes records durably. `first` empties the buckets before; after that each key may come once.
+   * Until the last records are here, a bucket may only be cleared, which also ends this.
    */
-  async ingest(bucket: BucketId, records: readonly StoredRecord[], first: boolean): Promise<void> {
+  async ingest(parts: RecordsByBucket, first: boolean): Promise<void> {
     const { memory, stored } = this;
-    const isUsed = first && this.current[bucket] !== undefined;
-    if (isUsed) this.clear(bucket);
-    const counts = this.countsOf(bucket);
-    const isWanted = (): boolean => this.current[bucket] === counts;
-    // Counted before they are here, so that a copy which is given up is cleared.
-    for (const record of records) counts.change(null, sizeOf([record]));
-    if (isUsed) this.emptied = this.settled();
-    // The next records of the bucket may come before the first ones are written.
+    const used = first ? [...parts.keys()].filter((bucket) => this.current[bucket]) : [];
+    for (const bucket of used) this.clear(bucket);
+    const counted = new Map<BucketId, Counts>();
+    for (const [bucket, records] of parts) {
+      if (records.length === 0) continue;
+      const counts = this.countsOf(bucket);
+      counted.set(bucket, counts);
+      // Counted before they are here, so that a copy which is given up is cleared.
+      for (const record of records) counts.change(null, sizeOf([record]));
+    }
+    const isWanted = (bucket: BucketId): boolean => this.current[bucket] === counted.get(bucket);
+    if (used.length > 0) this.emptied = this.settled();
+    // The next records may come before the first ones are written.
     await this.emptied;
     if (this.failure !== null) throw this.failure;
     try {
-      await stored.load(bucket, records, isWanted);
+      await stored.load(parts, isWanted);
     } catch (error) {
       throw this.fail(toError(error));
     }
-    if (!isWanted() || records.length === 0) return;
-    // It may have noted that keys are absent.
-    memory.clear(bucket);
-    if (counts.records > 0) memory.lacks(bucket);
+    for (const bucket of [...counted.keys()].filter(isWanted)) {
+      // It may have noted that keys are absent.
+      memory.clear(bucket);
+      memory.lacks(bucket);
+    }
   }
 
-  /**
-   * Records of a bucket strictly after `after` ('' from the start) in key order, as they were at
-   * the call: up to `limitRecords`, about `limitBytes` of keys and values, at least one. In reverse
-   * these are the records before `after` ('' from the end). Rejects with DamagedBucket.
-   */
-  scan(
-    bucket: BucketId,
-    after: Key,
-    limitRecords: number,
-    limitBytes: number,
-    isReverse = false,
-  ): Promise<ScanPage> {
-    // One more record tells if there are more.
-    const { rows, newer } = this.records(bucket, after, limitRecords + 1, isReverse, limitBytes);
-    return scanMerged(rows, newer, limitRecords, limitBytes, isReverse);
+  /** See `Outbox.scan`. Rejects with DamagedBucket. */
+  async scan(request: PageRequest): Promise<ScanPage> {
+    // Deletes beyond the page would make its cost depend on the size of the layers.
+    for (let deletes = DELETES_PER_RECORD * (request.records + 1); ; deletes *= 8) {
+      const page = await pageOf(this.merge(request, deletes), request);
+      if (page.records.length > 0 || !page.more) return page;
+    }
   }
 
   /**
@@ -305,42 +313,37 @@ export class Engine implements StateStore {
    */
   keep(snapshot: number, buckets: readonly BucketId[]): void {
     if (this.snapshots.has(snapshot)) return;
-    const newer = new Map(buckets.map((bucket) => [bucket, this.newer(bucket)]));
-    this.snapshots.keep(snapshot, newer);
+    this.snapshots.keep(snapshot, this.stateOf({ ...WHOLE, buckets }));
   }
 
   /** Like `scan`, but reads a kept snapshot. Resolves to null if it is no longer kept. */
-  async scanKept(
-    snapshot: number,
-    bucket: BucketId,
-    after: Key,
-    limitRecords: number,
-    limitBytes: number,
-  ): Promise<ScanPage | null> {
-    const kept = this.snapshots.read(snapshot, bucket, after);
-    return kept === null ? null : scanMerged(kept.rows, kept.newer, limitRecords, limitBytes);
+  async scanKept(request: KeptPageRequest): Promise<ScanPage | null> {
+    const kept = this.snapshots.read(request);
+    return kept && pageOf(new Merge(this.database, this.blocks, kept, request), request);
   }
 
-  /** Computes a digest of all records of a bucket as of the call. Rejects with DamagedBucket. */
-  digest(bucket: BucketId): Promise<string> {
-    const { rows, newer } = this.records(bucket);
-    return digestMerged(bucket, rows, newer, this.counts(bucket).records);
+  /** Computes a digest of the records of each bucket as of the call. Rejects with DamagedBucket. */
+  digest(buckets: readonly BucketId[]): Promise<string[]> {
+    const expected = new Map(buckets.map((bucket) => [bucket, this.counts(bucket).records]));
+    return digestsOf(this.merge({ ...WHOLE, buckets }), expected);
   }
 
-  private records(bucket: BucketId, ...page: PageOfRecords): Merging {
-    const [after = '', , isReverse = false] = page;
-    const { isWhole, records } = this.newer(bucket, ...page);
-    if (isWhole) return { rows: null, newer: records };
-    // An iterator reads the engine as of its creation.
-    const iterator = this.database.iterator(rangeAfter(bucket, after, isReverse));
-    return { rows: rowsOf(iterator, this.blocks, this.blocks.hold()), newer: records };
+  private merge(request: PageRequest, mostDeletes?: number): Merge {
+    const source = { ...this.stateOf(request, mostDeletes), release: this.blocks.hold() };
+    return new Merge(this.database, this.blocks, source, request);
   }
 
-  /** Copies the records of a page that the engine may lack. */
-  private newer(bucket: BucketId, ...page: PageOfRecords): NewerRecords {
-    const layers = [this.draining, this.active];
-    const isWhole = this.stored.isVoid(bucket) || layers.some((layer) => layer.isCleared(bucket));
-    return { isWhole, records: recordsOf(layers, this.memory, bucket, ...page) };
+  /** Finds the buckets that have valid rows, and copies the writes that these rows may lack. */
+  private stateOf(request: PageRequest, mostDeletes?: number): State {
+    const { active, draining, stored } = this;
+    const generations = new Map<BucketId, number>();
+    for (const bucket of request.buckets) {
+      // Rows of a bucket without records would only be searched in vain.
+      if (this.counts(bucket).records === 0 || !stored.has(bucket)) continue;
+      if (active.isCleared(bucket) || draining.isCleared(bucket)) continue;
+      generations.set(bucket, stored.generation(bucket));
+    }
+    return { generations, newer: recordsOf([draining, active], this.memory, request, mostDeletes) };
   }
 
   /**
@@ -395,8 +398,7 @@ export class Engine implements StateStore {
   async compact(isDone: () => boolean): Promise<boolean> {
     try {
       await this.settled();
-      const held = Array.from(this.current.keys()).filter((bucket) => this.current[bucket]);
-      return await compactRows(this.database, held, isDone);
+      return await compactRows(this.database, isDone);
     } catch {
       // The engine was closed meanwhile, or it is broken, which the next write reports.
       return true;
@@ -419,7 +421,7 @@ export class Engine implements StateStore {
 
   /** Returns what the engine has of a key that is not in memory. */
   private below(bucket: BucketId, key: Key): Below {
-    const rowKey = recordKey(bucket, key);
+    const rowKey = recordKey(bucket, this.stored.generation(bucket), key);
     const row = this.storedRow(bucket, rowKey);
     if (row === undefined) return NOTHING;
     return { size: recordBytes(rowKey, row), version: recordVersion(rowKey, row) };

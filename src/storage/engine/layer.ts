@@ -1,28 +1,44 @@
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
+import type { PageRequest } from '../../core/protocol/outbox.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { RowMemory } from './row-memory.js';
 
 interface OrderedRow {
   readonly key: Key;
+  readonly bucket: BucketId;
   readonly place: RowPlace;
 }
 
 /**
- * The key order of a growing list of rows, computed when a scan needs it. Each list is at least
+ * The key order of the rows of some buckets, computed when a scan needs it. Each list is at least
  * twice as long as the next one, so frequent scans do not merge a row more often than rare ones.
  */
 class RowOrder {
   private readonly lists: OrderedRow[][] = [];
-  /** Number of rows that the lists have. */
-  private known = 0;
+  /** Number of rows that the lists have of each bucket. */
+  private readonly known: number[];
+  /** Number of all rows that the lists have. */
+  size = 0;
 
-  of(rows: readonly RowPlace[], memory: RowMemory): readonly (readonly OrderedRow[])[] {
-    const { lists } = this;
-    if (this.known === rows.length) return lists;
-    let added = rows.slice(this.known).map((place) => ({ key: memory.key(place), place }));
+  constructor(private readonly buckets: readonly BucketId[]) {
+    this.known = buckets.map(() => 0);
+  }
+
+  of(layer: Layer, memory: RowMemory): readonly (readonly OrderedRow[])[] {
+    const { buckets, known, lists } = this;
+    let added: OrderedRow[] = [];
+    for (const [index, bucket] of buckets.entries()) {
+      const rows = layer.buckets.get(bucket)?.rows;
+      if (rows === undefined || rows.length === known[index]) continue;
+      for (const place of rows.slice(known[index])) {
+        added.push({ key: memory.key(place), bucket, place });
+      }
+      known[index] = rows.length;
+    }
+    if (added.length === 0) return lists;
     added.sort((left, right) => (left.key < right.key ? -1 : 1));
-    this.known = rows.length;
+    this.size += added.length;
     while (lists.length > 0 && lists.at(-1)!.length < 2 * added.length) {
       added = merged(lists.pop()!, added);
     }
@@ -47,7 +63,6 @@ interface BucketLayer {
   /** True if the rows of the bucket in the engine and in older layers are void. */
   cleared: boolean;
   rows: RowPlace[];
-  order: RowOrder;
 }
 
 /** Rows in memory that are on their way into the engine. */
@@ -57,6 +72,8 @@ export class Layer {
   bytes = 0;
   /** The part of `bytes` that rows took to grow by appends. */
   appendedBytes = 0;
+  /** Orders by the buckets that were read together. */
+  private readonly orders = new Map<string, RowOrder>();
 
   /**
    * Work of writing the layer, in bytes of small rows. Appended bytes count a quarter, because the
@@ -79,78 +96,112 @@ export class Layer {
     const layer = this.bucket(bucket);
     layer.cleared = true;
     layer.rows = [];
-    layer.order = new RowOrder();
+    this.orders.clear();
   }
 
   isCleared(bucket: BucketId): boolean {
     return this.buckets.get(bucket)?.cleared ?? false;
   }
 
-  /** Returns the rows of a bucket in several lists, each in key order. */
-  ordered(bucket: BucketId, memory: RowMemory): readonly (readonly OrderedRow[])[] {
-    const layer = this.buckets.get(bucket);
-    return layer === undefined ? [] : layer.order.of(layer.rows, memory);
+  /** Returns the rows of these buckets in several lists, each in key order. */
+  ordered(buckets: readonly BucketId[], memory: RowMemory): readonly (readonly OrderedRow[])[] {
+    if (this.empty) return [];
+    const name = buckets.join();
+    let order = this.orders.get(name);
+    if (order === undefined) {
+      if (this.hasTooManyOrders()) this.orders.clear();
+      order = new RowOrder(buckets);
+      this.orders.set(name, order);
+    }
+    return order.of(this, memory);
+  }
+
+  /** True if the orders have each row more than twice, on average. */
+  private hasTooManyOrders(): boolean {
+    let spare = 0;
+    for (const { rows } of this.buckets.values()) spare += 2 * rows.length;
+    for (const { size } of this.orders.values()) spare -= size;
+    return spare < 0;
   }
 
   private bucket(id: BucketId): BucketLayer {
     let layer = this.buckets.get(id);
     if (layer === undefined) {
-      layer = { cleared: false, rows: [], order: new RowOrder() };
+      layer = { cleared: false, rows: [] };
       this.buckets.set(id, layer);
     }
     return layer;
   }
 }
 
-/** Selects records of a bucket; all by default. */
-export type PageOfRecords = [after?: Key, limit?: number, isReverse?: boolean, limitBytes?: number];
+/** A write that the engine may lack. */
+export interface NewerRecord {
+  readonly key: Key;
+  readonly bucket: BucketId;
+  /** Null: the key has no record any more. */
+  readonly record: StoredRecord | null;
+}
+
+/** Writes that the engine may lack, in the order of a scan. */
+export interface NewerRecords {
+  readonly writes: readonly NewerRecord[];
+  /** True if writes after the last one were left out. */
+  readonly isCut: boolean;
+}
 
 /**
- * Copies the records of a bucket after `after` that are in the layers, in key order, up to `limit`
- * of them. Null: the key has no record any more; these do not count. In reverse: see `rangeAfter`.
- * Ends with the first record that comes after `limitBytes` of keys and values.
+ * Copies the writes in the layers that a page may need: one record more than fits into it, which
+ * tells that there are more, and at most `mostDeletes` deletes.
  */
 export function recordsOf(
   layers: readonly Layer[],
   memory: RowMemory,
-  bucket: BucketId,
-  ...[after = '', limit = Infinity, isReverse = false, limitBytes = Infinity]: PageOfRecords
-): (readonly [Key, StoredRecord | null])[] {
-  const lists = layers.flatMap((layer) => layer.ordered(bucket, memory));
-  const step = isReverse ? -1 : 1;
+  { buckets, start, end, isReverse = false, records, bytes }: PageRequest,
+  mostDeletes = Infinity,
+): NewerRecords {
+  const lists = layers.flatMap((layer) => layer.ordered(buckets, memory));
   const next = lists.map((rows) => {
-    if (!isReverse) return beyond(rows, ({ key }) => key > after);
-    return (after === '' ? rows.length : beyond(rows, ({ key }) => key >= after)) - 1;
+    if (!isReverse) return beyond(rows, ({ key }) => key >= start);
+    return (end === '' ? rows.length : beyond(rows, ({ key }) => key >= end)) - 1;
   });
-  const records: (readonly [Key, StoredRecord | null])[] = [];
-  let count = 0;
-  let bytes = 0;
-  let last = after;
-  while (count < limit) {
-    let from = -1;
-    let first: OrderedRow | null = null;
-    for (const [index, rows] of lists.entries()) {
-      const row = rows[next[index]!];
-      const isFirst = first === null || (row !== undefined && row.key < first.key !== isReverse);
-      if (row === undefined || !isFirst) continue;
-      from = index;
-      first = row;
+  const writes: NewerRecord[] = [];
+  let [count, size, deletes] = [0, 0, 0];
+  for (;;) {
+    const first = takeFirst(lists, next, isReverse);
+    if (first === null || first.key < start || (end !== '' && first.key >= end)) {
+      return { writes, isCut: false };
     }
-    if (first === null) break;
-    next[from]! += step;
-    const { key } = first;
+    const { key, bucket } = first;
     const place = memory.placeNow(first.place);
     // Both layers may list a row.
-    if (place === NOWHERE || key === last) continue;
-    last = key;
+    if (place === NOWHERE || key === writes.at(-1)?.key) continue;
     const record = memory.record(place, key) ?? null;
-    records.push([key, record]);
+    writes.push({ key, bucket, record });
+    const isLast =
+      record === null ? ++deletes >= mostDeletes : count >= records || (count > 0 && size >= bytes);
+    if (isLast) return { writes, isCut: true };
     if (record === null) continue;
-    if (count > 0 && bytes >= limitBytes) break;
     count += 1;
-    bytes += key.length + record.value.length;
+    size += key.length + record.value.length;
   }
-  return records;
+}
+
+/** Returns the first of the rows that `next` names in the lists, and advances its list. */
+function takeFirst(
+  lists: readonly (readonly OrderedRow[])[],
+  next: number[],
+  isReverse: boolean,
+): OrderedRow | null {
+  let from = -1;
+  let first: OrderedRow | null = null;
+  for (let index = 0; index < lists.length; index += 1) {
+    const row = next[index]! < 0 ? undefined : lists[index]![next[index]!];
+    if (row === undefined || (first !== null && row.key < first.key === isReverse)) continue;
+    from = index;
+    first = row;
+  }
+  if (first !== null) next[from]! += isReverse ? -1 : 1;
+  return first;
 }
 
 /** Returns the index of the first row that is beyond a place; all later ones are, too. */

@@ -5,17 +5,16 @@ import type { ClassicLevel } from 'classic-level';
 
 import type { BucketId } from '../../core/common/ids.js';
 import {
+  ALL_COUNTS,
   ALL_RECORDS,
+  ALL_WITNESSES,
   LAST_KEY,
   OPEN_KEY,
-  BUCKETS,
   bucketOf,
-  countsKey,
+  countsRow,
   decodeCounts,
-  encodeCounts,
-  isCounts,
+  generationOf,
   recordBytes,
-  recordRange,
 } from './rows.js';
 import type { CountsRow } from './rows.js';
 import { isDamage, remedyFor, StorageError, toError } from '../storage-error.js';
@@ -23,10 +22,12 @@ import { isDamage, remedyFor, StorageError, toError } from '../storage-error.js'
 /** Largest size of a new table. Every compaction of any range merges all new tables. */
 const NEW_TABLE_BYTES = 16 * 1024 * 1024;
 const NEW_TABLES = 'leveldb.num-files-at-level0';
+/** Tables whose keys one step of a compaction covers. */
+const TABLES_AT_ONCE = 8;
 
 export type Database = ClassicLevel<Buffer, Buffer>;
 
-/** Counts of the rows in the engine by bucket. `clearing`: its rows are void and to be deleted. */
+/** Counts of the rows in the engine by bucket. */
 export type StoredCounts = ReadonlyMap<BucketId, CountsRow>;
 
 /**
@@ -98,57 +99,68 @@ export async function flushRows(database: Database): Promise<void> {
 }
 
 /**
- * Rewrites the records of one bucket after the other until `isDone`, which frees the space of
+ * Rewrites one range of records after the other until `isDone`, which frees the space of
  * deleted and replaced rows. Returns false if the engine had too little free space to do so.
  */
 export async function compactRows(
   database: Pick<Database, 'compactRange' | 'getProperty' | 'location'>,
-  buckets: Iterable<BucketId>,
   isDone: () => boolean,
 ): Promise<boolean> {
-  for (const bucket of buckets) {
+  const starts = tableStarts(database).filter((_, at) => (at + 1) % TABLES_AT_ONCE === 0);
+  let start = ALL_RECORDS.gte;
+  for (const end of [...starts, ALL_RECORDS.lt]) {
     if (isDone()) return true;
     const { bavail, bsize } = await statfs(database.location);
     const tables = Number(database.getProperty(NEW_TABLES)) + 2;
     if (bavail * bsize < tables * NEW_TABLE_BYTES) return false;
-    const { gt, lt } = recordRange(bucket);
-    await database.compactRange(gt, lt);
+    await database.compactRange(start, end);
+    start = end;
   }
   return true;
 }
 
+/**
+ * Returns about the first key of each table of records, in order. An iterator cannot divide the
+ * rows, because it skips the deleted ones.
+ */
+function tableStarts(database: Pick<Database, 'getProperty'>): Buffer[] {
+  const tables = database.getProperty('leveldb.sstables').matchAll(/^ \d+:\d+\['(.*?)' @ /gm);
+  const keys = Array.from(tables, ([, text = '']) => {
+    const key = text.replaceAll(/\\x([0-9a-f]{2})/g, (_, hex: string) =>
+      String.fromCharCode(Number.parseInt(hex, 16)),
+    );
+    return Buffer.from(key, 'latin1');
+  });
+  return keys
+    .filter((key) => key.compare(ALL_RECORDS.gte) > 0 && key.compare(ALL_RECORDS.lt) < 0)
+    .toSorted((left, right) => left.compare(right));
+}
+
 /** Counts the records again. Void rows do not count. */
 async function recount(database: Database, before: StoredCounts): Promise<StoredCounts> {
-  const counts = new Map<BucketId, { records: number; bytes: number; clearing: boolean }>();
-  for (const [bucket, { clearing }] of before) {
-    counts.set(bucket, { records: 0, bytes: 0, clearing });
+  const counts = new Map<BucketId, { records: number; bytes: number; generation: number }>();
+  for (const [bucket, { generation }] of before) {
+    counts.set(bucket, { records: 0, bytes: 0, generation });
   }
   for await (const [key, row] of database.iterator(ALL_RECORDS)) {
-    if (isCounts(key)) continue;
     const bucket = bucketOf(key);
-    const sum = counts.get(bucket) ?? { records: 0, bytes: 0, clearing: false };
+    const sum = counts.get(bucket) ?? { records: 0, bytes: 0, generation: 0 };
+    if (sum.generation !== generationOf(key)) continue;
     counts.set(bucket, sum);
-    if (sum.clearing) continue;
     sum.records++;
     sum.bytes += recordBytes(key, row);
   }
-  const rows = Array.from(counts, ([bucket, sum]) => {
-    const key = countsKey(bucket);
-    return { type: 'put', key, value: encodeCounts(key, sum) } as const;
-  });
+  const rows = Array.from(counts, ([bucket, sum]) => countsRow(bucket, sum));
   await database.batch(rows, { sync: true });
   return counts;
 }
 
 async function loadCounts(database: Database): Promise<StoredCounts> {
-  const counts = new Map<BucketId, CountsRow>();
-  const rows = database.iterator({ ...ALL_RECORDS, highWaterMarkBytes: 0 });
-  for (let row = await rows.next(); row !== undefined; row = await rows.next()) {
-    const bucket = bucketOf(row[0]);
-    counts.set(bucket, decodeCounts(...row));
-    if (bucket === BUCKETS - 1) break;
-    rows.seek(countsKey(bucket + 1));
+  const rows = await database.iterator(ALL_COUNTS).all();
+  const counts = new Map(rows.map(([key, row]) => decodeCounts(key, row)));
+  // A bucket without its counts would seem to be empty.
+  for (const key of await database.keys(ALL_WITNESSES).all()) {
+    if (!counts.has(key.readUInt16BE(1))) decodeCounts(key, Buffer.alloc(0));
   }
-  await rows.close();
   return counts;
 }

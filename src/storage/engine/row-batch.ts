@@ -2,12 +2,19 @@ import type { Buffer } from 'node:buffer';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import { BLOCK_BYTES, isBlock } from '../../core/records/history-block.js';
-import type { RecordCounts } from '../../core/protocol/outbox.js';
 import { placedPart } from '../../core/view/namespace.js';
 import { ByteWriter } from '../codec/bytes.js';
 import type { BlockFiles } from './block-files.js';
 import type { Database } from './open.js';
-import { countsRow, encodeLink, encodeRecord, keyOf, linkIn } from './rows.js';
+import {
+  type CountsRow,
+  countsRow,
+  encodeLink,
+  encodeRecord,
+  keyOf,
+  linkIn,
+  witnessKey,
+} from './rows.js';
 
 /** The blocks of one namespace. They get a file of their own, as each has its time of history. */
 interface Gathered {
@@ -49,9 +56,10 @@ export class RowBatch {
     this.batch.put(rowKey, isApart ? this.gather(rowKey, row, version) : row);
   }
 
-  putCounts(bucket: BucketId, counts: RecordCounts): void {
-    const { key, value } = countsRow(bucket, counts, false);
+  putCounts(bucket: BucketId, counts: CountsRow, isFirst: boolean): void {
+    const { key, value } = countsRow(bucket, counts);
     this.batch.put(key, value);
+    if (isFirst) this.batch.put(witnessKey(bucket), key);
   }
 
   async write(): Promise<void> {

@@ -2,6 +2,8 @@ import { Buffer } from 'node:buffer';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
+import type { KeyRange } from '../../core/common/ordered.js';
+import { isCausalHalf } from '../../core/protocol/causal-record.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
 import { DamagedBucket, type RecordCounts } from '../../core/protocol/outbox.js';
 import { readNumber } from '../codec/bytes.js';
@@ -11,12 +13,20 @@ import { damageOf, StorageError } from '../storage-error.js';
 /**
  * Rows of the state engine. Every value starts with a CRC-32 over the row's key and the rest of the
  * value, so that neither changed nor misplaced bytes are ever served (D7).
+ *
+ * The records of all buckets are in one key order (docs/decisions/0027). The key of a record's row
+ * is its section (1 byte), the escaped key, a zero, the bucket (2) and its generation (3). Escaping
+ * turns the bytes 0 and 1 into 1 1 and 1 2, so the zero sorts a key before all keys that it begins.
  */
 
 /** First byte of a row's key. */
-const RECORD = 'd';
+const COUNTS = 'c';
+const WITNESS = 'k';
 const META = 'm';
-const RECORD_PREFIX = RECORD.charCodeAt(0);
+const VOID = 'x';
+/** The sections of strong and of causal records, which are never read together. */
+const STRONG = 0x64;
+const CAUSAL = 0x65;
 
 export const VIEW_KEY = Buffer.from('v');
 /** Present if the engine belongs to its log, absent if it is new because the old one was lost. */
@@ -31,42 +41,56 @@ export const LAST_KEY = Buffer.from('z');
 
 /** Number of buckets, limited by the sixteen bits that row keys have for them. */
 export const BUCKETS = 65_536;
-const RECORD_KEY_HEADER = 3;
+/** Generations of a bucket, which has the next one whenever its rows become void. */
+export const GENERATIONS = 2 ** 24;
+/** Bytes of a row key after the key of the record. */
+const TAIL_BYTES = 6;
+const ESCAPE = 1;
 const RECORD_VALUE_HEADER = 12;
 
-function bucketKey(prefix: string, bucket: BucketId, extra = ''): Buffer {
-  const key = Buffer.allocUnsafe(RECORD_KEY_HEADER + extra.length);
-  key[0] = prefix.charCodeAt(0);
-  key.writeUInt16BE(bucket, 1);
-  if (extra !== '') key.write(extra, RECORD_KEY_HEADER, 'latin1');
-  return key;
-}
-
-export function recordKey(bucket: BucketId, key: Key): Buffer {
-  return bucketKey(RECORD, bucket, key);
+export function recordKey(bucket: BucketId, generation: number, key: Key): Buffer {
+  return recordKeyOf(bucket, generation, Buffer.from(key, 'latin1'));
 }
 
 /** Like `recordKey`, for a key as bytes. */
-export function recordKeyOf(bucket: BucketId, key: Buffer): Buffer {
-  const rowKey = Buffer.allocUnsafe(RECORD_KEY_HEADER + key.length);
-  rowKey[0] = RECORD_PREFIX;
-  rowKey[1] = bucket >>> 8;
-  rowKey[2] = bucket & 0xff;
-  rowKey.set(key, RECORD_KEY_HEADER);
+export function recordKeyOf(bucket: BucketId, generation: number, key: Uint8Array): Buffer {
+  const { length } = key;
+  let escapes = 0;
+  for (let at = 0; at < length; at += 1) if (key[at]! <= ESCAPE) escapes += 1;
+  const rowKey = Buffer.allocUnsafe(1 + length + escapes + TAIL_BYTES);
+  rowKey[0] = sectionOf(bucket);
+  let to = 1;
+  for (let at = 0; at < length; at += 1) {
+    const byte = key[at]!;
+    if (byte <= ESCAPE) rowKey[to++] = ESCAPE;
+    rowKey[to++] = byte <= ESCAPE ? byte + 1 : byte;
+  }
+  rowKey[to] = 0;
+  rowKey[to + 1] = bucket >>> 8;
+  rowKey[to + 2] = bucket;
+  rowKey[to + 3] = generation >>> 16;
+  rowKey[to + 4] = generation >>> 8;
+  rowKey[to + 5] = generation;
   return rowKey;
 }
 
-/**
- * Returns the key of a bucket's counts, which is before all of its records. As every batch has
- * them, a table file with the records of a few buckets then overlaps no file with those of others,
- * and need not be merged with them.
- */
-export function countsKey(bucket: BucketId): Buffer {
-  return bucketKey(RECORD, bucket);
+function sectionOf(bucket: BucketId): number {
+  return isCausalHalf(bucket) ? CAUSAL : STRONG;
 }
 
-export function isCounts(rowKey: Buffer): boolean {
-  return rowKey.length === RECORD_KEY_HEADER;
+export function countsKey(bucket: BucketId): Buffer {
+  return Buffer.from([COUNTS.charCodeAt(0), bucket >>> 8, bucket]);
+}
+
+/** Returns the key of a row that is written with the first counts, and shows if they vanish. */
+export function witnessKey(bucket: BucketId): Buffer {
+  return Buffer.from([WITNESS.charCodeAt(0), bucket >>> 8, bucket]);
+}
+
+/** Returns the key of a row that exists until the rows of that generation are deleted. */
+export function voidKey(bucket: BucketId, generation: number): Buffer {
+  const tail = recordKey(bucket, generation, '').subarray(1);
+  return Buffer.concat([Buffer.from(VOID), tail]);
 }
 
 export function metaKey(place: PlaceId): Buffer {
@@ -80,57 +104,57 @@ export function placeOf(rowKey: Buffer): PlaceId {
   return rowKey.readUInt32BE(1);
 }
 
-/** Returns the range of row keys of a bucket's records. */
-export function recordRange(bucket: BucketId): { gt: Buffer; lt: Buffer } {
-  const lt = recordKey(bucket, '');
-  // Increments the bucket's number. For the last bucket the carry reaches the prefix.
-  for (let at = lt.length - 1; at >= 0; at--) {
-    lt[at] = ((lt[at] ?? 0) + 1) % 256;
-    if (lt[at] !== 0) break;
-  }
-  return { gt: countsKey(bucket), lt };
-}
-
-interface IteratorRange {
-  readonly gt: Buffer;
+export interface RowRange {
+  readonly gte: Buffer;
   readonly lt: Buffer;
-  readonly reverse: boolean;
-  /** Bytes that the iterator reads ahead. */
-  readonly highWaterMarkBytes: number;
 }
 
-/**
- * Returns the range of a bucket's records after a key, for an iterator. In reverse these are the
- * records before the key, or all of them if it is ''.
- */
-export function rangeAfter(bucket: BucketId, after: Key, isReverse = false): IteratorRange {
-  const { gt: first, lt: end } = recordRange(bucket);
-  const start = recordKey(bucket, after);
-  const range = isReverse ? { gt: first, lt: after === '' ? end : start } : { gt: start, lt: end };
-  return { ...range, reverse: isReverse, highWaterMarkBytes: 65_536 };
+/** Returns the rows with these keys, of `bucket` and of all other buckets in its section. */
+export function rowRange(bucket: BucketId, { start, end }: KeyRange): RowRange {
+  const before = (key: Key): Buffer => recordKey(bucket, 0, key).subarray(0, -TAIL_BYTES);
+  return { gte: before(start), lt: end === '' ? Buffer.of(sectionOf(bucket) + 1) : before(end) };
 }
 
 /** Ranges of row keys: all rows of one kind. */
+export const ALL_COUNTS = rangeOf(COUNTS);
+export const ALL_WITNESSES = rangeOf(WITNESS);
 export const ALL_METAS = rangeOf(META);
-export const ALL_RECORDS = rangeOf(RECORD);
+export const ALL_VOID = rangeOf(VOID);
+export const ALL_RECORDS: RowRange = { gte: Buffer.of(STRONG), lt: Buffer.of(CAUSAL + 1) };
 
-function rangeOf(prefix: string): { gte: Buffer; lt: Buffer } {
+function rangeOf(prefix: string): RowRange {
   const next = String.fromCharCode(prefix.charCodeAt(0) + 1);
   return { gte: Buffer.from(prefix), lt: Buffer.from(next) };
 }
 
+/** Returns the bucket of a record's row, or of a `voidKey`. */
 export function bucketOf(rowKey: Buffer): BucketId {
-  return rowKey.readUInt16BE(1);
+  const { length } = rowKey;
+  return (rowKey[length - 5]! << 8) | rowKey[length - 4]!;
 }
 
+export function generationOf(rowKey: Buffer): number {
+  const { length } = rowKey;
+  return (rowKey[length - 3]! << 16) | (rowKey[length - 2]! << 8) | rowKey[length - 1]!;
+}
+
+/** Reused by `keyOf`. */
+const unescaped = Buffer.allocUnsafeSlow(64 * 1024);
+
 export function keyOf(rowKey: Buffer): Key {
-  return rowKey.toString('latin1', RECORD_KEY_HEADER);
+  const end = rowKey.length - TAIL_BYTES;
+  let length = 0;
+  for (let at = 1; at < end; at += 1) {
+    const byte = rowKey[at]!;
+    unescaped[length++] = byte === ESCAPE ? rowKey[++at]! - 1 : byte;
+  }
+  return unescaped.toString('latin1', 0, length);
 }
 
 /** Returns the size of a record's key and value from its row; needs no valid checksum. */
 export function recordBytes(rowKey: Buffer, rowValue: Buffer): number {
   const { length } = linkIn(rowKey, rowValue) ?? rowValue;
-  return rowKey.length - RECORD_KEY_HEADER + length - RECORD_VALUE_HEADER;
+  return keyOf(rowKey).length + length - RECORD_VALUE_HEADER;
 }
 
 /** Returns the version of the record; 0 if the row is damaged. */
@@ -187,23 +211,16 @@ export function decodeRecord(rowKey: Buffer, row: Buffer): StoredRecord {
   };
 }
 
-/** Stored counts of a bucket. `clearing`: its records are being deleted and do not count. */
+/** Stored counts of a bucket. Its rows of any other generation are void, and do not count. */
 export interface CountsRow extends RecordCounts {
-  readonly clearing: boolean;
-}
-
-export function encodeCounts(rowKey: Buffer, counts: CountsRow): Buffer {
-  const row = Buffer.allocUnsafe(21);
-  row.writeDoubleBE(counts.records, 4);
-  row.writeDoubleBE(counts.bytes, 12);
-  row[20] = counts.clearing ? 1 : 0;
-  return sealed(rowKey, row);
+  readonly generation: number;
 }
 
 /** Throws if this is no intact row of counts. */
-export function decodeCounts(rowKey: Buffer, row: Buffer): CountsRow {
-  verify(rowKey, isCounts(rowKey) ? row : NO_ROW);
-  return { records: readNumber(row, 4), bytes: readNumber(row, 12), clearing: row[20] !== 0 };
+export function decodeCounts(rowKey: Buffer, row: Buffer): [BucketId, CountsRow] {
+  verify(rowKey, row);
+  const [records, bytes] = [readNumber(row, 4), readNumber(row, 12)];
+  return [rowKey.readUInt16BE(1), { records, bytes, generation: row.readUInt32BE(20) }];
 }
 
 export function encodeBytes(rowKey: Buffer, bytes: Uint8Array): Buffer {
@@ -216,8 +233,6 @@ export function decodeBytes(rowKey: Buffer, row: Buffer): Buffer {
   verify(rowKey, row);
   return row.subarray(4);
 }
-
-const NO_ROW = Buffer.alloc(0);
 
 function sealed(rowKey: Buffer, row: Buffer): Buffer {
   row.writeUInt32BE(rowChecksum(rowKey, row));
@@ -240,7 +255,7 @@ function rowChecksum(rowKey: Buffer, row: Buffer): number {
 }
 
 function describe(rowKey: Buffer): string {
-  if (rowKey[0] !== RECORD_PREFIX || isCounts(rowKey))
+  if (rowKey[0] !== STRONG && rowKey[0] !== CAUSAL)
     return `The stored row ${rowKey.toString('hex')}`;
   return `The stored row of key ${JSON.stringify(keyOf(rowKey))} in bucket ${bucketOf(rowKey)}`;
 }
@@ -251,7 +266,11 @@ interface Put {
   readonly value: Buffer;
 }
 
-export function countsRow(bucket: BucketId, counts: RecordCounts, clearing: boolean): Put {
+export function countsRow(bucket: BucketId, { records, bytes, generation }: CountsRow): Put {
   const key = countsKey(bucket);
-  return { type: 'put', key, value: encodeCounts(key, { ...counts, clearing }) };
+  const row = Buffer.allocUnsafe(24);
+  row.writeDoubleBE(records, 4);
+  row.writeDoubleBE(bytes, 12);
+  row.writeUInt32BE(generation, 20);
+  return { type: 'put', key, value: sealed(key, row) };
 }

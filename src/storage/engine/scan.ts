@@ -1,153 +1,175 @@
 import { Buffer } from 'node:buffer';
 import { createHash } from 'node:crypto';
 
-import type { BucketId, Key } from '../../core/common/ids.js';
+import type { BucketId } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import { BLOCK_BYTES } from '../../core/records/history-block.js';
-import { DamagedBucket } from '../../core/protocol/outbox.js';
+import { DamagedBucket, type PageRequest } from '../../core/protocol/outbox.js';
 import type { BlockFiles } from './block-files.js';
+import type { NewerRecords } from './layer.js';
+import type { Database } from './open.js';
 import { Pace } from './pace.js';
-import { keyOf } from './rows.js';
+import { bucketOf, generationOf, keyOf, rowRange } from './rows.js';
 
-/** A page of a bucket's records. `more`: there are records after the last one. */
+/** A page of records. `more`: there may be records after the last one. */
 export interface ScanPage {
   readonly records: readonly StoredRecord[];
   readonly more: boolean;
 }
 
-/** The rows of the engine and newer writes (null removes), both in key order or in reverse. */
-export interface Merging {
-  readonly rows: Rows | null;
-  readonly newer: readonly (readonly [Key, StoredRecord | null])[];
+/** The records of some buckets at one instant: rows of the engine, and newer writes. */
+export interface Source {
+  /** The generation of each bucket whose rows are read. */
+  readonly generations: ReadonlyMap<BucketId, number>;
+  readonly newer: NewerRecords;
+  /** Absent: the rows are read as they are when the merge is created. */
+  readonly snapshot?: ReturnType<Database['snapshot']>;
+  /** Called when the rows are no longer read. */
+  readonly release: () => unknown;
 }
 
-/** The methods of an engine iterator that a scan uses. */
-interface RowIterator {
-  nextv(size: number): Promise<[Buffer, Buffer][]>;
-  close(): Promise<void>;
+type Row = readonly [rowKey: Buffer, row: Buffer];
+
+const ROWS_AT_ONCE = 512;
+/** An iterator stops reading ahead when it has this many bytes. */
+const BYTES_AT_ONCE = 128 * 1024;
+
+/** Merges the rows of a source with its newer writes. It skips the rows of other buckets. */
+export class Merge {
+  /** The bucket of the record that `next` returned last. */
+  bucket: BucketId = 0;
+  /** Null if no bucket has rows. */
+  private readonly iterator: { nextv(size: number): Promise<Row[]>; close(): Promise<void> } | null;
+  private isRead: boolean;
+  private rows: readonly Row[] = [];
+  private nextRow = 0;
+  private nextWrite = 0;
+  /** Number of rows that were read, and of those that belong to the source; both plus 1. */
+  private seen = 1;
+  private own = 1;
+  private readonly isReverse: boolean;
+
+  constructor(
+    database: Database,
+    private readonly blocks: BlockFiles,
+    private readonly source: Source,
+    request: Pick<PageRequest, 'start' | 'end' | 'isReverse'>,
+  ) {
+    const { generations, snapshot } = source;
+    const [bucket] = generations.keys();
+    this.isReverse = request.isReverse ?? false;
+    const options = { reverse: this.isReverse, highWaterMarkBytes: BYTES_AT_ONCE, snapshot };
+    this.iterator =
+      bucket === undefined ? null : database.iterator({ ...rowRange(bucket, request), ...options });
+    this.isRead = this.iterator === null;
+  }
+
+  /** True if the merge has ended early, because the source lacks later writes. */
+  get isCut(): boolean {
+    const { writes, isCut } = this.source.newer;
+    return isCut && this.nextWrite === writes.length;
+  }
+
+  /** Returns the next record; null if `read` is due. Throws DamagedBucket. */
+  next(): StoredRecord | null {
+    while (!this.isCut) {
+      const row = this.rows[this.nextRow];
+      if (row === undefined && !this.isRead) break;
+      const write = this.source.newer.writes[this.nextWrite];
+      if (row !== undefined) {
+        const key = write === undefined ? '' : keyOf(row[0]);
+        const isReplaced = key === write?.key;
+        if (!isReplaced && (write === undefined || key < write.key !== this.isReverse)) {
+          this.nextRow += 1;
+          this.bucket = bucketOf(row[0]);
+          return this.blocks.decode(row[0], row[1]);
+        }
+        if (isReplaced) this.nextRow += 1;
+      }
+      if (write === undefined) break;
+      this.nextWrite += 1;
+      this.bucket = write.bucket;
+      if (write.record !== null) return write.record;
+    }
+    return null;
+  }
+
+  /** Reads the rows for about `records` records. Resolves to false if the merge has ended. */
+  async read(records: number): Promise<boolean> {
+    if (this.isRead || this.isCut) return false;
+    const count = Math.min(ROWS_AT_ONCE, Math.ceil((records * this.seen) / this.own));
+    const rows = await this.iterator!.nextv(count);
+    const { generations } = this.source;
+    this.rows = rows.filter(([key]) => generations.get(bucketOf(key)) === generationOf(key));
+    this.nextRow = 0;
+    this.isRead = rows.length === 0;
+    this.seen += rows.length;
+    this.own += this.rows.length;
+    return true;
+  }
+
+  async close(): Promise<void> {
+    await this.iterator?.close();
+    await this.source.release();
+  }
 }
 
-export interface Rows extends RowIterator {
-  readonly decode: BlockFiles['decode'];
-}
-
-const ROWS_AT_ONCE = 256;
-
-/** Returns the rows of an iterator. `release` is called when they are closed. */
-export function rowsOf(
-  iterator: RowIterator,
-  { decode }: BlockFiles,
-  release: () => unknown,
-): Rows {
-  const close = async (): Promise<void> => {
-    await iterator.close();
-    await release();
-  };
-  return { nextv: (size) => iterator.nextv(size), decode, close };
-}
-
-/** Merges rows of the engine with newer writes: see `Merging`. */
-export async function scanMerged(
-  rows: Rows | null,
-  newer: readonly (readonly [Key, StoredRecord | null])[],
-  limitRecords: number,
-  limitBytes: number,
-  isReverse = false,
+/** Reads a page, and closes the merge. The page is only empty with `more` if the merge was cut. */
+export async function pageOf(
+  merge: Merge,
+  limits: Pick<PageRequest, 'records' | 'bytes'>,
 ): Promise<ScanPage> {
   const records: StoredRecord[] = [];
   let bytes = 0;
   try {
-    const atOnce = Math.min(ROWS_AT_ONCE, limitRecords + 1);
-    for await (const page of merged(rows, newer, isReverse, atOnce)) {
-      for (const record of page) {
-        if (records.length >= limitRecords || (records.length > 0 && bytes >= limitBytes)) {
+    do {
+      for (let record = merge.next(); record !== null; record = merge.next()) {
+        if (records.length >= limits.records || (records.length > 0 && bytes >= limits.bytes)) {
           return { records, more: true };
         }
         records.push(record);
         bytes += record.key.length + record.value.length;
       }
-    }
-    return { records, more: false };
+      // One more record tells if there are more.
+    } while (await merge.read(limits.records + 1 - records.length));
+    return { records, more: merge.isCut };
   } finally {
-    await rows?.close();
+    await merge.close();
   }
 }
 
-/** Computes SHA-256 over keys, versions and values. Exactly `expected` records must exist. */
-export async function digestMerged(
-  bucket: BucketId,
-  rows: Rows | null,
-  newer: Merging['newer'],
-  expected: number,
-): Promise<string> {
-  const hash = createHash('sha256');
+/**
+ * Computes SHA-256 over the keys, versions and values of each bucket, and closes the merge.
+ * `expected` has the number of records that each bucket must have.
+ */
+export async function digestsOf(
+  merge: Merge,
+  expected: ReadonlyMap<BucketId, number>,
+): Promise<string[]> {
+  const sums = new Map(
+    Array.from(expected.keys(), (bucket) => [bucket, { hash: createHash('sha256'), found: 0 }]),
+  );
   const head = Buffer.alloc(16);
   const pace = new Pace();
-  let found = 0;
   try {
-    for await (const page of merged(rows, newer)) {
-      if (pace.isOver) await pace.rest();
-      for (const { key, value, version } of page) {
+    do {
+      for (let record = merge.next(); record !== null; record = merge.next()) {
+        const { key, value, version } = record;
+        const sum = sums.get(merge.bucket)!;
         head.writeUInt32BE(key.length);
         head.writeUInt32BE(value.length, 4);
         head.writeDoubleBE(version, 8);
-        hash.update(head).update(key, 'latin1').update(value);
-        found += 1;
-        if (value.length >= BLOCK_BYTES && pace.isOver) await pace.rest();
+        sum.hash.update(head).update(key, 'latin1').update(value);
+        sum.found += 1;
+        if (pace.isOver) await pace.rest();
       }
-    }
+      if (pace.isOver) await pace.rest();
+    } while (await merge.read(ROWS_AT_ONCE));
   } finally {
-    await rows?.close();
+    await merge.close();
   }
-  if (found === expected) return hash.digest('hex');
-  const what = `bucket ${bucket} holds ${found} records where ${expected} were written`;
-  throw new DamagedBucket(bucket, what);
-}
-
-/** Merges page by page, because a promise for every record costs more. */
-async function* merged(
-  rows: Rows | null,
-  newer: Merging['newer'],
-  isReverse = false,
-  rowsAtOnce = ROWS_AT_ONCE,
-): AsyncGenerator<Iterable<StoredRecord>> {
-  const rest = new Newer(newer, isReverse);
-  for (;;) {
-    const page = (await rows?.nextv(rowsAtOnce)) ?? [];
-    if (rows === null || page.length === 0) break;
-    yield rest.mergedWith(page, rows);
-  }
-  yield rest.left();
-}
-
-/** Newer writes, merged with the rows of the engine. */
-class Newer {
-  private at = 0;
-
-  constructor(
-    private readonly writes: Merging['newer'],
-    private readonly isReverse: boolean,
-  ) {}
-
-  *mergedWith(page: readonly [Buffer, Buffer][], { decode }: Rows): Generator<StoredRecord> {
-    for (const [rowKey, row] of page) {
-      const key = keyOf(rowKey);
-      let replaced = false;
-      for (let next = this.next; next !== undefined; next = this.next) {
-        if (this.isReverse ? next[0] < key : next[0] > key) break;
-        this.at += 1;
-        if (next[1] !== null) yield next[1];
-        if (next[0] === key) replaced = true;
-      }
-      if (!replaced) yield decode(rowKey, row);
-    }
-  }
-
-  *left(): Generator<StoredRecord> {
-    for (; this.next !== undefined; this.at += 1) if (this.next[1] !== null) yield this.next[1];
-  }
-
-  private get next(): readonly [Key, StoredRecord | null] | undefined {
-    return this.writes[this.at];
-  }
+  return Array.from(sums, ([bucket, { hash, found }]) => {
+    if (found === expected.get(bucket)) return hash.digest('hex');
+    const what = `bucket ${bucket} holds ${found} records where ${expected.get(bucket)} were written`;
+    throw new DamagedBucket(bucket, what);
+  });
 }

@@ -1,9 +1,8 @@
-import type { BucketId, Key } from '../../core/common/ids.js';
 import { sizeOf } from '../../core/common/operation.js';
+import type { KeptPageRequest } from '../../core/protocol/outbox.js';
 import type { BlockFiles } from './block-files.js';
 import type { Database } from './open.js';
-import { rangeAfter } from './rows.js';
-import { type Merging, rowsOf } from './scan.js';
+import type { Source } from './scan.js';
 
 /** Most snapshots at once, because each may hold the newest writes in memory a second time. */
 const MOST = 4;
@@ -12,15 +11,8 @@ const MOST_BYTES = 32 * 1024 * 1024;
 /** Unread snapshots are dropped after this time, as they keep deleted records on the disk, ms. */
 const IDLE_MS = 600_000;
 
-/** Records of a bucket that the engine did not have yet, in key order. */
-export interface NewerRecords {
-  /** True if these are all records, because the bucket's rows in the engine are void. */
-  readonly isWhole: boolean;
-  readonly records: Merging['newer'];
-}
-
-/** What the engine lacked of some buckets at one moment. */
-export type State = ReadonlyMap<BucketId, NewerRecords>;
+/** The records of some buckets at one instant, apart from the rows in the engine. */
+export type State = Pick<Source, 'generations' | 'newer'>;
 
 type DatabaseSnapshot = ReturnType<Database['snapshot']>;
 
@@ -93,18 +85,21 @@ export class Snapshots {
     );
   }
 
-  /** Returns the records of a bucket after `after`; null if the snapshot is not kept. */
-  read(number: number, bucket: BucketId, after: Key): Merging | null {
+  /** Returns the records from `start` on; null if the snapshot is not kept. */
+  read({ snapshot: number, skipped, start, end }: KeptPageRequest): Source | null {
     const snapshot = this.kept.get(number);
-    const state = snapshot?.state.get(bucket);
-    if (snapshot === undefined || state === undefined) return null;
+    if (snapshot === undefined) return null;
     snapshot.touch();
     this.kept.delete(number);
     this.kept.set(number, snapshot);
-    const newer = state.records.filter(([key]) => key > after);
-    if (state.isWhole) return { rows: null, newer };
-    const range = { ...rangeAfter(bucket, after), snapshot: snapshot.rows };
-    return { rows: rowsOf(this.database.iterator(range), this.blocks, snapshot.hold()), newer };
+    const { generations, newer } = snapshot.state;
+    const writes = newer.writes.filter(({ key }) => key >= start && (end === '' || key < end));
+    return {
+      generations: new Map([...generations].filter(([bucket]) => !skipped.includes(bucket))),
+      newer: { writes, isCut: false },
+      snapshot: snapshot.rows,
+      release: snapshot.hold(),
+    };
   }
 
   private get bytes(): number {
@@ -121,7 +116,6 @@ export class Snapshots {
   }
 }
 
-function bytesOf(state: State): number {
-  const records = Array.from(state.values(), (newer) => newer.records.map(([, record]) => record));
-  return sizeOf(records.flat().filter((record) => record !== null));
+function bytesOf({ newer }: State): number {
+  return sizeOf(newer.writes.flatMap(({ record }) => record ?? []));
 }

@@ -1,9 +1,18 @@
 import type { BucketId } from '../../core/common/ids.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
-import type { RecordCounts } from '../../core/protocol/outbox.js';
+import type { RecordCounts, RecordsByBucket } from '../../core/protocol/outbox.js';
 import type { Database, StoredCounts } from './open.js';
 import { ByteWriter } from '../codec/bytes.js';
-import { countsRow, encodeBytes, LOG_END_KEY, recordKey, recordKeyOf } from './rows.js';
+import {
+  type CountsRow,
+  countsRow,
+  encodeBytes,
+  GENERATIONS,
+  LOG_END_KEY,
+  recordKey,
+  recordKeyOf,
+  voidKey,
+} from './rows.js';
 import type { BlockFiles } from './block-files.js';
 import { RowBatch } from './row-batch.js';
 import type { Layer } from './layer.js';
@@ -32,9 +41,22 @@ export class Counts implements RecordCounts {
   }
 }
 
+/** Counts of a bucket's rows in the database. */
+class RowCounts extends Counts implements CountsRow {
+  constructor(
+    readonly generation = 0,
+    records = 0,
+    bytes = 0,
+  ) {
+    super(records, bytes);
+  }
+}
+
 /** The rows of each bucket in the database, after the last batch. */
 export class StoredRows {
-  private readonly counts = new Map<BucketId, Counts>();
+  private readonly counts = new Map<BucketId, RowCounts>();
+  /** Buckets whose counts this process has written. */
+  private readonly witnessed = new Set<BucketId>();
   /** Returns how far the log is durable. */
   logEnd: () => number = () => 0;
   /** Rows of buckets that were cleared. */
@@ -49,12 +71,17 @@ export class StoredRows {
     counts: StoredCounts,
     onFailure: (error: unknown) => void,
   ) {
-    this.voided = new ClearedBuckets(database, onFailure, (bucket) => blocks.onEmptied(bucket));
-    for (const [bucket, { records, bytes, clearing }] of counts) {
-      this.counts.set(bucket, new Counts(records, bytes));
-      // The process ended before these rows were deleted.
-      if (clearing) this.voided.add(bucket);
+    for (const [bucket, { generation, records, bytes }] of counts) {
+      this.counts.set(bucket, new RowCounts(generation, records, bytes));
     }
+    this.voided = new ClearedBuckets(
+      database,
+      (bucket) => this.counts.get(bucket),
+      onFailure,
+      (bucket) => blocks.onEmptied(bucket),
+    );
+    // The last process may have ended before all void rows were deleted.
+    this.voided.wake();
   }
 
   /** True if the bucket may have records. */
@@ -62,9 +89,9 @@ export class StoredRows {
     return (this.counts.get(bucket)?.records ?? 0) > 0;
   }
 
-  /** True if the bucket's rows must be ignored. */
-  isVoid(bucket: BucketId): boolean {
-    return this.voided.has(bucket);
+  /** Returns the generation of the bucket's rows. Those of any other one must be ignored. */
+  generation(bucket: BucketId): number {
+    return this.counts.get(bucket)?.generation ?? 0;
   }
 
   /** Stops deleting void rows. */
@@ -86,59 +113,52 @@ export class StoredRows {
     let rows = 0;
     for (const [bucket, { rows: places }] of layer.buckets) {
       if (places.length === 0) continue;
-      if (this.voided.has(bucket)) await this.voided.empty(bucket);
       const counts = this.countsOf(bucket);
       for (const place of places) {
         bytes += this.put(batch, bucket, counts, place);
         if (++rows % ROWS_AT_ONCE === 0 && pace.isOver) await pace.rest();
         if (bytes < BATCH_BYTES) continue;
-        batch.putCounts(bucket, counts);
+        this.putCounts(batch, bucket);
         await batch.write();
         batch = new RowBatch(this.database, this.blocks);
         bytes = 0;
       }
-      batch.putCounts(bucket, counts);
+      this.putCounts(batch, bucket);
     }
     await batch.write();
   }
 
   /**
-   * Writes records durably, past the memory for rows: a bucket that is copied here would displace
+   * Writes records durably, past the memory for rows: buckets that are copied here would displace
    * all others there. The engine must not have these keys. `isWanted`: false once the bucket was
    * cleared. One call at a time is carried out, because each write that waits for the engine takes
    * a thread that the log may need.
    */
-  load(bucket: BucketId, records: readonly StoredRecord[], isWanted: () => boolean): Promise<void> {
-    const load = this.loadAfter(this.lastLoad, bucket, records, isWanted);
+  load(parts: RecordsByBucket, isWanted: (bucket: BucketId) => boolean): Promise<void> {
+    const load = this.lastLoad.then(() =>
+      this.write([...parts].filter(([bucket, { length }]) => length > 0 && isWanted(bucket))),
+    );
     this.lastLoad = load.catch(() => undefined);
     return load;
   }
 
-  private async loadAfter(
-    last: Promise<void>,
-    bucket: BucketId,
-    records: readonly StoredRecord[],
-    isWanted: () => boolean,
-  ): Promise<void> {
-    await last;
-    if (this.voided.has(bucket)) await this.voided.empty(bucket);
-    if (records.length > 0 && isWanted()) await this.write(bucket, records);
-  }
-
-  private async write(bucket: BucketId, records: readonly StoredRecord[]): Promise<void> {
+  private async write(parts: readonly [BucketId, readonly StoredRecord[]][]): Promise<void> {
+    if (parts.length === 0) return;
     const batch = new RowBatch(this.database, this.blocks);
-    const counts = this.countsOf(bucket);
-    for (const record of records) {
-      const { key, value, version } = record;
-      batch.put(recordKey(bucket, key), value, version, 0);
-      counts.change(null, sizeOf([record]));
+    for (const [bucket, records] of parts) {
+      const counts = this.countsOf(bucket);
+      for (const record of records) {
+        const { key, value, version } = record;
+        batch.put(recordKey(bucket, counts.generation, key), value, version, 0);
+        counts.change(null, sizeOf([record]));
+      }
+      this.putCounts(batch, bucket);
     }
-    batch.putCounts(bucket, counts);
     await batch.write();
   }
 
   /** Adds the present state of a row to the batch. Returns the size of it in bytes. */
-  private put(batch: RowBatch, bucket: BucketId, counts: Counts, listed: RowPlace): number {
+  private put(batch: RowBatch, bucket: BucketId, counts: RowCounts, listed: RowPlace): number {
     const { memory } = this;
     const place = memory.placeNow(listed);
     if (place === NOWHERE) return 0;
@@ -148,15 +168,20 @@ export class StoredRows {
     memory.setStoredSize(place, size);
     const value = memory.valueBytes(place);
     if (value === null && stored === null) return 0;
-    const rowKey = recordKeyOf(bucket, memory.keyBytes(place));
+    const rowKey = recordKeyOf(bucket, counts.generation, memory.keyBytes(place));
     batch.put(rowKey, value, memory.version(place), stored ?? 0);
     return rowKey.length + (size ?? 0);
   }
 
-  private countsOf(bucket: BucketId): Counts {
+  private putCounts(batch: RowBatch, bucket: BucketId): void {
+    batch.putCounts(bucket, this.countsOf(bucket), !this.witnessed.has(bucket));
+    this.witnessed.add(bucket);
+  }
+
+  private countsOf(bucket: BucketId): RowCounts {
     let counts = this.counts.get(bucket);
     if (counts === undefined) {
-      counts = new Counts();
+      counts = new RowCounts();
       this.counts.set(bucket, counts);
     }
     return counts;
@@ -168,18 +193,21 @@ export class StoredRows {
     await this.lastLoad;
     const cleared = [...buckets]
       .filter(([bucket, part]) => part.cleared && this.has(bucket))
-      .map(([bucket]) => bucket);
+      .map(
+        ([bucket]) => [bucket, new RowCounts((this.generation(bucket) + 1) % GENERATIONS)] as const,
+      );
     if (cleared.length === 0) return;
-    const marks = cleared.map((bucket) => countsRow(bucket, NO_COUNTS, true));
+    const marks = cleared.flatMap(([bucket, counts]) => {
+      const key = voidKey(bucket, this.generation(bucket));
+      return [countsRow(bucket, counts), { type: 'put', key, value: key } as const];
+    });
     // If the disk lost the end of the log, which records that the buckets were dropped, they would
     // seem to be complete. Storing the end of the log prevents a start in that state.
     const end = new ByteWriter();
     end.number(this.logEnd());
     const value = encodeBytes(LOG_END_KEY, end.written());
     await this.database.batch([...marks, { type: 'put', key: LOG_END_KEY, value }], { sync: true });
-    for (const bucket of cleared) {
-      this.counts.set(bucket, new Counts());
-      this.voided.add(bucket);
-    }
+    for (const [bucket, counts] of cleared) this.counts.set(bucket, counts);
+    this.voided.wake();
   }
 }

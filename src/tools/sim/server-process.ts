@@ -1,9 +1,8 @@
 import type { CausalChange } from '../../core/protocol/causal-change.js';
 import type { Entry } from '../../core/protocol/entry.js';
-import type { BucketId, LogId, Key, Ordinal, Sequence } from '../../core/common/ids.js';
+import type { BucketId, LogId, Ordinal, Sequence } from '../../core/common/ids.js';
 import type { LeaderMessage, PeerMessage } from '../../core/protocol/messages.js';
 import { type Operation, readdressed, type Result } from '../../core/common/operation.js';
-import type { StoredRecord } from '../../core/common/operation.js';
 import { DamagedBucket } from '../../core/protocol/outbox.js';
 import type { View } from '../../core/view/view.js';
 import type {
@@ -13,6 +12,8 @@ import type {
   LogRecord,
   Outbox,
   SelfMessage,
+  PageRequest,
+  RecordsByBucket,
 } from '../../core/protocol/outbox.js';
 import { StorageServer } from '../../core/server/storage-server.js';
 import type { Clock, ProcessClock } from './clock.js';
@@ -268,27 +269,17 @@ export class ServerProcess implements Outbox {
     throw new Error('bug: simulated clients keep no snapshots');
   }
 
-  scan(
-    token: number,
-    bucket: BucketId,
-    after: Key,
-    records: number,
-    _bytes: number,
-    _snapshot = 0,
-    isReverse = false,
-  ): void {
-    const limit = Math.min(records, this.random.whole(1, this.world.pageRecords));
-    const read = (): Completion => {
-      return { type: 'scanned', token, ...this.disk.store.scan(bucket, after, limit, isReverse) };
-    };
-    // The records are as at the call, or as at a later moment before the completion.
-    const early = this.random.chance(0.5) ? completionOf(token, read) : null;
-    this.completes(token, () => early ?? read());
+  scan(token: number, request: PageRequest): void {
+    const records = Math.min(request.records, this.random.whole(1, this.world.pageRecords));
+    const completion = completionOf(token, () => {
+      return { type: 'scanned', token, ...this.disk.store.scan({ ...request, records }) };
+    });
+    this.completes(token, () => completion);
   }
 
-  ingest(token: number, bucket: BucketId, records: readonly StoredRecord[], first: boolean): void {
+  ingest(token: number, parts: RecordsByBucket, first: boolean): void {
     const { store } = this.disk;
-    store.ingest(bucket, records, first);
+    store.ingest(parts, first);
     const { writes } = store;
     this.completes(token, () => {
       store.flush(writes);
@@ -305,9 +296,13 @@ export class ServerProcess implements Outbox {
     });
   }
 
-  digest(token: number, bucket: BucketId): void {
-    const digest = this.disk.store.digest(bucket);
-    this.completes(token, () => ({ type: 'digested', token, digest: digest() }));
+  digest(token: number, buckets: readonly BucketId[]): void {
+    const reads = buckets.map((bucket) => this.disk.store.digest(bucket));
+    this.completes(token, () => ({
+      type: 'digested',
+      token,
+      digests: reads.map((read) => read()),
+    }));
   }
 
   alarm(alarm: Alarm): void {

@@ -3,7 +3,13 @@ import { createHash } from 'node:crypto';
 
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import { DamagedBucket, type RecordCounts, type StateStore } from '../../core/protocol/outbox.js';
+import {
+  DamagedBucket,
+  type PageRequest,
+  type RecordCounts,
+  type RecordsByBucket,
+  type StateStore,
+} from '../../core/protocol/outbox.js';
 import type { Prng } from '../checkers/prng.js';
 
 /** Longer digests do not fit into a report. */
@@ -146,32 +152,20 @@ export class SimulatedStore implements StateStore {
     // There is nothing to prefetch.
   }
 
-  /** Returns at most `limit` records of a bucket in key order after `after`: see `Outbox.scan`. */
-  scan(
-    bucket: BucketId,
-    after: Key,
-    limit: number,
-    isReverse = false,
-  ): { records: StoredRecord[]; more: boolean } {
-    const keys = this.keysOf(bucket);
-    if (isReverse) {
-      const end = after === '' ? keys.length : placeOf(keys, after);
-      const first = Math.max(0, end - limit);
-      return {
-        records: this.checked(bucket, keys.slice(first, end).toReversed()),
-        more: first > 0,
-      };
-    }
-    const first = placeOf(keys, after) + Number(keys[placeOf(keys, after)] === after);
-    const page = keys.slice(first, first + limit);
-    return { records: this.checked(bucket, page), more: keys.length > first + limit };
-  }
-
-  /** Returns the records with these keys. Throws DamagedBucket. */
-  private checked(bucket: BucketId, page: readonly Key[]): StoredRecord[] {
-    for (const key of page) this.verify(bucket, key);
-    const held = this.live.get(bucket);
-    return page.map((key) => held!.get(key)!);
+  /** See `Outbox.scan`. Ignores the limit in bytes. Throws DamagedBucket. */
+  scan(request: PageRequest): { records: StoredRecord[]; more: boolean } {
+    const { buckets, start, end, isReverse = false, records: limit } = request;
+    const found = buckets.flatMap((bucket) => {
+      const keys = this.keysOf(bucket);
+      const [first, last] = [placeOf(keys, start), end === '' ? keys.length : placeOf(keys, end)];
+      const near = isReverse
+        ? keys.slice(Math.max(first, last - limit - 1), last)
+        : keys.slice(first, Math.min(last, first + limit + 1));
+      return near.map((key) => ({ bucket, key }));
+    });
+    found.sort((left, right) => inOrder(left.key, right.key) * (isReverse ? -1 : 1));
+    const records = found.slice(0, limit).map(({ bucket, key }) => this.get(bucket, key)!);
+    return { records, more: found.length > limit };
   }
 
   /** Returns all records of a bucket in key order. */
@@ -180,9 +174,9 @@ export class SimulatedStore implements StateStore {
     return this.keysOf(bucket).map((key) => held!.get(key)!);
   }
 
-  ingest(bucket: BucketId, records: readonly StoredRecord[], first: boolean): void {
-    if (first) this.clear(bucket);
-    for (const record of records) this.put(bucket, record);
+  ingest(parts: RecordsByBucket, first: boolean): void {
+    if (first) for (const bucket of parts.keys()) this.clear(bucket);
+    for (const [bucket, records] of parts) for (const record of records) this.put(bucket, record);
   }
 
   /** Returns a copy of the disk. */

@@ -164,7 +164,6 @@ export const FIELDS = {
   BackupPage: {
     records: [1, 'BackupRecord', 'repeated'],
     more: [2, 'bool'],
-    bucket: [3, 'uint32'],
     after: [4, 'bytes'],
     readMs: [5, 'uint64'],
   },

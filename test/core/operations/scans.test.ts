@@ -164,7 +164,7 @@ describe('a scan of a log', () => {
   const scanLog = (parts: Partial<Operation>): Operation =>
     Object.assign(operation(OperationKind.ScanLog, 0, 100, 0), parts);
 
-  test('reads backwards, and sees later writes without reading the buckets again', () => {
+  test('reads backwards, and sees later writes in one read of all buckets', () => {
     const { cluster } = new Carts([1, 2], [], view);
     for (const key of ['a', 'a\0', 'ab', 'b', 'c', 'd']) cluster.run(1, cluster.set(key, key));
     const back = scanLog({ isReverse: true, key: 'd' });
@@ -172,7 +172,7 @@ describe('a scan of a log', () => {
     const pages = pagesOf(cluster.node(1));
     cluster.run(1, cluster.set('bb', 'new'));
     expect(valuesOf(cluster.run(1, back))).toEqual(['c', 'new', 'b', 'ab', 'a\0', 'a']);
-    expect(pages()).toBe(0);
+    expect(pages()).toBe(1);
   });
 
   test('in a causal namespace waits for what the session has seen in any bucket', () => {

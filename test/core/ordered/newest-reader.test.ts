@@ -9,7 +9,7 @@ test('reads of one range share its load, and get the writes that came before the
   const node = cluster.node(1);
   const scans = jest.spyOn(node, 'scan').mockImplementation(() => undefined);
   cluster.submit(1, asked(read()));
-  const page = node.store.page(0, scans.mock.calls[0]![2], 256);
+  const page = node.store.scan({ ...scans.mock.calls[0]![1], buckets: [0], records: 256 });
   cluster.run(1, asked(transaction([put('b', '1')])));
   const requests = Array.from({ length: 100 }, () => cluster.submit(1, asked(read())));
   const held = scans.mock.calls.slice();

@@ -119,8 +119,8 @@ describe('lease and takeover', () => {
     cluster.run(1, cluster.set('k', 'old'));
     const node = cluster.node(1);
     const pages: (() => void)[] = [];
-    node.scan = (token, bucket, after, limit) => {
-      const page = node.store.page(bucket, after, limit);
+    node.scan = (token, request) => {
+      const page = node.store.scan({ ...request, buckets: [0] });
       pages.push(() => {
         node.machine.complete({ type: 'scanned', token, ...page }, cluster.now, node);
       });

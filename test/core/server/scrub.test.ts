@@ -71,20 +71,23 @@ describe('comparison of replicas', () => {
   });
 });
 
-/** One server whose buckets have this size. Returns the buckets that it checks in 1,000 s. */
-function checked(size: RecordCounts, change = (view: View) => view, incarnation = 1): BucketId[] {
+type Group = readonly BucketId[];
+
+/** One server whose buckets have this size. Returns the groups that it checks in 1,000 s. */
+function checked(size: RecordCounts, change = (view: View) => view, incarnation = 1): Group[] {
   const cluster = new Cluster([1]);
   cluster.restart(1, incarnation);
   const buckets = Array.from({ length: 64 }, (_, bucket) => bucket);
-  const view = viewOf(1, { ...rowOf(1, [1]), buckets }, [1]);
+  const first = viewOf(1, { ...rowOf(1, [1]), buckets }, [1]);
+  const view = { ...first, parameters: { ...first.parameters, bucketCount: 64 } };
   const members = new Map([[1, { ...view.members.get(1)!, incarnation }]]);
   cluster.adopt({ ...view, members });
   cluster.pass(200);
   cluster.adopt(change({ ...view, members, epoch: 2 }));
   const node = cluster.node(1);
-  const digested: BucketId[] = [];
+  const digested: Group[] = [];
   node.store.counts = () => size;
-  node.digest = (_token, bucket) => void digested.push(bucket);
+  node.digest = (_token, group) => void digested.push(group);
   cluster.pass(1_000_000);
   return digested;
 }
@@ -103,10 +106,12 @@ function moving(state: MemberState, rebalancePaused: boolean): (view: View) => V
 describe('the pace of comparisons', () => {
   const SMALL = { records: 100, bytes: 10_000 };
 
-  test('is one bucket in an interval, and slower with many records or bytes', () => {
+  test('is a quarter of the buckets in an interval, and slower with many records or bytes', () => {
     expect(checked(SMALL)).toHaveLength(100);
-    expect(checked({ ...SMALL, records: 200_000 })).toHaveLength(10);
-    expect(checked({ ...SMALL, bytes: 640 * 2 ** 20 })).toHaveLength(10);
+    expect(checked(SMALL).slice(0, 4).flat()).toEqual([...Array(64).keys()]);
+    // 160,000 records are checked, and 480,000 skipped.
+    expect(checked({ ...SMALL, records: 10_000 })).toHaveLength(8);
+    expect(checked({ ...SMALL, bytes: 40 * 2 ** 20 })).toHaveLength(10);
   });
 
   test('is slower while data moves, but they do not stop (M1)', () => {
@@ -118,7 +123,7 @@ describe('the pace of comparisons', () => {
   test('lets a server that often starts again reach all buckets (D7)', () => {
     const large = { ...SMALL, records: 200_000 };
     const lives = Array.from({ length: 13 }, (_, life) => checked(large, undefined, life + 2));
-    expect(new Set(lives.flat()).size).toBe(64);
+    expect(new Set(lives.flat(2)).size).toBe(64);
   });
 });
 

@@ -10,7 +10,12 @@ import { Mode } from '../../../src/client/index.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
 import { blockRow } from '../../../src/core/ordered/rows.js';
 import { FIRST_ORDERED, keyIn, USUAL_HISTORY } from '../../../src/core/view/namespace.js';
-import { encodeRecord, recordKey } from '../../../src/storage/engine/rows.js';
+import {
+  countsKey,
+  decodeCounts,
+  encodeRecord,
+  recordKey,
+} from '../../../src/storage/engine/rows.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);
@@ -20,8 +25,9 @@ const keys = Array.from({ length: 300 }, (_, at) => `key ${at}`);
 
 type Rows = ClassicLevel<Buffer, Buffer>;
 
-function rowOf(key: string): Buffer {
-  return recordKey(bucketInPool(key, PARAMETERS), key);
+function rowOf(rows: Rows, key: string, bucket = bucketInPool(key, PARAMETERS)): Buffer {
+  const [, { generation }] = decodeCounts(countsKey(bucket), rows.getSync(countsKey(bucket))!);
+  return recordKey(bucket, generation, key);
 }
 
 async function withRows<T>(directory: string, use: (rows: Rows) => Promise<T>): Promise<T> {
@@ -46,22 +52,22 @@ test('damaged and lost rows are copied again from another replica; other differe
   // The large value begins a second block. So only the scrub of a secondary reads the first one.
   for (const value of ['former value', 'x'.repeat(2000)]) await config.set('a', value);
   const { bucket, primary } = await (await client.namespace('config')).locate('a');
-  const block = recordKey(bucket, keyIn(FIRST_ORDERED, blockRow(1)));
+  const block = (rows: Rows): Buffer => rowOf(rows, keyIn(FIRST_ORDERED, blockRow(1)), bucket);
   const victim = cluster.servers.find((server) => server.listen !== primary);
   if (victim === undefined) throw new Error('there is no second server');
   const { listen } = victim;
   expect(await victim.stop()).toBe(0);
 
   const [hurt = '', lost = '', forged = ''] = keys;
-  const history = await withRows(victim.directory, (rows) => rows.get(block));
+  const history = await withRows(victim.directory, (rows) => rows.get(block(rows)));
   expect(history?.toString('latin1')).toMatch('former value');
   await withRows(victim.directory, async (rows) => {
-    for (const name of [rowOf(hurt), block]) {
+    for (const name of [rowOf(rows, hurt), block(rows)]) {
       const row = (await rows.get(name)) ?? Buffer.alloc(0);
       row[row.length - 1] = (row.at(-1) ?? 0) ^ 1;
       await rows.put(name, row);
     }
-    await rows.del(rowOf(lost));
+    await rows.del(rowOf(rows, lost));
   });
   victim.spawn(['--listen', listen]);
   await victim.ready();
@@ -80,7 +86,7 @@ test('damaged and lost rows are copied again from another replica; other differe
   await withRows(victim.directory, async (rows) => {
     const version = (await client.get(forged))?.version ?? 0;
     const value = Buffer.from('forged');
-    await rows.put(rowOf(forged), encodeRecord(rowOf(forged), value, version));
+    await rows.put(rowOf(rows, forged), encodeRecord(rowOf(rows, forged), value, version));
   });
   victim.spawn(['--listen', listen]);
   await victim.ready();
@@ -98,9 +104,9 @@ test('damaged and lost rows are copied again from another replica; other differe
 
   expect(await victim.stop()).toBe(0);
   await withRows(victim.directory, async (rows) => {
-    expect(await rows.get(block)).toEqual(history);
+    expect(await rows.get(block(rows))).toEqual(history);
     for (const key of [hurt, lost]) {
-      expect((await rows.get(rowOf(key)))?.toString('latin1')).toMatch(`value of ${key}`);
+      expect((await rows.get(rowOf(rows, key)))?.toString('latin1')).toMatch(`value of ${key}`);
     }
   });
 });

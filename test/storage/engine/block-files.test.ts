@@ -13,7 +13,7 @@ import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { realFiles } from '../../../src/storage/log/files.js';
-import { noFatal, temporaryDirectory } from '../support.js';
+import { keptAfter, pageAfter, noFatal, temporaryDirectory } from '../support.js';
 
 const BUCKET = 3;
 
@@ -31,7 +31,7 @@ function plain(records: readonly StoredRecord[]): unknown[] {
 }
 
 async function all(engine: Engine): Promise<unknown[]> {
-  return plain((await engine.scan(BUCKET, '', 100, 1e9)).records);
+  return plain((await engine.scan(pageAfter(BUCKET, '', 100, 1e9))).records);
 }
 
 async function filesOf(directory: string): Promise<string[]> {
@@ -59,8 +59,10 @@ test('blocks in files are read, counted and compared like those in memory', asyn
   const engine = await open(directory);
   expect(await all(engine)).toEqual(plain(records));
   for (const record of records) engine.put(4, record);
-  await engine.ingest(5, records, true);
-  const digests = await Promise.all([BUCKET, 4, 5].map((bucket) => engine.digest(bucket)));
+  await engine.ingest(new Map([[5, records]]), true);
+  const digests = await Promise.all(
+    [BUCKET, 4, 5].map(async (bucket) => (await engine.digest([bucket]))[0]),
+  );
   expect(new Set(digests).size).toBe(1);
   // A replay appends what the block has already.
   engine.append(BUCKET, block(2));
@@ -92,7 +94,7 @@ test('a snapshot keeps the files of removed blocks until it is released', async 
     engine.put(BUCKET, block(first));
     await engine.settled();
   }
-  const kept = await engine.scanKept(1, BUCKET, '', 100, 1e9);
+  const kept = await engine.scanKept(keptAfter(1, '', 100));
   expect(plain(kept!.records)).toEqual(plain([block(1)]));
   // Four newer snapshots displace it, and do not need the file.
   for (let snapshot = 2; snapshot <= 5; snapshot += 1) engine.keep(snapshot, [BUCKET]);
@@ -125,7 +127,7 @@ test.each<[string, (path: string, other: string) => Promise<void>]>([
   await damage(path!, other!);
   const engine = await open(directory);
   expect(() => engine.get(BUCKET, block(1).key)).toThrow(DamagedBucket);
-  await expect(engine.digest(BUCKET)).rejects.toThrow(DamagedBucket);
+  await expect(engine.digest([BUCKET])).rejects.toThrow(DamagedBucket);
   await engine.close();
 });
 
@@ -139,7 +141,7 @@ test('a snapshot keeps no file that was written after it', async () => {
     await engine.settled();
   }
   await untilFiles(directory, 2);
-  const kept = await engine.scanKept(1, BUCKET, '', 100, 1e9);
+  const kept = await engine.scanKept(keptAfter(1, '', 100));
   expect(plain(kept!.records)).toEqual(plain([block(1)]));
   await engine.close();
 });
@@ -160,7 +162,7 @@ test('a scan copies only the blocks in memory that its page needs', async () => 
   const engine = await open(await temporaryDirectory());
   for (let first = 1; first <= 100; first += 1) engine.put(BUCKET, block(first));
   const copy = jest.spyOn(RowMemory.prototype, 'record');
-  const { records, more } = await engine.scan(BUCKET, '', 1000, 2 * BLOCK_BYTES);
+  const { records, more } = await engine.scan(pageAfter(BUCKET, '', 1000, 2 * BLOCK_BYTES));
   const copies = copy.mock.calls.length;
   copy.mockRestore();
   await engine.close();

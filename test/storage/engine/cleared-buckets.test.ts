@@ -7,10 +7,12 @@ import { ClassicLevel } from 'classic-level';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import type { Database } from '../../../src/storage/engine/open.js';
 import {
-  countsKey,
-  decodeCounts,
+  ALL_RECORDS,
+  ALL_VOID,
+  bucketOf,
+  type CountsRow,
   recordKey,
-  recordRange,
+  voidKey,
 } from '../../../src/storage/engine/rows.js';
 import { ClearedBuckets } from '../../../src/storage/engine/cleared-buckets.js';
 import { temporaryDirectory } from '../support.js';
@@ -24,7 +26,7 @@ async function withRows(use: (database: Database) => Promise<void>): Promise<voi
   for (const bucket of [1, 2, 3]) {
     const batch = database.batch();
     for (let row = 0; row < 600; row++)
-      batch.put(recordKey(bucket, `key-${row}`), Buffer.from('x'));
+      batch.put(recordKey(bucket, 0, `key-${row}`), Buffer.from('x'));
     await batch.write();
   }
   try {
@@ -38,68 +40,66 @@ function unexpected(error: unknown): void {
   throw error;
 }
 
-async function left(database: Database, bucket: number): Promise<number> {
-  const { gt, lt } = recordRange(bucket);
-  return (await database.keys({ gt, lt }).all()).length;
+async function left(database: Database): Promise<number[]> {
+  const rows = await database.keys(ALL_RECORDS).all();
+  return [1, 2, 3].map((bucket) => rows.filter((row) => bucketOf(row) === bucket).length);
 }
 
-function marked(database: Database, bucket: number): boolean | undefined {
-  const key = countsKey(bucket);
-  const row = database.getSync(key);
-  return row === undefined ? undefined : decodeCounts(key, row).clearing;
+/** Clears buckets as `StoredRows` does. */
+class Clearing {
+  readonly emptied: number[] = [];
+  readonly rows: ClearedBuckets;
+  private readonly counts = new Map<number, CountsRow>();
+
+  constructor(
+    private readonly database: Database,
+    onFailure: (error: unknown) => void = unexpected,
+  ) {
+    const countsOf = (bucket: number): CountsRow | undefined => this.counts.get(bucket);
+    this.rows = new ClearedBuckets(database, countsOf, onFailure, (one) => this.emptied.push(one));
+  }
+
+  async clear(bucket: number): Promise<void> {
+    await this.database.put(voidKey(bucket, 0), Buffer.from('x'));
+    this.counts.set(bucket, { records: 0, bytes: 0, generation: 1 });
+    this.rows.wake();
+  }
 }
 
 describe('void rows', () => {
-  test('go by themselves, and those of other buckets stay', async () => {
+  test('go with their marks; rows of other buckets and of the next generation stay', async () => {
     await withRows(async (database) => {
-      const rows = new ClearedBuckets(database, unexpected);
-      rows.add(1);
-      rows.add(2);
-      expect(rows.has(1)).toBe(true);
-      await waitFor('both buckets to be empty', 20_000, () => !rows.has(1) && !rows.has(2));
-      expect(await left(database, 1)).toBe(0);
-      expect(await left(database, 2)).toBe(0);
-      expect(await left(database, 3)).toBe(600);
-      expect(marked(database, 1)).toBe(false);
-      expect(marked(database, 3)).toBeUndefined();
-      await rows.stop();
-    });
-  });
-
-  test('are gone when a caller waited for it, and nothing that follows is taken for one', async () => {
-    await withRows(async (database) => {
-      const rows = new ClearedBuckets(database, unexpected);
-      for (const bucket of [1, 2, 3]) rows.add(bucket);
-      await rows.empty(3);
-      expect(rows.has(3)).toBe(false);
-      expect(await left(database, 3)).toBe(0);
-      await database.put(recordKey(3, 'key-1'), Buffer.from('new'));
-      await rows.empty(3);
-      await waitFor('the others to be empty', 20_000, () => !rows.has(1) && !rows.has(2));
-      expect(await left(database, 3)).toBe(1);
-      await rows.stop();
+      const clearing = new Clearing(database);
+      await clearing.clear(1);
+      await database.put(recordKey(1, 1, 'key-1'), Buffer.from('new'));
+      await waitFor('the pass to begin', 20_000, async () => (await left(database))[0]! < 600);
+      // The pass has left rows of this bucket behind.
+      await clearing.clear(2);
+      await waitFor('both buckets to be empty', 20_000, () => clearing.emptied.length === 2);
+      expect(await left(database)).toEqual([1, 0, 600]);
+      expect(await database.keys(ALL_VOID).all()).toEqual([]);
+      await clearing.rows.stop();
     });
   });
 
   test('stay when it stops, and so does their mark', async () => {
     await withRows(async (database) => {
-      const rows = new ClearedBuckets(database, unexpected);
-      rows.add(1);
-      await rows.stop();
-      expect(rows.has(1)).toBe(true);
-      expect(await left(database, 1)).toBe(600);
-      expect(marked(database, 1)).toBeUndefined();
+      const clearing = new Clearing(database);
+      await clearing.clear(1);
+      await clearing.rows.stop();
+      expect(await left(database)).toEqual([600, 600, 600]);
+      expect(await database.keys(ALL_VOID).all()).toHaveLength(1);
     });
   });
 
   test('a failure is reported', async () => {
     await withRows(async (database) => {
       const failures: unknown[] = [];
-      const rows = new ClearedBuckets(database, (error) => failures.push(error));
-      rows.add(1);
+      const clearing = new Clearing(database, (error) => failures.push(error));
+      await clearing.clear(1);
       await database.close();
       await waitFor('the failure', 20_000, () => failures.length > 0);
-      await rows.stop();
+      await clearing.rows.stop();
     });
   });
 });

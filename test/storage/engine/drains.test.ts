@@ -74,8 +74,8 @@ describe('the engine, while drains run', () => {
             const rest = others.filter((name) => !some.includes(name));
             // A server does not wait for the first records before it sends the next ones.
             await Promise.all([
-              engine.ingest(id, some.map(made), true),
-              engine.ingest(id, rest.map(made), false),
+              engine.ingest(new Map([[id, some.map(made)]]), true),
+              engine.ingest(new Map([[id, rest.map(made)]]), false),
             ]);
             // The copy was given up.
             if (copies.get(id) !== own) return;
@@ -162,17 +162,18 @@ test('the rows of one bucket are encoded in several turns of the event loop', as
   };
   setImmediate(nextTurn);
   const batch = { put: note, del: note, write: () => Promise.resolve() };
-  const database = { batch: () => batch } as unknown as Database;
+  const database = { batch: () => batch, keys: () => ({ all: () => [] }) } as unknown as Database;
   const blocks = {
     write: () => Promise.resolve(),
     recheck: () => undefined,
   } as unknown as BlockFiles;
   const stored = new StoredRows(database, blocks, memory, new Map(), noFatal as () => void);
   await stored.drain(layer, () => true);
+  await stored.stop();
   done = true;
   clock.mockRestore();
-  // At the end the counts of the bucket.
-  expect(written).toEqual([...keys, '']);
+  // At the end the counts of the bucket, and their witness.
+  expect(written).toEqual([...keys, '', '']);
   expect(Math.max(...inTurn)).toBeLessThan(300);
 });
 
@@ -182,7 +183,7 @@ test('an empty copy that was given up does not remove later writes', async () =>
   const record = { key: 'a', value: bytes('value'), version: 1 };
   engine.put(0, record);
   await engine.settled();
-  const copy = engine.ingest(0, [], true);
+  const copy = engine.ingest(new Map([[0, []]]), true);
   await new Promise(setImmediate);
   // The bucket has no records, so a server gives up the copy without clearing it.
   engine.put(0, record);

@@ -7,16 +7,10 @@ import * as fc from 'fast-check';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
-import {
-  OPEN_KEY,
-  countsKey,
-  encodeCounts,
-  recordKey,
-  recordRange,
-} from '../../../src/storage/engine/rows.js';
+import { OPEN_KEY, countsKey, countsRow, recordKey } from '../../../src/storage/engine/rows.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 
-import { Child, bytes, meta, noFatal, temporaryDirectory, view } from '../support.js';
+import { pageAfter, Child, bytes, meta, noFatal, temporaryDirectory, view } from '../support.js';
 import { sweep } from '../../support/suite.js';
 
 function open(directory: string): Promise<Engine> {
@@ -52,7 +46,7 @@ function plain({ key, value, version }: StoredRecord): string {
 async function everything(engine: Engine, bucket: number, page = 1e6): Promise<StoredRecord[]> {
   const all: StoredRecord[] = [];
   for (let after = ''; ; after = all.at(-1)?.key ?? '') {
-    const { records, more } = await engine.scan(bucket, after, page, 1e9);
+    const { records, more } = await engine.scan(pageAfter(bucket, after, page, 1e9));
     all.push(...records);
     if (!more) return all;
   }
@@ -164,7 +158,7 @@ async function take(engine: Engine, model: Model, each: Step, version: number): 
       break;
     case 'ingest': {
       const made = each.keys.map((name) => record(name, `ingested ${version}`, version));
-      await engine.ingest(each.bucket, made, true);
+      await engine.ingest(new Map([[each.bucket, made]]), true);
       held.clear();
       for (const one of made) held.set(one.key, one);
       break;
@@ -172,7 +166,9 @@ async function take(engine: Engine, model: Model, each: Step, version: number): 
     case 'scan': {
       const { isReverse } = each;
       const expected = model.after(each.bucket, each.after, isReverse);
-      const page = engine.scan(each.bucket, each.after, each.limit, 1e9, isReverse);
+      const forward = pageAfter(each.bucket, each.after, each.limit, 1e9);
+      const backward = { ...forward, start: '', end: each.after, isReverse };
+      const page = engine.scan(isReverse ? backward : forward);
       // The page is as of the call, whatever is written next.
       const later = record('ab', 'later', version);
       engine.put(each.bucket, later);
@@ -254,16 +250,13 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
     const many = Array.from({ length: 1300 }, (_, index) => record(`key-${index}`, 'value'));
-    for (const each of [0, 1, 2]) await engine.ingest(each, many, true);
+    for (const each of [0, 1, 2]) await engine.ingest(new Map([[each, many]]), true);
     engine.clear(1);
     engine.put(1, record('later', 'kept'));
     await engine.settled();
     await engine.close();
-    await raw(directory, async (rows) => {
-      const { gt, lt } = recordRange(1);
-      expect(await rows.keys({ gt, lt }).all()).toEqual([recordKey(1, 'later')]);
-    });
     const again = await open(directory);
+    expect((await everything(again, 1)).map((each) => each.key)).toEqual(['later']);
     expect(again.counts(0).records).toBe(1300);
     expect(again.counts(1)).toEqual({ records: 1, bytes: 9 });
     expect(again.counts(2).records).toBe(1300);
@@ -275,7 +268,7 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     const many = Array.from({ length: 1300 }, (_, index) => record(`key-${index}`, 'value'));
     const engine = await open(directory);
-    for (const each of [0, 1, 2]) await engine.ingest(each, many, true);
+    for (const each of [0, 1, 2]) await engine.ingest(new Map([[each, many]]), true);
     engine.clear(0);
     engine.clear(1);
     await engine.settled();
@@ -293,17 +286,17 @@ describe('the engine', () => {
     for (const place of [directory, copy]) {
       const again = await open(place);
       await check(again);
-      await again.ingest(1, [record('new', 'one')], false);
+      await again.ingest(new Map([[1, [record('new', 'one')]]]), false);
       expect((await everything(again, 1)).map((each) => each.key)).toEqual(['new']);
       expect(again.counts(1)).toEqual({ records: 1, bytes: 6 });
       await again.close();
     }
   });
 
-  test('does not take a record for the counts of a bucket', async () => {
+  test('does not take a bucket for empty whose counts have vanished', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
-    await engine.ingest(1, [record('a', 'a long value, for a row like that of the counts')], true);
+    await engine.ingest(new Map([[1, [record('a', 'one')]]]), true);
     await engine.close();
     await raw(directory, (rows) => rows.del(countsKey(1)));
     await expect(open(directory)).rejects.toMatchObject({ code: 'DAMAGED' });
@@ -312,12 +305,12 @@ describe('the engine', () => {
   test('what is void does not count when the machine went down', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
-    await engine.ingest(1, [record('a', 'one'), record('b', 'two')], true);
+    await engine.ingest(new Map([[1, [record('a', 'one'), record('b', 'two')]]]), true);
     await engine.close();
     await raw(directory, async (rows) => {
       await rows.put(OPEN_KEY, Buffer.from('another boot'));
-      const mark = encodeCounts(countsKey(1), { records: 0, bytes: 0, clearing: true });
-      await rows.put(countsKey(1), mark);
+      const { key: name, value } = countsRow(1, { records: 0, bytes: 0, generation: 1 });
+      await rows.put(name, value);
     });
     const again = await open(directory);
     expect(again.counts(1)).toEqual({ records: 0, bytes: 0 });
@@ -328,11 +321,11 @@ describe('the engine', () => {
   test('counts again when the machine went down while it was open', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
-    await engine.ingest(1, [record('a', 'one'), record('b', 'two')], true);
+    await engine.ingest(new Map([[1, [record('a', 'one'), record('b', 'two')]]]), true);
     await engine.close();
     await raw(directory, async (rows) => {
       await rows.put(OPEN_KEY, Buffer.from('another boot'));
-      await rows.del(recordKey(1, 'a'));
+      await rows.del(recordKey(1, 0, 'a'));
     });
     const again = await open(directory);
     expect(again.counts(1)).toEqual({ records: 1, bytes: 4 });
@@ -346,51 +339,53 @@ describe('the engine', () => {
       for (const name of names) engine.put(1, record(name, text, version));
     };
     write('old', 1);
-    const digest = await engine.digest(1);
-    const scanning = engine.scan(1, '', 1e6, 1e9);
+    const digest = await engine.digest([1]);
+    const scanning = engine.scan(pageAfter(1, '', 1e6, 1e9));
     write('new', 2);
-    const digesting = engine.digest(1);
+    const digesting = engine.digest([1]);
     write('won', 3);
     expect((await scanning).records.map(plain)).toEqual(
       names.map((name) => plain(record(name, 'old', 1))),
     );
     // Two digests of one state are equal: what came between did not reach the first.
     write('new', 2);
-    expect(await digesting).toBe(await engine.digest(1));
+    expect(await digesting).toEqual(await engine.digest([1]));
     write('old', 1);
-    expect(await engine.digest(1)).toBe(digest);
+    expect(await engine.digest([1])).toEqual(digest);
     await engine.close();
   });
 
   test('pages end at the limit of bytes, with one record at least', async () => {
     const engine = await open(await temporaryDirectory());
     for (const name of ['a', 'b', 'c', 'd']) engine.put(1, record(name, 'x'.repeat(99)));
-    const two = await engine.scan(1, 'a', 100, 150);
+    const two = await engine.scan(pageAfter(1, 'a', 100, 150));
     expect(two.records.map((each) => each.key)).toEqual(['b', 'c']);
     expect(two.more).toBe(true);
-    expect((await engine.scan(1, 'b', 100, 1)).records).toHaveLength(1);
-    expect(await engine.scan(1, 'd', 100, 1)).toEqual({ records: [], more: false });
+    expect((await engine.scan(pageAfter(1, 'b', 100, 1))).records).toHaveLength(1);
+    expect(await engine.scan(pageAfter(1, 'd', 100, 1))).toEqual({ records: [], more: false });
     await engine.close();
   });
 
   test('reports damaged rows and never serves them', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
-    await engine.ingest(1, [record('good', 'value'), record('hurt', 'value')], true);
+    await engine.ingest(new Map([[1, [record('good', 'value'), record('hurt', 'value')]]]), true);
     await engine.close();
     await raw(directory, async (rows) => {
-      const hurt = (await rows.get(recordKey(1, 'hurt'))) ?? Buffer.alloc(0);
+      const hurt = (await rows.get(recordKey(1, 0, 'hurt'))) ?? Buffer.alloc(0);
       hurt[hurt.length - 1] = (hurt.at(-1) ?? 0) ^ 1;
-      await rows.put(recordKey(1, 'hurt'), hurt);
+      await rows.put(recordKey(1, 0, 'hurt'), hurt);
       // A whole row under another key is damage too.
-      await rows.put(recordKey(1, 'lost'), (await rows.get(recordKey(1, 'good'))) ?? hurt);
+      await rows.put(recordKey(1, 0, 'lost'), (await rows.get(recordKey(1, 0, 'good'))) ?? hurt);
     });
     const again = await open(directory);
     expect(plain(again.get(1, 'good') ?? record('', ''))).toBe(plain(record('good', 'value')));
     expect(() => again.get(1, 'hurt')).toThrow(DamagedBucket);
     expect(() => again.get(1, 'lost')).toThrow(DamagedBucket);
-    await expect(again.digest(1)).rejects.toThrow(DamagedBucket);
-    await expect(again.scan(1, '', 10, 1e6)).rejects.toThrow(/"hurt" in bucket 1.*not served/s);
+    await expect(again.digest([1])).rejects.toThrow(DamagedBucket);
+    await expect(again.scan(pageAfter(1, '', 10, 1e6))).rejects.toThrow(
+      /"hurt" in bucket 1.*not served/s,
+    );
     // What is written over it is sound again; which version it had nobody knows.
     expect(again.put(1, record('hurt', 'mended', 2))).toBe(0);
     expect(plain(again.get(1, 'hurt') ?? record('', ''))).toBe(plain(record('hurt', 'mended', 2)));
@@ -401,19 +396,19 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
     const records = Array.from({ length: 1000 }, (_, at) => record(`key${at}`, `value${at}`, at));
-    await engine.ingest(1, records, true);
+    await engine.ingest(new Map([[1, records]]), true);
     for (const one of records.toReversed()) engine.put(2, one);
-    expect(await engine.digest(2)).toBe(await engine.digest(1));
-    const before = engine.digest(2);
+    expect(await engine.digest([2])).toEqual(await engine.digest([1]));
+    const before = engine.digest([2]);
     engine.put(2, record('key7', 'other', 7));
-    expect(await before).toBe(await engine.digest(1));
-    expect(await engine.digest(2)).not.toBe(await engine.digest(1));
+    expect(await before).toEqual(await engine.digest([1]));
+    expect(await engine.digest([2])).not.toEqual(await engine.digest([1]));
     engine.put(2, record('key7', 'value7', 8));
-    expect(await engine.digest(2)).not.toBe(await engine.digest(1));
+    expect(await engine.digest([2])).not.toEqual(await engine.digest([1]));
     await engine.close();
-    await raw(directory, (rows) => rows.del(recordKey(1, 'key500')));
+    await raw(directory, (rows) => rows.del(recordKey(1, 0, 'key500')));
     const again = await open(directory);
-    await expect(again.digest(1)).rejects.toThrow(/999 records where 1000/);
+    await expect(again.digest([1])).rejects.toThrow(/999 records where 1000/);
     await again.close();
   });
 

@@ -6,6 +6,7 @@ import { NOWHERE } from '../../../src/storage/engine/place-table.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 
 const BUCKET = 3;
+const ALL = { buckets: [BUCKET], start: '', end: '', bytes: Infinity };
 
 /** Writes as the engine does. Null: the key has no record any more. */
 function write(layer: Layer, memory: RowMemory, key: string, bytes: number | null): void {
@@ -22,11 +23,12 @@ test('a scan puts only rows in order that are new since the last one', () => {
   const [layer, memory] = [new Layer(), new RowMemory(2 ** 20)];
   for (let at = 0; at < 1000; at += 1) write(layer, memory, `${(at * 7) % 1000}`, 10);
   const keys = jest.spyOn(memory, 'key');
-  expect(recordsOf([layer], memory, BUCKET, '5', 2).map(([key]) => key)).toEqual(['50', '500']);
+  const from = (start: string): string[] =>
+    recordsOf([layer], memory, { ...ALL, start, records: 1 }).writes.map(({ key }) => key);
+  expect(from('50')).toEqual(['50', '500']);
   expect(keys).toHaveBeenCalledTimes(1000);
   write(layer, memory, '5000', 10);
-  const found = recordsOf([layer], memory, BUCKET, '500', 2);
-  expect(found.map(([key]) => key)).toEqual(['5000', '501']);
+  expect(from('5000')).toEqual(['5000', '501']);
   expect(keys).toHaveBeenCalledTimes(1001);
 });
 
@@ -79,8 +81,10 @@ test('scans see the newest write of each key, in both layers', () => {
           const found = expected.filter(([, bytes]) => bytes !== null).length;
           if (isWanted(entry[0]) && found < limit) expected.push(entry);
         }
-        const records = recordsOf([draining, active], memory, BUCKET, after, limit, isReverse);
-        const seen = records.map(([key, record]) => [key, record?.value.length ?? null]);
+        const range = isReverse ? { end: after } : { start: `${after}\0` };
+        const request = { ...ALL, ...range, isReverse, records: limit - 1 };
+        const { writes } = recordsOf([draining, active], memory, request);
+        const seen = writes.map(({ key, record }) => [key, record?.value.length ?? null]);
         expect(seen).toEqual(expected);
       }
     }

@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
-import { bytes, noFatal, temporaryDirectory } from '../support.js';
+import { keptAfter, bytes, noFatal, temporaryDirectory } from '../support.js';
 
 const KEYS = Array.from({ length: 600 }, (_, index) => `key ${String(index).padStart(3, '0')}`);
 
@@ -21,7 +21,7 @@ async function filled(): Promise<Engine> {
 async function valuesIn(engine: Engine, snapshot: number): Promise<string[] | null> {
   const all: StoredRecord[] = [];
   for (let after = ''; ; after = all.at(-1)?.key ?? '') {
-    const page = await engine.scanKept(snapshot, 1, after, 100, 1e9);
+    const page = await engine.scanKept(keptAfter(snapshot, after, 100));
     if (page === null) return null;
     all.push(...page.records);
     if (!page.more) return all.map(({ value }) => Buffer.from(value).toString());
@@ -47,7 +47,7 @@ describe('a snapshot', () => {
   test('that is given up while it is read is read to the end of the page', async () => {
     const engine = await filled();
     engine.keep(1, [1]);
-    const page = engine.scanKept(1, 1, '', 1000, 1e9);
+    const page = engine.scanKept(keptAfter(1, '', 1000));
     for (let number = 2; number < 10; number += 1) engine.keep(number, [1]);
     expect((await page)?.records).toHaveLength(KEYS.length);
     expect(await valuesIn(engine, 1)).toBeNull();
@@ -58,7 +58,7 @@ describe('a snapshot', () => {
   test('has only the buckets that it was made of', async () => {
     const engine = await filled();
     engine.keep(1, [2]);
-    expect(await engine.scanKept(1, 1, '', 10, 1e9)).toBeNull();
+    expect(await engine.scanKept(keptAfter(1, '', 10))).toEqual({ records: [], more: false });
     await engine.close();
   });
 });

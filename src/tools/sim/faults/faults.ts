@@ -181,7 +181,10 @@ const damageRecord: Injector = (world, random) => {
   const replicas = world.view.rows[bucket]?.replicas ?? [];
   const hosts = replicas.flatMap((ordinal) => world.host(ordinal) ?? []);
   // One damaged record per bucket, because a second one before the repair may hit the last copy.
-  const host = hosts.length < 2 || world.damaged.has(bucket) ? undefined : random.pick(hosts);
+  const isSafe = hosts.length > 1 && !world.damaged.has(bucket);
+  // The intact replica may be taken out as slow, if one copy is enough for writes.
+  const { slowAfterMs, minInSync } = world.view.parameters;
+  const host = isSafe && (slowAfterMs === 0 || minInSync > 1) ? random.pick(hosts) : undefined;
   const halves = [bucket, causalHalf(bucket)].filter((half) => {
     return (host?.disk.store.records(half).length ?? 0) > 0;
   });

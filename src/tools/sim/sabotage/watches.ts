@@ -1,7 +1,6 @@
 import { Operation } from '../../../core/common/operation.js';
 import { ChangeHistory } from '../../../core/operations/change-history.js';
 import { LogFeed } from '../../../core/operations/log-feed.js';
-import { LogPages } from '../../../core/operations/log-pages.js';
 import { ReplacedValues } from '../../../core/operations/replaced-values.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { Participant } from '../../../core/transactions/participant.js';
@@ -18,13 +17,8 @@ function fromPosition(operation: Operation, after: number): Operation {
   return Object.assign(Object.create(Operation.prototype), operation, { ordered: follow });
 }
 
-/** Sabotages of watches and scans of hashed keys. */
+/** Sabotages of watches of hashed keys. */
 export const WATCHES: readonly Sabotage[] = [
-  {
-    name: 'log-scan-misses-changes',
-    breaks: 'L1: a scan of a log returns the values that it read for an earlier scan',
-    install: () => wrap(LogPages.prototype, 'onCommitted', () => undefined),
-  },
   {
     name: 'watch-gap-at-regrouping',
     breaks: 'W1: what a watch has not seen of a log is skipped when its buckets get another one',

@@ -59,12 +59,8 @@ export interface BackupPart {
 
 export interface BackupPage {
   records: BackupRecord[];
-  /**
-   * Cursor at which reading resumes: a bucket, and the last key that was read in it. The last page
-   * of a part has neither.
-   */
+  /** Reading resumes after the stored key `after`. The last page of a part has neither. */
   more: boolean;
-  bucket: number;
   after: Buffer;
   /** Time at which the page was read, in milliseconds since 1970. */
   readMs: number;
@@ -485,7 +481,7 @@ export const BackupPart: MessageFns<BackupPart> = {
 };
 
 function createBaseBackupPage(): BackupPage {
-  return { records: [], more: false, bucket: 0, after: Buffer.alloc(0), readMs: 0 };
+  return { records: [], more: false, after: Buffer.alloc(0), readMs: 0 };
 }
 
 export const BackupPage: MessageFns<BackupPage> = {
@@ -495,9 +491,6 @@ export const BackupPage: MessageFns<BackupPage> = {
     }
     if (message.more !== false) {
       writer.uint32(16).bool(message.more);
-    }
-    if (message.bucket !== 0) {
-      writer.uint32(24).uint32(message.bucket);
     }
     if (message.after.length !== 0) {
       writer.uint32(34).bytes(message.after);
@@ -537,14 +530,6 @@ export const BackupPage: MessageFns<BackupPage> = {
             message.more = reader.bool();
             continue;
           }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.bucket = reader.uint32();
-            continue;
-          }
           case 4: {
             if (tag !== 34) {
               break;
@@ -580,7 +565,6 @@ export const BackupPage: MessageFns<BackupPage> = {
     const message = createBaseBackupPage();
     message.records = object.records?.map((e) => BackupRecord.fromPartial(e)) || [];
     message.more = object.more ?? false;
-    message.bucket = object.bucket ?? 0;
     message.after = object.after ?? Buffer.alloc(0);
     message.readMs = object.readMs ?? 0;
     return message;

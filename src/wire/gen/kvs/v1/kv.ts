@@ -33,17 +33,24 @@ export enum OperationKind {
   OPERATION_KIND_SET = 2,
   OPERATION_KIND_DELETE = 3,
   OPERATION_KIND_SETR = 4,
-  /** OPERATION_KIND_SCAN - Reads one page of one bucket's records. */
+  /**
+   * OPERATION_KIND_SCAN - Reads one page of one bucket's records. With `snapshot` it reads all buckets of that snapshot,
+   * and `count` in the result is the number of damaged buckets whose records the page lacks.
+   */
   OPERATION_KIND_SCAN = 5,
   /** OPERATION_KIND_CONFIRMED_GET - A get that does not depend on clocks: every other replica confirms the primary first. */
   OPERATION_KIND_CONFIRMED_GET = 6,
   /** OPERATION_KIND_GETR - Reads several keys atomically. */
   OPERATION_KIND_GETR = 7,
-  /** OPERATION_KIND_COUNT - Counts the records from `key` to `end` in one bucket. */
+  /**
+   * OPERATION_KIND_COUNT - Counts the first records from `key` to `end` in all buckets that share the log of `bucket`. If
+   * the result has `more`, its only record has the last key that was read.
+   */
   OPERATION_KIND_COUNT = 8,
   /**
    * OPERATION_KIND_KEEP - Takes a snapshot of the bucket's log, for scans that name the same `snapshot`. A server keeps a
-   * limited number of snapshots, each for ten minutes after its last use.
+   * limited number of snapshots, each for ten minutes after its last use. The result has the number
+   * of the log in `log`.
    */
   OPERATION_KIND_KEEP = 9,
   /**
@@ -325,9 +332,12 @@ export interface OperationResult {
   created: number;
   writes: number;
   lease: number;
-  /** For a count: the number of records. For a clear or a setr: the existing keys that it deleted. */
+  /**
+   * For a count: the number of records. For a clear or a setr: the existing keys that it deleted.
+   * For a scan of a snapshot: see OPERATION_KIND_SCAN.
+   */
   count: number;
-  /** For a scan of a log or a clear: the number of that log. */
+  /** For a scan of a log, a count, a clear or a new snapshot: the number of that log. */
   log: number;
   /**
    * For a getr in one log: the ballot of its primary, and a counter of the entries that may have

@@ -1,0 +1,114 @@
+import { bucketInPool } from '../common/hash.js';
+import type { BucketId, Key } from '../common/ids.js';
+import type { StoredRecord } from '../common/operation.js';
+import type { KeyRange } from '../common/ordered.js';
+import { causalHalf } from '../protocol/causal-record.js';
+import type { ServerContext } from '../protocol/server-context.js';
+import { WALK_PAGE } from '../records/scan-pages.js';
+
+/** A read of the causal records of one bucket in a range, in key order. */
+export interface Walk extends KeyRange {
+  readonly bucket: BucketId;
+  /** Gets the next records. Returns false to stop. */
+  readonly page: (records: readonly StoredRecord[]) => boolean;
+  /** `isIntact`: false if a record of the bucket is damaged. */
+  readonly done: (isIntact: boolean) => void;
+}
+
+/** Walks that read the same pages. */
+interface Pass {
+  readonly walks: readonly Walk[];
+  /** The walks that need more records. */
+  open: readonly Walk[];
+  readonly damaged: Set<Walk>;
+  /** The causal halves that are read. */
+  buckets: readonly BucketId[];
+}
+
+/**
+ * Reads for many buckets in one pass. The store has one key order for all buckets, so a walk of one
+ * bucket costs nearly as much as walks of all. One pass runs at a time, and takes the walks that
+ * wait. They all end with the pass, so that their next steps can share a pass again.
+ */
+export class SharedWalks {
+  private waiting: Walk[] = [];
+  private isReading = false;
+
+  constructor(private readonly host: Pick<ServerContext, 'view' | 'outbox' | 'expect'>) {}
+
+  get isIdle(): boolean {
+    return !this.isReading && this.waiting.length === 0;
+  }
+
+  /** The walk begins with the next `flush`, or after the present pass. */
+  add(walk: Walk): void {
+    this.waiting.push(walk);
+  }
+
+  flush(): void {
+    const first = this.waiting[0];
+    if (this.isReading || first === undefined) return;
+    const { bucketCount } = this.host.view.parameters;
+    // The hash of a key tells only its bucket within a pool.
+    const pool = first.bucket - (first.bucket % bucketCount);
+    const isInPool = ({ bucket }: Walk): boolean => bucket >= pool && bucket < pool + bucketCount;
+    const walks = this.waiting.filter(isInPool);
+    this.waiting = this.waiting.filter((walk) => !isInPool(walk));
+    this.isReading = true;
+    this.read({ walks, open: walks, damaged: new Set(), buckets: halvesOf(walks) }, '');
+  }
+
+  /** Reads the next page, which has no key before `from`. */
+  private read(pass: Pass, from: Key): void {
+    const open = pass.open.filter(({ end }) => end === '' || from < end);
+    if (open.length === 0) {
+      this.finish(pass);
+      return;
+    }
+    pass.open = open;
+    const first = open.map(({ start }) => start).reduce((a, b) => (a < b ? a : b));
+    const start = first > from ? first : from;
+    const end = open
+      .map((walk) => walk.end)
+      .reduce((a, b) => (a === '' || (b !== '' && a > b) ? a : b));
+    // The store sorts its newest writes again for each other set of buckets.
+    if (2 * open.length <= pass.buckets.length) pass.buckets = halvesOf(open);
+    const token = this.host.expect((completion) => {
+      if (completion.type === 'damaged') {
+        const { bucket } = completion.error;
+        for (const walk of open) if (causalHalf(walk.bucket) === bucket) pass.damaged.add(walk);
+        pass.open = open.filter((walk) => !pass.damaged.has(walk));
+        pass.buckets = halvesOf(pass.open);
+        this.read(pass, start);
+      } else if (completion.type === 'scanned') {
+        pass.open = this.deliver(open, completion.records);
+        if (completion.more) this.read(pass, `${completion.records.at(-1)!.key}\0`);
+        else this.finish(pass);
+      }
+    });
+    this.host.outbox.scan(token, { buckets: pass.buckets, start, end, ...WALK_PAGE });
+  }
+
+  /** Gives each walk its records of a page. Returns the walks that continue. */
+  private deliver(walks: readonly Walk[], records: readonly StoredRecord[]): Walk[] {
+    const { parameters } = this.host.view;
+    const parts: StoredRecord[][] = [];
+    for (const record of records) (parts[bucketInPool(record.key, parameters)] ??= []).push(record);
+    return walks.filter(({ bucket, start, end, page }) => {
+      const part = parts[bucket % parameters.bucketCount] ?? [];
+      const own = part.filter(({ key }) => key >= start && (end === '' || key < end));
+      return own.length === 0 || page(own);
+    });
+  }
+
+  private finish({ walks, damaged }: Pass): void {
+    this.isReading = false;
+    for (const walk of walks) walk.done(!damaged.has(walk));
+    this.flush();
+  }
+}
+
+function halvesOf(walks: readonly Walk[]): BucketId[] {
+  const halves = new Set(walks.map(({ bucket }) => causalHalf(bucket)));
+  return Array.from(halves).toSorted((left, right) => left - right);
+}

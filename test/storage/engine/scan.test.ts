@@ -1,0 +1,151 @@
+// One key order across buckets: the engine, and the simulator's store that stands in for it.
+import { expect, jest, test } from '@jest/globals';
+import { ClassicLevel } from 'classic-level';
+import * as fc from 'fast-check';
+
+import type { StoredRecord } from '../../../src/core/common/operation.js';
+import type { PageRequest } from '../../../src/core/protocol/outbox.js';
+import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
+import { bucketOf, generationOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
+import type { ScanPage } from '../../../src/storage/engine/scan.js';
+import { Prng } from '../../../src/tools/checkers/prng.js';
+import { SimulatedStore } from '../../../src/tools/sim/store.js';
+import { sweep } from '../../support/suite.js';
+import { bytes, keptAfter, noFatal, temporaryDirectory } from '../support.js';
+
+const BUCKETS = [0, 1, 2, 300];
+const ALL = { buckets: BUCKETS, start: '', end: '', records: 100, bytes: 1e9 };
+
+function open(directory: string): Promise<Engine> {
+  return Engine.open(directory, DEFAULT_ENGINE_SETTINGS, { onFatal: noFatal });
+}
+
+function bucketFor(key: string): number {
+  return BUCKETS[Buffer.from(key, 'latin1').reduce((sum, byte) => sum + byte + 1, 0) % 4]!;
+}
+
+function record(key: string, version = 1): StoredRecord {
+  return { key, value: bytes(`value ${version}`), version };
+}
+
+function plain({ records, more }: ScanPage): unknown {
+  return [records.map(({ key, value, version }) => [key, value.join(), version]), more];
+}
+
+/** Keys that begin each other, with the bytes that row keys escape. */
+const key = fc.string({
+  unit: fc.constantFrom('\0', '\x01', '\x02', '\xff'),
+  minLength: 1,
+  maxLength: 3,
+});
+const bound = fc.option(key, { nil: '' });
+const buckets = fc.subarray(BUCKETS, { minLength: 1 });
+const page = fc.record({
+  buckets,
+  start: bound,
+  end: bound,
+  isReverse: fc.boolean(),
+  records: fc.integer({ min: 1, max: 20 }),
+  bytes: fc.constant(1e9),
+});
+const step = fc.record({
+  action: fc.constantFrom('put', 'put', 'put', 'remove', 'clear', 'ingest', 'settle', 'reopen'),
+  keys: fc.uniqueArray(key, { maxLength: 20 }),
+  buckets,
+  pages: fc.array(page, { minLength: 2, maxLength: 4 }),
+});
+
+test('row keys have the order of their keys, whatever the bucket and its generation', () => {
+  const row = fc.tuple(fc.nat(2 ** 15 - 1), fc.nat(2 ** 24 - 1), key);
+  fc.assert(
+    fc.property(row, row, (left, right) => {
+      const rowKey = recordKey(...left);
+      expect([bucketOf(rowKey), generationOf(rowKey), keyOf(rowKey)]).toEqual(left);
+      if (left[2] < right[2]) expect(rowKey.compare(recordKey(...right))).toBe(-1);
+    }),
+  );
+});
+
+test('the engine and the simulated store return the same pages', async () => {
+  const property = fc.asyncProperty(
+    fc.array(step, { minLength: 10, maxLength: 30 }),
+    async (steps) => {
+      const directory = await temporaryDirectory();
+      let engine = await open(directory);
+      const store = new SimulatedStore(new Prng(1));
+      for (const [version, { action, keys, buckets: some, pages }] of steps.entries()) {
+        const records = keys.map((name) => record(name, version + 1));
+        const parts = new Map(
+          some.map((bucket) => [bucket, records.filter((one) => bucketFor(one.key) === bucket)]),
+        );
+        for (const each of [engine, store]) {
+          if (action === 'put') for (const one of records) each.put(bucketFor(one.key), one);
+          if (action === 'remove') for (const name of keys) each.remove(bucketFor(name), name);
+          if (action === 'clear') each.clear(some[0]!);
+          if (action === 'ingest') await each.ingest(parts, true);
+        }
+        if (action === 'settle') await engine.settled();
+        if (action === 'reopen') engine = await engine.close().then(() => open(directory));
+        for (const request of pages) {
+          expect(plain(await engine.scan(request))).toEqual(plain(store.scan(request)));
+        }
+        for (const bucket of BUCKETS)
+          expect({ ...engine.counts(bucket) }).toEqual(store.counts(bucket));
+      }
+      // A digest of a bucket does not depend on the buckets that are read with it.
+      const alone = await Promise.all(BUCKETS.map((bucket) => engine.digest([bucket])));
+      expect(await engine.digest(BUCKETS)).toEqual(alone.flat());
+      await engine.close();
+    },
+  );
+  await fc.assert(property, { numRuns: sweep(10) });
+});
+
+const MANY = Array.from({ length: 5000 }, (_, at) => `key ${String(at).padStart(4, '0')}`);
+
+async function filled(directory: string): Promise<Engine> {
+  const engine = await open(directory);
+  for (const name of MANY) engine.put(bucketFor(name), record(name));
+  await engine.settled();
+  return engine;
+}
+
+async function keysIn(engine: Engine, request: Partial<PageRequest>): Promise<string[]> {
+  return (await engine.scan({ ...ALL, ...request })).records.map((one) => one.key);
+}
+
+test('a page of all buckets needs one iterator, which reads one row more than the page', async () => {
+  const engine = await filled(await temporaryDirectory());
+  const iterators = jest.spyOn(ClassicLevel.prototype, 'iterator');
+  expect(await keysIn(engine, { start: MANY[2000]! })).toEqual(MANY.slice(2000, 2100));
+  expect(iterators.mock.results.map(({ value }) => (value as { count: number }).count)).toEqual([
+    101,
+  ]);
+  iterators.mockRestore();
+  await engine.close();
+});
+
+test('a scan finds the records behind more deletes than it copies at first', async () => {
+  const engine = await filled(await temporaryDirectory());
+  for (const name of MANY.slice(1, -1)) engine.remove(bucketFor(name), name);
+  expect(plain(await engine.scan(ALL))).toEqual(plain({ records: [record(MANY[0]!)], more: true }));
+  expect(await keysIn(engine, { start: MANY[1]! })).toEqual([MANY.at(-1)]);
+  expect(await keysIn(engine, { end: MANY.at(-1)!, isReverse: true })).toEqual([MANY[0]]);
+  await engine.close();
+});
+
+test('a snapshot can be read past a damaged bucket', async () => {
+  const directory = await temporaryDirectory();
+  await (await filled(directory)).close();
+  const rows = new ClassicLevel<Buffer, string>(directory, { keyEncoding: 'buffer' });
+  const bucket = bucketFor(MANY[7]!);
+  await rows.put(recordKey(bucket, 0, MANY[7]!), 'damaged');
+  await rows.close();
+  const engine = await open(directory);
+  engine.keep(1, BUCKETS);
+  await expect(engine.scanKept(keptAfter(1, '', 10))).rejects.toMatchObject({ bucket });
+  const rest = await engine.scanKept({ ...keptAfter(1, '', 10), skipped: [bucket] });
+  const others = MANY.filter((name) => bucketFor(name) !== bucket);
+  expect(rest?.records.map((one) => one.key)).toEqual(others.slice(0, 10));
+  await engine.close();
+});
