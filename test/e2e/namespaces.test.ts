@@ -27,7 +27,9 @@ describe.each(MODES)('a %s namespace', (mode) => {
     expect(await run(...place, 'get', 'dark')).toMatchObject({ code: 3 });
     expect(await run('get', 'dark')).toEqual({ code: 0, out: 'outside' });
     const listed = await run('namespace', 'list', '-o', 'json');
-    expect(JSON.parse(listed.out)).toEqual({
+    const [usual, own] = listed.out.split('\n').map((line) => JSON.parse(line));
+    expect(usual).toMatchObject({ name: 'default', records: 1 });
+    expect(own).toEqual({
       name: 'flags',
       mode,
       ordered: false,
@@ -105,9 +107,6 @@ test('a strong namespace has conditions and commits, and they expire, too', asyn
     return (await brief.getr(['one', 'two'])).every((record) => record === null);
   });
   await brief.set('one', 'taken again', { ifAbsent: true });
-  await expect(client.set('plain', 'x', { ttlMs: 1000 })).rejects.toMatchObject({
-    code: 'INVALID',
-  });
 });
 
 test('a namespace has as many replicas as it asks for, and moves with its servers', async () => {

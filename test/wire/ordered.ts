@@ -6,6 +6,12 @@ import { RANGES } from '../../src/wire/ranges.js';
 import { binary, bytes, small, some, whole, within } from './values.js';
 
 const range = fc.record({ start: binary, end: binary });
+const grant = { lease: within(RANGES.LeaseGrant.lease), ttlMs: within(RANGES.LeaseGrant.ttlMs) };
+const step = fc.oneof(
+  fc.record({ type: fc.constant('put' as const), key: binary, value: bytes, ...grant }),
+  fc.record({ type: fc.constant('expire' as const), key: binary, grant: fc.record(grant) }),
+  fc.record({ type: fc.constant('clear' as const), range }),
+);
 export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
   fc.record({
     type: fc.constant('read' as const),
@@ -26,6 +32,12 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
     previous: fc.boolean(),
   }),
   fc.record({ type: fc.constant('revoke' as const), lease: whole }),
+  fc.record({
+    type: fc.constant('transact' as const),
+    conditions: fc.constant([]),
+    success: some(step),
+    failure: fc.constant([]),
+  }),
 );
 const version = fc.record({
   key: binary,

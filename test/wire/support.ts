@@ -554,7 +554,7 @@ export const answer = fc
     fc.option(context),
     fc.option(orderedAnswer),
     fc.option(lineage.filter(({ created }) => created > 0)),
-    fc.record({ count: whole, log: small, ballot: whole, deletes: whole }),
+    fc.record({ count: whole, ttlMs: whole, log: small, ballot: whole, deletes: whole }),
   )
   .map(([head, detail, records, more, participants, seen, ordered, origin, counters]) => {
     const [how, value, version, previous, viewEpoch, bucket, ordinal] = head;

@@ -56,7 +56,7 @@ export function addDataCommands(program: Command, session: Session): void {
     .addOption(
       new Option(
         '--ttl <duration>',
-        'let the value expire after this time; needs --namespace',
+        'let the value expire after this time',
       ).argParser(parseDuration),
     )
     .addOption(
@@ -88,7 +88,7 @@ export function addDataCommands(program: Command, session: Session): void {
     .addOption(
       new Option(
         '--ttl-if-new <duration>',
-        'if the key does not exist, let it expire after this time; needs --namespace',
+        'if the key does not exist, let it expire after this time',
       ).argParser(parseDuration),
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace limits add alice --ttl-if-new 1m')

@@ -54,7 +54,7 @@ export function addKeyCommands(program: Command, session: Session): void {
     .action((key: string) => ttl(session, session.key(key)));
   program
     .command('expire')
-    .description('let the value of a key expire after a time; needs --namespace')
+    .description('let the value of a key expire after a time')
     .argument('<key>')
     .argument('<duration>', 'such as 30s or 1h', parseDuration)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace leases expire worker-7 30s')

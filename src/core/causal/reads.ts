@@ -376,7 +376,7 @@ export class CausalReads {
   }
 }
 
-/** Returns the time to live of a live record, ms; 0: unlimited. The arguments are in clock steps. */
+/** Returns the time to live of a live record, ms; 0: unlimited. Both times are in steps. */
 function ttlOf(expires: number, time: number): number {
   return expires === 0 ? 0 : Math.ceil((expires - time) / STEPS);
 }

@@ -92,8 +92,8 @@ export type Step =
       readonly ttlMs?: number;
     }
   /**
-   * Gives an existing key the lease that it grants, or none. The result has no value. It is the only
-   * step of its transaction.
+   * Gives an existing key the lease that it grants, or none. The result has no value. It is the
+   * only step of its transaction.
    */
   | { readonly type: 'expire'; readonly key: Key; readonly grant?: LeaseGrant }
   /**
@@ -228,7 +228,7 @@ export interface LeaseStatus {
   readonly lease: LeaseId;
   /** Time to live, ms; 0: the lease has ended. */
   readonly ttlMs: number;
-  /** Only for `leases`, `timeToLive` and an add: the time that is left, by the clock of the primary. */
+  /** Only for `leases`, `timeToLive` and an add: the time left, by the clock of the primary. */
   readonly remainingMs?: number;
   /** Only for `leases` and `timeToLive`: the number of keys that the lease holds. */
   readonly keys?: number;
@@ -285,8 +285,8 @@ export function putsOf(request: OrderedRequest): { readonly value: Uint8Array | 
 }
 
 /**
- * Returns the keys that the steps give a value. For an add, the amount stands for the value, and for
- * an expire an empty one.
+ * Returns the keys that the steps give a value. For an add, the amount stands for the value, and
+ * for an expire an empty one.
  */
 export function writesIn(
   steps: readonly Step[],

@@ -265,7 +265,7 @@ export class Serving {
     this.logWrite(request, operation, EntryKind.Add, value);
   }
 
-  /** Logs the value again with another expiry time, so watchers and replicas see an ordinary set. */
+  /** Logs the value again with another expiry time, so watchers and replicas see a set. */
   private expire(request: number, operation: Operation): void {
     if (!this.admits(request, operation)) return;
     const { key, ttlMs } = operation;

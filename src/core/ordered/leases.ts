@@ -130,7 +130,7 @@ export class Leases {
     this.create(null, space, lease, former ?? { ...ENDED_LEASE, ttlMs, owner });
   }
 
-  /** Stops the timers of the leases whose rows a transaction removes. `written`: as they are stored. */
+  /** Stops the timers of the leases whose rows a transaction removes. `written`: stored rows. */
   onWritten({ prefix }: Space, written: readonly EntryWrite[]): void {
     const table = this.tables.get(prefix);
     if (table === undefined) return;
@@ -142,7 +142,7 @@ export class Leases {
     }
   }
 
-  /** Returns the time until the keys of a lease are deleted, ms. At least 1, also if it has ended. */
+  /** Returns the time until the keys of a lease are deleted, ms. 1 if it has ended. */
   timeLeft(space: Space, lease: LeaseId): number {
     const timer = this.tableOf(space).timers.get(lease);
     const leftMs =

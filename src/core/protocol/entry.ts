@@ -68,7 +68,7 @@ export class Entry {
   readonly ballot: Ballot;
   readonly version: Version;
   /**
-   * For a delete, and the set of an expire, the version that it replaces; 0 when the key was absent.
+   * For a delete, and the set of an expire, the version that it replaces; 0 for an absent key.
    * For other sets, it is found when the entry is applied: see `ReplicaState.previousOf`. For a
    * resolve, the sequence of the intent, which has the writes. For an intent or commit of hashed
    * keys, the number of existing keys that it deletes.

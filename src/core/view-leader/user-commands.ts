@@ -20,7 +20,7 @@ export type UserAnswer = { readonly ok: true } | OperatorRefusal;
 export interface PermissionChange {
   /** To do everything. The other fields are not used then. */
   readonly admin: boolean;
-  /** Name of the namespace; '' for keys without one. */
+  /** Name of the namespace; '' means `default`. */
   readonly namespace: string;
   readonly prefix: Key;
   readonly read: boolean;

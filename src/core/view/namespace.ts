@@ -59,7 +59,7 @@ export function namespaceNamed(view: WithNamespaces, name: string): Namespace | 
   return liveNamespaces(view).find((one) => one.name === name);
 }
 
-/** Prefix of the keys of all other namespaces. A key of `default` that begins with it is refused. */
+/** Prefix of the keys of all other namespaces. No key of `default` may begin with it. */
 export const RESERVED = '\xff\xff';
 const NUMBER_BYTES = 2;
 /** Length of what precedes the user's part of a key in a named namespace. */

@@ -157,7 +157,7 @@ function revealedBy(operation: Operation, { records, ordered: answer }: Result):
   if (kind === Get || kind === ConfirmedGet || kind === Add) return [key];
   if (reads !== null) return [...reads.keys];
   if (isScan(kind)) return [operation.prefix, ...records.map((record) => record.key)];
-  if (request === null || answer === null) return [];
+  if (request === null || answer === null) return records.map((record) => record.key);
   const changed = answer.changes.flatMap(({ versions, previous = [] }) => [
     ...versions,
     ...previous,

@@ -27,6 +27,7 @@ import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
 import { PipeliningClient } from './clients/pipelining-client.js';
 import { PreviousClients } from './clients/previous-clients.js';
+import { RangeOwner } from './clients/range-owner.js';
 import { OrderedClients } from './clients/ordered-clients.js';
 import { Client, type Patience, type Script } from './clients/client.js';
 import { SimulatedUsers } from './clients/users.js';
@@ -73,6 +74,8 @@ const BRIEF_CLIENTS = 2;
 const WITH_USERS = 0.4;
 /** Share of the runs in which a client sends operations behind unanswered writes. */
 const WITH_PIPELINES = 0.3;
+/** Share of the runs in which a client expires and clears keys. */
+const WITH_RANGE_OWNER = 0.4;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
 
@@ -142,6 +145,7 @@ class Run {
   private readonly watched = new WatchHistory();
   private readonly watchers: KeyWatcher[] = [];
   private previous: PreviousClients | null = null;
+  private readonly owners: RangeOwner[] = [];
 
   constructor(
     private readonly seed: number,
@@ -237,6 +241,7 @@ class Run {
     this.beginCausal();
     this.beginOrdered();
     this.beginWatchers();
+    this.beginRangeOwner();
     const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
     const early = this.limits.early === true;
     return new Faults(world, random.fork('faults'), settings, only, early, this.sabotage.faults);
@@ -316,6 +321,13 @@ class Run {
     if (!limits.watchers) return;
     this.previous = new PreviousClients(world, watched, play, () => this.patience());
     this.previous.begin(limits.causal ? BRIEF_NAMESPACE + 1 : 1, drawn.fork('previous'));
+  }
+
+  private beginRangeOwner(): void {
+    const { world, play, limits, sabotage } = this;
+    const random = this.random.fork('range owner');
+    const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_RANGE_OWNER);
+    if (isDrawn || sabotage.rangeOwner) this.owners.push(new RangeOwner(world, random, play.over));
   }
 
   private addClient(random: Prng, script: Script): void {
@@ -470,7 +482,8 @@ class Run {
     const { clock } = this.world;
     const untilMs = clock.now + answeredWithinMs(this.settings) * 2;
     const { ordered } = this;
-    const { clients, sessions, briefs } = this;
+    const { clients, sessions } = this;
+    const briefs = [...this.briefs, ...this.owners];
     const watchers = [...this.watchers, ...(this.previous?.all ?? [])];
     const all = [...clients, ...sessions, ...briefs, ...watchers, ...(ordered ? [ordered] : [])];
     while (clock.now < untilMs && all.some(({ idle }) => !idle)) clock.run(clock.now + 100);
@@ -515,7 +528,10 @@ class Run {
     violations.push(...(this.ordered?.history.violations ?? []));
     this.watched.judge(history, ...(this.previous ? [this.previous.history] : []));
     violations.push(...this.watched.violations);
-    for (const brief of this.briefs) violations.push(...brief.violations);
+    for (const one of [...this.briefs, ...this.owners]) violations.push(...one.violations);
+    if (this.owners.some(({ idle }) => !idle)) {
+      violations.push({ promise: 'liveness', what: 'the range owner is not answered', keys: [] });
+    }
     violations.push(...checkReplicas(world.view, recordsOf));
   }
 

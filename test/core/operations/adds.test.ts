@@ -128,13 +128,9 @@ describe('in a namespace', () => {
     expect(text(cluster.run(1, named(cluster.get(key))))).toBe('6');
   });
 
-  test('that is causal, and without one, what cannot be done is refused', () => {
+  test('that is causal, an add is refused', () => {
     const cluster = withNamespace(Mode.Causal);
     expect(cluster.run(1, named(cluster.add(key, 1)))).toMatchObject({ code: Code.Invalid });
-    const outside = Object.assign(cluster.add('n', 1), { ttlMs: 1000 });
-    const refusal = cluster.run(1, outside);
-    expect(refusal).toMatchObject({ code: Code.Invalid });
-    expect(refusal?.detail).toContain('only keys in a namespace can expire');
   });
 });
 

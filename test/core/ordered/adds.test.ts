@@ -39,7 +39,10 @@ test('after a fail-over, retries get their first answers and the counter still e
   const { namespaces } = cluster.node(1).machine.view;
   cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
   cluster.pass(1000);
-  expect(adds.map((one) => answerOf(cluster, 2, one)?.ordered)).toEqual(answers);
+  const again = adds.map((one) => answerOf(cluster, 2, one)?.ordered);
+  expect(again).toMatchObject(answers.map((one) => ({ ...one, leases: [{ lease: 1 }] })));
+  const [first, later] = [answers, again].map(([one]) => one?.leases[0]?.remainingMs);
+  expect([first, Math.floor(later! / 1000)]).toEqual([3000, 1]);
   expect(counter(cluster, 2)).toEqual(['4', 1]);
   cluster.pass(3500);
   expect(counter(cluster, 2)).toEqual([]);

@@ -14,12 +14,14 @@ import {
   type Users,
 } from '../../../src/core/view/access.js';
 import { isInRange } from '../../../src/core/common/ordered.js';
+import { justAfter } from '../../../src/core/records/scan-pages.js';
 import {
   FIRST_ORDERED,
   isNamed,
   keyIn,
   Mode,
   type Namespace,
+  plainKey,
   storedRange,
 } from '../../../src/core/view/namespace.js';
 import { sweep } from '../../support/suite.js';
@@ -46,6 +48,8 @@ function operation(kind: OperationKind, key: string, { prefix = '', others = [] 
     writes: kind === SetR ? writes : null,
     reads: kind === GetR ? { keys, holdMs: 0 } : null,
     identity: 'ann',
+    // The range of a count is that of the prefix.
+    end: kind === Count ? justAfter(plainKey(key)) : '',
     prefix,
   }) as Operation;
 }

@@ -11,6 +11,7 @@ import { REACH } from './reach.js';
 import { OPERATORS } from './operators.js';
 import { ORDERED } from './ordered.js';
 import { PERMISSIONS } from './permissions.js';
+import { RANGES } from './ranges.js';
 import { REPLICATION } from './replication.js';
 import type { Sabotage } from './sabotage.js';
 import { SHARING } from './sharing.js';
@@ -41,4 +42,5 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...WATCHES,
   ...PERMISSIONS,
   ...CALL_ORDER,
+  ...RANGES,
 ];

@@ -29,6 +29,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly users?: boolean;
   /** True if a client is needed that sends operations behind unanswered writes. */
   readonly pipelines?: boolean;
+  /** True if a client must expire and clear keys. Other sabotages run without it. */
+  readonly rangeOwner?: boolean;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }

@@ -1,0 +1,166 @@
+// Clears and counts of ranges of hashed keys, with the steps that the client library repeats.
+import { expect, test } from '@jest/globals';
+
+import { BucketReads } from '../../../src/client/bucket-reads.js';
+import { clearHashed } from '../../../src/client/clear.js';
+import { Code } from '../../../src/core/common/codes.js';
+import { LIMITS } from '../../../src/core/common/limits.js';
+import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { Right } from '../../../src/core/view/access.js';
+import { keyIn, Mode } from '../../../src/core/view/namespace.js';
+import { Cluster, text, threeServers } from '../cluster.js';
+import { answerOf } from '../ordered/namespace.js';
+import { resolving, two, write } from '../transactions/two-logs.js';
+import { as, setUsers } from '../users.js';
+import { following, LOG, rowOf, viewOf, withBuckets } from '../views.js';
+
+const ALL = [1, 2, 3];
+const BUCKETS = [0, 1, 2, 3];
+const WHOLE = withBuckets(rowOf(1, ALL), BUCKETS);
+const MANY = 2 * LIMITS.clearedKeys + 7;
+const RANGE = { start: 'k/', end: 'k0' };
+
+let numbers = 0;
+
+function request(parts: Pick<Operation, 'kind' | 'key'> & Partial<Operation>): Operation {
+  numbers += 1;
+  const numbered = { client: 'test-client-0002', clientSequence: numbers };
+  return Operation.of({ ...numbered, timeoutMs: 5000, ...parts });
+}
+
+function clear(key = '', end = '', bucket = 0): Operation {
+  return request({ kind: OperationKind.Clear, key, end, bucket });
+}
+
+/** Returns a cluster with `MANY` keys in `RANGE`, and one on each side of it. */
+function filled(): Cluster {
+  const cluster = new Cluster(ALL);
+  cluster.adopt(viewOf(1, WHOLE, ALL));
+  cluster.pass(1000);
+  const keys = Array.from({ length: MANY - 1 }, (_, at) => `k/${at}`);
+  for (const key of ['k.\xff\xff', 'k/', ...keys, 'k0']) cluster.submit(1, cluster.set(key, 'v'));
+  cluster.settle();
+  return cluster;
+}
+
+/** `before`: called before each request is sent for the last time. */
+function readsOf(cluster: Cluster, before: (operation: Operation) => void = () => {}, identity = '') {
+  return new BucketReads(
+    0,
+    async () => cluster.node(1).machine.view,
+    async (kind, key, { bucket, end = '' }) => {
+      const operation = request({ kind, key, bucket, end, identity });
+      before(operation);
+      const sent = cluster.submit(3, operation);
+      cluster.pass(40);
+      const result = cluster.results.get(sent)!;
+      expect(result).toMatchObject({ code: Code.Ok });
+      return result;
+    },
+    () => '',
+  );
+}
+
+test('a clear deletes its range in bounded steps, and a count has the same keys', async () => {
+  const cluster = filled();
+  const reads = readsOf(cluster);
+  expect(await reads.count(RANGE)).toBe(MANY);
+  expect(await reads.count({ start: 'k/10', end: 'k/100' })).toBe(1);
+  expect(await clearHashed(reads, { start: 'k/2', end: 'k/1' })).toBe(0);
+  expect(await clearHashed(reads, RANGE)).toBe(MANY);
+  expect(await reads.count({ start: '', end: '' })).toBe(2);
+  const sizes = cluster.node(1).deletions.map(({ keys }) => keys.length);
+  expect(Math.max(...sizes)).toBeLessThanOrEqual(LIMITS.clearedKeys);
+  expect(sizes.reduce((sum, size) => sum + size)).toBe(MANY);
+});
+
+test('the count is exact although answers are lost and the log is split meanwhile (D4)', async () => {
+  const cluster = filled();
+  const parts = BUCKETS.map((bucket) => {
+    return { ...withBuckets(rowOf(2, ALL), [bucket]), log: LOG + 100 + bucket };
+  });
+  const reads = readsOf(cluster, (operation) => {
+    const isFirst = cluster.node(1).machine.view.epoch === 1;
+    if (!isFirst) return;
+    expect(answerOf(cluster, 1, operation)?.count).toBeGreaterThan(0);
+    cluster.adopt(viewOf(2, following([WHOLE], parts), ALL));
+    cluster.pass(300);
+    cluster.adopt(viewOf(3, parts, ALL));
+    cluster.pass(1000);
+  });
+  expect(await clearHashed(reads, RANGE)).toBe(MANY);
+  expect(await reads.count(RANGE)).toBe(0);
+});
+
+test('a late copy of a step deletes no later value, also after a failover (D4)', () => {
+  const cluster = threeServers();
+  const late = clear();
+  expect(answerOf(cluster, 1, late)).toMatchObject({ code: Code.Ok, count: 0, more: false });
+  cluster.run(1, cluster.set('k', 'later'));
+  cluster.adopt(viewOf(2, rowOf(2, [2, 3, 1]), ALL));
+  cluster.pass(1000);
+  expect(answerOf(cluster, 2, late)).toMatchObject({ code: Code.Ok, count: 0 });
+  expect(text(cluster.run(2, cluster.get('k')))).toBe('later');
+});
+
+test('a clear waits for a transaction that was acknowledged before it', () => {
+  const cluster = two();
+  resolving(cluster, [write('a'), write('b')]);
+  const sent = cluster.submit(2, clear('', '', 1));
+  cluster.settle();
+  cluster.lost = () => false;
+  cluster.pass(1000);
+  expect(cluster.results.get(sent)).toMatchObject({ count: 1 });
+  expect(text(cluster.run(2, cluster.get('b')))).toBeNull();
+});
+
+test('a clear waits for a key that a transaction locks after the keys were read', () => {
+  const cluster = two();
+  cluster.run(2, cluster.set('b', 'old'));
+  cluster.node(2).stuck = true;
+  const sent = cluster.submit(2, clear('', '', 1));
+  cluster.lost = ({ message }) => message.type === 'decide';
+  cluster.run(1, cluster.setr([write('a'), write('b')]));
+  cluster.node(2).stuck = false;
+  cluster.pass(100);
+  expect(cluster.results.has(sent)).toBe(false);
+  cluster.lost = () => false;
+  cluster.pass(1000);
+  expect(cluster.results.get(sent)).toMatchObject({ count: 1 });
+  expect(text(cluster.run(2, cluster.get('b')))).toBeNull();
+});
+
+test('expired keys are not counted, and other namespaces are not touched', () => {
+  const cluster = threeServers();
+  const space = { number: 1, name: 'n', mode: Mode.Strong, ttlMs: 0, replicas: 0, pool: 0 };
+  const namespaces = new Map([[1, { ...space, deleted: false }]]);
+  cluster.adopt({ ...cluster.node(1).machine.view, epoch: 2, namespaces });
+  const context = { ...NO_CONTEXT, epoch: 2 };
+  cluster.run(1, as('', cluster.set(keyIn(1, 'k'), 'v'), { context }));
+  cluster.run(1, as('', cluster.set('brief', 'v'), { ttlMs: 5 }));
+  cluster.run(1, cluster.set('k', 'v'));
+  cluster.now += 10;
+  expect(answerOf(cluster, 1, clear('', '\xff\xff\xff'))).toMatchObject({ count: 1, more: false });
+  expect(answerOf(cluster, 1, as('', clear(keyIn(1, '')), { context }))).toMatchObject({ count: 1 });
+});
+
+test('a clear needs the permission to write all of its range, and shows no key (S2)', async () => {
+  const cluster = filled();
+  setUsers(cluster, { ann: [{ namespace: 0, prefix: 'k/', right: Right.Write }] });
+  for (const end of ['', 'k1']) {
+    expect(answerOf(cluster, 1, as('ann', clear('k/', end)))?.code).toBe(Code.NotAllowed);
+  }
+  const first = answerOf(cluster, 1, as('ann', clear('k/', 'k0')))!;
+  expect(first).toMatchObject({ code: Code.Ok, more: true, records: [] });
+  expect(await clearHashed(readsOf(cluster, undefined, 'ann'), RANGE)).toBe(MANY - first.count);
+});
+
+test('a setr counts the keys that it deletes in all logs, also for its retry', () => {
+  const cluster = two();
+  cluster.run(1, cluster.setr([write('a'), write('b')]));
+  const setr = cluster.setr(['a', 'b', 'c'].map((key) => ({ ...write(key), value: null })));
+  const { count, version } = cluster.run(1, setr)!;
+  expect(count).toBe(2);
+  expect(cluster.run(1, setr)).toMatchObject({ count, version });
+});
