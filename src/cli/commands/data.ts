@@ -54,10 +54,9 @@ export function addDataCommands(program: Command, session: Session): void {
     )
     .addOption(ifVersion())
     .addOption(
-      new Option(
-        '--ttl <duration>',
-        'let the value expire after this time',
-      ).argParser(parseDuration),
+      new Option('--ttl <duration>', 'let the value expire after this time').argParser(
+        parseDuration,
+      ),
     )
     .addOption(
       new Option('--lease <lease>', 'in an ordered namespace: delete the key when this lease ends')

@@ -44,6 +44,8 @@ export class OrderedLeases {
   answered({ client, request, answer, begunMs, endedMs, gone }: OrderedCall): void {
     if (request.type === 'revoke') this.gone.add(request.lease);
     if (request.type === 'grant') this.granted.push(request.lease);
+    // An add reports the time left of a lease, and does not renew it.
+    if (request.type === 'transact') return;
     for (const { lease, ttlMs } of answer?.leases ?? []) {
       const known = this.known.get(lease);
       if (ttlMs === 0) this.sawEnd(lease, endedMs);

@@ -45,7 +45,11 @@ function filled(): Cluster {
 }
 
 /** `before`: called before each request is sent for the last time. */
-function readsOf(cluster: Cluster, before: (operation: Operation) => void = () => {}, identity = '') {
+function readsOf(
+  cluster: Cluster,
+  before: (operation: Operation) => void = () => {},
+  identity = '',
+) {
   return new BucketReads(
     0,
     async () => cluster.node(1).machine.view,
@@ -142,7 +146,9 @@ test('expired keys are not counted, and other namespaces are not touched', () =>
   cluster.run(1, cluster.set('k', 'v'));
   cluster.now += 10;
   expect(answerOf(cluster, 1, clear('', '\xff\xff\xff'))).toMatchObject({ count: 1, more: false });
-  expect(answerOf(cluster, 1, as('', clear(keyIn(1, '')), { context }))).toMatchObject({ count: 1 });
+  expect(answerOf(cluster, 1, as('', clear(keyIn(1, '')), { context }))).toMatchObject({
+    count: 1,
+  });
 });
 
 test('a clear needs the permission to write all of its range, and shows no key (S2)', async () => {

@@ -2,7 +2,11 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { ConditionKind, type Operation, OperationKind } from '../../../src/core/common/operation.js';
+import {
+  ConditionKind,
+  type Operation,
+  OperationKind,
+} from '../../../src/core/common/operation.js';
 import { withExpiry } from '../../../src/core/records/stored-value.js';
 import { Right } from '../../../src/core/view/access.js';
 import { type Cluster, entriesIn, text, threeServers } from '../cluster.js';
@@ -102,9 +106,15 @@ test('an expire needs only the permission to write, and shows no value (S2)', ()
   const cluster = threeServers();
   setFor(cluster, 'k', 0);
   const grant = { namespace: 0, prefix: '' };
-  setUsers(cluster, { ann: [{ ...grant, right: Right.Write }], bob: [{ ...grant, right: Right.Read }] });
+  setUsers(cluster, {
+    ann: [{ ...grant, right: Right.Write }],
+    bob: [{ ...grant, right: Right.Read }],
+  });
   expect(cluster.run(1, as('bob', expire(cluster, 'k', 1)))?.code).toBe(Code.NotAllowed);
-  expect(cluster.run(1, as('ann', expire(cluster, 'k', 1)))).toMatchObject({ found: true, value: null });
+  expect(cluster.run(1, as('ann', expire(cluster, 'k', 1)))).toMatchObject({
+    found: true,
+    value: null,
+  });
 });
 
 test('small requests do not fill the memory with large uncommitted values (R2)', () => {

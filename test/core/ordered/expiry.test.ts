@@ -10,7 +10,17 @@ import { only, type OrderedRequest } from '../../../src/core/common/ordered.js';
 import { toBytes } from '../../../src/tools/checkers/history.js';
 import { type Cluster, text } from '../cluster.js';
 import { as } from '../users.js';
-import { ALL, answerOf, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
+import {
+  ALL,
+  answerOf,
+  asked,
+  keysOf,
+  ordered,
+  PREFIX,
+  put,
+  read,
+  transaction,
+} from './namespace.js';
 
 function run(cluster: Cluster, request: OrderedRequest) {
   return cluster.run(1, asked(request));

@@ -1,6 +1,12 @@
 import { Code, CODES } from '../../../core/common/codes.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
-import { ConditionKind, isRead, Operation, OperationKind, type Result } from '../../../core/common/operation.js';
+import {
+  ConditionKind,
+  isRead,
+  Operation,
+  OperationKind,
+  type Result,
+} from '../../../core/common/operation.js';
 import { toBytes, toText, type Violation } from '../../checkers/history.js';
 import type { Prng } from '../../checkers/prng.js';
 import { CLIENTS } from '../network.js';
@@ -47,7 +53,8 @@ export class RangeOwner {
       const key = random.pick(KEYS);
       const draw = random.real();
       if (draw < 0.3) yield* this.write(KEYS.filter((one) => one === key || random.chance(0.5)));
-      else if (draw < 0.5) yield* this.clear(random.pick(['own/', key]), random.pick(['own0', 'own/d']));
+      else if (draw < 0.5)
+        yield* this.clear(random.pick(['own/', key]), random.pick(['own0', 'own/d']));
       else if (draw < 0.65) yield* this.expire(key, random.pick([0, LONG_MS]));
       else if (draw < 0.75) yield* this.race(key);
       else yield* this.check(key);
@@ -78,7 +85,7 @@ export class RangeOwner {
     const left = new Set<BucketId>(Array(this.world.settings.view.bucketCount).keys());
     let counted = 0;
     for (const bucket of left) {
-      for (let hasMore = true; hasMore; ) {
+      for (let hasMore = true; hasMore;) {
         const { count, more, log } = yield { kind: OperationKind.Clear, key: start, end, bucket };
         counted += count;
         hasMore = more;
@@ -151,7 +158,8 @@ export class RangeOwner {
       world.operate(NODE, random.whole(1, world.hosts.length), operation, (result) => {
         if (isOver) return;
         const isFinal = result.code === Code.Ok || result.code === Code.Conflict;
-        if (!isFinal && !CODES[result.code].retryable && result.code !== Code.Damaged) {
+        const isFault = result.code === Code.Damaged || result.code === Code.DiskFull;
+        if (!isFinal && !isFault && !CODES[result.code].retryable) {
           this.violated(`a request was refused: ${result.detail}`);
         }
         if (!isFinal || random.chance(0.1)) {
