@@ -25,6 +25,13 @@ export interface SlowServersCallbacks {
   shrunk(row: LogRow, change: RowChange): RowChange | null;
 }
 
+/** A report, its sender, and the servers that the view leader has reached since it arrived. */
+export interface Finding {
+  readonly from: Ordinal;
+  readonly report: PaceReport;
+  readonly reached: readonly Ordinal[];
+}
+
 /**
  * Marks servers as slow when their peers report it, takes them out of the replica sets that can
  * spare them, and ends their probation (H2). The mark is part of the view, so all primaries agree
@@ -35,8 +42,8 @@ export class SlowServers {
   private readonly laggedMs = new Map<Ordinal, number>();
   /** Servers that have not been down since they were last marked. */
   private readonly marked = new Set<Ordinal>();
-  /** Reports that wait for a connection to their sender: see `leavesAlone`. */
-  private readonly held = new Map<Ordinal, PaceReport>();
+  /** Reports that wait for a connection, by the server to connect to: see `leftAlone`. */
+  private readonly held = new Map<Ordinal, Finding>();
 
   constructor(
     private readonly draft: NextView,
@@ -47,15 +54,9 @@ export class SlowServers {
   readonly isFit = (server: Ordinal): boolean =>
     this.draft.isUp(server) && !isSlow(this.draft.membership, server);
 
-  /** `isReached`: the view leader has connected to `from` since the report arrived. */
-  onReport(
-    from: Ordinal,
-    report: PaceReport,
-    now: number,
-    wallMs: number,
-    isReached: boolean,
-  ): void {
+  onReport(finding: Finding, now: number, wallMs: number): void {
     const { draft } = this;
+    const { from, report, reached } = finding;
     const member = draft.member(report.server);
     if (member === undefined || !draft.isUp(member.ordinal) || !draft.isUp(from)) return;
     if (draft.parameters.slowAfterMs === 0) return;
@@ -71,9 +72,10 @@ export class SlowServers {
     this.laggedMs.set(member.ordinal, now);
     // A report from an older view may be outdated. Its sender repeats it if it still holds.
     if (report.epoch !== draft.view.epoch || !this.isWorthMarking(member, report)) return;
-    if (!isReached && this.leavesAlone(from, member.ordinal)) {
-      if (!this.held.has(from)) this.leader.connectSoon(from);
-      this.held.set(from, report);
+    const doubted = this.leftAlone(member.ordinal).find((server) => !reached.includes(server));
+    if (doubted !== undefined) {
+      if (!this.held.has(doubted)) this.leader.connectSoon(doubted);
+      this.held.set(doubted, finding);
       return;
     }
     const { lagMs, othersMs } = report;
@@ -87,10 +89,10 @@ export class SlowServers {
   }
 
   /** Call when an attempt to connect to the server ends. Returns the report that waited for it. */
-  takeHeld(server: Ordinal): PaceReport | undefined {
-    const report = this.held.get(server);
+  takeHeld(server: Ordinal): Finding | undefined {
+    const finding = this.held.get(server);
     this.held.delete(server);
-    return report;
+    return finding;
   }
 
   /**
@@ -138,14 +140,14 @@ export class SlowServers {
   }
 
   /**
-   * True if the reporter would be the only replica of a log. A server that receives nothing finds
-   * its peer slow, too, and the log would then have no in-sync copy that clients can reach.
+   * Returns the servers that would be the only replica of a log without the slow one. If one has
+   * just died, or receives nothing, its log would have no in-sync copy that clients can reach.
    */
-  private leavesAlone(reporter: Ordinal, slow: Ordinal): boolean {
-    return this.draft.rows().some((row) => {
+  private leftAlone(slow: Ordinal): Ordinal[] {
+    return this.draft.rows().flatMap((row) => {
       const left = row.replicas.filter((server) => server !== slow && this.isFit(server));
-      const isLast = left.length === 1 && left[0] === reporter;
-      return isLast && row.replicas.includes(slow) && this.leastOf(row) === 1;
+      const isLast = left.length === 1 && row.replicas.includes(slow) && this.leastOf(row) === 1;
+      return isLast ? left : [];
     });
   }
 

@@ -11,7 +11,6 @@ import type {
   BucketCount,
   Heartbeat,
   LeaderMessage,
-  PaceReport,
   Reconfigure,
   ViewUpdate,
 } from '../protocol/messages.js';
@@ -29,7 +28,7 @@ import {
 } from './registration.js';
 import { Planner } from './planner.js';
 import { ShardCommands } from './shard-commands.js';
-import { afterRestart, SlowServers } from './slow-servers.js';
+import { afterRestart, type Finding, SlowServers } from './slow-servers.js';
 import { type LeaderStatus, statusOf } from './status.js';
 import {
   type LogRow,
@@ -228,7 +227,7 @@ export class ViewLeader {
   step(from: Ordinal, message: LeaderMessage, now: number, outbox: LeaderOutbox): void {
     if (message.type === 'heartbeat') this.onHeartbeat(from, message, now, outbox);
     else if (message.type === 'reconfigure') this.onReconfigure(from, message, now);
-    else this.onPaceReport(from, message, now, false);
+    else this.onPaceReport({ from, report: message, reached: [] }, now);
   }
 
   /** A heartbeat stream of the server ended. Call `flush` soon, which checks its port. */
@@ -252,7 +251,7 @@ export class ViewLeader {
     if (this.deaths.tried(to, why === '' ? null : failure, now)) return;
     this.reachability.tried(to, why, now, failure === 'certificate');
     const held = this.slow.takeHeld(to);
-    if (held !== undefined && why === '') this.onPaceReport(to, held, now, true);
+    if (held && why === '') this.onPaceReport({ ...held, reached: [...held.reached, to] }, now);
   }
 
   /** Time since the last heartbeat of the server with this id, ms. */
@@ -393,9 +392,9 @@ export class ViewLeader {
     if (isBehind) outbox.send(from, this.updateFor(beat.epoch));
   }
 
-  private onPaceReport(from: Ordinal, report: PaceReport, now: number, isReached: boolean): void {
+  private onPaceReport(finding: Finding, now: number): void {
     const { revision } = this.draft;
-    this.slow.onReport(from, report, now, now + this.wallOffsetMs, isReached);
+    this.slow.onReport(finding, now, now + this.wallOffsetMs);
     // The effects on the view change share the epoch.
     if (this.draft.revision !== revision) this.settle();
   }
