@@ -2,7 +2,7 @@ import type { NewLog, NextView } from './next-view.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { PlacementTable } from '../placement/placement.js';
 import type { Heartbeat } from '../protocol/messages.js';
-import { isHeldBack } from '../view/slow-members.js';
+import { isHeldBack, isSlow } from '../view/slow-members.js';
 import { learnersOf, type LogRow, onlyMoves } from '../view/view.js';
 import { withTarget } from '../view/replica-set-changes.js';
 
@@ -74,9 +74,12 @@ export class Regrouping {
 
   /** Divides the logs whose buckets are to part. Returns true if there were any. */
   divide(): boolean {
-    const parting = this.draft.rows().filter((row) => {
-      return row.ending === null && this.parts(row) && !this.isMending(row);
-    });
+    const parting: LogRow[] = [];
+    for (const row of this.draft.rows()) {
+      if (row.ending !== null || !this.parts(row)) continue;
+      if (this.isMending(row)) this.addHealthyLearner(row);
+      else parting.push(row);
+    }
     // After a loss, one server ends all former logs of a group. Their best copies may be on
     // different servers, so logs whose primary is down are divided separately (D6).
     const groups = groupsOf(parting, ({ log, replicas }) => {
@@ -106,6 +109,24 @@ export class Regrouping {
       const copies = this.reports.get(learner)?.copies ?? [];
       return this.draft.isUp(learner) && (!isDamaged || copies.some(({ log }) => log === row.log));
     });
+  }
+
+  /**
+   * Adds a server of the plan to the target if the log waits only for learners on probation, which
+   * may last for ever. These keep their copies until that server is in sync.
+   */
+  private addHealthyLearner(row: LogRow): void {
+    const { draft, table } = this;
+    const { membership } = draft;
+    const isAwaited = (one: Ordinal): boolean =>
+      draft.isUp(one) && !isHeldBack(membership, row, one);
+    if (learnersOf(row).some(isAwaited)) return;
+    const added = row.buckets
+      .flatMap((bucket) => table[bucket] ?? [])
+      .find((one) => draft.isUp(one) && !isSlow(membership, one) && !row.replicas.includes(one));
+    if (added === undefined) return;
+    const reason = `server ${added} copies a log that waits for a slow server`;
+    draft.setRow(row, withTarget(row, [...row.target, added])!, reason);
   }
 
   /** Leaves all buckets where they are. */
