@@ -67,7 +67,7 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       setting(
         '--scrub-interval <duration>',
-        'least time between checks, each of which compares the replicas of one bucket',
+        'least time between checks, each of which compares the replicas of some buckets',
       )
         .argParser(parseDuration)
         .default(parseDuration('10s'), '10s'),

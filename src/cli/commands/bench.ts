@@ -32,8 +32,7 @@ const WARM_MS = 1000;
 
 const EXAMPLES = `
 Workloads (YCSB): a: half reads, half updates; b: 95 % reads; c: reads only; d: reads of the latest
-and 5 % inserts; e: scans and 5 % inserts, each scan asking every bucket, since keys are scattered
-by a hash (give it --concurrency 1); f: reads and read-modify-writes. A file with workloads:
+and 5 % inserts; e: scans and 5 % inserts; f: reads and read-modify-writes. A file with workloads:
 data/production-cache-workloads.csv in the source tree.
 Without --rate, --concurrency loops each send the next operation after the last answer. With --rate,
 latency is measured from the moment at which an operation was due.

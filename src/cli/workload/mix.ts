@@ -76,7 +76,6 @@ export const YCSB: readonly Mix[] = [
     ],
     { by: 'latest' },
   ),
-  // Keys are distributed over buckets by a hash, so a range must be collected from every bucket.
   ycsb('e', '95 % scans of up to 100 keys, 5 % inserts', [
     [Scan, 0.95],
     [Insert, 0.05],

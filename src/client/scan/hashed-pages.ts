@@ -20,6 +20,8 @@ interface Stream {
   readonly log: LogId;
   /** Any bucket of the log. */
   readonly bucket: BucketId;
+  /** The part of all buckets that the log has, up to 1. */
+  readonly share: number;
   /** Stored key after which the next page begins; null at the end. */
   after: Key | null;
   /** Received records, the next one last. */
@@ -50,7 +52,7 @@ export class HashedPages implements Pages<ExportedRecord> {
     const untilMs = clock.now() + this.timeoutMs;
     do {
       const streams = (this.streams ??= await this.open());
-      const filled = await Promise.all(streams.map((one) => this.fill(one, streams.length)));
+      const filled = await Promise.all(streams.map((one) => this.fill(one)));
       if (!filled.includes(false)) return this.merge(streams);
       // An answer from a newer view makes the client fetch that view.
       this.streams = null;
@@ -64,10 +66,12 @@ export class HashedPages implements Pages<ExportedRecord> {
   private async open(): Promise<Stream[]> {
     const { reads } = this;
     const logs = await reads.logs();
+    const { rows, parameters } = await reads.view();
     const after = keyIn(reads.namespace, this.firstAfter());
     return Array.from(logs, ([log, bucket]) => ({
       log,
       bucket,
+      share: (rows[bucket]?.buckets.length ?? 1) / parameters.bucketCount,
       after,
       records: [],
       server: '',
@@ -83,13 +87,14 @@ export class HashedPages implements Pages<ExportedRecord> {
   }
 
   /** Reads until the stream has a record or ends. Returns false if its bucket has another log. */
-  private async fill(stream: Stream, streamCount: number): Promise<boolean> {
+  private async fill(stream: Stream): Promise<boolean> {
     const { reads } = this;
     const { range, left, isReverse, keysOnly } = this.position;
     const { start, end } = storedRange(keyIn(reads.namespace, ''), range);
-    // Of several logs, some have more of the next records than others.
-    const share = Math.min(left, Math.ceil((2 * left) / streamCount));
-    const limit = Math.min(stream.pageRecords, Math.max(LEAST_PAGE, share));
+    // Two standard deviations more than the log's share, so that a second request is rare.
+    const expected = left * stream.share;
+    const wanted = Math.min(left, Math.ceil(expected + 2 * Math.sqrt(expected)));
+    const limit = Math.min(stream.pageRecords, Math.max(LEAST_PAGE, wanted));
     const prefix = keyIn(reads.namespace, this.prefix);
     const parts = { bucket: stream.bucket, limit, prefix, isReverse, keysOnly };
     while (stream.records.length === 0 && stream.after !== null) {
