@@ -1,5 +1,5 @@
 // Reads of whole buckets at the primary, and the snapshots that backups are read from.
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import {
   ConditionKind,
@@ -8,6 +8,8 @@ import {
   type Result,
 } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
+import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
+import { bucketOf } from '../../../src/core/view/key-location.js';
 import { Carts, Session, viewOfCarts } from '../causal/carts.js';
 import { Cluster, type Node } from '../cluster.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
@@ -191,5 +193,66 @@ describe('a scan of a log', () => {
     cluster.lost = () => false;
     cluster.pass(3000);
     for (const request of requests) expect(valuesOf(cluster.results.get(request))).toEqual(keys);
+  });
+});
+
+describe('a log with many records', () => {
+  const view = viewOf(1, withBuckets(rowOf(1, [1]), [0, 1, 2, 3]), [1]);
+  const keys = Array.from({ length: 20_000 }, (_, at) => `key ${100_000 + at}`);
+
+  function filled(count: number): Cluster {
+    const cluster = new Cluster([1]);
+    cluster.adopt(view);
+    cluster.pass(300);
+    for (const key of keys.slice(0, count)) {
+      cluster.node(1).store.put(bucketOf(key, view), { key, value: new Uint8Array(), version: 1 });
+    }
+    return cluster;
+  }
+
+  test('is counted in steps, each of which covers all its buckets', () => {
+    const cluster = filled(keys.length);
+    const countFrom = (key: string): Result | undefined =>
+      cluster.run(1, Object.assign(operation(OperationKind.Count, 0, 0, 0), { key }));
+    const first = countFrom('')!;
+    expect(first).toMatchObject({
+      more: true,
+      log: LOG,
+      records: [{ key: keys[first.count - 1] }],
+    });
+    const rest = countFrom(`${first.records[0]!.key}\0`);
+    expect(rest).toMatchObject({ more: false, count: keys.length - first.count });
+  });
+
+  test('reads only the keys near one that expires', () => {
+    const cluster = filled(5000);
+    const expire = (key: string): void => {
+      cluster.run(1, Object.assign(cluster.set(key, 'x'), { ttlMs: 1000 }));
+      cluster.pass(3000);
+      expect(cluster.node(1).store.get(bucketOf(key, view), key)).toBeUndefined();
+    };
+    // The first sweep reads all keys.
+    expire(keys[10]!);
+    const scans = jest.spyOn(cluster.node(1), 'scan');
+    expire(keys[2500]!);
+    const isRead = (key: string): boolean =>
+      scans.mock.calls.some(([, { start, end }]) => key >= start && key < end);
+    expect(keys.slice(0, 5000).filter(isRead)).toHaveLength(1024);
+    for (const at of [0, 1024, 1025, 4999]) expire(keys[at]!);
+  });
+
+  test('is backed up past a damaged record of which it has the only copy', () => {
+    const cluster = filled(10);
+    const node = cluster.node(1);
+    cluster.run(1, keep(0));
+    const scanPage = node.scan.bind(node);
+    node.scan = (token, request) => {
+      if ('skipped' in request && request.skipped.includes(2)) scanPage(token, request);
+      else {
+        const error = new DamagedBucket(2, 'damaged');
+        node['completes'](() => ({ type: 'damaged', token, error }));
+      }
+    };
+    expect(cluster.run(1, scan(0))).toMatchObject({ code: Code.Ok, found: true, count: 1 });
   });
 });

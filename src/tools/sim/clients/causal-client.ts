@@ -2,6 +2,7 @@ import { type Context, NO_CONTEXT } from '../../../core/common/session-context.j
 import type { Key, Ordinal } from '../../../core/common/ids.js';
 import { keyIn } from '../../../core/view/namespace.js';
 import { Operation, OperationKind, type Result } from '../../../core/common/operation.js';
+import { bucketOf } from '../../../core/view/key-location.js';
 import { type CausalHistory, LONG_TTL_MS } from '../../checkers/causal.js';
 import { toBytes, toText } from '../../checkers/history.js';
 import type { Prng } from '../../checkers/prng.js';
@@ -90,6 +91,10 @@ export class CausalClient {
     const key = random.pick(this.keys);
     const to = random.chance(0.8) ? this.home : random.whole(1, this.world.hosts.length);
     const draw = random.real();
+    if (draw < 0.1) {
+      this.scan(key, to);
+      return;
+    }
     if (draw < 0.5) {
       this.send(this.operation(OperationKind.Get, key, null, 0), to, (result) => {
         if (result !== null) {
@@ -107,6 +112,23 @@ export class CausalClient {
     const kind = value === null ? OperationKind.Delete : OperationKind.Set;
     this.send(this.operation(kind, key, value, ttlMs), to, (result) => {
       if (result !== null) history.answered(write, result.version);
+      this.next();
+    });
+  }
+
+  /** Reads a key by a scan of its log. A page shows no versions of deleted keys. */
+  private scan(key: Key, to: Ordinal): void {
+    const stored = keyIn(CAUSAL_NAMESPACE, key);
+    const operation = Object.assign(this.operation(OperationKind.ScanLog, '', null, 0), {
+      bucket: bucketOf(stored, this.world.view),
+      prefix: keyIn(CAUSAL_NAMESPACE, ''),
+      limit: this.keys.length,
+      isReverse: this.random.chance(0.5),
+    });
+    this.send(operation, to, (result) => {
+      const found = result?.records.find((record) => record.key === stored);
+      if (found !== undefined)
+        this.history.read(this.session, key, toText(found.value), found.version);
       this.next();
     });
   }
@@ -129,7 +151,7 @@ export class CausalClient {
   }
 
   private operation(kind: OperationKind, key: Key, value: string | null, ttlMs: number): Operation {
-    const isRead = kind === OperationKind.Get;
+    const isRead = kind === OperationKind.Get || kind === OperationKind.ScanLog;
     return Operation.of({
       kind,
       key: keyIn(CAUSAL_NAMESPACE, key),
