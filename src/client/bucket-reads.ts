@@ -1,46 +1,27 @@
 import { randomInt } from 'node:crypto';
 
 import { Code } from '../core/common/codes.js';
-import type { BucketId, Key, LogId, Version } from '../core/common/ids.js';
+import type { BucketId, Key, LogId } from '../core/common/ids.js';
 import { keyIn, plainKey } from '../core/view/namespace.js';
 import { OperationKind, type Result } from '../core/common/operation.js';
 import { bucketOf } from '../core/view/key-location.js';
-import type { KeyRange, OrderedRequest } from '../core/common/ordered.js';
+import type { KeyRange } from '../core/common/ordered.js';
 import { justAfter } from '../core/records/scan-pages.js';
 import { logOf } from '../core/view/log-layout.js';
 import type { View } from '../core/view/view.js';
 import { clock, sleep } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { LogSnapshot, SnapshotGone } from './log-snapshot.js';
-import { HashedPages, REGROUP_MS } from './scan/hashed-pages.js';
+import {
+  type BucketParts,
+  type ExportedRecord,
+  HashedPages,
+  REGROUP_MS,
+} from './scan/hashed-pages.js';
 import { ScanPosition } from './scan/position.js';
 import { TokenScope } from './token-scope.js';
 
-/** Fields of a bucket operation in addition to its kind and key. */
-export interface BucketParts {
-  readonly bucket: BucketId;
-  /** Most records that a scan returns. */
-  readonly limit?: number;
-  readonly snapshot?: number;
-  /** Beginning of the stored keys that a scan returns. */
-  readonly prefix?: Key;
-  /** End of the range of a count or clear: see `Operation`. */
-  readonly end?: Key;
-  /** The scan reads backwards: see `Operation`. */
-  readonly isReverse?: boolean;
-  readonly keysOnly?: boolean;
-  readonly ordered?: OrderedRequest;
-}
-
-export interface ExportedRecord {
-  readonly key: Buffer;
-  readonly value: Buffer;
-  readonly version: Version;
-  /** Remaining time to live in ms; 0: unlimited. */
-  readonly ttlMs: number;
-  /** Address of the server that answered. */
-  readonly server: string;
-}
+export type { BucketParts, ExportedRecord };
 
 /** Time for which an export or a count waits while logs are split or merged, ms. */
 const REGROUP_WAIT_MS = 30_000;

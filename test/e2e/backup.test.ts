@@ -209,7 +209,7 @@ longTest(
     const source = await startCluster(1);
     const client = await clientOf(source);
     const writes = Array.from({ length: 5000 }, (_, index) =>
-      client.set(`key ${index}`, 'x'.repeat(200)),
+      client.set(`key ${index}`, 'x'.repeat(400)),
     );
     await Promise.all(writes);
     const file = join(temporaryDirectory(), 'all.kvs');

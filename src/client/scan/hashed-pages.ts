@@ -1,19 +1,60 @@
 import { clock, sleep } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
-import type { BucketId, Key, LogId } from '../../core/common/ids.js';
+import type { BucketId, Key, LogId, Version } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { OperationKind, type AnsweredRecord, sizeOf } from '../../core/common/operation.js';
+import {
+  OperationKind,
+  type AnsweredRecord,
+  type Result,
+  sizeOf,
+} from '../../core/common/operation.js';
+import type { OrderedRequest } from '../../core/common/ordered.js';
 import { justBefore, SCAN_BYTES } from '../../core/records/scan-pages.js';
 import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';
+import type { View } from '../../core/view/view.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import { asBuffer } from '../../wire/binary.js';
-import type { BucketReads, ExportedRecord } from '../bucket-reads.js';
 import type { Pages } from './paged.js';
 import type { ScanPosition } from './position.js';
 
 const LEAST_PAGE = 16;
 /** Pause before the next attempt while client and server have different logs in their views. */
 export const REGROUP_MS = 25;
+
+/** Fields of a bucket operation in addition to its kind and key. */
+export interface BucketParts {
+  readonly bucket: BucketId;
+  /** Most records that a scan returns. */
+  readonly limit?: number;
+  readonly snapshot?: number;
+  /** Beginning of the stored keys that a scan returns. */
+  readonly prefix?: Key;
+  /** End of the range of a count or clear: see `Operation`. */
+  readonly end?: Key;
+  /** The scan reads backwards: see `Operation`. */
+  readonly isReverse?: boolean;
+  readonly keysOnly?: boolean;
+  readonly ordered?: OrderedRequest;
+}
+
+export interface ExportedRecord {
+  readonly key: Buffer;
+  readonly value: Buffer;
+  readonly version: Version;
+  /** Remaining time to live in ms; 0: unlimited. */
+  readonly ttlMs: number;
+  /** Address of the server that answered. */
+  readonly server: string;
+}
+
+/** `BucketReads`, as far as scans use it. */
+interface LogReads {
+  readonly namespace: number;
+  view(): Promise<View>;
+  logs(): Promise<Map<LogId, BucketId>>;
+  ask(kind: OperationKind, key: Key, parts: BucketParts): Promise<Result>;
+  addressOf(result: Result): string;
+}
 
 /** The records of one log, which its server has merged. */
 interface Stream {
@@ -39,7 +80,7 @@ export class HashedPages implements Pages<ExportedRecord> {
   private streams: readonly Stream[] | null = null;
 
   constructor(
-    private readonly reads: BucketReads,
+    private readonly reads: LogReads,
     readonly position: ScanPosition,
     /** Beginning of all keys of the range. The client needs the permission to read it. */
     private readonly prefix: Key,

@@ -15,7 +15,7 @@ import type { StoredRecord } from '../common/operation.js';
 import { covers, type Vector } from '../common/version-vector.js';
 import { SharedWalks } from './shared-walks.js';
 
-/** A sweep of any bucket passes all causal records here. It is followed by a pause in proportion. */
+/** A sweep of any bucket passes all causal records here, so a pause in proportion follows. */
 const RECORDS_PER_TICK = 100_000;
 /** Number of records that one log record removes. */
 const GONE_AT_ONCE = 1024;

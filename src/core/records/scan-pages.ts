@@ -88,8 +88,8 @@ export function scanned(
 }
 
 /**
- * Reads the records of some buckets in a range, a page at a time, in key order. `page` returns false
- * to stop. `done` gets true if the end was reached.
+ * Reads the records of some buckets in a range, a page at a time, in key order. `page` returns
+ * false to stop. `done` gets true if the end was reached.
  */
 export function walk(
   host: Pick<ServerContext, 'outbox' | 'expect'>,
@@ -111,7 +111,7 @@ export function walk(
   host.outbox.scan(token, { buckets, start: range.start, end: range.end, ...WALK_PAGE });
 }
 
-/** The answer to one step of a count. With `more`, the only record has the last key that was read. */
+/** One step of a count. With `more`, the only record has the last key that was read. */
 interface Counted {
   readonly count: number;
   readonly more: boolean;

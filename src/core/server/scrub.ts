@@ -39,9 +39,9 @@ const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 const NO_REQUEST = { client: '', clientSequence: 0, resolvedBelow: 0 };
 
 /**
- * Checks the stored records (D7). At intervals the primary of the next group of buckets logs a digest
- * entry. Each replica that applies it reads all their records as of that entry, which verifies every
- * checksum, and digests each bucket. The primary compares the digests.
+ * Checks the stored records (D7). At intervals the primary of the next group of buckets logs a
+ * digest entry. Each replica that applies it reads all their records as of that entry, which
+ * verifies every checksum, and digests each bucket. The primary compares the digests.
  *
  * A damaged bucket, found this way or by a read, is replaced as a whole. The view leader removes
  * the replica, which drops the bucket and fetches it again from an in-sync replica. A difference

@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer';
 
 import type { BucketId } from '../../core/common/ids.js';
 import type { Database } from './open.js';
-import { ALL_RECORDS, ALL_VOID, bucketOf, type CountsRow, generationOf } from './rows.js';
+import { ALL_RECORDS, ALL_VOID, bucketOf, type CountsRow, editionOf } from './rows.js';
 
 /** Rows that are read in one turn of the event loop. A step ends when it has as many to delete. */
 const ROWS_AT_ONCE = 256;
@@ -16,7 +16,7 @@ const SHORT_PAUSE_MS = 5;
 /**
  * Deletes the void rows of cleared buckets, in one pass over the records for all of them. The pass
  * is slow, because a server that has just handed buckets over is busy. A bucket that comes back
- * does not wait for it: its new rows have another generation, and so other row keys.
+ * does not wait for it: its new rows have another edition, and so other row keys.
  *
  * Every batch is flushed. The engine's own way of clearing a range flushes nothing, and the table
  * file that would make it durable blocks every read until it is written.
@@ -40,7 +40,7 @@ export class ClearedBuckets {
     private readonly onEmptied: (bucket: BucketId) => void = () => undefined,
   ) {}
 
-  /** Looks for marks. Call at the start, and when `countsOf` has the generation after a new one. */
+  /** Looks for marks. Call at the start, and when `countsOf` has the edition after a new one. */
   wake(): void {
     this.isAwake = true;
     this.schedule();
@@ -77,7 +77,7 @@ export class ClearedBuckets {
   }
 
   private isVoid(rowKey: Buffer): boolean {
-    return generationOf(rowKey) !== (this.countsOf(bucketOf(rowKey))?.generation ?? 0);
+    return editionOf(rowKey) !== (this.countsOf(bucketOf(rowKey))?.edition ?? 0);
   }
 
   private async deleteSome(): Promise<void> {

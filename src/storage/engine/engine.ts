@@ -182,7 +182,7 @@ export class Engine implements StateStore {
     const { memory } = this;
     const place = memory.find(bucket, key);
     if (place !== NOWHERE) return memory.peek(place, key);
-    const rowKey = recordKey(bucket, this.stored.generation(bucket), key);
+    const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
     const row = this.storedRow(bucket, rowKey);
     const record = row === undefined ? undefined : this.blocks.decode(rowKey, row);
     const { value = null, version = 0 } = record ?? {};
@@ -336,14 +336,14 @@ export class Engine implements StateStore {
   /** Finds the buckets that have valid rows, and copies the writes that these rows may lack. */
   private stateOf(request: PageRequest, mostDeletes?: number): State {
     const { active, draining, stored } = this;
-    const generations = new Map<BucketId, number>();
+    const editions = new Map<BucketId, number>();
     for (const bucket of request.buckets) {
       // Rows of a bucket without records would only be searched in vain.
       if (this.counts(bucket).records === 0 || !stored.has(bucket)) continue;
       if (active.isCleared(bucket) || draining.isCleared(bucket)) continue;
-      generations.set(bucket, stored.generation(bucket));
+      editions.set(bucket, stored.edition(bucket));
     }
-    return { generations, newer: recordsOf([draining, active], this.memory, request, mostDeletes) };
+    return { editions, newer: recordsOf([draining, active], this.memory, request, mostDeletes) };
   }
 
   /**
@@ -421,7 +421,7 @@ export class Engine implements StateStore {
 
   /** Returns what the engine has of a key that is not in memory. */
   private below(bucket: BucketId, key: Key): Below {
-    const rowKey = recordKey(bucket, this.stored.generation(bucket), key);
+    const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
     const row = this.storedRow(bucket, rowKey);
     if (row === undefined) return NOTHING;
     return { size: recordBytes(rowKey, row), version: recordVersion(rowKey, row) };

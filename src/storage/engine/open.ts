@@ -13,7 +13,7 @@ import {
   bucketOf,
   countsRow,
   decodeCounts,
-  generationOf,
+  editionOf,
   recordBytes,
 } from './rows.js';
 import type { CountsRow } from './rows.js';
@@ -138,14 +138,14 @@ function tableStarts(database: Pick<Database, 'getProperty'>): Buffer[] {
 
 /** Counts the records again. Void rows do not count. */
 async function recount(database: Database, before: StoredCounts): Promise<StoredCounts> {
-  const counts = new Map<BucketId, { records: number; bytes: number; generation: number }>();
-  for (const [bucket, { generation }] of before) {
-    counts.set(bucket, { records: 0, bytes: 0, generation });
+  const counts = new Map<BucketId, { records: number; bytes: number; edition: number }>();
+  for (const [bucket, { edition }] of before) {
+    counts.set(bucket, { records: 0, bytes: 0, edition });
   }
   for await (const [key, row] of database.iterator(ALL_RECORDS)) {
     const bucket = bucketOf(key);
-    const sum = counts.get(bucket) ?? { records: 0, bytes: 0, generation: 0 };
-    if (sum.generation !== generationOf(key)) continue;
+    const sum = counts.get(bucket) ?? { records: 0, bytes: 0, edition: 0 };
+    if (sum.edition !== editionOf(key)) continue;
     counts.set(bucket, sum);
     sum.records++;
     sum.bytes += recordBytes(key, row);

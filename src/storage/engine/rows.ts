@@ -15,7 +15,7 @@ import { damageOf, StorageError } from '../storage-error.js';
  * value, so that neither changed nor misplaced bytes are ever served (D7).
  *
  * The records of all buckets are in one key order (docs/decisions/0027). The key of a record's row
- * is its section (1 byte), the escaped key, a zero, the bucket (2) and its generation (3). Escaping
+ * is its section (1 byte), the escaped key, a zero, the bucket (2) and its edition (3). Escaping
  * turns the bytes 0 and 1 into 1 1 and 1 2, so the zero sorts a key before all keys that it begins.
  */
 
@@ -41,19 +41,19 @@ export const LAST_KEY = Buffer.from('z');
 
 /** Number of buckets, limited by the sixteen bits that row keys have for them. */
 export const BUCKETS = 65_536;
-/** Generations of a bucket, which has the next one whenever its rows become void. */
-export const GENERATIONS = 2 ** 24;
+/** Editions of a bucket, which has the next one whenever its rows become void. */
+export const EDITIONS = 2 ** 24;
 /** Bytes of a row key after the key of the record. */
 const TAIL_BYTES = 6;
 const ESCAPE = 1;
 const RECORD_VALUE_HEADER = 12;
 
-export function recordKey(bucket: BucketId, generation: number, key: Key): Buffer {
-  return recordKeyOf(bucket, generation, Buffer.from(key, 'latin1'));
+export function recordKey(bucket: BucketId, edition: number, key: Key): Buffer {
+  return recordKeyOf(bucket, edition, Buffer.from(key, 'latin1'));
 }
 
 /** Like `recordKey`, for a key as bytes. */
-export function recordKeyOf(bucket: BucketId, generation: number, key: Uint8Array): Buffer {
+export function recordKeyOf(bucket: BucketId, edition: number, key: Uint8Array): Buffer {
   const { length } = key;
   let escapes = 0;
   for (let at = 0; at < length; at += 1) if (key[at]! <= ESCAPE) escapes += 1;
@@ -68,9 +68,9 @@ export function recordKeyOf(bucket: BucketId, generation: number, key: Uint8Arra
   rowKey[to] = 0;
   rowKey[to + 1] = bucket >>> 8;
   rowKey[to + 2] = bucket;
-  rowKey[to + 3] = generation >>> 16;
-  rowKey[to + 4] = generation >>> 8;
-  rowKey[to + 5] = generation;
+  rowKey[to + 3] = edition >>> 16;
+  rowKey[to + 4] = edition >>> 8;
+  rowKey[to + 5] = edition;
   return rowKey;
 }
 
@@ -87,9 +87,9 @@ export function witnessKey(bucket: BucketId): Buffer {
   return Buffer.from([WITNESS.charCodeAt(0), bucket >>> 8, bucket]);
 }
 
-/** Returns the key of a row that exists until the rows of that generation are deleted. */
-export function voidKey(bucket: BucketId, generation: number): Buffer {
-  const tail = recordKey(bucket, generation, '').subarray(1);
+/** Returns the key of a row that exists until the rows of that edition are deleted. */
+export function voidKey(bucket: BucketId, edition: number): Buffer {
+  const tail = recordKey(bucket, edition, '').subarray(1);
   return Buffer.concat([Buffer.from(VOID), tail]);
 }
 
@@ -133,7 +133,7 @@ export function bucketOf(rowKey: Buffer): BucketId {
   return (rowKey[length - 5]! << 8) | rowKey[length - 4]!;
 }
 
-export function generationOf(rowKey: Buffer): number {
+export function editionOf(rowKey: Buffer): number {
   const { length } = rowKey;
   return (rowKey[length - 3]! << 16) | (rowKey[length - 2]! << 8) | rowKey[length - 1]!;
 }
@@ -211,16 +211,16 @@ export function decodeRecord(rowKey: Buffer, row: Buffer): StoredRecord {
   };
 }
 
-/** Stored counts of a bucket. Its rows of any other generation are void, and do not count. */
+/** Stored counts of a bucket. Its rows of any other edition are void, and do not count. */
 export interface CountsRow extends RecordCounts {
-  readonly generation: number;
+  readonly edition: number;
 }
 
 /** Throws if this is no intact row of counts. */
 export function decodeCounts(rowKey: Buffer, row: Buffer): [BucketId, CountsRow] {
   verify(rowKey, row);
   const [records, bytes] = [readNumber(row, 4), readNumber(row, 12)];
-  return [rowKey.readUInt16BE(1), { records, bytes, generation: row.readUInt32BE(20) }];
+  return [rowKey.readUInt16BE(1), { records, bytes, edition: row.readUInt32BE(20) }];
 }
 
 export function encodeBytes(rowKey: Buffer, bytes: Uint8Array): Buffer {
@@ -266,11 +266,11 @@ interface Put {
   readonly value: Buffer;
 }
 
-export function countsRow(bucket: BucketId, { records, bytes, generation }: CountsRow): Put {
+export function countsRow(bucket: BucketId, { records, bytes, edition }: CountsRow): Put {
   const key = countsKey(bucket);
   const row = Buffer.allocUnsafe(24);
   row.writeDoubleBE(records, 4);
   row.writeDoubleBE(bytes, 12);
-  row.writeUInt32BE(generation, 20);
+  row.writeUInt32BE(edition, 20);
   return { type: 'put', key, value: sealed(key, row) };
 }

@@ -8,7 +8,7 @@ import type { BlockFiles } from './block-files.js';
 import type { NewerRecords } from './layer.js';
 import type { Database } from './open.js';
 import { Pace } from './pace.js';
-import { bucketOf, generationOf, keyOf, rowRange } from './rows.js';
+import { bucketOf, editionOf, keyOf, rowRange } from './rows.js';
 
 /** A page of records. `more`: there may be records after the last one. */
 export interface ScanPage {
@@ -18,8 +18,8 @@ export interface ScanPage {
 
 /** The records of some buckets at one instant: rows of the engine, and newer writes. */
 export interface Source {
-  /** The generation of each bucket whose rows are read. */
-  readonly generations: ReadonlyMap<BucketId, number>;
+  /** The edition of each bucket whose rows are read. */
+  readonly editions: ReadonlyMap<BucketId, number>;
   readonly newer: NewerRecords;
   /** Absent: the rows are read as they are when the merge is created. */
   readonly snapshot?: ReturnType<Database['snapshot']>;
@@ -54,8 +54,8 @@ export class Merge {
     private readonly source: Source,
     request: Pick<PageRequest, 'start' | 'end' | 'isReverse'>,
   ) {
-    const { generations, snapshot } = source;
-    const [bucket] = generations.keys();
+    const { editions, snapshot } = source;
+    const [bucket] = editions.keys();
     this.isReverse = request.isReverse ?? false;
     const options = { reverse: this.isReverse, highWaterMarkBytes: BYTES_AT_ONCE, snapshot };
     this.iterator =
@@ -98,8 +98,8 @@ export class Merge {
     if (this.isRead || this.isCut) return false;
     const count = Math.min(ROWS_AT_ONCE, Math.ceil((records * this.seen) / this.own));
     const rows = await this.iterator!.nextv(count);
-    const { generations } = this.source;
-    this.rows = rows.filter(([key]) => generations.get(bucketOf(key)) === generationOf(key));
+    const { editions } = this.source;
+    this.rows = rows.filter(([key]) => editions.get(bucketOf(key)) === editionOf(key));
     this.nextRow = 0;
     this.isRead = rows.length === 0;
     this.seen += rows.length;

@@ -12,7 +12,7 @@ const MOST_BYTES = 32 * 1024 * 1024;
 const IDLE_MS = 600_000;
 
 /** The records of some buckets at one instant, apart from the rows in the engine. */
-export type State = Pick<Source, 'generations' | 'newer'>;
+export type State = Pick<Source, 'editions' | 'newer'>;
 
 type DatabaseSnapshot = ReturnType<Database['snapshot']>;
 
@@ -92,10 +92,10 @@ export class Snapshots {
     snapshot.touch();
     this.kept.delete(number);
     this.kept.set(number, snapshot);
-    const { generations, newer } = snapshot.state;
+    const { editions, newer } = snapshot.state;
     const writes = newer.writes.filter(({ key }) => key >= start && (end === '' || key < end));
     return {
-      generations: new Map([...generations].filter(([bucket]) => !skipped.includes(bucket))),
+      editions: new Map([...editions].filter(([bucket]) => !skipped.includes(bucket))),
       newer: { writes, isCut: false },
       snapshot: snapshot.rows,
       release: snapshot.hold(),

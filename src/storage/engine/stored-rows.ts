@@ -7,7 +7,7 @@ import {
   type CountsRow,
   countsRow,
   encodeBytes,
-  GENERATIONS,
+  EDITIONS,
   LOG_END_KEY,
   recordKey,
   recordKeyOf,
@@ -44,7 +44,7 @@ export class Counts implements RecordCounts {
 /** Counts of a bucket's rows in the database. */
 class RowCounts extends Counts implements CountsRow {
   constructor(
-    readonly generation = 0,
+    readonly edition = 0,
     records = 0,
     bytes = 0,
   ) {
@@ -71,8 +71,8 @@ export class StoredRows {
     counts: StoredCounts,
     onFailure: (error: unknown) => void,
   ) {
-    for (const [bucket, { generation, records, bytes }] of counts) {
-      this.counts.set(bucket, new RowCounts(generation, records, bytes));
+    for (const [bucket, { edition, records, bytes }] of counts) {
+      this.counts.set(bucket, new RowCounts(edition, records, bytes));
     }
     this.voided = new ClearedBuckets(
       database,
@@ -89,9 +89,9 @@ export class StoredRows {
     return (this.counts.get(bucket)?.records ?? 0) > 0;
   }
 
-  /** Returns the generation of the bucket's rows. Those of any other one must be ignored. */
-  generation(bucket: BucketId): number {
-    return this.counts.get(bucket)?.generation ?? 0;
+  /** Returns the edition of the bucket's rows. Those of any other one must be ignored. */
+  edition(bucket: BucketId): number {
+    return this.counts.get(bucket)?.edition ?? 0;
   }
 
   /** Stops deleting void rows. */
@@ -149,7 +149,7 @@ export class StoredRows {
       const counts = this.countsOf(bucket);
       for (const record of records) {
         const { key, value, version } = record;
-        batch.put(recordKey(bucket, counts.generation, key), value, version, 0);
+        batch.put(recordKey(bucket, counts.edition, key), value, version, 0);
         counts.change(null, sizeOf([record]));
       }
       this.putCounts(batch, bucket);
@@ -168,7 +168,7 @@ export class StoredRows {
     memory.setStoredSize(place, size);
     const value = memory.valueBytes(place);
     if (value === null && stored === null) return 0;
-    const rowKey = recordKeyOf(bucket, counts.generation, memory.keyBytes(place));
+    const rowKey = recordKeyOf(bucket, counts.edition, memory.keyBytes(place));
     batch.put(rowKey, value, memory.version(place), stored ?? 0);
     return rowKey.length + (size ?? 0);
   }
@@ -193,12 +193,10 @@ export class StoredRows {
     await this.lastLoad;
     const cleared = [...buckets]
       .filter(([bucket, part]) => part.cleared && this.has(bucket))
-      .map(
-        ([bucket]) => [bucket, new RowCounts((this.generation(bucket) + 1) % GENERATIONS)] as const,
-      );
+      .map(([bucket]) => [bucket, new RowCounts((this.edition(bucket) + 1) % EDITIONS)] as const);
     if (cleared.length === 0) return;
     const marks = cleared.flatMap(([bucket, counts]) => {
-      const key = voidKey(bucket, this.generation(bucket));
+      const key = voidKey(bucket, this.edition(bucket));
       return [countsRow(bucket, counts), { type: 'put', key, value: key } as const];
     });
     // If the disk lost the end of the log, which records that the buckets were dropped, they would

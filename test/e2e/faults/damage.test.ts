@@ -26,8 +26,8 @@ const keys = Array.from({ length: 300 }, (_, at) => `key ${at}`);
 type Rows = ClassicLevel<Buffer, Buffer>;
 
 function rowOf(rows: Rows, key: string, bucket = bucketInPool(key, PARAMETERS)): Buffer {
-  const [, { generation }] = decodeCounts(countsKey(bucket), rows.getSync(countsKey(bucket))!);
-  return recordKey(bucket, generation, key);
+  const [, { edition }] = decodeCounts(countsKey(bucket), rows.getSync(countsKey(bucket))!);
+  return recordKey(bucket, edition, key);
 }
 
 async function withRows<T>(directory: string, use: (rows: Rows) => Promise<T>): Promise<T> {
@@ -104,7 +104,8 @@ test('damaged and lost rows are copied again from another replica; other differe
 
   expect(await victim.stop()).toBe(0);
   await withRows(victim.directory, async (rows) => {
-    expect(await rows.get(block(rows))).toEqual(history);
+    // The checksum covers the row key, which has another edition now.
+    expect((await rows.get(block(rows)))?.subarray(4)).toEqual(history?.subarray(4));
     for (const key of [hurt, lost]) {
       expect((await rows.get(rowOf(rows, key)))?.toString('latin1')).toMatch(`value of ${key}`);
     }

@@ -61,13 +61,13 @@ class Clearing {
 
   async clear(bucket: number): Promise<void> {
     await this.database.put(voidKey(bucket, 0), Buffer.from('x'));
-    this.counts.set(bucket, { records: 0, bytes: 0, generation: 1 });
+    this.counts.set(bucket, { records: 0, bytes: 0, edition: 1 });
     this.rows.wake();
   }
 }
 
 describe('void rows', () => {
-  test('go with their marks; rows of other buckets and of the next generation stay', async () => {
+  test('go with their marks; rows of other buckets and of the next edition stay', async () => {
     await withRows(async (database) => {
       const clearing = new Clearing(database);
       await clearing.clear(1);

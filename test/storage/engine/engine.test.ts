@@ -309,7 +309,7 @@ describe('the engine', () => {
     await engine.close();
     await raw(directory, async (rows) => {
       await rows.put(OPEN_KEY, Buffer.from('another boot'));
-      const { key: name, value } = countsRow(1, { records: 0, bytes: 0, generation: 1 });
+      const { key: name, value } = countsRow(1, { records: 0, bytes: 0, edition: 1 });
       await rows.put(name, value);
     });
     const again = await open(directory);

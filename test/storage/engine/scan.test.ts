@@ -6,7 +6,7 @@ import * as fc from 'fast-check';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import type { PageRequest } from '../../../src/core/protocol/outbox.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
-import { bucketOf, generationOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
+import { bucketOf, editionOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
 import type { ScanPage } from '../../../src/storage/engine/scan.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
@@ -55,12 +55,12 @@ const step = fc.record({
   pages: fc.array(page, { minLength: 2, maxLength: 4 }),
 });
 
-test('row keys have the order of their keys, whatever the bucket and its generation', () => {
+test('row keys have the order of their keys, whatever the bucket and its edition', () => {
   const row = fc.tuple(fc.nat(2 ** 15 - 1), fc.nat(2 ** 24 - 1), key);
   fc.assert(
     fc.property(row, row, (left, right) => {
       const rowKey = recordKey(...left);
-      expect([bucketOf(rowKey), generationOf(rowKey), keyOf(rowKey)]).toEqual(left);
+      expect([bucketOf(rowKey), editionOf(rowKey), keyOf(rowKey)]).toEqual(left);
       if (left[2] < right[2]) expect(rowKey.compare(recordKey(...right))).toBe(-1);
     }),
   );
