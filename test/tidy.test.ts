@@ -225,8 +225,12 @@ describe('names', () => {
         ([, name]) => ({ path, name }),
       ),
     );
+    // The public types of the library have the short names that its users expect.
+    const isPublic = ({ path }: { path: string }): boolean => path.startsWith('src/client/api/');
     const twice = declared.filter((one) =>
-      declared.some((other) => other !== one && other.name === one.name),
+      declared.some(
+        (other) => other !== one && other.name === one.name && isPublic(other) === isPublic(one),
+      ),
     );
     expect(twice).toEqual([]);
   });

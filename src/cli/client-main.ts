@@ -2,7 +2,6 @@ import process from 'node:process';
 
 import { type Command, CommanderError, InvalidArgumentError } from 'commander';
 
-import type { ClientOptions } from '../client/index.js';
 import type { ViewSource } from '../client/view-source.js';
 import { LIMITS } from '../core/common/limits.js';
 import { addBackupCommands } from './commands/backup.js';
@@ -37,7 +36,7 @@ import {
 import { Output } from './output.js';
 import { runProgram } from './run-program.js';
 import { misplacedFlag, refuseChangedProgram, refuseIgnoredOptions } from './usage.js';
-import { Session, type Surroundings } from './session.js';
+import { Session, type Surroundings, connectOptionsOf, type Target } from './session.js';
 
 /** After Ctrl-C a command has this time to report what it has done. */
 const FAREWELL_MS = 500;
@@ -236,7 +235,8 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
     stdout: process.stdout,
     stderr: process.stderr,
     interrupted,
-    connect: async (options) => (await import('../client/index.js')).connect(options),
+    connect: async (options) =>
+      (await import('../client/index.js')).connect(connectOptionsOf(options)),
     status: (options) => withViews(options, (source) => source.status()),
     leaders: (options) => withViews(options, (source) => source.listLeaders()),
     answering: (options, addresses) =>
@@ -248,21 +248,18 @@ export function processSurroundings(interrupted: AbortSignal): Surroundings {
       const { connect } = await import('../client/index.js');
       const { tryBuckets } = await import('../client/trial.js');
       const timeoutMs = Math.min(TRIAL_MS, options.timeoutMs ?? TRIAL_MS);
-      const client = await connect({ ...options, timeoutMs });
+      const client = await connect(connectOptionsOf({ ...options, timeoutMs }));
       try {
         return await tryBuckets(client);
       } finally {
-        client.close();
+        await client.close({ timeoutMs: 0 });
       }
     },
     runProgram,
   };
 }
 
-async function withViews<T>(
-  options: ClientOptions,
-  use: (source: ViewSource) => Promise<T>,
-): Promise<T> {
+async function withViews<T>(options: Target, use: (source: ViewSource) => Promise<T>): Promise<T> {
   const { leader = '', server = '', timeoutMs = 0 } = options;
   const views = await import('../client/view-source.js');
   const { credentialsOf } = await import('../transport/security/credentials.js');

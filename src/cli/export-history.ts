@@ -1,23 +1,19 @@
-import type { Bytes, KvsError, OrderedNamespace, WatchedChange } from '../client/index.js';
+import type { Bytes, KvsError } from '../client/index.js';
+import type { DetailedEvent, DetailedNamespace } from '../client/internal.js';
 import type { Session } from './session.js';
-import { refuseUnlessOrdered } from './ordered-keys.js';
+import { refuseUnlessOrdered } from './keys.js';
 import { bytesField, printable } from './output.js';
 
 /** A transaction, or a key that is older than the history. */
-interface Exported extends WatchedChange {
+interface Exported extends Omit<DetailedEvent, 'token'> {
   readonly kind: 'change' | 'unchanged';
 }
 
 /** Prints every transaction that is kept, and then the keys that none of them changed. */
 export async function exportHistory(session: Session, prefix: Bytes): Promise<void> {
-  const { namespace, output, surroundings } = session;
-  await session.withClient(async (client) => {
-    const keys = namespace === undefined ? client : await client.namespace(namespace);
-    if (namespace === undefined || !keys.isOrdered) {
-      refuseUnlessOrdered(keys, '--history', true);
-      return;
-    }
-    const space = await client.ordered(namespace);
+  const { output, surroundings } = session;
+  await session.withKeys(async ({ keys: space, isOrdered }) => {
+    refuseUnlessOrdered(isOrdered, '--history', true);
     for await (const exported of historyOf(space, prefix, surroundings.interrupted)) {
       if (surroundings.interrupted.aborted) return;
       await output.write(output.json ? jsonOf(exported) : textOf(session, exported));
@@ -27,18 +23,17 @@ export async function exportHistory(session: Session, prefix: Bytes): Promise<vo
 
 /** Ends with the transaction that was the newest one at the start. */
 async function* historyOf(
-  space: OrderedNamespace,
+  space: DetailedNamespace,
   prefix: Bytes,
   signal: AbortSignal,
 ): AsyncGenerator<Exported> {
-  // Unlike `revision()`, an empty transaction needs no permission for other keys.
-  const { revision: newest } = await space.transact({ do: [] });
+  const newest = await space.revision();
   let oldest = 0;
   let hasBegun = false;
   while (oldest < newest) {
     try {
       const options = { after: oldest, previous: true, progressMs: 1, signal };
-      for await (const { revision, changes } of space.watch({ prefix }, options)) {
+      for await (const { revision, changes } of await space.watch({ prefix }, options)) {
         if (revision <= newest && changes.length > 0) {
           hasBegun = true;
           yield { kind: 'change', revision, changes };
@@ -53,9 +48,9 @@ async function* historyOf(
   }
   if (oldest === 0) return;
   // These keys come last, because the oldest transactions may be removed at any moment.
-  for await (const found of space.scan({ prefix, at: Math.max(oldest, newest) })) {
-    if (found.modified > oldest) continue;
-    yield { kind: 'unchanged', revision: found.modified, changes: [found] };
+  for await (const found of space.scan({ prefix }, { at: Math.max(oldest, newest) })) {
+    if (found.version > oldest) continue;
+    yield { kind: 'unchanged', revision: found.version, changes: [found] };
   }
 }
 

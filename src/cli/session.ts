@@ -3,12 +3,14 @@ import type { Readable } from 'node:stream';
 
 import type { Command } from 'commander';
 
-import type { Bytes, ClientOptions, KvsClient, OrderedNamespace } from '../client/index.js';
+import type { Bytes, KvsClient, ConnectOptions } from '../client/index.js';
 import type { Trial } from '../client/trial.js';
+import { type DetailedNamespace, internals } from '../client/internal.js';
+import type { ClientIdentity } from '../transport/security/credentials.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit } from './exit-code.js';
-import { type Keys, keysIn } from './ordered-keys.js';
+import { type Keys, keysIn } from './keys.js';
 import { Output, printable, type Terminal } from './output.js';
 import type { ProgramOptions } from './run-program.js';
 
@@ -21,17 +23,31 @@ export interface Surroundings {
   readonly stderr: Terminal;
   /** Aborted by Ctrl-C. */
   readonly interrupted: AbortSignal;
-  connect(options: ClientOptions): Promise<KvsClient>;
+  connect(options: Target): Promise<KvsClient>;
   /** Queries the view leader. Works before the cluster has any server. */
-  status(options: ClientOptions): Promise<GetStatusResponse>;
+  status(options: Target): Promise<GetStatusResponse>;
   /** Queries the active view leader, or else a standby. */
-  leaders(options: ClientOptions): Promise<ListLeadersResponse>;
+  leaders(options: Target): Promise<ListLeadersResponse>;
   /** Reads and writes as a client does, without changing anything. */
-  tryBuckets(options: ClientOptions): Promise<Trial>;
+  tryBuckets(options: Target): Promise<Trial>;
   /** Returns those of the addresses at which a server answers. */
-  answering(options: ClientOptions, addresses: readonly string[]): Promise<string[]>;
+  answering(options: Target, addresses: readonly string[]): Promise<string[]>;
   /** Runs a program. Resolves to its exit code. */
   readonly runProgram: (argv: readonly string[], options: ProgramOptions) => Promise<number>;
+}
+
+/** The global options that say how to connect. */
+export interface Target extends Pick<ClientIdentity, 'certsDir' | 'user' | 'token'> {
+  readonly leader?: string;
+  readonly server?: string;
+  readonly timeoutMs?: number;
+}
+
+/** Returns the options with which the library connects to a target. */
+export function connectOptionsOf(target: Target): ConnectOptions {
+  const { leader, server, certsDir: directory, user, token, timeoutMs } = target;
+  const tls = (directory ?? user) === undefined ? undefined : { directory, user };
+  return { addresses: leader || undefined, gateways: server || undefined, tls, token, timeoutMs };
 }
 
 interface GlobalOptions {
@@ -66,7 +82,7 @@ export class Session {
   }
 
   /** Addresses, identity and timeout for the client. */
-  get target(): ClientOptions {
+  get target(): Target {
     const { leader, server, timeout, certsDir, user, tokenFile } =
       this.program.opts<GlobalOptions>();
     // A token replaces a user that is only a default.
@@ -109,34 +125,26 @@ export class Session {
     try {
       await use(client);
     } finally {
-      client.close();
+      // A command has awaited what it needs, or was interrupted.
+      await client.close({ timeoutMs: 0 });
     }
   }
 
   /** Runs a command on keys, in `--namespace` if that is given. */
   async withKeys(use: (keys: Keys) => Promise<void>): Promise<void> {
-    const { namespace } = this;
-    await this.withClient(async (client) => {
-      await use(namespace === undefined ? client : await keysIn(client, namespace));
-    });
-  }
-
-  /** Passes on a client for `--namespace`, or for keys without one. */
-  async withSpace(use: (client: KvsClient) => Promise<void>): Promise<void> {
-    const { namespace } = this;
-    await this.withClient(async (client) => {
-      await use(namespace === undefined ? client : await client.namespace(namespace));
-    });
+    await this.withClient(async (client) => use(await keysIn(client, this.namespace)));
   }
 
   /** Passes on the ordered namespace of `--namespace`. */
-  async withOrdered(use: (space: OrderedNamespace) => Promise<void>): Promise<void> {
+  async withOrdered(use: (space: DetailedNamespace) => Promise<void>): Promise<void> {
     const { namespace } = this;
     if (namespace === undefined) {
       const hint = 'name it with --namespace or KVS_NAMESPACE';
       throw CommandError.usage('this command needs an ordered namespace', hint);
     }
-    await this.withClient(async (client) => use(await client.ordered(namespace)));
+    await this.withClient((client) => {
+      return use(internals(client.namespace(namespace, { kind: 'ordered' })).detailed);
+    });
   }
 
   /** Returns a value argument, or all of standard input for `-`. */

@@ -1,4 +1,4 @@
-import type { Action, Bytes, Condition, Selection } from '../client/index.js';
+import type { Action, Bytes, Condition, Range } from '../client/index.js';
 import { CommandError } from './exit-code.js';
 
 /** Parses the lines of `kvs-client txn`, which are those of `etcdctl txn`. */
@@ -14,7 +14,7 @@ const CONDITION = new RegExp(
 );
 const ONE_WORD = new RegExp(String.raw`(?:${WORD})(?:\s+|$)`, 'gy');
 
-/** The names of each field: that of the library, then those of etcdctl. */
+/** The names of each field, including those of etcdctl. */
 const FIELDS = [
   ['value', 'val'],
   ['created', 'create', 'c'],
@@ -43,7 +43,8 @@ export function conditionIn(line: string, place: string, keyOf: KeyOf): Conditio
   const keys = selectionOf(first, end && keyOf(unquoted(end, place)), prefix !== undefined);
   return {
     ...(keys ?? { key: first }),
-    [field]: bound === undefined ? wanted : { [bound]: wanted },
+    // In etcdctl the version is the number of writes.
+    [field === 'modified' ? 'version' : field]: bound === undefined ? wanted : { [bound]: wanted },
   };
 }
 
@@ -85,7 +86,7 @@ function partsOf(
 }
 
 /** Returns null for a single key. As in etcd, an empty end also means a single key. */
-function selectionOf(start: Bytes, end: Bytes | undefined, isPrefix: boolean): Selection | null {
+function selectionOf(start: Bytes, end: Bytes | undefined, isPrefix: boolean): Range | null {
   if (isPrefix) return { prefix: start };
   return end === undefined || end.length === 0 ? null : { start, end };
 }

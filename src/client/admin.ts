@@ -1,48 +1,49 @@
 import { createHash, randomBytes } from 'node:crypto';
 
-import { clock } from '../runtime/clock.js';
-import type { Permission, RebalanceSteering, RevokedPermission } from './types.js';
-import type { SettingsChange } from '../core/view-leader/cluster-settings.js';
-import type { HistoryLimits, Mode } from '../core/view/namespace.js';
-import type {
-  AddShardMemberResponse,
-  ChangeSettingsResponse,
-  ChangeViewResponse,
-  CreateNamespaceResponse,
-  DeleteNamespaceResponse,
-  DrainServerResponse,
-  GrantAccessRequest,
-  GrantAccessResponse,
-  PreviewPlacementResponse,
-  RemoveServerResponse,
-  RemoveShardResponse,
-  ReshardResponse,
-  RevokeAccessResponse,
-  RevokeTokenResponse,
-  Shard,
-  SteerRebalanceResponse,
-  UserAccess,
-} from '../wire/gen/kvs/v1/leader.js';
+import { Code } from '../core/common/codes.js';
+import type { Key } from '../core/common/ids.js';
+import { LIMITS } from '../core/common/limits.js';
+import { bucketOf } from '../core/view/key-location.js';
 import {
+  DEFAULT_NAMESPACE,
+  isNamed,
+  keyIn,
+  liveNamespaces,
+  Mode,
+  type Namespace,
+  USUAL_HISTORY,
+} from '../core/view/namespace.js';
+import { MemberState, type View } from '../core/view/view.js';
+import { clock } from '../runtime/clock.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import type { GetStatusResponse, GrantAccessRequest } from '../wire/gen/kvs/v1/leader.js';
+import type * as api from './api/admin.js';
+import type { CallOptions } from './api/calls.js';
+import {
+  type ArgumentCheck,
+  BYTES,
+  CALL,
+  CALL_OPTIONS,
   check,
   checkCount,
-  DRAIN_OPTIONS,
-  DRY_RUN,
+  COUNT,
+  defined,
+  fields,
+  IS_SET,
   keyFrom,
-  MODE,
+  KIND,
+  listOf,
+  MS,
   NAME,
-  NAMES,
-  NAMESPACE_OPTIONS,
-  PERMISSION,
-  REMOVE_OPTIONS,
-  REVOKED_PERMISSION,
-  REVOKED_TOKEN,
-  SERVER_COUNT,
-  SETTINGS,
-  SHARD,
-  STEERING,
-  TOKEN_OPTIONS,
+  NONE,
+  optional,
+  TEXT,
+  TTL_MS,
+  whole,
 } from './arguments.js';
+import { Binding } from './store/binding.js';
+import { rangeOfKey } from './ordered/ordered-store.js';
+import { assertNotAborted, untilAborted } from './signals.js';
 import type { AnswerOf, LeaderMethod, RequestOf, ViewSource } from './view-source.js';
 
 const SERVERS = '`kvs-client members` lists the servers';
@@ -52,234 +53,310 @@ const SCOPES = '`kvs-client namespace list` shows the namespaces';
 /** Random bytes of a token. */
 const TOKEN_BYTES = 32;
 
-/** Operator commands to the view leader. */
-export class Admin {
-  constructor(private readonly views: ViewSource) {}
+const LEAVE_OUT = 'leave the field out if that is meant';
+const REPLICAS = optional(whole(1, LIMITS.replicas));
+const SHARD = whole(1, LIMITS.servers);
+const DRY_RUN = fields<api.DryRunOptions>({ ...CALL, dryRun: IS_SET });
+const NAMESPACE_OPTIONS = fields<api.NamespaceOptions>({
+  ...CALL,
+  kind: KIND,
+  ttlMs: optional(whole(0, LIMITS.ttlMs, MS)),
+  replicas: optional(whole(0, LIMITS.replicas)),
+  history: optional(fields<api.History>({ ms: COUNT, bytes: COUNT })),
+  previous: IS_SET,
+});
+const DRAIN_OPTIONS = fields<api.DrainOptions>({ ...CALL, undo: IS_SET });
+const REMOVE_OPTIONS = fields<api.RemoveOptions>({
+  ...CALL,
+  dryRun: IS_SET,
+  acceptDataLoss: IS_SET,
+});
+const RIGHTS = { read: IS_SET, write: IS_SET, admin: IS_SET };
+const PERMISSION = defined(
+  fields<api.Permission>({ namespace: optional(TEXT), prefix: optional(BYTES), ...RIGHTS }),
+  LEAVE_OUT,
+);
+const TOKEN_OPTIONS = defined(fields<api.TokenOptions>({ ...CALL, ttlMs: TTL_MS }), LEAVE_OUT, [
+  'ttlMs',
+]);
+const REVOKED_TOKEN = defined(
+  fields<api.RevokeTokenOptions>({ ...CALL, id: optional(NAME) }),
+  LEAVE_OUT,
+  ['id'],
+);
+const STEERING = fields<api.Steering>({ paused: IS_SET, rateBytes: COUNT, cancel: IS_SET });
+const PREVIEWED = fields<api.PreviewedServers>({
+  added: optional(whole(0, LIMITS.servers)),
+  without: optional(listOf(NAME)),
+});
+const SETTINGS = fields<api.Settings>({
+  replicas: REPLICAS,
+  minInSync: REPLICAS,
+  rebalanceRateBytes: COUNT,
+  slowAfterMs: COUNT,
+});
+const LOCATE_OPTIONS = fields<api.LocateOptions>({ ...CALL, namespace: optional(NAME) });
 
-  /**
-   * Removes a server that is gone. Refused (`DATA_LOSS`) while it has the only in-sync copy of a
-   * bucket, unless the loss is accepted. Such buckets return to the most complete copy on a live
-   * server, or become empty if there is none. `dryRun` only reports what would be lost.
-   */
-  async removeServer(
-    id: string,
-    options: { readonly acceptDataLoss?: boolean; readonly dryRun?: boolean } = {},
-  ): Promise<RemoveServerResponse> {
-    checkCount(arguments.length, 2);
-    check('id', id, NAME);
-    check('options', options, REMOVE_OPTIONS);
-    const { acceptDataLoss = false, dryRun = false } = options;
-    const request = { id, acceptDataLoss, dryRun };
-    return this.ask('removeServer', request, SERVERS, request.dryRun);
-  }
+/** Returns the administration of a client; `api/admin.ts` documents it. `own`: its namespace. */
+export function adminOf(own: Binding): api.Admin {
+  const { stores } = own;
+  const { connection } = stores;
+  const { views } = connection;
 
-  /**
-   * Chooses the servers that hold the data, all in one view change. Resolves when the change is
-   * planned; `status` reports its progress.
-   */
-  async changeView(
-    servers: readonly string[],
-    options: { readonly dryRun?: boolean } = {},
-  ): Promise<ChangeViewResponse> {
-    checkCount(arguments.length, 2);
-    check('servers', servers, NAMES);
-    check('options', options, DRY_RUN);
-    const request = { servers: [...servers], dryRun: options.dryRun === true };
-    return this.ask('changeView', request, SERVERS, request.dryRun);
-  }
-
-  /** Moves all data off a server, which serves until that is done. `undo` cancels it. */
-  async drainServer(
-    id: string,
-    options: { readonly undo?: boolean } = {},
-  ): Promise<DrainServerResponse> {
-    checkCount(arguments.length, 2);
-    check('id', id, NAME);
-    check('options', options, DRAIN_OPTIONS);
-    const request = { id, undo: options.undo === true };
-    return this.ask('drainServer', request);
-  }
-
-  /**
-   * Creates a namespace; creating the same one again changes nothing. Its values expire after
-   * `ttlMs`; 0 means never. Each has `replicas` copies, 1 to 16; 0 means as many as in the cluster.
-   */
-  async createNamespace(
-    name: string,
-    mode: Mode,
-    options: {
-      readonly ttlMs?: number;
-      readonly replicas?: number;
-      readonly history?: HistoryLimits;
-      /** Writes log the values that they replace, so that a watch can ask for `previous`. */
-      readonly previous?: boolean;
-    } = {},
-  ): Promise<CreateNamespaceResponse> {
-    checkCount(arguments.length, 3);
-    check('name', name, NAME);
-    check('mode', mode, MODE);
-    check('options', options, NAMESPACE_OPTIONS);
-    const { ttlMs = 0, replicas = 0, history, previous } = options;
-    const request = { name, mode: mode as number, ttlMs, replicas, history, previous };
-    const answer = await this.ask('createNamespace', request, NAMESPACES);
-    await this.views.reach(answer.epoch);
-    return answer;
-  }
-
-  /** Deletes a namespace. Its keys are refused from now on, and the servers remove its records. */
-  async deleteNamespace(name: string): Promise<DeleteNamespaceResponse> {
-    checkCount(arguments.length, 1);
-    check('name', name, NAME);
-    return this.ask('deleteNamespace', { name }, NAMESPACES);
-  }
-
-  /**
-   * Changes settings of the cluster; `view().parameters` has the current ones. The answer describes
-   * the effects. `dryRun` changes nothing.
-   */
-  async changeSettings(
-    wanted: SettingsChange,
-    options: { readonly dryRun?: boolean } = {},
-  ): Promise<ChangeSettingsResponse> {
-    checkCount(arguments.length, 2);
-    check('wanted', wanted, SETTINGS);
-    check('options', options, DRY_RUN);
-    const request = { ...wanted, dryRun: options.dryRun === true };
-    return this.ask('changeSettings', request, SERVERS, request.dryRun);
-  }
-
-  /** Pauses, resumes or cancels a rebalance, or changes its rate. Resolves when in force. */
-  async steerRebalance(steering: RebalanceSteering): Promise<SteerRebalanceResponse> {
-    checkCount(arguments.length, 1);
-    check('steering', steering, STEERING);
-    const request = { ...steering, cancel: steering.cancel === true };
-    return this.ask('steerRebalance', request);
-  }
-
-  /** Previews the moves if `added` servers joined and those in `without` left. */
-  async previewPlacement(
-    added: number,
-    without: readonly string[] = [],
-  ): Promise<PreviewPlacementResponse> {
-    checkCount(arguments.length, 2);
-    check('added', added, SERVER_COUNT);
-    check('without', without, NAMES);
-    const request = { added, without: [...without] };
-    return this.ask('previewPlacement', request, SERVERS, true);
-  }
-
-  /** Returns the shards of a cluster with the policy `shards`, their servers and key counts. */
-  async shards(): Promise<Shard[]> {
-    checkCount(arguments.length, 0);
-    const { shards } = await this.ask('listShards', {}, SERVERS, true);
-    return shards;
-  }
-
-  /** Lets a server take over the identity, table and data of a shard. */
-  async addShardMember(shard: number, id: string): Promise<AddShardMemberResponse> {
-    checkCount(arguments.length, 2);
-    check('shard', shard, SHARD);
-    check('id', id, NAME);
-    return this.ask('addShardMember', { shard, id });
-  }
-
-  /** Changes the number of shards. Refused if there are fewer than two servers for each. */
-  async reshard(
-    shards: number,
-    options: { readonly dryRun?: boolean } = {},
-  ): Promise<ReshardResponse> {
-    checkCount(arguments.length, 2);
-    check('shards', shards, SHARD);
-    check('options', options, DRY_RUN);
-    const request = { shards, dryRun: options.dryRun === true };
-    return this.ask('reshard', request, SERVERS, request.dryRun);
-  }
-
-  /** Drains the servers of a shard. Its data moves to the other shards. */
-  async removeShard(shard: number): Promise<RemoveShardResponse> {
-    checkCount(arguments.length, 1);
-    check('shard', shard, SHARD);
-    return this.ask('removeShard', { shard });
-  }
-
-  /**
-   * Grants a permission to the client whose certificate or token has this name. Granting the same
-   * permission again changes nothing.
-   */
-  async grantAccess(name: string, permission: Permission): Promise<GrantAccessResponse> {
-    checkCount(arguments.length, 2);
-    check('name', name, NAME);
-    check('permission', permission, PERMISSION);
-    const request = accessRequest(name, permission);
-    return this.ask('grantAccess', request, SCOPES);
-  }
-
-  /** Revokes a permission, which must have the namespace and prefix with which it was granted. */
-  async revokeAccess(name: string, permission: RevokedPermission): Promise<RevokeAccessResponse> {
-    checkCount(arguments.length, 2);
-    check('name', name, NAME);
-    check('permission', permission, REVOKED_PERMISSION);
-    const request = { ...accessRequest(name, permission), all: permission.all === true };
-    return this.ask('revokeAccess', request, USERS);
-  }
-
-  /**
-   * Creates a bearer token. The user's other tokens stay valid; it may have 8. The cluster stores
-   * only the hash, so the token cannot be shown again. It expires after `ttlMs`; by default never.
-   */
-  async createToken(name: string, options: { readonly ttlMs?: number } = {}): Promise<string> {
-    checkCount(arguments.length, 2);
-    check('name', name, NAME);
-    check('options', asPassed(arguments), TOKEN_OPTIONS);
-    const token = `${name}.${randomBytes(TOKEN_BYTES).toString('base64url')}`;
-    const hash = createHash('sha256').update(token).digest();
-    const expiresMs = options.ttlMs === undefined ? 0 : clock.wallMs() + options.ttlMs;
-    const request = { name, hash, expiresMs };
-    await this.ask('createToken', request, USERS);
-    return token;
-  }
-
-  /**
-   * Ends the token with the `id` that `listUsers` shows, or all tokens of the user, at once. The
-   * user keeps its permissions.
-   */
-  async revokeToken(
-    name: string,
-    options: { readonly id?: string } = {},
-  ): Promise<RevokeTokenResponse> {
-    checkCount(arguments.length, 2);
-    check('name', name, NAME);
-    check('options', asPassed(arguments), REVOKED_TOKEN);
-    const request = { name, id: options.id };
-    return this.ask('revokeToken', request, USERS);
-  }
-
-  /** Returns the clients that have permissions or a token. */
-  async listUsers(): Promise<UserAccess[]> {
-    checkCount(arguments.length, 0);
-    const { users } = await this.ask('listUsers', {}, USERS, true);
-    return users;
-  }
-
-  private ask<M extends LeaderMethod>(
+  /** Defines a method. `accepted` checks its arguments by name. The last one are the options. */
+  const method =
+    <Args extends unknown[], T>(
+      name: string,
+      accepted: Readonly<Record<string, ArgumentCheck>>,
+      run: (...args: Required<Args>) => Promise<T>,
+    ) =>
+    async (...given: Args): Promise<T> => {
+      const kinds = Object.entries({ ...accepted, options: accepted['options'] ?? CALL_OPTIONS });
+      checkCount(given.length, kinds.length);
+      const args = kinds.map(([argument, kind], at) => {
+        // Without options these methods do more, so a variable that is undefined must not pass.
+        const isLeftOut = name.startsWith('tokens.') ? at >= given.length : given[at] === undefined;
+        const value = argument === 'options' && isLeftOut ? NONE : given[at];
+        check(argument, value, kind);
+        return value;
+      });
+      return connection.call(() => ({ method: `admin.${name}` }), async () => run(...(args as Required<Args>)));
+    };
+  const ask = <M extends LeaderMethod>(
     name: M,
     request: RequestOf<M>,
+    options: CallOptions,
     hint = SERVERS,
-    isRead = false,
-  ): Promise<AnswerOf<M>> {
-    return this.views.askLeader(name, request, { hint, isRead });
-  }
+  ) => askLeader(views, name, request, options, hint);
+  const view = async ({ signal, timeoutMs }: CallOptions): Promise<View> => {
+    assertNotAborted(signal);
+    return untilAborted(views.current(timeoutMs), signal);
+  };
+
+  return {
+    namespaces: {
+      create: method(
+        'namespaces.create',
+        { name: NAME, options: NAMESPACE_OPTIONS },
+        (name, options) => createNamespace(views, name, options),
+      ),
+      delete: method('namespaces.delete', { name: NAME }, async (name, options) =>
+        reached(views, await ask('deleteNamespace', { name }, options, NAMESPACES)),
+      ),
+      list: method('namespaces.list', {}, async (options) => {
+        const present = await view(options);
+        return liveNamespaces(present).map((one) => infoOf(one, present));
+      }),
+    },
+    servers: {
+      drain: method('servers.drain', { id: NAME, options: DRAIN_OPTIONS }, (id, options) =>
+        ask('drainServer', { id, undo: options.undo === true }, options),
+      ),
+      remove: method('servers.remove', { id: NAME, options: REMOVE_OPTIONS }, (id, options) => {
+        const { acceptDataLoss = false, dryRun = false } = options;
+        return ask('removeServer', { id, acceptDataLoss, dryRun }, options);
+      }),
+      choose: method('servers.choose', { ids: listOf(NAME), options: DRY_RUN }, (ids, options) =>
+        ask('changeView', { servers: [...ids], dryRun: options.dryRun === true }, options),
+      ),
+    },
+    users: {
+      list: method('users.list', {}, async (options) => {
+        const { users } = await ask('listUsers', {}, options, USERS);
+        return users.map((user) => ({
+          ...user,
+          grants: user.grants.map((one) => ({
+            ...one,
+            namespace: one.namespace || DEFAULT_NAMESPACE.name,
+          })),
+        }));
+      }),
+      grant: method(
+        'users.grant',
+        { name: NAME, permission: PERMISSION },
+        (name, permission, options) =>
+          ask('grantAccess', accessRequest(name, permission), options, SCOPES),
+      ),
+      revoke: method(
+        'users.revoke',
+        { name: NAME, permission: PERMISSION },
+        (name, permission, options) =>
+          ask('revokeAccess', { ...accessRequest(name, permission), all: false }, options, USERS),
+      ),
+      remove: method('users.remove', { name: NAME }, (name, options) =>
+        ask('revokeAccess', { ...accessRequest(name, {}), all: true }, options, USERS),
+      ),
+    },
+    tokens: {
+      create: method(
+        'tokens.create',
+        { user: NAME, options: TOKEN_OPTIONS },
+        async (name, options) => {
+          const token = `${name}.${randomBytes(TOKEN_BYTES).toString('base64url')}`;
+          const hash = createHash('sha256').update(token).digest();
+          const expiresMs = options.ttlMs === undefined ? 0 : clock.wallMs() + options.ttlMs;
+          await ask('createToken', { name, hash, expiresMs }, options, USERS);
+          return token;
+        },
+      ),
+      revoke: method('tokens.revoke', { user: NAME, options: REVOKED_TOKEN }, (name, options) =>
+        ask('revokeToken', { name, id: options.id }, options, USERS),
+      ),
+    },
+    shards: {
+      list: method('shards.list', {}, async (options) => {
+        const { shards } = await ask('listShards', {}, options);
+        return shards.map((shard) => ({
+          ...shard,
+          members: shard.members.map((one) => ({ ...one, state: stateOf(one.state) })),
+        }));
+      }),
+      addServer: method('shards.addServer', { shard: SHARD, id: NAME }, (shard, id, options) =>
+        ask('addShardMember', { shard, id }, options),
+      ),
+      resize: method('shards.resize', { shards: SHARD, options: DRY_RUN }, (shards, options) =>
+        ask('reshard', { shards, dryRun: options.dryRun === true }, options),
+      ),
+      remove: method('shards.remove', { shard: SHARD }, (shard, options) =>
+        ask('removeShard', { shard }, options),
+      ),
+    },
+    rebalance: {
+      steer: method('rebalance.steer', { steering: STEERING }, (steering, options) =>
+        ask('steerRebalance', { ...steering, cancel: steering.cancel === true }, options),
+      ),
+      preview: method('rebalance.preview', { servers: PREVIEWED }, (servers, options) => {
+        const { added = 0, without = [] } = servers;
+        return ask('previewPlacement', { added, without: [...without] }, options);
+      }),
+    },
+    settings: {
+      get: method('settings.get', {}, async (options) => {
+        const { parameters } = await view(options);
+        const { replicaCount: replicas, minInSync, rebalanceRateBytes, slowAfterMs } = parameters;
+        return { replicas, minInSync, rebalanceRateBytes, slowAfterMs };
+      }),
+      change: method(
+        'settings.change',
+        { settings: SETTINGS, options: DRY_RUN },
+        async (settings, options) => {
+          const request = { ...settings, dryRun: options.dryRun === true };
+          return reached(views, await ask('changeSettings', request, options));
+        },
+      ),
+    },
+    status: method('status', {}, async ({ signal, timeoutMs }) => {
+      assertNotAborted(signal);
+      return statusOf(await untilAborted(views.status(timeoutMs), signal));
+    }),
+    locate: method('locate', { key: BYTES, options: LOCATE_OPTIONS }, (key, options) => {
+      const name = rangeOfKey(keyFrom(key)).start;
+      const binding =
+        options.namespace === undefined ? own : new Binding(stores, options.namespace);
+      return binding.use(options, async ({ space }) =>
+        locationOf(space, name, await view(options)),
+      );
+    }),
+  };
 }
 
-/** Returns the second argument. Unlike a default parameter, it keeps an explicit `undefined`. */
-function asPassed(given: ArrayLike<unknown>): unknown {
-  return given.length > 1 ? given[1] : {};
+export async function createNamespace(
+  views: ViewSource,
+  name: string,
+  options: api.NamespaceOptions,
+): Promise<api.Applied> {
+  const { kind = 'hashed', ttlMs = 0, replicas = 0, history: limits, previous } = options;
+  if (limits !== undefined && kind !== 'ordered') {
+    const why = 'only ordered namespaces have a history';
+    throw KvsError.ofCode(Code.Invalid, why, "add `kind: 'ordered'`, or leave `history` out");
+  }
+  const { ms = USUAL_HISTORY.ms, bytes = USUAL_HISTORY.bytes } = limits ?? {};
+  const history = kind === 'ordered' ? { ms, bytes } : undefined;
+  const mode: number = kind === 'causal' ? Mode.Causal : Mode.Strong;
+  const request = { name, mode, ttlMs, replicas, history, previous };
+  const { epoch } = await askLeader(views, 'createNamespace', request, options, NAMESPACES);
+  return reached(views, { epoch });
+}
+
+/** Sends a command. `hint`: what to do next if it is refused. */
+async function askLeader<M extends LeaderMethod>(
+  views: ViewSource,
+  name: M,
+  request: RequestOf<M>,
+  { signal, timeoutMs, dryRun = false }: api.DryRunOptions,
+  hint: string,
+): Promise<AnswerOf<M>> {
+  assertNotAborted(signal);
+  const isRead =
+    dryRun || name === 'listUsers' || name === 'listShards' || name === 'previewPlacement';
+  return untilAborted(views.askLeader(name, request, { hint, isRead, timeoutMs }), signal, !isRead);
+}
+
+/** Waits a moment for the view that has a change, so that the next call of this client sees it. */
+async function reached<T extends api.Applied>(views: ViewSource, answer: T): Promise<T> {
+  await views.reach(answer.epoch);
+  return answer;
 }
 
 function accessRequest(
   name: string,
-  { namespace = '', prefix = '', read = false, write = false, admin = false }: Permission,
+  { namespace = '', prefix = '', read = false, write = false, admin = false }: api.Permission,
 ): GrantAccessRequest {
-  const start = Buffer.from(keyFrom(prefix, 'prefix'), 'latin1');
-  return { name, namespace, prefix: start, read, write, admin };
+  return { name, namespace, prefix: Buffer.from(prefix), read, write, admin };
+}
+
+function infoOf(space: Namespace, { parameters }: View): api.NamespaceInfo {
+  const { name, mode, ttlMs, history } = space;
+  const kind = mode === Mode.Causal ? 'causal' : history === undefined ? 'hashed' : 'ordered';
+  const replicas = space.replicas || parameters.replicaCount;
+  const previous = kind === 'ordered' || space.previous === true;
+  return { name, kind, ttlMs, replicas, previous, ...(history && { history: { ...history } }) };
+}
+
+function stateOf(state: number): api.ServerStatus['state'] {
+  return state === MemberState.Up ? 'up' : state === MemberState.Down ? 'down' : 'replaced';
+}
+
+function statusOf(status: GetStatusResponse): api.ClusterStatus {
+  const { clusterId, epoch, records, underReplicated, unavailable, viewChange, brake } = status;
+  const servers = status.members.flatMap(({ member, buckets, primaries, bytes, ...rest }) => {
+    if (member === undefined) return [];
+    const { id, ordinal, address, zone, machine, drained } = member;
+    const held = { buckets, primaries, records: rest.records, bytes };
+    return { id, ordinal, address, zone, machine, state: stateOf(member.state), drained, ...held };
+  });
+  const {
+    phase = 'idle',
+    paused = false,
+    replicasPlanned = 0,
+    replicasMoved = 0,
+  } = viewChange ?? {};
+  return {
+    clusterId,
+    epoch,
+    servers,
+    viewLeaders: status.leaders.map(({ id, address, role }) => ({
+      id,
+      address,
+      active: role === 'active',
+    })),
+    records,
+    underReplicated,
+    unavailable,
+    rebalance: phase === 'idle' ? null : { paused, replicasPlanned, replicasMoved },
+    warnings: brake === '' ? status.warnings : [brake, ...status.warnings],
+  };
+}
+
+function locationOf({ number }: Namespace, key: Key, view: View): api.Location {
+  if (number === 0 && isNamed(key)) {
+    throw KvsError.ofCode(
+      Code.Invalid,
+      'keys that begin with the bytes ff ff are reserved for namespaces',
+    );
+  }
+  const bucket = bucketOf(keyIn(number, key), view);
+  const { epoch = 0, replicas: servers = [] } = view.rows[bucket] ?? {};
+  const replicas = servers.map((ordinal) => view.members.get(ordinal)?.address ?? '?');
+  return { bucket, epoch, primary: replicas[0] ?? '?', replicas };
 }

@@ -1,27 +1,14 @@
 import { types } from 'node:util';
 
-import type { SettingsChange } from '../core/view-leader/cluster-settings.js';
-import { LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
+import { Code } from '../core/common/codes.js';
 import type { Key } from '../core/common/ids.js';
-import { type HistoryLimits, Mode } from '../core/view/namespace.js';
-import { Code, CODES } from '../core/common/codes.js';
+import { LIMITS } from '../core/common/limits.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import type {
-  Bytes,
-  ClientOptions,
-  Permission,
-  RebalanceSteering,
-  RevokedPermission,
-  ScanOptions,
-  SetrWrite,
-  ValueOptions,
-  WriteOptions,
-} from './types.js';
+import type { Bytes, CallOptions } from './api/calls.js';
 
 /**
- * The arguments that the public methods accept. Types do not protect callers in JavaScript, so each
- * method checks its arguments first. `test/client/arguments.test.ts` fails for a method that does
- * not.
+ * Checks of arguments. Types do not protect callers in JavaScript, so each public method checks its
+ * arguments first. `test/client/arguments.test.ts` fails for a method that does not.
  */
 
 /** Why a value is refused. */
@@ -40,11 +27,12 @@ export type ArgumentCheck = (value: unknown) => Problem | null;
 /** Throws INVALID unless `kind` accepts the argument `name`. */
 export function check(name: string, value: unknown, kind: ArgumentCheck): void {
   const problem = kind(value);
-  if (problem === null) return;
-  const { name: code, exitCode, hint: usual } = CODES[Code.Invalid];
-  const { path, is, accepted, hint = usual } = problem;
-  const message = `${name}${path} ${is}; accepted: ${accepted}`;
-  throw new KvsError(code, message, hint, exitCode, false, 'not-done');
+  if (problem !== null) refuse(name, problem);
+}
+
+/** Throws INVALID for the argument `name`. */
+export function refuse(name: string, { path, is, accepted, hint }: Problem): never {
+  throw KvsError.ofCode(Code.Invalid, `${name}${path} ${is}; accepted: ${accepted}`, hint);
 }
 
 /** Throws INVALID if a method got more than `most` arguments, because it would ignore the rest. */
@@ -64,6 +52,17 @@ function typeOf(value: unknown): string {
   if (value === null || typeof value !== 'object') return value === null ? 'null' : typeof value;
   return Object.prototype.toString.call(value).slice('[object '.length, -1);
 }
+
+/** The default of options, which needs no check. */
+export const NONE = Object.freeze({});
+
+/** True for a plain object, also of another realm. */
+export function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
+  return Object.prototype.toString.call(value) === '[object Object]';
+}
+
+/** Accepts everything. The format of a handle checks values when it encodes them. */
+export const ANY: ArgumentCheck = () => null;
 
 export const BYTES: ArgumentCheck = (value) => {
   if (typeof value !== 'string') {
@@ -86,13 +85,16 @@ export const NAME: ArgumentCheck = (value) => {
   return TEXT(value);
 };
 
-export const LISTENER: ArgumentCheck = (value) =>
+export const FUNCTION: ArgumentCheck = (value) =>
   typeof value === 'function' ? null : refused(value, 'a function');
 
-export const MODE: ArgumentCheck = (value) =>
-  value === Mode.Strong || value === Mode.Causal
-    ? null
-    : refused(value, 'Mode.Strong or Mode.Causal');
+export function oneOf(...words: readonly string[]): ArgumentCheck {
+  const accepted = words.map((word) => `'${word}'`).join(', ');
+  return (value) => {
+    if (typeof value !== 'string') return refused(value, accepted);
+    return words.includes(value) ? null : { path: '', is: 'is another string', accepted };
+  };
+}
 
 /** `unit`: the counted unit, such as ` of ms`. */
 export function whole(least: number, most: number, unit = ''): ArgumentCheck {
@@ -127,20 +129,59 @@ export function fields<T extends object>(kinds: {
   const known = Object.entries<ArgumentCheck>(kinds);
   const names = known.map(([name]) => name).join(', ') || 'no options';
   return (value) => {
-    if (typeOf(value) !== 'Object') return refused(value, `an object with ${names}`);
-    const given = value as Readonly<Record<string, unknown>>;
+    if (!isRecord(value)) return refused(value, `an object with ${names}`);
     for (const [name, kind] of known) {
-      const problem = kind(given[name]);
+      const problem = kind(value[name]);
       if (problem !== null) return { ...problem, path: `.${name}${problem.path}` };
     }
-    for (const name in given) {
-      if (!Object.hasOwn(kinds, name) && Object.hasOwn(given, name)) {
+    for (const name in value) {
+      if (!Object.hasOwn(kinds, name) && Object.hasOwn(value, name)) {
         const problem = { path: `.${name}`, is: 'is unknown', accepted: names };
-        if (!Object.hasOwn(kinds, `${name}Ms`)) return problem;
-        return { ...problem, hint: `write \`${name}Ms\`, with a number of milliseconds` };
+        const [meant] = known.find(([one]) => one.endsWith('Ms') && isLike(name, one)) ?? [];
+        if (meant === undefined) return problem;
+        return { ...problem, hint: `write \`${meant}\`, with a number of milliseconds` };
       }
     }
     return null;
+  };
+}
+
+/** True if `name` is a shorter name of a duration, such as `ttl` or `ttlMs` of `ttlIfNewMs`. */
+function isLike(name: string, duration: string): boolean {
+  return duration.startsWith(name.replace(/Ms$/, ''));
+}
+
+/** Refuses a field beside any of `others`. A field that is false counts as absent. */
+export function either(kind: ArgumentCheck, one: string, others: readonly string[]): ArgumentCheck {
+  return (value) => {
+    const problem = kind(value);
+    if (problem !== null) return problem;
+    const given = value as Readonly<Record<string, unknown>>;
+    if ((given[one] ?? false) === false) return null;
+    const other = others.find((name) => (given[name] ?? false) !== false);
+    if (other === undefined) return null;
+    return { path: `.${one}`, is: `is given beside ${other}`, accepted: 'one of the two' };
+  };
+}
+
+/**
+ * Refuses a field that is there and undefined, because without it the call does more. `names`: the
+ * fields that matter; default: all.
+ */
+export function defined(
+  kind: ArgumentCheck,
+  hint: string,
+  names?: readonly string[],
+): ArgumentCheck {
+  return (value) => {
+    const problem = kind(value);
+    if (problem !== null) return problem;
+    const given = value as Readonly<Record<string, unknown>>;
+    const name = (names ?? Object.keys(given)).find(
+      (one) => given[one] === undefined && one in given,
+    );
+    if (name === undefined) return null;
+    return { path: `.${name}`, is: 'is of type undefined', accepted: 'a value', hint };
   };
 }
 
@@ -148,146 +189,21 @@ export const MS = ' of ms';
 export const COUNT = optional(whole(0, Number.MAX_SAFE_INTEGER));
 export const IS_SET = optional(FLAG);
 export const TTL_MS = optional(whole(1, LIMITS.ttlMs, MS));
-const REPLICAS = whole(1, LIMITS.replicas);
-export const CONDITIONS = { ifAbsent: IS_SET, ifVersion: COUNT };
+export const KIND = optional(oneOf('hashed', 'ordered', 'causal'));
 
-/**
- * Refuses a write whose condition is undefined, because it would overwrite any value. `{ ifVersion:
- * old?.version }` has an undefined version if the key did not exist.
- */
-export function withCondition(kind: ArgumentCheck): ArgumentCheck {
-  return (value) => {
-    const problem = kind(value);
-    if (problem !== null) return problem;
-    const { ifAbsent, ifVersion } = value as WriteOptions;
-    if (ifVersion === undefined) {
-      if (!('ifVersion' in (value as WriteOptions))) return null;
-      const hint =
-        'for a key that must not exist use `ifAbsent: true` or `ifVersion: 0`; ' +
-        'to write without a condition leave `ifVersion` out';
-      return { path: '.ifVersion', is: 'is of type undefined', accepted: 'a version', hint };
-    }
-    if (ifAbsent !== true) return null;
-    return { path: '.ifVersion', is: 'is given beside ifAbsent', accepted: 'one of the two' };
-  };
-}
+/** Not `instanceof`, because test environments such as jsdom have signals of their own. */
+const SIGNAL: ArgumentCheck = (value) => {
+  const { aborted, addEventListener } = (value ?? {}) as Partial<AbortSignal>;
+  const isSignal = typeof aborted === 'boolean' && typeof addEventListener === 'function';
+  return isSignal ? null : refused(value, 'an AbortSignal');
+};
 
-/** Refuses fields that are present but undefined, for options whose absence means "unlimited". */
-function defined(kind: ArgumentCheck): ArgumentCheck {
-  return (value) => {
-    const problem = kind(value);
-    if (problem !== null) return problem;
-    const [name] = Object.entries(value as object).find(([, one]) => one === undefined) ?? [];
-    if (name === undefined) return null;
-    const hint = `leave \`${name}\` out if that is meant`;
-    return { path: `.${name}`, is: 'is of type undefined', accepted: 'a value', hint };
-  };
-}
-
-const setrWrite = withCondition(
-  fields<SetrWrite>({
-    ...CONDITIONS,
-    key: BYTES,
-    value: optional(BYTES),
-    delete: IS_SET,
-    ttlMs: TTL_MS,
-  }),
-);
-
-export const CONNECT_OPTIONS = fields<ClientOptions>({
-  leader: optional(TEXT),
-  server: optional(TEXT),
-  certsDir: optional(NAME),
-  user: optional(NAME),
-  token: optional(NAME),
+/** The fields of `CallOptions`. */
+export const CALL = {
+  signal: optional(SIGNAL),
   timeoutMs: optional(whole(1, LIMITS.timeoutMs, MS)),
-});
-export const GET_OPTIONS = fields<{ confirm?: boolean }>({ confirm: IS_SET });
-export const AMOUNT = whole(-Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
-export const SETR_WRITES = listOf((value) => {
-  const problem = setrWrite(value);
-  if (problem !== null) return problem;
-  const { value: written, delete: deletes = false, ttlMs } = value as SetrWrite;
-  if (deletes && ttlMs !== undefined) {
-    return { path: '.ttlMs', is: 'is given beside delete', accepted: 'one of the two' };
-  }
-  if (deletes === (written === undefined)) return null;
-  const is = deletes ? 'has both a value and delete' : 'has neither a value nor delete';
-  return { path: '', is, accepted: 'one of the two' };
-});
-export const KEYS = listOf(BYTES);
-
-/** Options of a causal session, which supports no conditions. */
-export const SESSION_SET_OPTIONS = fields<Pick<ValueOptions, 'ttlMs'>>({ ttlMs: TTL_MS });
-export const NO_OPTIONS = fields<object>({});
-
-export const DRY_RUN = fields<{ dryRun?: boolean }>({ dryRun: IS_SET });
-export const REMOVE_OPTIONS = fields<{ acceptDataLoss?: boolean; dryRun?: boolean }>({
-  acceptDataLoss: IS_SET,
-  dryRun: IS_SET,
-});
-export const DRAIN_OPTIONS = fields<{ undo?: boolean }>({ undo: IS_SET });
-export const NAMESPACE_OPTIONS = fields<{
-  ttlMs?: number;
-  replicas?: number;
-  history?: HistoryLimits;
-  previous?: boolean;
-}>({
-  previous: IS_SET,
-  history: optional(
-    fields<HistoryLimits>({
-      ms: whole(0, Number.MAX_SAFE_INTEGER, MS),
-      bytes: whole(0, Number.MAX_SAFE_INTEGER),
-    }),
-  ),
-  ttlMs: optional(whole(0, LIMITS.ttlMs, MS)),
-  replicas: optional(whole(0, LIMITS.replicas)),
-});
-const PERMISSION_FIELDS = {
-  namespace: optional(TEXT),
-  prefix: optional(BYTES),
-  read: IS_SET,
-  write: IS_SET,
-  admin: IS_SET,
 };
-export const PERMISSION = defined(fields<Permission>(PERMISSION_FIELDS));
-export const REVOKED_PERMISSION = defined(
-  fields<RevokedPermission>({ ...PERMISSION_FIELDS, all: IS_SET }),
-);
-export const TOKEN_OPTIONS = defined(fields<{ ttlMs?: number }>({ ttlMs: TTL_MS }));
-export const REVOKED_TOKEN = defined(fields<{ id?: string }>({ id: optional(NAME) }));
-export const SETTINGS = fields<SettingsChange>({
-  replicas: optional(REPLICAS),
-  minInSync: optional(REPLICAS),
-  rebalanceRateBytes: COUNT,
-  slowAfterMs: COUNT,
-});
-export const STEERING = fields<RebalanceSteering>({
-  paused: IS_SET,
-  rateBytes: COUNT,
-  cancel: IS_SET,
-});
-export const NAMES = listOf(NAME);
-export const SERVER_COUNT = whole(0, LIMITS.servers);
-/** Number of a shard, from 1 on. */
-export const SHARD = whole(1, LIMITS.servers);
-
-const BUCKET = whole(0, MOST_BUCKETS);
-export const BUCKETS: ArgumentCheck = (value) => {
-  if (!Array.isArray(value) || value.length === 0) return refused(value, 'an array of buckets');
-  for (const [index, bucket] of value.entries()) {
-    const problem = BUCKET(bucket);
-    if (problem !== null) return { ...problem, path: `[${index}]${problem.path}` };
-  }
-  return null;
-};
-/** Number of a snapshot. */
-export const SNAPSHOT = whole(1, Number.MAX_SAFE_INTEGER);
-export const SCAN_OPTIONS = fields<ScanOptions>({
-  after: optional(BYTES),
-  limit: COUNT,
-  reverse: IS_SET,
-});
+export const CALL_OPTIONS = fields<CallOptions>(CALL);
 
 /** Returns a key with one character per byte; text is encoded as UTF-8. */
 export function keyFrom(key: Bytes, name = 'key'): Key {
@@ -297,7 +213,7 @@ export function keyFrom(key: Bytes, name = 'key'): Key {
 }
 
 /** True for most keys. Their UTF-8 has the same characters. */
-function isAscii(text: string): boolean {
+export function isAscii(text: string): boolean {
   for (let index = 0; index < text.length; index += 1) {
     if (text.charCodeAt(index) > 0x7f) return false;
   }
@@ -305,13 +221,13 @@ function isAscii(text: string): boolean {
 }
 
 /** Returns a value as bytes; text is encoded as UTF-8. A Uint8Array is not copied. */
-export function valueFrom(value: Bytes): Uint8Array {
+export function valueFrom(value: Bytes, name = 'value'): Uint8Array {
   if (typeof value !== 'string') {
-    check('value', value, BYTES);
+    check(name, value, BYTES);
     return value;
   }
   const bytes = Buffer.from(value);
   // Text with as many bytes as characters is ASCII, and therefore well-formed.
-  if (bytes.length !== value.length) check('value', value, BYTES);
+  if (bytes.length !== value.length) check(name, value, BYTES);
   return bytes;
 }

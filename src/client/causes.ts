@@ -36,7 +36,7 @@ const ROWS: readonly Row[] = [
   [
     /ECONNREFUSED/,
     (address) => `connection refused at ${address}`,
-    'start the process there, or correct the address (`leader` takes view leaders and servers)',
+    'start the process there, or correct the address (it may name view leaders and servers)',
   ],
   [
     /ENOTFOUND|EAI_AGAIN/,

@@ -163,6 +163,7 @@ export class Router implements CallKeeper, CallSender<Call> {
   /** Unreachable servers with the reason, and until when others are preferred. */
   private readonly broken = new Map<string, { readonly untilMs: number; readonly why: string }>();
   private closed = false;
+  private isUnref = false;
   private readonly clock = new WriteClock();
 
   constructor(
@@ -175,19 +176,21 @@ export class Router implements CallKeeper, CallSender<Call> {
   }
 
   /**
-   * Throws if the router is closed. `isOrdered`: false exempts the operation from the order of
-   * calls (D8), as is needed for those of a task that holds a place there.
+   * Returns the number of the call for `abort`. Throws if the router is closed. `isOrdered`: false
+   * exempts the operation from the order of calls (D8), as is needed for those of a task that holds
+   * a place there.
    */
-  submit(operation: Operation, outcome: ResultReceiver, isOrdered = true): void {
+  submit(operation: Operation, outcome: ResultReceiver, isOrdered = true): number {
     if (this.closed) throw closedError();
     const now = clock.now();
     const number = ++this.lastCall;
     const call = new Call(number, operation, outcome, now + operation.timeoutMs, now, this);
-    if (this.calls.size === 0) this.timer?.ref();
+    if (this.calls.size === 0 && !this.isUnref) this.timer?.ref();
     this.calls.set(number, call);
     call.isOrdered = isOrdered;
     if (!isOrdered || this.order.admit(call)) this.send(call, now);
     this.wakeAt(dueOf(call), now);
+    return number;
   }
 
   open(number: number): Call | undefined {
@@ -226,6 +229,18 @@ export class Router implements CallKeeper, CallSender<Call> {
     // A stream keeps the order of its operations.
     this.send(call, now, false, before[0]?.address);
     this.wakeAt(dueOf(call), now);
+  }
+
+  /** Ends a call as if its time were over. */
+  abort(number: number): void {
+    const call = this.calls.get(number);
+    if (call !== undefined) this.giveUp(call, 'the call was aborted');
+  }
+
+  /** From now on, calls do not keep the process running. */
+  unref(): void {
+    this.isUnref = true;
+    this.timer?.unref();
   }
 
   /**
@@ -401,6 +416,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     clock.clear(this.timer);
     this.timerMs = now + delayMs;
     this.timer = clock.setTimeout(() => this.sweep(), delayMs);
+    if (this.isUnref) this.timer.unref();
   }
 
   private sweep(): void {

@@ -2,14 +2,15 @@ import { NO_SUCH_VERSION } from '../core/common/operation.js';
 import { bucketOf } from '../core/view/key-location.js';
 import type { View } from '../core/view/view.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import type { KvsClient } from './client.js';
+import type { KvsClient } from './api/client.js';
+import { internals } from './internal.js';
 
 /** Most replica sets that are tried. All buckets of one set are served alike. */
 const MOST = 64;
 /** Number of keys per bucket that are tried to find one for each replica set. */
 const KEYS = 32;
 
-/** The result of a trial, in buckets of the keys without a namespace. */
+/** The result of a trial, in buckets of the namespace `default`. */
 export interface Trial {
   readonly view: View;
   readonly tried: number;
@@ -26,7 +27,7 @@ export interface Trial {
  * writes is never met, so they test the whole path up to the log without an effect.
  */
 export async function tryBuckets(client: KvsClient): Promise<Trial> {
-  const view = await client.view();
+  const view = await internals(client).view();
   const problems = new Set<string>();
   let isDenied = false;
   const attempt = async (operation: Promise<unknown>): Promise<boolean> => {

@@ -1,7 +1,7 @@
 import { clock, keepAlive, keepingAlive, sleep, type Timer } from '../runtime/clock.js';
 import type { Epoch } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
-import { DEFAULT_NAMESPACE, type Namespace, namespaceNamed } from '../core/view/namespace.js';
+import { type Namespace, namespaceNamed } from '../core/view/namespace.js';
 import { applyDelta, type View } from '../core/view/view.js';
 import { parseAddresses } from '../transport/address.js';
 import { LeaderFinder, type Monitor, type Wanted } from '../transport/discovery/leader-finder.js';
@@ -79,6 +79,8 @@ export class ViewSource {
   replaced: string | undefined;
   /** Called when the cluster is found to be replaced. */
   onReplaced: () => void = () => undefined;
+  /** Called when servers or the view leader may be unreachable. */
+  onDoubt: () => void = () => undefined;
   readonly gateways: readonly string[];
   /** View leaders, or servers, which have a view even while the view leader is down. */
   private readonly leaders: readonly string[];
@@ -91,6 +93,8 @@ export class ViewSource {
   private denial: KvsError | null = null;
   private closed = false;
   private following = false;
+  /** The attempt to get the first view. One that has found two clusters stays. */
+  private fetching: Promise<void> | null = null;
   private refreshing = false;
   private doubtedMs = -Infinity;
   private doubts = 0;
@@ -153,18 +157,8 @@ export class ViewSource {
     let found = await find();
     if (found === undefined && (await this.changes(NAMESPACE_MS))) found = await find();
     if (found !== undefined) return found;
-    const hint = 'create it with `kvs-client namespace create`, or correct the name';
+    const hint = 'create it with `admin.namespaces.create` or `kvs-client namespace create`';
     throw KvsError.ofCode(Code.Invalid, `there is no namespace ${name}`, hint);
-  }
-
-  /** Returns the namespace with this number. Waits a moment for one that was just created. */
-  async numbered(number: number): Promise<Namespace> {
-    if (number === DEFAULT_NAMESPACE.number) return DEFAULT_NAMESPACE;
-    if (!(await this.current()).namespaces.has(number)) await this.changes(NAMESPACE_MS);
-    const found = this.view?.namespaces.get(number);
-    if (found?.deleted === false) return found;
-    const why = `namespace ${found?.name ?? `number ${number}`} was deleted`;
-    throw KvsError.ofCode(Code.WrongNamespace, why);
   }
 
   /** Waits a moment for the view of this epoch, so that names are not resolved by a former one. */
@@ -174,13 +168,13 @@ export class ViewSource {
     }
   }
 
-  /** Returns the newest view; waits for the first one. */
-  async current(): Promise<View> {
-    const deadline = clock.now() + this.timeoutMs;
+  /** Returns the newest view; waits for the first one. With 0 it makes one attempt. */
+  async current(timeoutMs = this.timeoutMs): Promise<View> {
+    const deadline = clock.now() + timeoutMs;
     this.assertOpen();
-    while (this.view === null) {
-      await keepingAlive(this.fetchFirst());
-      if (this.view !== null) break;
+    while (this.checked === null) {
+      await this.first();
+      if (this.checked !== null) break;
       if (this.denial !== null) throw this.denial;
       if (clock.now() + RETRY_MS >= deadline) {
         throw this.unreachable('the cluster cannot be used');
@@ -189,7 +183,12 @@ export class ViewSource {
       this.assertOpen();
     }
     if (!this.following && this.leaders.length > 0) void this.follow();
-    return this.view;
+    return this.checked;
+  }
+
+  /** The newest view, once it is certain that all addresses lead to its cluster. */
+  get checked(): View | null {
+    return this.fetching === null ? this.view : null;
   }
 
   /** Called after an answer from a newer view. Fetches that from the answering server. */
@@ -207,6 +206,7 @@ export class ViewSource {
     if (this.closed || now - this.doubtedMs < DOUBT_MS) return;
     this.doubtedMs = now;
     this.doubts += 1;
+    this.onDoubt();
     void this.fetch(this.doubts);
     this.monitor?.hurry();
     if (this.replaced !== undefined) void this.verify(this.replaced);
@@ -239,10 +239,10 @@ export class ViewSource {
     return () => this.listeners.delete(onView);
   }
 
-  async status(): Promise<GetStatusResponse> {
+  async status(timeoutMs?: number): Promise<GetStatusResponse> {
     this.assertOpen();
-    if (this.view === null && this.relays.length > 1) await keepingAlive(this.fetchFirst());
-    return this.askLeader('getStatus', {}, { hint: SEE_LOG, isRead: true });
+    if (this.checked === null && this.relays.length > 1) await this.first();
+    return this.askLeader('getStatus', {}, { hint: SEE_LOG, isRead: true, timeoutMs });
   }
 
   /** Returns the view leaders as the active one knows them, or else as a standby does. */
@@ -399,6 +399,11 @@ export class ViewSource {
     return KvsError.ofCode(Code.WrongCluster, why);
   }
 
+  private first(): Promise<void> {
+    this.fetching ??= keepingAlive(this.fetchFirst()).then(() => void (this.fetching = null));
+    return this.fetching;
+  }
+
   /** Requests the view from all addresses. Throws `WRONG_CLUSTER` if they lead to two clusters. */
   private async fetchFirst(): Promise<void> {
     const { finder } = this;
@@ -512,6 +517,7 @@ export class ViewSource {
       let pauseMs = this.finder.isShared ? 0 : POLL_MS / this.leaders.length;
       if (address === null) void this.fetch(turn);
       else pauseMs = await this.watchAt(address);
+      this.onDoubt();
       await sleep(pauseMs, { ref: false });
     }
   }

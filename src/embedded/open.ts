@@ -26,5 +26,5 @@ export async function open({ dataDir }: OpenOptions): Promise<KvsClient> {
     throw KvsError.ofProcess(code, message, hint);
   }
   worker.unref();
-  return connect({ leader: report.address });
+  return connect({ addresses: report.address });
 }

@@ -1,18 +1,21 @@
 import { Code, CODES } from '../core/common/codes.js';
 import type { Result } from '../core/common/operation.js';
+import type { ErrorCode, FailureOutcome } from './error-code.js';
 
-/** Whether a failed operation can have had an effect. */
-export type FailureOutcome = 'not-done' | 'unknown';
+/** Marks the errors of all copies of this module, such as its ES module and its CommonJS form. */
+const BRAND = Symbol.for('kvs.KvsError');
 
 /** Every error that the library, the daemons and the command line show (U1). */
 export class KvsError extends Error {
-  override readonly name = 'KvsError';
+  /** `AbortError` for the code `ABORTED`, because other libraries recognise an abort by that. */
+  override readonly name: 'KvsError' | 'AbortError';
+  readonly code: ErrorCode;
   /** With `COMPACTED` in an ordered namespace: the oldest revision to read at or watch after. */
   declare readonly oldestRevision?: number;
 
   constructor(
     /** Stable name for programs: `CONDITION_NOT_MET`, `ADDRESS_IN_USE`, … */
-    readonly code: string,
+    code: string,
     message: string,
     /** What to do next. */
     readonly hint: string,
@@ -22,6 +25,16 @@ export class KvsError extends Error {
     cause?: unknown,
   ) {
     super(message, { cause });
+    this.name = code === 'ABORTED' ? 'AbortError' : 'KvsError';
+    this.code = code as ErrorCode;
+  }
+
+  get [BRAND](): true {
+    return true;
+  }
+
+  static override [Symbol.hasInstance](value: unknown): value is KvsError {
+    return typeof value === 'object' && value !== null && BRAND in value;
   }
 
   /** `hint` replaces the default one if the cause is known more precisely. */

@@ -12,12 +12,6 @@ import type {
 import type { ProtobufReader } from './protobuf-reader.js';
 import { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
-import {
-  type ReceivedRecord,
-  ReceivedStep,
-  type ReceivedVersion,
-  versionOf,
-} from './received-step.js';
 
 /**
  * Converts reads and watches of ordered namespaces and their answers directly between bytes and
@@ -200,18 +194,18 @@ export function readAnswer(input: ProtobufReader): OrderedAnswer | null {
     else if (tag === Answer.results) {
       input.end = input.lengthEnd();
       input.share();
-      const records: ReceivedRecord[] = [];
+      const records: KeyVersion[] = [];
       let count = 0;
       while (input.at < input.end) {
         const field = input.varint();
         if (field === Result.versions) {
           const version = readVersion(input);
-          if (version === null || !isRecord(version)) return null;
+          if (version === null || version.value === null) return null;
           records.push(version);
         } else if (field === Result.count) count = input.varint();
         else return null;
       }
-      results.push(new ReceivedStep(records, count));
+      results.push({ versions: records, count });
       input.end = end;
     } else if (tag === Answer.changes) {
       input.end = input.lengthEnd();
@@ -224,7 +218,7 @@ export function readAnswer(input: ProtobufReader): OrderedAnswer | null {
         else if (field === Change.versions || field === Change.previous) {
           const version = readVersion(input);
           if (version === null) return null;
-          (field === Change.versions ? versions : previous).push(versionOf(version));
+          (field === Change.versions ? versions : previous).push(version);
         } else return null;
       }
       changes.push({ revision: changed, versions, previous });
@@ -234,19 +228,15 @@ export function readAnswer(input: ProtobufReader): OrderedAnswer | null {
   return { revision, succeeded, results, changes, leases: [], buckets: [] };
 }
 
-function isRecord(version: ReceivedVersion): version is ReceivedRecord {
-  return version.value !== null;
-}
-
 /**
  * Returns null if the generated code must decode the version. Scans spend most of their time here,
  * so short numbers are read without calls.
  */
-function readVersion(input: ProtobufReader): ReceivedVersion | null {
+function readVersion(input: ProtobufReader): KeyVersion | null {
   const { buffer } = input;
   const end = input.lengthEnd();
   let { at } = input;
-  let key: Buffer = NO_BYTES;
+  let key = '';
   let value: Buffer = NO_BYTES;
   let isDeleted = false;
   let created = 0;
@@ -269,10 +259,9 @@ function readVersion(input: ProtobufReader): ReceivedVersion | null {
     }
     if (tag === Version.key || tag === Version.value) {
       if (at + number > end) return null;
-      const bytes = input.copy(at, at + number);
+      if (tag === Version.key) key = buffer.toString('latin1', at, at + number);
+      else value = input.copy(at, at + number);
       at += number;
-      if (tag === Version.key) key = bytes;
-      else value = bytes;
     } else if (tag === Version.created) created = number;
     else if (tag === Version.modified) modified = number;
     else if (tag === Version.writes) writes = number;

@@ -7,10 +7,11 @@ import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
 import { failureOf } from '../../src/cli/exit-code.js';
-import type { CausalSession, SetrWrite, WriteOptions } from '../../src/client/index.js';
+import type { Write } from '../../src/client/index.js';
+import { Mode } from '../../src/core/view/namespace.js';
 import { Code } from '../../src/core/common/codes.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
-import { kvsClient, WRITTEN } from './support.js';
+import { kvsClient, ORIGIN, WRITTEN } from './support.js';
 
 let directory = '';
 beforeAll(() => {
@@ -18,7 +19,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
-const found = { value: Buffer.from('hello'), version: 7, epoch: 3, bucket: 12, server: 's' };
+const found = { value: Buffer.from('hello'), version: 7, origin: ORIGIN };
 const refusing = (code: Code) => ({
   get: () => Promise.reject(KvsError.ofCode(code, 'what was wrong')),
 });
@@ -145,7 +146,7 @@ describe('get', () => {
   test('in JSON: versions as text, bytes that are not UTF-8 in base64', async () => {
     const { stdout } = await kvsClient(['get', 'a', '-o', 'json'], { client });
     const content = { key: 'a', value_base64: value.toString('base64'), version: '7' };
-    expect(JSON.parse(stdout)).toEqual({ ...content, epoch: 3, bucket: 12, server: 's' });
+    expect(JSON.parse(stdout)).toEqual({ ...content, ...ORIGIN });
   });
 
   test('a key that does not exist: exit code 3', async () => {
@@ -193,7 +194,7 @@ describe('set and del', () => {
     const text = await kvsClient(['set', 'a', '-', '--if-version', '5'], { client, stdin: 'in\n' });
     expect(text.stdout).toBe('OK version 7 (was 5)\n');
     const json = await kvsClient(['set', 'a', 'b', '--if-absent', '-o', 'json'], { client });
-    expect(JSON.parse(json.stdout)).toEqual({ key: 'a', ...WRITTEN, version: '7', previous: '5' });
+    expect(JSON.parse(json.stdout)).toEqual({ key: 'a', ...ORIGIN, version: '7', previous: '5' });
     expect(calls).toEqual([
       ['a', Buffer.from('in\n'), { ifVersion: 5 }],
       ['a', 'b', { ifAbsent: true }],
@@ -209,7 +210,7 @@ describe('set and del', () => {
       };
     };
     const causal = { token: 'seen', get: keep(found), delete: keep({ ...WRITTEN, deleted: true }) };
-    const client = { session: () => Promise.resolve(causal as unknown as CausalSession) };
+    const client = { session: () => causal, space: () => Promise.resolve({ mode: Mode.Causal }) };
     const session = ['--namespace', 'carts', '--session', join(directory, 'session')];
     expect(await kvsClient(['get', 'a', ...session], { client })).toMatchObject({ code: 0 });
     expect(await kvsClient(['del', 'a', ...session], { client })).toMatchObject({ code: 0 });
@@ -221,7 +222,7 @@ describe('set and del', () => {
 
   test('del reports each key; some failed: it may have happened', async () => {
     const client = {
-      delete: (key: unknown, _options?: WriteOptions) =>
+      delete: (key: unknown) =>
         key === 'bad'
           ? Promise.reject(KvsError.ofCode(Code.Unavailable, 'no primary'))
           : Promise.resolve({ ...WRITTEN, deleted: key === 'a' }),
@@ -257,9 +258,9 @@ test('getr: a line a key in the order asked; one that is not there makes the exi
 });
 
 test('setr: the last "=" separates, deletions and conditions belong to one commit', async () => {
-  let sent: readonly SetrWrite[] = [];
+  let sent: readonly Write[] = [];
   const client = {
-    setr: (writes: readonly SetrWrite[]) => {
+    setr: (writes: readonly Write[]) => {
       sent = writes;
       return Promise.resolve({ txid: 't-1', version: 9, participants: 2, epoch: 3 });
     },

@@ -255,7 +255,7 @@ test('a drain is not reported as finished because another cluster lacks the serv
   const drainServer = (): Promise<unknown> => Promise.resolve({ epoch: 6, buckets: 2 });
   const told = await kvsClient(['server', 'drain', '1'], {
     status: () => answers.pop() ?? other,
-    client: { admin: { drainServer } } as never,
+    client: { admin: { servers: { drain: drainServer } } },
   });
   expect(told).toMatchObject({
     code: 6,
@@ -274,7 +274,7 @@ test('a server is named by its number, its id or its address', async () => {
   for (const name of ['2', id, address, 'unknown']) {
     await kvsClient(['server', 'remove', name], {
       status,
-      client: { admin: { removeServer } } as never,
+      client: { admin: { servers: { remove: removeServer } } },
     });
   }
   expect(removed).toEqual([id, id, id, 'unknown']);
@@ -318,16 +318,11 @@ describe('view', () => {
 test('locate shows the path from the key to its servers', async () => {
   const client = {
     view: () => Promise.resolve(view),
-    locate: () => {
-      const replicas = ['127.0.0.1:1', '127.0.0.1:2'];
-      return Promise.resolve({
-        key: Buffer.from('a'),
-        hashed: 'a',
-        bucket: 0,
-        epoch: 1,
-        primary: '127.0.0.1:1',
-        replicas,
-      });
+    admin: {
+      locate: () => {
+        const replicas = ['127.0.0.1:1', '127.0.0.1:2'];
+        return Promise.resolve({ bucket: 0, epoch: 1, primary: '127.0.0.1:1', replicas });
+      },
     },
   };
   const { stdout } = await kvsClient(['locate', 'a', '-o', 'json'], { client });

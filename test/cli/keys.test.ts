@@ -1,12 +1,14 @@
 // Keys in order, keys that are not text, and completion.
 import { execFileSync } from 'node:child_process';
 
-import { describe, expect, test } from '@jest/globals';
+import { beforeEach, describe, expect, test } from '@jest/globals';
 
 import { scanning } from '../client/scanning.js';
 import { kvsClient, WRITTEN } from './support.js';
 
-const { client, requests } = scanning(['a', 'b', 'c', 'd']);
+let client: object;
+let requests: object[];
+beforeEach(() => void ({ client, requests } = scanning(['a', 'b', 'c', 'd'])));
 
 test('scan stops at its limit, and continues from the cursor', async () => {
   const first = await kvsClient(['scan', '--limit', '3', '--keys-only'], { client });

@@ -1,18 +1,26 @@
 // Commands on ordered namespaces: what they send, print and run.
 import { describe, expect, jest, test } from '@jest/globals';
 
-import type { KvsClient, Lock, OrderedNamespace, View } from '../../src/client/index.js';
+import type { KvsClient, Lock, OrderedNamespace } from '../../src/client/index.js';
 import { ended } from '../../src/client/ordered/lease.js';
 import type { Surroundings } from '../../src/cli/session.js';
-import { type Fakes, kvsClient, type Told } from './support.js';
+import { USUAL_HISTORY } from '../../src/core/view/namespace.js';
+import type { View } from '../../src/core/view/view.js';
+import { type Fakes, kvsClient, ORIGIN, type Told } from './support.js';
 
-const PORT = { key: Buffer.from('port'), value: Buffer.from('81'), created: 1, modified: 2 };
+const PORT = {
+  key: Buffer.from('port'),
+  value: Buffer.from('81'),
+  created: 1,
+  version: 2,
+  origin: ORIGIN,
+};
 const HOST = {
   ...PORT,
   key: Buffer.from('host'),
   value: Buffer.from('h'),
   created: 3,
-  modified: 3,
+  version: 3,
 };
 
 /** Returns a method that records its calls. */
@@ -24,16 +32,7 @@ type Fake = { readonly [Name in keyof OrderedNamespace]?: unknown };
 
 /** Runs a command in the ordered namespace `config`. */
 function inConfig(argv: readonly string[], space: Fake, more: Fakes = {}): Promise<Told> {
-  const place = { bucket: 12, primary: '127.0.0.1:1' };
-  const common = {
-    view: () => Promise.resolve({ epoch: 3, namespaces: new Map([[1, { name: 'config' }]]) }),
-    ordered: () => Promise.resolve(space),
-  };
-  const own = { ...common, ...space, isOrdered: true, locate: () => Promise.resolve(place) };
-  const client = {
-    ...common,
-    namespace: () => Promise.resolve(own),
-  } as unknown as Partial<KvsClient>;
+  const client = { ...space, space: () => Promise.resolve({ history: USUAL_HISTORY }) };
   return kvsClient(['--namespace', 'config', ...argv], { client, ...more });
 }
 
@@ -57,19 +56,15 @@ describe('keys', () => {
   });
 
   test.each([
-    [['--if-absent'], [{ key: 'port', exists: false }]],
-    [['--if-version', '0'], [{ key: 'port', exists: false }]],
-    [['--if-version', '2'], [{ key: 'port', modified: 2 }]],
-    [[], []],
-  ])('set %j', async (options, conditions) => {
-    const transact = (asked: unknown): Promise<unknown> => {
-      expect(asked).toEqual({ if: conditions, do: [{ set: 'port', value: '82', lease: 0 }] });
-      return Promise.resolve({ succeeded: options.length === 0, revision: 4, results: [[PORT]] });
-    };
-    const told = await inConfig(['set', 'port', '82', ...options], { transact });
-    const isMet = options.length === 0;
-    expect(told.code).toBe(isMet ? 0 : 4);
-    expect(told.stdout).toBe(isMet ? 'OK version 4 (was 2)\n' : '');
+    [['--if-absent'], { ifAbsent: true }],
+    [['--if-version', '2'], { ifVersion: 2 }],
+    [['--lease', '7'], { lease: 7 }],
+    [['--ttl', '1s'], { ttlMs: 1000 }],
+  ])('set %j', async (flags, options) => {
+    const set = resolving({ version: 4, previous: 2, origin: ORIGIN });
+    const told = await inConfig(['set', 'port', '82', ...flags], { set });
+    expect(set).toHaveBeenCalledWith('port', '82', options);
+    expect(told).toMatchObject({ code: 0, stdout: 'OK version 4 (was 2)\n' });
   });
 
   test('options for the history are refused elsewhere', async () => {
@@ -237,15 +232,15 @@ describe('namespace create', () => {
       asked.push(call);
       return Promise.resolve({ epoch: 3 });
     };
-    const client = { admin: { createNamespace } } as unknown as Partial<KvsClient>;
+    const client = { admin: { namespaces: { create: createNamespace } } };
     const create = ['namespace', 'create', 'config', '--mode', 'strong'];
     const told = await kvsClient([...create, '--ordered', '--history', '2h'], { client });
     expect(told.stdout).toBe('config: strong, ordered, history of 2h or 1.0 GiB\n');
     const history = { ms: 7_200_000, bytes: 2 ** 30 };
-    expect(asked).toEqual([['config', 1, { ttlMs: 0, replicas: 0, history }]]);
+    expect(asked).toEqual([['config', { kind: 'ordered', ttlMs: 0, replicas: 0, history }]]);
     expect((await kvsClient([...create, '--history', '2h'], { client })).code).toBe(2);
     await kvsClient([...create, '--ordered', '--history-size', '64KiB'], { client });
-    expect(asked[1]).toMatchObject(['config', 1, { history: { ms: 3_600_000, bytes: 65_536 } }]);
+    expect(asked[1]).toMatchObject(['config', { history: { ms: 3_600_000, bytes: 65_536 } }]);
     expect((await kvsClient([...create, '--history-size', '1MiB'], { client })).code).toBe(2);
   });
 });
@@ -304,11 +299,11 @@ describe('one lease', () => {
 
   test('ttl', async () => {
     const argv = ['lease', 'ttl', '7', '-o', 'json'];
-    const timeToLive = resolving({ id: 7, ttlMs: 2000, remainingMs: 500, keys: 1 });
-    expect(linesOf(await inConfig(argv, { timeToLive }))).toMatchObject([
+    const inspectLease = resolving({ id: 7, ttlMs: 2000, remainingMs: 500, keys: 1 });
+    expect(linesOf(await inConfig(argv, { inspectLease }))).toMatchObject([
       { ttl: 2, remaining: 0.5 },
     ]);
-    expect((await inConfig(argv, { timeToLive: resolving(null) })).code).toBe(4);
+    expect((await inConfig(argv, { inspectLease: resolving(null) })).code).toBe(4);
   });
 });
 
@@ -316,7 +311,7 @@ test.each([
   ['add n 2 --ttl-if-new 1s', 'add', ['n', 2, { ttlIfNewMs: 1000 }]],
   ['compact 5', 'compact', [5]],
   ['lock a --holders 3 make', 'lock', ['a', { holders: 3 }]],
-  ['elect a me --ttl 1s make', 'campaign', ['a', 'me', { ttlMs: 1000 }]],
+  ['elect a me --ttl 1s make', 'lock', ['a', { value: 'me', ttlMs: 1000 }]],
 ])('%s calls %s', async (line, name, call) => {
   const method = resolving({ held: true, [Symbol.asyncDispose]: resolving() });
   expect((await inConfig(line.split(' '), { [name]: method })).code).toBe(0);
@@ -329,8 +324,8 @@ describe('elect', () => {
     ['the end of its lease', AbortSignal.abort(), new AbortController().signal, 6],
   ])('the winner resigns after %s', async (_, signal, interrupted, code) => {
     const resign = resolving();
-    const campaign = resolving({ signal, [Symbol.asyncDispose]: resign });
-    const told = await inConfig(['elect', 'a', 'me'], { campaign }, { interrupted });
+    const lock = resolving({ signal, [Symbol.asyncDispose]: resign });
+    const told = await inConfig(['elect', 'a', 'me'], { lock }, { interrupted });
     expect(told).toMatchObject({ code, stdout: 'me\n' });
     expect(resign).toHaveBeenCalled();
   });
@@ -344,7 +339,7 @@ describe('elect', () => {
 
 describe('txn', () => {
   test('it reads and prints as etcdctl does', async () => {
-    const transact = resolving({ succeeded: true, revision: 4, results: [[], [HOST], [PORT]] });
+    const transact = resolving({ succeeded: true, version: 4, results: [[], [HOST], [PORT]] });
     const stdin = `mod("a") > "0"
 value("a", "b") != "x y"
 create("w/") = 0 --prefix
@@ -360,7 +355,7 @@ get 'a b'
     expect(told).toMatchObject({ code: 0, stdout: 'SUCCESS\n\nOK\n\n1\n\nport\n81\n' });
     expect(transact).toHaveBeenCalledWith({
       if: [
-        { key: 'a', modified: { greater: 0 } },
+        { key: 'a', version: { greater: 0 } },
         { start: 'a', end: 'b', value: { not: 'x y' } },
         { prefix: 'w/', created: 0 },
       ],
@@ -377,7 +372,7 @@ get 'a b'
     ['get a', 4],
     ['del a', 0],
   ])('after --else %s the exit code is %d', async (step, code) => {
-    const transact = resolving({ succeeded: false, revision: 4, results: [[PORT]] });
+    const transact = resolving({ succeeded: false, version: 4, results: [[PORT]] });
     const told = await inConfig(['txn', '--else', step, '-o', 'json'], { transact });
     expect(told.code).toBe(code);
     expect(linesOf(told)).toMatchObject([{ succeeded: false, results: [[{ version: '2' }]] }]);

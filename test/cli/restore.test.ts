@@ -138,16 +138,13 @@ test.each([blockRow(1), blockRow(14), blockRow(42), Row.state, valueRow('often',
 /** Restores the file into a namespace that is in use. Returns its notes and what it has set. */
 async function restoreKeys(): Promise<{ readonly stderr: string; readonly written: string[] }> {
   const written: string[] = [];
-  const transact = ({ do: steps }: { do: { set: Buffer; value: Buffer }[] }): Promise<unknown> => {
-    written.push(...steps.map(({ set, value }) => `${set} ${value.length}`));
-    return Promise.resolve({ succeeded: true, revision: 1, results: [] });
-  };
+  const set = (key: Buffer, value: Buffer): unknown => written.push(`${key} ${value.length}`);
   const client = {
     view: () => Promise.resolve({ namespaces: new Map() }),
-    admin: { createNamespace: () => Promise.resolve() },
-    namespace: () => Promise.resolve({ isOrdered: true, locate: () => Promise.resolve({}) }),
-    ordered: () => Promise.resolve({ transact, restore: () => Promise.resolve(false) }),
-  } as never;
+    admin: { namespaces: { create: () => Promise.resolve() } },
+    restore: () => Promise.resolve(false),
+    set,
+  };
   const argv = ['restore', join(directory, 'backup'), '--existing', 'keep'];
   const { code, stderr } = await kvsClient(argv, { client });
   expect(code).toBe(0);

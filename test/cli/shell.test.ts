@@ -6,8 +6,8 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
-import type { View } from '../../src/client/index.js';
 import { escaped, wordsOf } from '../../src/cli/shell/words.js';
+import type { View } from '../../src/core/view/view.js';
 import { kvsClient, type Told, WRITTEN } from './support.js';
 
 const written: unknown[][] = [];

@@ -2,14 +2,17 @@ import { PassThrough, Readable } from 'node:stream';
 import { text as textOf } from 'node:stream/consumers';
 
 import { run } from '../../src/cli/client-main.js';
-import type { Surroundings } from '../../src/cli/session.js';
-import type { ClientOptions, KvsClient } from '../../src/client/index.js';
+import type { Surroundings, Target } from '../../src/cli/session.js';
+import type { KvsClient } from '../../src/client/index.js';
+import { FAKE_INTERNALS } from '../../src/client/internal.js';
 import type { Trial } from '../../src/client/trial.js';
+import { DEFAULT_NAMESPACE } from '../../src/core/view/namespace.js';
 import { NO_VIEW } from '../../src/core/view/view.js';
 import type { GetStatusResponse, ListLeadersResponse } from '../../src/wire/gen/kvs/v1/leader.js';
 
 export interface Fakes {
-  readonly client?: Partial<KvsClient>;
+  /** A client of the library, or some methods of one, of its internals and of its detailed handle. */
+  readonly client?: object;
   /** An error: the view leader does not answer. */
   readonly status?: GetStatusResponse | Error | (() => GetStatusResponse);
   /** Addresses of the servers that answer; default: all. */
@@ -29,7 +32,19 @@ export interface Told {
   readonly stdout: string;
   readonly stderr: string;
   /** What the command wanted to connect to. */
-  readonly targets: readonly ClientOptions[];
+  readonly targets: readonly Target[];
+}
+
+/** Completes a fake. It is also the handle of every namespace. */
+function clientOf(given: object): KvsClient {
+  if ('binding' in given) return Object.create(given, { close: { value: () => undefined } });
+  const fake = {
+    close: () => undefined,
+    namespace: (): object => fake,
+    space: () => Promise.resolve({ ...DEFAULT_NAMESPACE, number: 1 }),
+    ...given,
+  };
+  return Object.assign(fake, { detailed: fake, [FAKE_INTERNALS]: fake }) as unknown as KvsClient;
 }
 
 /** Runs `kvs-client` in this process, on fakes. */
@@ -38,7 +53,7 @@ export async function kvsClient(argv: string[], fakes: Fakes = {}): Promise<Told
   const { keyboard } = fakes;
   const stderr = Object.assign(new PassThrough(), { isTTY: keyboard !== undefined });
   const read = Promise.all([textOf(stdout), textOf(stderr)]);
-  const targets: ClientOptions[] = [];
+  const targets: Target[] = [];
   const surroundings: Surroundings = {
     stdin:
       keyboard === undefined
@@ -49,7 +64,7 @@ export async function kvsClient(argv: string[], fakes: Fakes = {}): Promise<Told
     interrupted: fakes.interrupted ?? new AbortController().signal,
     connect: (options) => {
       targets.push(options);
-      return Promise.resolve({ close: () => undefined, ...fakes.client } as KvsClient);
+      return Promise.resolve(clientOf(fakes.client ?? {}));
     },
     status: (options) => {
       targets.push(options);
@@ -78,4 +93,5 @@ export async function kvsClient(argv: string[], fakes: Fakes = {}): Promise<Told
 }
 
 /** Where a fake write says that it took place. */
-export const WRITTEN = { version: 7, previous: 0, epoch: 3, bucket: 12, server: '127.0.0.1:1' };
+export const ORIGIN = { epoch: 3, bucket: 12, server: '127.0.0.1:1' };
+export const WRITTEN = { version: 7, previous: 0, origin: ORIGIN };

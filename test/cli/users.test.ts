@@ -1,20 +1,19 @@
 import { expect, test } from '@jest/globals';
 
-import type { Admin, Permission } from '../../src/client/index.js';
-import type { UserAccess } from '../../src/wire/gen/kvs/v1/leader.js';
+import type { Admin, Permission, User } from '../../src/client/index.js';
 import { kvsClient, type Told } from './support.js';
 
-const ANN: UserAccess = {
+const ANN: User = {
   name: 'ann',
   admin: false,
   grants: [
     { namespace: 'carts', prefix: Buffer.from('eu/'), read: true, write: true },
     { namespace: 'carts', prefix: Buffer.alloc(0), read: true, write: false },
-    { namespace: '', prefix: Buffer.from([0xff]), read: false, write: true },
+    { namespace: 'default', prefix: Buffer.from([0xff]), read: false, write: true },
   ],
   tokens: [],
 };
-const ROBOT: UserAccess = {
+const ROBOT: User = {
   name: 'robot',
   admin: true,
   grants: [],
@@ -34,14 +33,19 @@ async function run(...argv: string[]): Promise<Told & { readonly calls: readonly
       return Promise.resolve({ epoch: 5 });
     };
   const admin = {
-    grantAccess: note('grant'),
-    revokeAccess: note('revoke'),
-    revokeToken: note('end'),
-    createToken: async (...given: readonly unknown[]) => {
-      await note('create')(...given);
-      return 'ann.secret';
+    users: {
+      grant: note('grant'),
+      revoke: note('revoke'),
+      remove: note('remove'),
+      list: () => Promise.resolve([ANN, ROBOT]),
     },
-    listUsers: () => Promise.resolve([ANN, ROBOT]),
+    tokens: {
+      revoke: note('end'),
+      create: async (...given: readonly unknown[]) => {
+        await note('create')(...given);
+        return 'ann.secret';
+      },
+    },
   } as unknown as Admin;
   return { ...(await kvsClient(argv, { client: { admin } })), calls };
 }
@@ -65,9 +69,7 @@ test('administrators need no scope, and nothing else does without', async () => 
   expect((await run('user', 'grant', 'ann', '--admin')).calls).toEqual([
     ['grant', 'ann', { admin: true }],
   ]);
-  expect((await run('user', 'revoke', 'ann', '--all')).calls).toEqual([
-    ['revoke', 'ann', { all: true }],
-  ]);
+  expect((await run('user', 'revoke', 'ann', '--all')).calls).toEqual([['remove', 'ann']]);
   for (const more of [
     [],
     ['--admin', '--read', 'carts'],

@@ -1,12 +1,11 @@
 // `watch` on keys outside of ordered namespaces.
 import { expect, test } from '@jest/globals';
 
-import type { KeysChanged } from '../../src/client/index.js';
 import { Code } from '../../src/core/common/codes.js';
 import { KvsError } from '../../src/runtime/kvs-error.js';
 import { kvsClient } from './support.js';
 
-async function* watch(): AsyncGenerator<KeysChanged> {
+async function* watch(): AsyncGenerator<object> {
   await Promise.resolve();
   yield { changes: [{ key: Buffer.from('a'), value: Buffer.from('1'), version: 2 }], token: '' };
   yield { changes: [], token: 'start' };
@@ -39,7 +38,7 @@ test('each line has a token with which nothing that follows is missed', async ()
 
 test('--snapshot begins again when the history is gone, and deletes the keys that it lacks', async () => {
   let watches = 0;
-  async function* twice(): AsyncGenerator<KeysChanged> {
+  async function* twice(): AsyncGenerator<object> {
     watches += 1;
     if (watches === 1) {
       yield* watch();
@@ -67,7 +66,7 @@ test('--progress prints the first token, and no other one within its interval', 
 });
 
 test('--progress prints tokens while nothing changes', async () => {
-  async function* quiet(): AsyncGenerator<KeysChanged> {
+  async function* quiet(): AsyncGenerator<object> {
     yield { changes: [], token: 'start' };
     await new Promise((resolve) => setTimeout(resolve, 5));
     yield { changes: [], token: 'later' };

@@ -14,7 +14,7 @@ import {
 import { Latencies } from '../../src/cli/workload/latencies.js';
 import { cacheMixes, RequestKind, UPDATES, YCSB } from '../../src/cli/workload/mix.js';
 import { run } from '../../src/cli/workload/run.js';
-import { type Store, Workload } from '../../src/cli/workload/workload.js';
+import { type WorkloadStore, Workload } from '../../src/cli/workload/workload.js';
 import { Prng } from '../../src/tools/checkers/prng.js';
 import { kvsClient, WRITTEN } from './support.js';
 
@@ -209,7 +209,7 @@ function memory() {
       }
     },
   };
-  return { state, store: store as unknown as Store };
+  return { state, store: store as unknown as WorkloadStore };
 }
 
 describe('a run', () => {
@@ -288,7 +288,7 @@ describe('a run', () => {
 
   test('a fixed rate: latency counts from when an operation was to begin', async () => {
     const { store } = memory();
-    const slow: Store = {
+    const slow: WorkloadStore = {
       ...store,
       get: async () => {
         await new Promise((resolve) => setTimeout(resolve, 20));
@@ -304,7 +304,7 @@ describe('a run', () => {
 
   test('failures are counted, and do not keep it from ending', async () => {
     const { store } = memory();
-    const broken: Store = { ...store, get: () => Promise.reject(new Error('gone')) };
+    const broken: WorkloadStore = { ...store, get: () => Promise.reject(new Error('gone')) };
     const workload = new Workload({ mix: mixOf('c'), records: 10 });
     const outcome = await run([broken], workload, { concurrency: 3, forMs: 30 });
     expect(outcome).toMatchObject({ firstError: 'Error: gone' });
@@ -369,7 +369,7 @@ describe('kvs-client bench', () => {
 
   test('failures are reported, and the exit code says so', async () => {
     const { store } = memory();
-    const client: Store = { ...store, get: () => Promise.reject(new Error('gone')) };
+    const client: WorkloadStore = { ...store, get: () => Promise.reject(new Error('gone')) };
     const told = await kvsClient(['bench', '--workload', 'c', ...short], { client });
     expect(told.code).toBe(1);
     expect(told.stderr).toContain('the first failure: Error: gone');

@@ -4,9 +4,7 @@ import { connect as connectTo, createServer } from 'node:net';
 import type { sendUnaryData } from '@grpc/grpc-js';
 import { afterEach, describe, expect, test } from '@jest/globals';
 
-import { Admin } from '../../src/client/admin.js';
-import { ViewSource } from '../../src/client/view-source.js';
-import { Mode } from '../../src/core/view/namespace.js';
+import { type Admin, connect } from '../../src/client/index.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
 import { Channel } from '../../src/transport/grpc/channel.js';
 import { preconditionError, unavailableError } from '../../src/transport/grpc-errors.js';
@@ -71,9 +69,9 @@ describe.each([
   ['through a server', relayTo],
 ])('a command that is sent %s', (_, route) => {
   async function adminOf(leader: string): Promise<Admin> {
-    const views = new ViewSource(await route(leader), '', 1500);
-    undo.push(() => views.close());
-    return new Admin(views);
+    const kvs = await connect({ addresses: await route(leader), timeoutMs: 1500, lazy: true });
+    undo.push(() => kvs.close());
+    return kvs.admin;
   }
 
   test.each<[string, () => Promise<string>, object]>([
@@ -94,12 +92,14 @@ describe.each([
     ],
   ])('to a view leader that %s', async (__, start, expected) => {
     const admin = await adminOf(await start());
-    await expect(admin.createNamespace('carts', Mode.Causal)).rejects.toMatchObject(expected);
+    await expect(admin.namespaces.create('carts', { kind: 'causal' })).rejects.toMatchObject(
+      expected,
+    );
   });
 
   test('has no unknown outcome if it only reads', async () => {
     const admin = await adminOf(await resettingLeader());
-    await expect(admin.listUsers()).rejects.toMatchObject(UNAVAILABLE);
-    await expect(admin.reshard(2, { dryRun: true })).rejects.toMatchObject(UNAVAILABLE);
+    await expect(admin.users.list()).rejects.toMatchObject(UNAVAILABLE);
+    await expect(admin.shards.resize(2, { dryRun: true })).rejects.toMatchObject(UNAVAILABLE);
   });
 });

@@ -1,34 +1,31 @@
 // Every public method refuses every kind of wrong argument before it does anything else. Methods and
 // parameters are read from the types, so that a new one cannot be forgotten.
-import { Readable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import * as library from '../../src/client/index.js';
-import { KvsClient, Mode } from '../../src/client/index.js';
-import { TokenScope } from '../../src/client/token-scope.js';
-import { Lease, LeaseTime, momentNow } from '../../src/client/ordered/lease.js';
-import { Lock } from '../../src/client/ordered/lock.js';
+import type { OrderedStore } from '../../src/client/ordered/ordered-store.js';
 import { Router } from '../../src/client/router.js';
 import { ViewSource } from '../../src/client/view-source.js';
-import { FIRST_ORDERED } from '../../src/core/view/namespace.js';
-import { rowOf, viewOf } from '../core/views.js';
 import {
   type Method,
   type Parameter,
   type ParameterType,
   publicMethods,
 } from '../support/public-api.js';
+import { offline, orderedWith } from './offline.js';
+import { FakeQueue } from './ordered/fake-queue.js';
 
 const at = (path: string): string => fileURLToPath(new URL(`../../src/${path}`, import.meta.url));
-/** `KvsError` is what the methods reject with. */
 const methods = publicMethods(at('client/index.ts'), at('tsconfig.json'))
-  .filter(({ owner }) => owner !== 'KvsError')
+  .filter(({ owner }) => owner !== 'Scan' && owner !== 'Watch')
   .map((method): [string, Method] => [nameOf(method), method]);
 
 /** Methods that send nothing. */
-const LOCAL = new Set(['KvsClient.close', 'Lease.abandon']);
+const LOCAL = /\.(close|unref|abandon|on|off|namespace|json|text|session)$/;
+/** Methods that may be listeners, which get the arguments of an event. */
+const LISTENERS = /\.(unref|abandon)$/;
 
 function nameOf({ owner, name }: Method): string {
   return owner === null ? name : `${owner}.${name}`;
@@ -40,44 +37,58 @@ interface Samples {
 }
 
 const NUMBER = { right: 1, wrong: [null, '1', 1n, true, NaN, Infinity, -1, 0.5, 2 ** 53] };
+const FLAG = { right: true, wrong: [null, 'yes', 0, 1, {}] };
+const KIND = { right: 'causal', wrong: [null, 'strong', 0, true] };
+const BYTES = {
+  right: 'k',
+  wrong: [null, 5, true, ['k'], {}, new Uint16Array([1, 300]), new ArrayBuffer(1), 'half \ud83d'],
+};
 /** By type. A parameter of another type needs a row here. */
 const SAMPLES: Readonly<Record<string, Samples>> = {
-  Bytes: {
-    right: 'k',
-    wrong: [null, 5, true, ['k'], {}, new Uint16Array([1, 300]), new ArrayBuffer(1), 'half \ud83d'],
-  },
+  Bytes: BYTES,
+  'string | Uint8Array<ArrayBufferLike>': BYTES,
+  'IfBytes<V, Bytes> | NonNullable<V>': BYTES,
   string: { right: 'carts', wrong: [null, 5, true, ['carts'], Buffer.from('carts')] },
-  // Only in parts of a backup, where null is a deletion.
-  'Uint8Array<ArrayBufferLike>': { right: Uint8Array.of(1), wrong: ['k', 5, {}] },
+  'string | readonly string[]': { right: 'a:1', wrong: [null, 5, '', [], {}] },
   number: NUMBER,
-  BucketId: NUMBER,
-  Version: NUMBER,
-  boolean: { right: true, wrong: [null, 'yes', 0, 1, {}] },
-  Mode: { right: Mode.Causal, wrong: [null, 'causal', 0, 3, true] },
-  Revision: NUMBER,
-  LeaseId: NUMBER,
-  'Bounds<Bytes> | Bytes': { right: { not: 'k' }, wrong: [null, 5, {}, ['k']] },
+  boolean: FLAG,
+  true: FLAG,
+  false: { ...FLAG, right: false },
+  'boolean | TlsOptions': { right: false, wrong: [null, 'yes', 1, []] },
+  NamespaceKind: KIND,
+  '"ordered"': { ...KIND, right: 'ordered' },
+  '"causal"': KIND,
+  E: { right: 'close', wrong: [null, 5, 'error'] },
   'number | Bounds<number>': { right: { less: 1 }, wrong: [...NUMBER.wrong, {}] },
+  'number | Lease': { right: 1, wrong: [...NUMBER.wrong, { id: 1 }] },
   AbortSignal: { right: undefined, wrong: [null, true, {}, new AbortController()] },
   Lock: { right: undefined, wrong: [null, 'reports', {}] },
-  Action: {
+  'Action<V>': {
     right: { set: 'k', value: 'v' },
     wrong: [null, 'k', 5, {}, ['k'], { value: 'v' }],
   },
-  '(view: View) => void': { right: () => undefined, wrong: [null, 'onView', {}] },
 };
+const FUNCTION = { right: () => 'v', wrong: [null, 'work', {}] };
+/** The value of a condition, or its bounds. */
+const COMPARED = { right: { not: 'k' }, wrong: [null, 5, {}, ['k']] };
 const NO_ARRAY = [null, 'k', 5, {}, new Set(['k'])];
 const NO_OBJECT = [null, 'k', 5, true, [], new Map(), Promise.resolve({}), () => undefined];
 /** Objects that need more than the fields that are not optional. */
 const OBJECTS: Readonly<Record<string, object>> = {
-  ClientOptions: { leader: '127.0.0.1:1', timeoutMs: 1 },
-  RestorePart: { backup: 1, oldest: 0, keys: [], changes: [], leases: [], isLast: true },
-  SetrWrite: { key: 'k', value: 'v' },
-  Condition: { key: 'k', exists: true },
+  ConnectOptions: { timeoutMs: 1 },
+  'Write<V>': { key: 'k', value: 'v' },
+  'Write<V, WithLease>': { key: 'k', value: 'v' },
+  'Condition<V>': { key: 'k', exists: true },
+  'Range | { readonly all: true; }': { prefix: 'k' },
 };
 
 function samplesOf({ text }: ParameterType): Samples {
-  const samples = SAMPLES[text];
+  const other = text.includes('=>')
+    ? FUNCTION
+    : text.includes('Bounds<Input')
+      ? COMPARED
+      : undefined;
+  const samples = SAMPLES[text] ?? other;
   if (samples !== undefined) return samples;
   throw new Error(`the type ${text} is new: add right and wrong values to SAMPLES in this test`);
 }
@@ -85,14 +96,15 @@ function samplesOf({ text }: ParameterType): Samples {
 function rightFor(type: ParameterType): unknown {
   const { text, element, fields } = type;
   if (element !== null) return [rightFor(element)];
-  if (fields === null) return samplesOf(type).right;
+  if (fields === null || text in SAMPLES) return samplesOf(type).right;
   const needed = fields.filter(({ isOptional }) => !isOptional);
   return OBJECTS[text] ?? Object.fromEntries(needed.map((one) => [one.name, rightFor(one.type)]));
 }
 
 function rightArguments({ parameters }: Method): unknown[] {
   // An empty token begins a new session.
-  return parameters.map(({ name, type }: Parameter) => (name === 'token' ? '' : rightFor(type)));
+  const special: Record<string, string> = { token: '', url: 'kvs://127.0.0.1:1' };
+  return parameters.map(({ name, type }: Parameter) => special[name] ?? rightFor(type));
 }
 
 /** Wrong values, and where in them the wrong part is. */
@@ -107,7 +119,7 @@ function wrongFor(type: ParameterType, isOptional: boolean): (readonly [string, 
     });
     return [...itself(NO_ARRAY), ...within];
   }
-  if (fields === null) return itself(samplesOf(type).wrong);
+  if (fields === null || type.text in SAMPLES) return itself(samplesOf(type).wrong);
   const right = rightFor(type) as object;
   const within = fields.flatMap((field) =>
     wrongFor(field.type, field.isOptional).map(([path, value]) => {
@@ -117,48 +129,40 @@ function wrongFor(type: ParameterType, isOptional: boolean): (readonly [string, 
   return [...itself(NO_OBJECT), ...within, ['.misspelt', { ...right, misspelt: 1 }]];
 }
 
-/** What the methods are called on, by class. */
+/** What the methods are called on, by interface. */
 type Subjects = Readonly<Record<string, object>>;
 
-const open: KvsClient[] = [];
-afterEach(() => {
-  jest.restoreAllMocks();
-  for (const client of open.splice(0)) client.close();
-});
+afterEach(() => void jest.restoreAllMocks());
 
 /** A client that knows a view with two namespaces, and whose servers are away. */
-async function subjects(): Promise<Subjects & { readonly KvsClient: KvsClient }> {
-  const views = new ViewSource('127.0.0.1:1', '', 500);
-  const carts = { number: 1, name: 'carts', mode: Mode.Causal, ttlMs: 0, replicas: 0, pool: 0 };
-  const config = { ...carts, number: FIRST_ORDERED, name: 'config', mode: Mode.Strong };
-  const history = { ms: 1000, bytes: 1000 };
-  const namespaces = new Map([
-    [1, { ...carts, deleted: false }],
-    [FIRST_ORDERED, { ...config, deleted: false, history }],
-  ]);
-  views.view = { ...viewOf(1, rowOf(1, [1]), [1]), namespaces };
-  const client = new KvsClient(views, new Router(views, []), 500);
-  open.push(client);
-  const ordered = await client.ordered('config');
-  const call = async (): Promise<void> => void (await client.get('k'));
-  const lease = new Lease(new LeaseTime(1, 60_000, momentNow()), call);
-  const own = { key: Buffer.from(`lock/reports/${'0'.repeat(16)}/1`), created: 1, lease: 1 };
-  const held = {
-    name: 'config',
-    tokens: new TokenScope('', 1),
-    lease: () => Promise.resolve(lease),
-    transact: () => Promise.resolve({ succeeded: true, revision: 1, results: [] }),
-    scan: () => Object.assign(Readable.from([own]), { revision: 1 }),
-    changes: () => new Promise<never>(() => undefined),
-    watch: () => Readable.from([]),
-  };
+async function subjects(): Promise<Subjects & { readonly KvsClient: library.KvsClient }> {
+  const client = offline();
+  const { kvs, stores } = client;
+  const ordered = orderedWith(new FakeQueue(0).answer, client);
+  const [lease, lock] = [await ordered.lease(60_000), await ordered.lock('reports')];
+  // The lock would begin to watch its key.
+  const store = stores.known('config') as Partial<OrderedStore>;
+  store.changes = () => new Promise(() => undefined);
+  delete store.ask;
+  const causal = kvs.namespace('carts', { kind: 'causal' });
+  const { admin } = kvs;
   return {
-    KvsClient: client,
-    Admin: client.admin,
-    CausalSession: await client.session('carts'),
+    KvsClient: kvs,
+    Namespace: kvs.namespace('config'),
     OrderedNamespace: ordered,
+    CausalKeys: causal.session(),
+    CausalNamespace: causal,
+    CausalSession: causal.session(),
     Lease: lease,
-    Lock: await Lock.take(held, 'reports', {}),
+    Lock: lock,
+    Admin: admin,
+    NamespaceAdmin: admin.namespaces,
+    ServerAdmin: admin.servers,
+    UserAdmin: admin.users,
+    TokenAdmin: admin.tokens,
+    ShardAdmin: admin.shards,
+    RebalanceAdmin: admin.rebalance,
+    SettingsAdmin: admin.settings,
   };
 }
 
@@ -167,7 +171,12 @@ function cutOff(): void {
   for (const { prototype } of [ViewSource, Router]) {
     for (const name of Object.getOwnPropertyNames(prototype)) {
       const { value } = Object.getOwnPropertyDescriptor(prototype, name) ?? {};
-      if (typeof value !== 'function' || name === 'constructor' || name === 'close') continue;
+      if (
+        typeof value !== 'function' ||
+        name === 'constructor' ||
+        ['close', 'unref'].includes(name)
+      )
+        continue;
       const functions = prototype as unknown as Record<string, () => never>;
       jest.spyOn(functions, name).mockImplementation(() => {
         throw new Error(`${name} was called`);
@@ -197,6 +206,12 @@ async function failureOf(method: Method, on: Subjects, args: readonly unknown[])
   return 'no failure';
 }
 
+function isWithoutKind(options: unknown): boolean {
+  return (
+    options === undefined || (JSON.stringify(options) === '{}' && Object.hasOwn(options!, 'kind'))
+  );
+}
+
 describe('wrong arguments are refused first: see `check` in src/client/arguments.ts', () => {
   test.each(methods)('%s', async (_, method) => {
     const on = await subjects();
@@ -207,8 +222,13 @@ describe('wrong arguments are refused first: see `check` in src/client/arguments
       for (const [path, value] of wrongFor(type, isOptional)) {
         // What is added may be negative.
         if (name === 'amount' && value === -1) continue;
-        // Text is the prefix in the other form of this method.
-        if (nameOf(method) === 'KvsClient.scan' && index === 0 && value === 'k') continue;
+        // Null removes the time to live.
+        if (method.name === 'expire' && name === 'ttlMs' && value === null) continue;
+        // These types include undefined, and text is the URL in the other form of `connect`.
+        if (value === undefined && (name === 'url' || method.name === 'scan')) continue;
+        if (method.name === 'connect' && index === 0 && value === 'k') continue;
+        // Without the options, the kind is not checked.
+        if (method.name === 'namespace' && name === 'options' && isWithoutKind(value)) continue;
         const failure = await failureOf(method, on, rights.with(index, value));
         const { code, outcome, message = '' } = failure as Partial<library.KvsError>;
         const isNamed = message.startsWith(`${name}${path} `) && message.includes('; accepted: ');
@@ -221,8 +241,7 @@ describe('wrong arguments are refused first: see `check` in src/client/arguments
 });
 
 describe('a surplus argument is refused, because it would be ignored', () => {
-  // Those without an effect on the cluster may be listeners, which get the arguments of an event.
-  test.each(methods.filter(([name]) => !LOCAL.has(name)))('%s', async (name, method) => {
+  test.each(methods.filter(([name]) => !LISTENERS.test(name)))('%s', async (name, method) => {
     const on = await subjects();
     cutOff();
     const forms = methods.filter(([other]) => other === name);
@@ -239,20 +258,24 @@ describe('a surplus argument is refused, because it would be ignored', () => {
 test('of two options that exclude each other, none is ignored', async () => {
   const { KvsClient: client } = await subjects();
   cutOff();
-  await expect(client.add('k', 1, { ttlIfNew: 1, ttlIfNewMs: 2 })).rejects.toThrow(/beside/);
-  const identities = { leader: '127.0.0.1:1', certsDir: 'certs', user: 'ann', token: 'bob.1' };
+  const config = client.namespace('config', { kind: 'ordered' });
+  await expect(config.set('k', 'v', { ttlMs: 1, lease: 2 })).rejects.toThrow(/beside/);
+  const identities = { tls: { directory: 'certs', user: 'ann' }, token: 'bob.1' };
   await expect(library.connect(identities)).rejects.toThrow(/user is given beside token/);
 });
 
 test('right arguments pass the checks', async () => {
-  const on = await subjects();
-  cutOff();
   for (const [name, method] of methods) {
+    jest.restoreAllMocks();
+    const on = await subjects();
+    cutOff();
     const failure = String(await failureOf(method, on, rightArguments(method)));
-    const expected = LOCAL.has(name) ? /^no failure$/ : / was called$/;
+    const expected = LOCAL.test(name) ? /^no failure$/ : / was called$/;
     expect([name, failure]).toEqual([name, expect.stringMatching(expected)]);
   }
-  const { KvsClient: client } = on;
+  jest.restoreAllMocks();
+  const { kvs: client } = offline();
+  cutOff();
   await expect(client.set('clé 🔑', 'münze 🪙')).rejects.toThrow('submit was called');
 });
 
@@ -275,12 +298,12 @@ describe('a write without the condition that its caller meant is refused', () =>
 
   test('a condition of a transaction', async () => {
     const { KvsClient: client } = await subjects();
-    const config = await client.ordered('config');
+    const config = client.namespace('config', { kind: 'ordered' });
     cutOff();
-    const none = { key: 'k', modified: old.version } as { key: string };
+    const none = { key: 'k', version: old.version } as { key: string };
     const writes = [{ set: 'k', value: 'v' }];
     await expect(config.transact({ if: [none], do: writes })).rejects.toThrow(
-      /^transaction\.if\[0\]\.modified is of type undefined; /,
+      /^transaction\.if\[0\]\.version is of type undefined; /,
     );
     await expect(config.transact({ if: [{ key: 'k' }], do: writes })).rejects.toThrow(
       /^transaction\.if\[0\] compares nothing; /,
@@ -290,7 +313,7 @@ describe('a write without the condition that its caller meant is refused', () =>
 
   test('what an undefined field of an ordered namespace would do to all keys, or to a lock', async () => {
     const { KvsClient: client } = await subjects();
-    const config = await client.ordered('config');
+    const config = client.namespace('config', { kind: 'ordered' });
     cutOff();
     const lost = { under: undefined } as unknown as { lease: number };
     await expect(config.set('k', 'v', lost)).rejects.toThrow(/under is of type undefined; /);
@@ -307,19 +330,21 @@ describe('a write without the condition that its caller meant is refused', () =>
   test('a write of a setr that both writes and deletes, or neither', async () => {
     const { KvsClient: client } = await subjects();
     cutOff();
-    const twofold = client.setr([{ key: 'k', value: 'v', delete: true }]);
+    const twofold = client.setr([{ key: 'k', value: 'v', delete: true } as never]);
     await expect(twofold).rejects.toThrow(/^writes\[0\] has both a value and delete; /);
-    const neither = client.setr([{ key: 'k', delete: false }]);
+    const neither = client.setr([{ key: 'k', delete: false } as never]);
     await expect(neither).rejects.toThrow(/^writes\[0\] has neither a value nor delete; /);
   });
 });
 
 describe('after close every method fails with the same error', () => {
-  const ofClient = methods.filter(([name]) => name !== 'connect' && !LOCAL.has(name));
+  const ofClient = methods.filter(
+    ([name]) => !/connect|Lock.release/.test(name) && !LOCAL.test(name),
+  );
   test.each(ofClient)('%s', async (_, method) => {
     const on = await subjects();
-    on.KvsClient.close();
-    on.KvsClient.close();
+    await on.KvsClient.close({ timeoutMs: 0 });
+    await on.KvsClient.close();
     const failure = await failureOf(method, on, rightArguments(method));
     expect(failure).toMatchObject({ code: 'CLOSED', outcome: 'not-done', retryable: false });
   });

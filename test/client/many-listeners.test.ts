@@ -1,61 +1,47 @@
-// Node.js warns of a leak at the eleventh listener of a signal, so watches must not need as many.
+// Node.js warns of a leak at the eleventh listener of a signal, so calls must share one.
+import { getEventListeners } from 'node:events';
+
 import { expect, test } from '@jest/globals';
 
-import { KeyWatch, type WatchedCluster } from '../../src/client/watch/key-watch.js';
-import { OrderedNamespace } from '../../src/client/ordered/ordered-namespace.js';
 import { answerAt } from '../../src/core/common/ordered.js';
-import type { Result } from '../../src/core/common/operation.js';
-import { NO_VIEW, type View } from '../../src/core/view/view.js';
+import { type AskHashed, hashedWith, offline, orderedWith } from './offline.js';
+import { grouped } from './scanning.js';
 
 const MANY = 12;
 
-/** True if Node.js has printed `MaxListenersExceededWarning` for the signal. */
-function isWarned(signal: AbortSignal): boolean {
-  const fields = Object.getOwnPropertySymbols(signal);
-  const warned = fields.find(
-    ({ description }) => description?.endsWith('ListenersWarned') === true,
-  );
-  return warned !== undefined && (signal as unknown as Record<symbol, boolean>)[warned] === true;
-}
-
 const never = (): Promise<never> => new Promise(() => undefined);
 const turn = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 50));
+const listenersOf = (signal: AbortSignal): number => getEventListeners(signal, 'abort').length;
 
 test('one watch of keys that are in many logs', async () => {
-  const buckets = Array.from({ length: MANY }, (_, bucket) => bucket);
-  const rows = buckets.map((bucket) => ({ log: bucket + 1, buckets: [bucket] }));
-  const parameters = { ...NO_VIEW.parameters, bucketCount: MANY };
-  const view = { ...NO_VIEW, clusterId: 'c', rows, parameters } as unknown as View;
-  const cluster: WatchedCluster = {
-    view: () => Promise.resolve(view),
-    onView: () => () => undefined,
-    ask: (bucket, { waitMs }) => {
-      const ordered = answerAt(1, { buckets: [bucket] });
-      return waitMs > 0 ? never() : Promise.resolve({ epoch: 1, ordered } as Result);
-    },
-    get: () => Promise.resolve(null),
-    reads: () => undefined as never,
-    progressMs: 100,
+  const view = grouped(1, ...Array.from({ length: MANY }, (_, bucket) => [bucket]));
+  const signals = new Set<AbortSignal>();
+  const ask: AskHashed = (_kind, _key, _value, { bucket = 0, ordered, signal }) => {
+    signals.add(signal!);
+    if (ordered?.type === 'follow' && ordered.waitMs > 0) return never();
+    return Promise.resolve({ epoch: 1, ordered: answerAt(1, { buckets: [bucket] }) });
   };
-  const end = new AbortController();
-  const watch = new KeyWatch(cluster, 0, { start: '', end: '' }, { signal: end.signal });
-  const changes = watch.run();
-  await changes.next();
-  const next = changes.next();
+  const watch = await hashedWith(ask, offline(view)).watch();
+  const next = watch.next();
   await turn();
-  expect(isWarned((watch as unknown as { signal: AbortSignal }).signal)).toBe(false);
-  end.abort();
-  await next;
+  expect(Array.from(signals, listenersOf)).toEqual([1]);
+  await watch.close();
+  expect(await next).toMatchObject({ done: true });
 });
 
-test('many watches that one signal ends', async () => {
-  const space = new OrderedNamespace(never, never, 5000);
+test('many watches and calls that one signal ends', async () => {
+  const client = offline();
+  const space = orderedWith(never, client);
   const end = new AbortController();
-  const all = Array.from({ length: MANY }, () =>
-    space.watch({}, { after: 1, signal: end.signal }).next(),
-  );
+  const { signal } = end;
+  const all = Array.from({ length: MANY }, async () => {
+    const read = client.kvs.get('a', { signal }).catch(() => null);
+    await (await space.watch({}, { after: 1, signal })).next();
+    await read;
+  });
   await turn();
-  expect(isWarned(end.signal)).toBe(false);
+  expect(listenersOf(signal)).toBe(1);
   end.abort();
   await Promise.all(all);
+  expect(listenersOf(signal)).toBe(0);
 });

@@ -4,8 +4,6 @@ import { type AddressInfo, connect, createServer } from 'node:net';
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Links } from '../../src/client/links.js';
-import { Numbering } from '../../src/client/numbering.js';
-import { OperationFactory } from '../../src/client/operation-factory.js';
 import { Router, type Views } from '../../src/client/router.js';
 import { NO_CONTEXT } from '../../src/core/common/session-context.js';
 import { keyIn, Mode, type Namespace } from '../../src/core/view/namespace.js';
@@ -122,8 +120,7 @@ const causalWrite = Operation.of({
 function longPoll(): Operation {
   const range = { start: 'a', end: 'b' };
   const ordered = { type: 'changes', range, after: 1, waitMs: 60_000, previous: false } as const;
-  const factory = new OperationFactory(new Numbering(), 120_000, false, () => 1);
-  return factory.make(OperationKind.OrderedRead, 'k', null, { ordered });
+  return Operation.of({ kind: OperationKind.OrderedRead, key: 'k', timeoutMs: 120_000, ordered });
 }
 
 function within(operation: Operation, timeoutMs: number): Operation {

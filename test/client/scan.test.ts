@@ -5,7 +5,7 @@ import { grouped, scanning } from './scanning.js';
 
 const KEYS = Array.from('abcdefghijklmnopqrstuvwxyz');
 
-async function keysOf(scan: AsyncIterable<{ readonly key: Buffer }>): Promise<string[]> {
+async function keysOf(scan: AsyncIterable<{ readonly key: string | Buffer }>): Promise<string[]> {
   const keys: string[] = [];
   for await (const { key } of scan) keys.push(key.toString());
   return keys;
@@ -13,7 +13,7 @@ async function keysOf(scan: AsyncIterable<{ readonly key: Buffer }>): Promise<st
 
 test.each([false, true])('a scan sends one request for each log (reverse: %s)', async (reverse) => {
   const { client, requests } = scanning(KEYS, grouped(1, [0, 1], [2, 3]));
-  expect(await keysOf(client.scan({ start: 'k', end: 'm', reverse }))).toHaveLength(2);
+  expect(await keysOf(client.scan({ start: 'k', end: 'm' }, { reverse }))).toHaveLength(2);
   expect(requests).toHaveLength(2);
 });
 
@@ -22,7 +22,7 @@ test.each([false, true])(
   async (reverse) => {
     const { client, views } = scanning(KEYS);
     const keys: string[] = [];
-    for await (const { key } of client.scan({ reverse })) {
+    for await (const { key } of client.scan({}, { reverse })) {
       keys.push(key.toString());
       if (keys.length === 2) views.servers = grouped(2, [0, 1], [2, 3]);
       if (keys.length === 7) views.servers = grouped(3, [0, 1, 2, 3]);
@@ -38,7 +38,7 @@ test('a scan fails if the logs stay different, and its cursor continues it', asy
   views.servers = grouped(1, [0], [1]);
   await expect(keysOf(scan)).rejects.toMatchObject({ code: 'UNAVAILABLE' });
   views.servers = views.client;
-  expect(await keysOf(client.scan({ cursor: scan.cursor! }))).toEqual(KEYS.slice(4));
+  expect(await keysOf(client.scan({}, { cursor: scan.cursor! }))).toEqual(KEYS.slice(4));
 });
 
 test('the cursor is after the last record that was yielded, and null at the end', async () => {
@@ -47,19 +47,19 @@ test('the cursor is after the last record that was yielded, and null at the end'
   expect(scan.cursor).toBe('');
   const some = await Promise.all(Array.from({ length: 6 }, () => scan.next()));
   expect(some.map(({ value }) => value?.key.toString())).toEqual(KEYS.slice(0, 6));
-  await scan.return(undefined);
-  const rest = client.scan({ cursor: scan.cursor! });
+  await scan.return!();
+  const rest = client.scan({}, { cursor: scan.cursor! });
   expect(await keysOf(rest)).toEqual(KEYS.slice(6));
   expect(rest.cursor).toBeNull();
 });
 
 test('toArray returns the records that are left, up to the limit', async () => {
   const { client } = scanning(KEYS);
-  const scan = client.scan({ limit: 10 });
+  const scan = client.scan({}, { limit: 10 });
   await scan.next();
   expect((await scan.toArray()).map(({ key }) => key.toString())).toEqual(KEYS.slice(1, 10));
   expect(await scan.toArray()).toEqual([]);
-  expect(await keysOf(client.scan({ cursor: scan.cursor! }))).toEqual(KEYS.slice(10));
+  expect(await keysOf(client.scan({}, { cursor: scan.cursor! }))).toEqual(KEYS.slice(10));
 });
 
 test('the cursor skips no record that a failed toArray did not return', async () => {
@@ -69,7 +69,7 @@ test('the cursor skips no record that a failed toArray did not return', async ()
   views.servers = grouped(1, [0], [1]);
   await expect(scan.toArray()).rejects.toMatchObject({ code: 'UNAVAILABLE' });
   views.servers = views.client;
-  expect(await keysOf(client.scan({ cursor: scan.cursor! }))).toEqual(KEYS.slice(1));
+  expect(await keysOf(client.scan({}, { cursor: scan.cursor! }))).toEqual(KEYS.slice(1));
 });
 
 test('a long scan asks for larger pages after its first one', async () => {
@@ -79,12 +79,16 @@ test('a long scan asks for larger pages after its first one', async () => {
 });
 
 test.each([
-  [{ cursor: 'test:0:r.A.0', reverse: true, end: 'c' }, 'not one that a scan returned'],
+  [{ cursor: 'test:0:r.A.0', reverse: true }, 'not one that a scan returned'],
   [{ at: 3 }, 'needs an ordered namespace'],
   [{ cursor: 'YQ' }, 'not one that a scan returned'],
   [{ cursor: 'test:0:r.YQ.0' }, 'other direction'],
   [{ cursor: 'test:0:f.YQ.5' }, 'another namespace'],
 ])('%j is refused', async (options, why) => {
   const refusal = { code: 'INVALID', message: expect.stringContaining(why) };
-  await expect(scanning(KEYS).client.scan(options).next()).rejects.toMatchObject(refusal);
+  await expect(
+    scanning(KEYS)
+      .client.scan({}, options as object)
+      .next(),
+  ).rejects.toMatchObject(refusal);
 });

@@ -1,13 +1,9 @@
 // The library's scan of hashed keys, with servers that answer from a list.
-import { type BucketParts, BucketReads } from '../../src/client/bucket-reads.js';
-import type { Bytes, KvsClient, ReadRangeOptions } from '../../src/client/index.js';
-import { Paged } from '../../src/client/scan/paged.js';
-import { pagesOf, scanOptionsOf } from '../../src/client/scan/open-scan.js';
-import { Code } from '../../src/core/common/codes.js';
-import { refused } from '../../src/core/common/operation.js';
+import type { OperationParts } from '../../src/client/store/operation-factory.js';
 import { bucketOf } from '../../src/core/view/key-location.js';
 import type { View } from '../../src/core/view/view.js';
 import { rowOf, viewOf } from '../core/views.js';
+import { type AskHashed, hashedWith, offline } from './offline.js';
 
 const PAGE_RECORDS = 4;
 
@@ -27,12 +23,14 @@ export function scanning(
   view = grouped(1, [0, 1, 2, 3]),
   timeoutMs = 60_000,
 ) {
-  const requests: BucketParts[] = [];
+  const requests: OperationParts[] = [];
   const views = { client: view, servers: view };
-  const ask: BucketReads['ask'] = (_, after, parts) => {
+  const client = offline(view, timeoutMs);
+  const ask: AskHashed = (_kind, after, _value, parts) => {
     requests.push(parts);
     if (views.servers.epoch > views.client.epoch) views.client = views.servers;
-    const { log, buckets } = views.servers.rows[parts.bucket]!;
+    client.views.view = views.client;
+    const { log, buckets } = views.servers.rows[parts.bucket!]!;
     const own = keys.filter((key) => buckets.includes(bucketOf(key, view)));
     const later = parts.isReverse
       ? own.filter((key) => after === '' || key < after).toReversed()
@@ -41,15 +39,7 @@ export function scanning(
       .slice(0, PAGE_RECORDS)
       .map((key) => ({ key, value: Buffer.from(`value ${key}`), version: 7 }));
     const more = later.length > PAGE_RECORDS;
-    return Promise.resolve({ ...refused(Code.Ok, ''), log, records, more });
+    return Promise.resolve({ log, records, more });
   };
-  const reads = new BucketReads(
-    0,
-    () => Promise.resolve(views.client),
-    ask,
-    () => '',
-  );
-  const scan: KvsClient['scan'] = (options?: Bytes | ReadRangeOptions) =>
-    new Paged(() => pagesOf(reads, scanOptionsOf(options), timeoutMs, view.clusterId));
-  return { client: { scan }, requests, views };
+  return { client: hashedWith(ask, client), requests, views };
 }

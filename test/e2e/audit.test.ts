@@ -38,7 +38,10 @@ test('changes and refusals are recorded once, without reads and values', async (
   expect(await run('set', 'k', 'hidden', '--if-absent')).toBe(4);
   expect(await run('namespace', 'create', 'sessions', '--mode', 'causal')).toBe(0);
   expect(await run('--user', 'alice', 'namespace', 'create', 'other', '--mode', 'causal')).toBe(7);
-  const client = await connect({ leader: cluster.leaderAddress, certsDir, user: 'alice' });
+  const client = await connect({
+    addresses: cluster.leaderAddress,
+    tls: { directory: certsDir, user: 'alice' },
+  });
   afterTest(() => client.close());
   const keys = Array.from({ length: 20 }, (_, index) => `key ${index}`);
   await expect(client.get('k')).rejects.toThrow('alice may not read the key "k"');
@@ -48,7 +51,7 @@ test('changes and refusals are recorded once, without reads and values', async (
   await client.delete(Buffer.of(0xfe));
   expect(await run('namespace', 'create', 'config', '--mode', 'strong', '--ordered')).toBe(0);
   expect(await run('user', 'grant', 'alice', '--read', 'config', '--write', 'config')).toBe(0);
-  const config = await client.ordered('config');
+  const config = client.namespace('config', { kind: 'ordered' });
   const lease = await config.lease(60_000);
   await config.set('leased', 'hidden', { lease: lease.id });
   await lease.revoke();

@@ -8,7 +8,8 @@ import { gzipSync } from 'node:zlib';
 import { expect, jest, test } from '@jest/globals';
 
 import type { LocalCluster } from '../../src/tools/harness/local-cluster.js';
-import { type KvsClient, Mode } from '../../src/client/index.js';
+import type { KvsClient, Namespace } from '../../src/client/index.js';
+import { internals } from '../../src/client/internal.js';
 import { takeLock } from '../../src/storage/lock.js';
 import { clientOf, newCluster, startCluster, temporaryDirectory } from './support.js';
 import { longTest } from '../support/suite.js';
@@ -30,15 +31,15 @@ async function run(cluster: LocalCluster, ...args: string[]): Promise<Record<str
   return JSON.parse(stdout.toString()) as Record<string, unknown>;
 }
 
-async function spaceOf(client: KvsClient, name: string): Promise<KvsClient> {
+function spaceOf(client: KvsClient, name: string): Namespace {
   return name === '' ? client : client.namespace(name);
 }
 
 async function fill(client: KvsClient): Promise<void> {
-  await client.admin.createNamespace('orders', Mode.Strong, { ttlMs: 100 * HOUR_MS });
-  await client.admin.createNamespace('carts', Mode.Causal);
+  await client.admin.namespaces.create('orders', { ttlMs: 100 * HOUR_MS });
+  await client.admin.namespaces.create('carts', { kind: 'causal' });
   for (const name of SPACES) {
-    const space = await spaceOf(client, name);
+    const space = spaceOf(client, name);
     const writes = Array.from({ length: 300 }, (_, index) => {
       const key = Buffer.concat([Buffer.from([index % 256]), randomBytes(1 + (index % 40))]);
       const ttl = name !== '' && index % 3 === 0 ? { ttlMs: HOUR_MS } : {};
@@ -52,7 +53,7 @@ async function fill(client: KvsClient): Promise<void> {
 async function recordsOf(client: KvsClient): Promise<string[]> {
   const found: string[] = [];
   for (const name of SPACES) {
-    for await (const { key, value, ttlMs } of (await spaceOf(client, name)).export()) {
+    for await (const { key, value, ttlMs } of internals(spaceOf(client, name)).export()) {
       const hours = Math.ceil(ttlMs / HOUR_MS);
       found.push(
         `${name} ${Buffer.from(key).toString('hex')} ${hours} ${Buffer.from(value).toString('hex')}`,
@@ -129,21 +130,21 @@ longTest(
 longTest('large causal values, and a namespace made after an interruption, come back', async () => {
   const [source, target] = [await startCluster(1), await startCluster(1)];
   const [from, to] = [await clientOf(source), await clientOf(target)];
-  await from.admin.createNamespace('photos', Mode.Causal);
-  const photos = await from.namespace('photos');
+  await from.admin.namespaces.create('photos', { kind: 'causal' });
+  const photos = from.namespace('photos');
   const value = randomBytes(1_000_000);
   for (let index = 0; index < 20; index += 1) await photos.set(`photo ${index}`, value);
   const file = join(temporaryDirectory(), 'all.kvs');
   await run(source, 'backup', file);
   // Only the header is left: its length, its checksum, and the block.
   truncateSync(file, 8 + readFileSync(file).readUInt32LE());
-  await from.admin.createNamespace('later', Mode.Strong);
-  await (await from.namespace('later')).set('key', 'value');
+  await from.admin.namespaces.create('later');
+  await from.namespace('later').set('key', 'value');
   expect(await run(source, 'backup', file)).toMatchObject({ records: 21 });
   expect(await run(target, 'restore', file)).toMatchObject({ records: 21 });
-  const read = await (await to.namespace('photos')).get('photo 19');
+  const read = await to.namespace('photos').get('photo 19');
   expect(Buffer.from(read?.value ?? []).equals(value)).toBe(true);
-  expect(await (await to.namespace('later')).get('key')).not.toBeNull();
+  expect(await to.namespace('later').get('key')).not.toBeNull();
 });
 
 longTest('a backup has one instant while clients write and a server dies', async () => {
@@ -193,8 +194,8 @@ longTest('a backup has one instant while clients write and a server dies', async
 
   const imported = await startCluster(2);
   const client = await clientOf(imported);
-  await client.admin.createNamespace('orders', Mode.Strong, { ttlMs: 100 * HOUR_MS });
-  await client.admin.createNamespace('carts', Mode.Causal);
+  await client.admin.namespaces.create('orders', { ttlMs: 100 * HOUR_MS });
+  await client.admin.namespaces.create('carts', { kind: 'causal' });
   for (const { stdout } of exports) {
     const lines = join(temporaryDirectory(), 'export');
     writeFileSync(lines, stdout);

@@ -6,7 +6,8 @@ import { join } from 'node:path';
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
-import { type CausalSession, connect, MemberState, Mode } from '../../src/client/index.js';
+import { type CausalSession, connect } from '../../src/client/index.js';
+import { MemberState } from '../../src/core/view/view.js';
 
 import { clientOf, isRefused, startCluster, temporaryDirectory } from './support.js';
 import { longTest } from '../support/suite.js';
@@ -20,7 +21,7 @@ const text = (value: Uint8Array | undefined): string => Buffer.from(value ?? [])
  * until it learns that nobody is there, and is told that the outcome is unknown.
  */
 async function newcomer(cluster: LocalCluster, token?: string): Promise<CausalSession> {
-  return (await clientOf(cluster)).session('carts', token);
+  return (await clientOf(cluster)).namespace('carts', { kind: 'causal' }).session(token);
 }
 
 describe('a causal namespace', () => {
@@ -63,8 +64,8 @@ describe('a causal namespace', () => {
   longTest('takes writes on one replica that is alone, and all have them afterwards', async () => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
-    await client.admin.createNamespace('carts', Mode.Causal);
-    const before = await client.session('carts');
+    await client.admin.namespaces.create('carts', { kind: 'causal' });
+    const before = client.namespace('carts', { kind: 'causal' }).session();
     for (let key = 0; key < 50; key += 1) await before.set(`key ${key}`, 'before');
     const [lonely, ...others] = cluster.servers;
     await Promise.all(others.map((server) => server.kill()));
@@ -80,42 +81,45 @@ describe('a causal namespace', () => {
     );
     await cluster.settled(3);
     for (const { listen } of others) {
-      const beside = await connect({ server: listen, timeoutMs: 30_000 });
-      const told = await beside.session('carts', alone.token);
+      const beside = await connect({ gateways: listen, timeoutMs: 30_000 });
+      const told = beside.namespace('carts', { kind: 'causal' }).session(alone.token);
       await waitFor('all that the session has seen to be there', 30_000, async () => {
         return text((await told.get('last').catch(() => null))?.value) === 'written';
       });
       // Each key has a bucket of its own, which may lag behind that one.
       for (let key = 0; key < 50; key += 1) await told.get(`key ${key}`);
-      beside.close();
+      await beside.close();
     }
     await lonely?.kill();
-    const reader = await connect({ leader: cluster.leaderAddress, timeoutMs: 30_000 });
+    const reader = await connect({ addresses: cluster.leaderAddress, timeoutMs: 30_000 });
     try {
-      const fresh = await reader.session('carts');
+      const fresh = reader.namespace('carts', { kind: 'causal' }).session();
       expect(text((await fresh.get('last'))?.value)).toBe('written');
       for (let key = 0; key < 50; key += 1) {
         const found = await fresh.get(`key ${key}`);
         expect(found === null ? null : text(found.value)).toBe(key === 7 ? null : `alone ${key}`);
       }
     } finally {
-      reader.close();
+      await reader.close();
     }
   });
 
   longTest('waits for what only a dead server had, until that is given up', async () => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
-    await client.admin.createNamespace('carts', Mode.Causal);
-    const before = await client.session('carts');
+    await client.admin.namespaces.create('carts', { kind: 'causal' });
+    const before = client.namespace('carts', { kind: 'causal' }).session();
     await before.set('anna', 'apples');
     const [lonely, ...others] = cluster.servers;
     for (const { listen } of others) {
-      const beside = await connect({ server: listen, timeoutMs: 30_000 });
-      expect(text((await (await beside.session('carts', before.token)).get('anna'))?.value)).toBe(
-        'apples',
-      );
-      beside.close();
+      const beside = await connect({ gateways: listen, timeoutMs: 30_000 });
+      expect(
+        text(
+          (await beside.namespace('carts', { kind: 'causal' }).session(before.token).get('anna'))
+            ?.value,
+        ),
+      ).toBe('apples');
+      await beside.close();
     }
     await Promise.all(others.map((server) => server.kill()));
     const alone = await newcomer(cluster, before.token);
@@ -128,18 +132,18 @@ describe('a causal namespace', () => {
       return members.filter(({ member }) => member?.state === MemberState.Up).length === 2;
     });
     // The server says why a tenth of this before it is over: a second also on a busy machine.
-    const impatient = await connect({ leader: cluster.leaderAddress, timeoutMs: 10_000 });
-    const waits = await impatient.session('carts', alone.token);
+    const impatient = await connect({ addresses: cluster.leaderAddress, timeoutMs: 10_000 });
+    const waits = impatient.namespace('carts', { kind: 'causal' }).session(alone.token);
     await expect(waits.get('anna')).rejects.toThrow(/lacks what the session has seen/);
-    impatient.close();
+    await impatient.close();
     const removed = await cluster.client(['server', 'remove', id, '--accept-data-loss']);
     expect(removed.stdout.toString()).not.toMatch(/lost entirely/);
-    const patient = await connect({ leader: cluster.leaderAddress, timeoutMs: 30_000 });
-    const goesOn = await patient.session('carts', alone.token);
+    const patient = await connect({ addresses: cluster.leaderAddress, timeoutMs: 30_000 });
+    const goesOn = patient.namespace('carts', { kind: 'causal' }).session(alone.token);
     expect(text((await goesOn.get('anna'))?.value)).toBe('apples');
     await goesOn.set('anna', 'plums');
     expect(text((await goesOn.get('anna'))?.value)).toBe('plums');
-    patient.close();
+    await patient.close();
     // It is not heard any more, and keeps what it has.
     await isRefused(lonely, /SERVER_IS_GIVEN_UP.*another data directory/);
   });

@@ -6,7 +6,8 @@ import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Writers } from './writers.js';
 import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
-import { MemberState } from '../../src/client/index.js';
+import { MemberState } from '../../src/core/view/view.js';
+import { internals } from '../../src/client/internal.js';
 import { clientOf, isRefused, newCluster, startCluster, temporaryDirectory } from './support.js';
 import { longTest } from '../support/suite.js';
 
@@ -48,7 +49,7 @@ describe('kill -9', () => {
     });
     await waitFor('some writes', 30_000, () => acknowledged.size > RECORDS);
     await cluster.killAll();
-    client.close();
+    await client.close();
     await Promise.all(writers);
     // The same directories, new addresses.
     const again = newCluster(directory);
@@ -225,7 +226,7 @@ describe('three servers with default settings', () => {
     load = new Writers(client, RECORDS, VALUE_BYTES);
     await load.fill();
     const primary = async (): Promise<string[]> => {
-      const { rows, members } = await client.view();
+      const { rows, members } = await internals(client).view();
       const led = new Set(rows.map(({ replicas }) => replicas[0] ?? 0));
       return Array.from(led, (ordinal) => members.get(ordinal)?.address ?? '');
     };
@@ -301,7 +302,7 @@ describe('setr', () => {
     const cluster = await startCluster(5);
     const client = await clientOf(cluster);
     const keys = Array.from({ length: 20 }, (_, index) => `account ${index}`);
-    const { version, participants } = await client.setr(
+    const { version, participants } = await internals(client).detailed.setr(
       keys.map((key) => ({ key, value: '100', ifAbsent: true })),
     );
     expect(participants).toBeGreaterThan(2);
@@ -338,7 +339,8 @@ longTest(
     const sets = [...wanted, ...others].map((key) => client.set(Buffer.from(key, 'latin1'), value));
     await Promise.all(sets);
     const found: string[] = [];
-    for await (const { key } of client.export('b')) found.push(Buffer.from(key).toString('latin1'));
+    for await (const { key } of internals(client).export('b'))
+      found.push(Buffer.from(key).toString('latin1'));
     expect(found.toSorted()).toEqual(wanted.toSorted());
   },
 );

@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { credentials, Metadata } from '@grpc/grpc-js';
 import { expect, test } from '@jest/globals';
 
-import { connect, type KvsClient, Mode } from '../../src/client/index.js';
-import { USUAL_HISTORY } from '../../src/core/view/namespace.js';
+import { connect, type KvsClient } from '../../src/client/index.js';
+import { internals } from '../../src/client/internal.js';
 import { type Daemon, type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { KeyValueServiceClient } from '../../src/wire/gen/kvs/v1/kv.js';
 import { afterTest, clientOf, startCluster } from './support.js';
@@ -27,29 +27,29 @@ async function drain(elements: AsyncIterable<unknown>): Promise<void> {
 }
 
 async function createSpaces({ admin }: KvsClient): Promise<void> {
-  await admin.createNamespace('hashed', Mode.Strong);
-  await admin.createNamespace('ordered', Mode.Strong, { history: USUAL_HISTORY });
-  await admin.createNamespace('causal', Mode.Causal);
+  await admin.namespaces.create('hashed');
+  await admin.namespaces.create('ordered', { kind: 'ordered' });
+  await admin.namespaces.create('causal', { kind: 'causal' });
 }
 
 /** Opens everything that names a namespace or a cluster, for each kind of namespace. */
 async function openAll(kvs: KvsClient) {
   await createSpaces(kvs);
-  const session = await kvs.session('causal');
+  const session = kvs.namespace('causal', { kind: 'causal' }).session();
   await session.set('a', '1');
   const strong = await Promise.all(
     ['hashed', 'ordered'].map(async (name) => {
-      const space = await kvs.namespace(name);
+      const space = kvs.namespace(name);
       await space.set('a', '1');
       await space.set('b', '2');
-      const scan = space.scan({ limit: 1 });
+      const scan = space.scan({}, { limit: 1 });
       await scan.toArray();
-      const watch = space.watch({ prefix: 'quiet' });
-      const { token } = (await watch.next()).value as { token: string };
+      const watch = await space.watch({ prefix: 'quiet' });
+      const { token } = watch;
       return { name, space, cursor: scan.cursor!, token, watched: codeOf(drain(watch)) };
     }),
   );
-  const ordered = await kvs.ordered('ordered');
+  const ordered = kvs.namespace('ordered', { kind: 'ordered' });
   const lock = await ordered.lock('job', HOUR);
   const lease = await ordered.lease(HOUR.ttlMs);
   const waiter = codeOf(ordered.lock('job', HOUR));
@@ -69,29 +69,31 @@ async function expectRefused(
     waiter,
     'causal get': codeOf(session.get('a')),
     'causal set': codeOf(session.set('a', 'late')),
-    'causal token': codeOf(fresh.session('causal', session.token)),
+    'causal token': codeOf(
+      fresh.namespace('causal', { kind: 'causal' }).session(session.token).get('a'),
+    ),
     'lock of a write': codeOf(fresh.set('a', 'late', { under: lock })),
     'lock of an ordered write': codeOf(
-      (await fresh.ordered('ordered')).set('a', '', { under: lock }),
+      fresh.namespace('ordered', { kind: 'ordered' }).set('a', '', { under: lock }),
     ),
   };
   for (const { name, space, cursor, token, watched } of strong) {
-    const again = await fresh.namespace(name);
+    const again = fresh.namespace(name);
     Object.assign(calls, {
       [`${name} watch`]: watched,
       [`${name} get`]: codeOf(space.get('a')),
       [`${name} set`]: codeOf(space.set('a', 'late')),
       [`${name} setr`]: codeOf(space.setr([{ key: 'a', value: 'late' }])),
       [`${name} scan`]: codeOf(space.scan().toArray()),
-      [`${name} cursor`]: codeOf(again.scan({ cursor }).toArray()),
-      [`${name} token`]: codeOf(again.watch({ prefix: 'quiet' }, { from: token }).next()),
+      [`${name} cursor`]: codeOf(again.scan({}, { cursor }).toArray()),
+      [`${name} token`]: codeOf(again.watch({ prefix: 'quiet' }, { from: token })),
     });
   }
   const codes = await Promise.all(
     Object.entries(calls).map(async ([what, call]) => [what, await call]),
   );
   expect(codes.filter(([, found]) => found !== code)).toEqual([]);
-  for (const { name } of strong) expect(await (await fresh.namespace(name)).get('a')).toBeNull();
+  for (const { name } of strong) expect(await fresh.namespace(name).get('a')).toBeNull();
   expect(await fresh.get('a')).toBeNull();
 }
 
@@ -113,7 +115,7 @@ async function rebuild(cluster: LocalCluster, keepsServerPort: boolean): Promise
 test('nothing of a deleted namespace works in a new one with its name', async () => {
   const kvs = await clientOf(await startCluster(1));
   const opened = await openAll(kvs);
-  for (const name of ['hashed', 'ordered', 'causal']) await kvs.admin.deleteNamespace(name);
+  for (const name of ['hashed', 'ordered', 'causal']) await kvs.admin.namespaces.delete(name);
   await createSpaces(kvs);
   await expectRefused(opened, kvs, 'WRONG_NAMESPACE');
 });
@@ -124,7 +126,7 @@ test.each([
 ])('a client fails when another cluster takes %s', async (_, keepsServerPort) => {
   const cluster = await startCluster(1);
   const kvs = await clientOf(cluster);
-  const forwarded = await connect({ server: cluster.servers[0]!.listen, timeoutMs: 30_000 });
+  const forwarded = await connect({ gateways: cluster.servers[0]!.listen, timeoutMs: 30_000 });
   afterTest(() => forwarded.close());
   const opened = await openAll(kvs);
   await rebuild(cluster, keepsServerPort);
@@ -135,8 +137,8 @@ test.each([
   for (const client of keepsServerPort ? [kvs, forwarded] : [kvs]) {
     const refusal = { code: 'WRONG_CLUSTER', retryable: false, outcome: 'not-done' };
     await expect(client.set('a', 'late')).rejects.toMatchObject(refusal);
-    await expect(client.admin.deleteNamespace('hashed')).rejects.toMatchObject(refusal);
-    await expect(client.status()).rejects.toMatchObject(refusal);
+    await expect(client.admin.namespaces.delete('hashed')).rejects.toMatchObject(refusal);
+    await expect(internals(client).status()).rejects.toMatchObject(refusal);
   }
 });
 

@@ -2,7 +2,7 @@
 import { describe, expect, jest, test } from '@jest/globals';
 
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
-import { Mode } from '../../src/client/index.js';
+import { internals } from '../../src/client/internal.js';
 import { clientOf, startCluster } from './support.js';
 
 jest.setTimeout(120_000);
@@ -21,7 +21,7 @@ describe.each(MODES)('a %s namespace', (mode) => {
     const created = await run('namespace', 'create', 'flags', ...settings);
     expect(JSON.parse(created.out)).toMatchObject({ ttl: 3600 });
     expect(await run('set', 'dark', 'outside')).toMatchObject({ code: 0 });
-    const client = await (await clientOf(cluster)).namespace('flags');
+    const client = (await clientOf(cluster)).namespace('flags');
     for (let key = 0; key < 12; key += 1) await client.set(`key ${key}`, `${key}`);
     expect(await run(...place, 'del', 'key 1')).toEqual({ code: 0, out: 'key 1 deleted' });
     expect(await run(...place, 'get', 'dark')).toMatchObject({ code: 3 });
@@ -60,10 +60,11 @@ describe.each(MODES)('a %s namespace', (mode) => {
   test('drops what has expired on every replica', async () => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
-    await client.admin.createNamespace('brief', mode === 'strong' ? Mode.Strong : Mode.Causal, {
+    await client.admin.namespaces.create('brief', {
+      kind: mode === 'strong' ? 'hashed' : 'causal',
       ttlMs: 500,
     });
-    const brief = await client.namespace('brief');
+    const brief = client.namespace('brief');
     await brief.set('a', 'not yet over', { ttlMs: 600_000 });
     await brief.set('b', 'much later', { ttlMs: 600_000 });
     expect(await brief.get('a')).not.toBeNull();
@@ -75,7 +76,7 @@ describe.each(MODES)('a %s namespace', (mode) => {
     // It is gone, not hidden: also where nobody asks for it.
     await brief.set('c', 'asked by nobody');
     await waitFor('the records to be removed', 30_000, async () => {
-      const { members } = await client.status();
+      const { members } = await internals(client).status();
       return members.every(({ records }) => records <= 1);
     });
   });
@@ -84,8 +85,8 @@ describe.each(MODES)('a %s namespace', (mode) => {
 test('a strong namespace has conditions and commits, and they expire, too', async () => {
   const cluster = await startCluster(3);
   const client = await clientOf(cluster);
-  await client.admin.createNamespace('leases', Mode.Strong, { ttlMs: 600_000 });
-  const leases = await client.namespace('leases');
+  await client.admin.namespaces.create('leases', { ttlMs: 600_000 });
+  const leases = client.namespace('leases');
   const { version } = await leases.setr([
     { key: 'one', value: '1', ifVersion: 0 },
     { key: 'two', value: '2' },
@@ -97,8 +98,8 @@ test('a strong namespace has conditions and commits, and they expire, too', asyn
   const [one, two, three] = await leases.getr(['one', 'two', 'three']);
   expect([one?.value.toString(), two?.value.toString(), three]).toEqual(['renewed', '2', null]);
   // They hold for no longer than that: the checks above need all the time that a machine takes.
-  await client.admin.createNamespace('brief', Mode.Strong, { ttlMs: 500 });
-  const brief = await client.namespace('brief');
+  await client.admin.namespaces.create('brief', { ttlMs: 500 });
+  const brief = client.namespace('brief');
   await brief.setr([
     { key: 'one', value: '1', ifVersion: 0 },
     { key: 'two', value: '2' },
@@ -124,7 +125,7 @@ test('a namespace has as many replicas as it asks for, and moves with its server
     'two: causal, 2 replicas',
   );
   expect(await run(...made, 'no', '--mode', 'causal', '--replicas', '17')).toContain('1 to 16');
-  const [all, two] = [await client.namespace('all'), await client.namespace('two')];
+  const [all, two] = [client.namespace('all'), client.namespace('two')];
   for (let key = 0; key < 40; key += 1) {
     await all.set(`key ${key}`, `all ${key}`);
     await two.set(`key ${key}`, `two ${key}`);
@@ -132,7 +133,9 @@ test('a namespace has as many replicas as it asks for, and moves with its server
   const holders = async (): Promise<number[][]> => {
     const names = Array.from({ length: 40 }, (_, key) => `key ${key}`);
     const found = await Promise.all(
-      [all, two].map((space) => Promise.all(names.map((name) => space.locate(name)))),
+      ['all', 'two'].map((namespace) =>
+        Promise.all(names.map((name) => client.admin.locate(name, { namespace }))),
+      ),
     );
     return found.map((list) => list.map(({ replicas }) => new Set(replicas).size));
   };
@@ -140,10 +143,10 @@ test('a namespace has as many replicas as it asks for, and moves with its server
   expect(await holders()).toEqual([each(4), each(2)]);
   expect(await run('status')).toMatch(/64 of namespaces, 4 replicas each/);
   expect(await run('namespace', 'list')).toMatch(/two +causal +- +2 +- +40/);
-  const gone = (await client.view()).members.get(2)!;
-  await client.admin.drainServer(gone.id);
+  const gone = (await internals(client).view()).members.get(2)!;
+  await client.admin.servers.drain(gone.id);
   await waitFor('server 2 to be empty', 60_000, async () => {
-    const { members } = await client.status();
+    const { members } = await internals(client).status();
     return members.every(({ member, buckets }) => member?.ordinal !== 2 || buckets === 0);
   });
   await waitFor('the client to hear of it', 30_000, async () => {

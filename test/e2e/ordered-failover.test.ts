@@ -1,7 +1,6 @@
 // An ordered namespace on real servers, while its primary is killed.
 import { expect, test } from '@jest/globals';
 
-import { Mode } from '../../src/core/view/namespace.js';
 import { clientOf, startCluster } from './support.js';
 
 const KEYS = [[0], [0, 0], [0, 255], [1], [97], [97, 0], [97, 0, 1], [97, 1], [255, 255]];
@@ -10,16 +9,16 @@ test('a watch has no gap and a lock stays when the primary is killed', async () 
   const cluster = await startCluster(3);
   const kvs = await clientOf(cluster);
   const history = { ms: 3_600_000, bytes: 1e8 };
-  await kvs.admin.createNamespace('config', Mode.Strong, { history });
-  const config = await kvs.ordered('config');
+  await kvs.admin.namespaces.create('config', { kind: 'ordered', history });
+  const config = kvs.namespace('config', { kind: 'ordered' });
   const lock = await config.lock('leader', { ttlMs: 20_000 });
   const before = await config.revision();
   const abort = new AbortController();
   const watched: number[] = [];
   const watching = (async () => {
     const options = { after: before, signal: abort.signal };
-    for await (const { revision } of config.watch({ prefix: '' }, options)) {
-      watched.push(revision);
+    for await (const { changes } of await config.watch({ prefix: '' }, options)) {
+      watched.push(changes[0]!.version);
       if (watched.length === 3 * KEYS.length) return;
     }
   })();
@@ -36,7 +35,8 @@ test('a watch has no gap and a lock stays when the primary is killed', async () 
   await watching;
   expect(watched).toEqual(watched.map((_, at) => before + 1 + at));
   const found: number[][] = [];
-  for await (const { key } of config.scan({ at: before + KEYS.length })) found.push([...key]);
+  for await (const { key } of config.scan({}, { at: before + KEYS.length }))
+    found.push([...Buffer.from(key)]);
   expect(found.filter((key) => key.length < 4)).toEqual(KEYS);
   await lock.release();
   await expect(config.set('a', 'late', { under: lock })).rejects.toMatchObject({

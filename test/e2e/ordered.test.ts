@@ -15,10 +15,14 @@ import {
   type KvsClient,
   type KvsError,
   type Lock,
-  type OrderedValue,
-  Mode,
   type OrderedNamespace,
+  type Namespace,
 } from '../../src/client/index.js';
+import {
+  type DetailedEntry,
+  type DetailedNamespace,
+  internals,
+} from '../../src/client/internal.js';
 import { type Daemon, LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from './support.js';
 import { longTest } from '../support/suite.js';
@@ -35,14 +39,18 @@ async function start(): Promise<{
 }> {
   const cluster = await startCluster(3);
   const kvs = await clientOf(cluster);
-  await kvs.admin.createNamespace('config', Mode.Strong, { history: HISTORY });
-  return { cluster, kvs, config: await kvs.ordered('config') };
+  await kvs.admin.namespaces.create('config', { kind: 'ordered', history: HISTORY });
+  return { cluster, kvs, config: kvs.namespace('config', { kind: 'ordered' }) };
 }
 
 /** Returns the primary of the namespace. */
 async function primaryOf(cluster: LocalCluster, kvs: KvsClient): Promise<Daemon> {
-  const { primary } = await (await kvs.namespace('config')).locate('any');
+  const { primary } = await kvs.admin.locate('any', { namespace: 'config' });
   return cluster.servers.find((server) => server.ports?.listen === primary)!;
+}
+
+function detailed(space: Namespace): DetailedNamespace {
+  return internals(space).detailed;
 }
 
 async function codeOf(operation: Promise<unknown>): Promise<string> {
@@ -54,7 +62,7 @@ async function codeOf(operation: Promise<unknown>): Promise<string> {
   }
 }
 
-async function keysOf(found: AsyncIterable<{ readonly key: Buffer }>): Promise<string[]> {
+async function keysOf(found: AsyncIterable<{ readonly key: string | Buffer }>): Promise<string[]> {
   const keys: string[] = [];
   for await (const { key } of found) keys.push(key.toString());
   return keys;
@@ -62,22 +70,22 @@ async function keysOf(found: AsyncIterable<{ readonly key: Buffer }>): Promise<s
 
 test('transactions are numbered, conditional, as large as allowed, and stay in the history', async () => {
   const { config } = await start();
-  expect(await config.set('a', '1')).toMatchObject({ revision: 1 });
+  expect(await config.set('a', '1')).toMatchObject({ version: 1 });
   const both = await config.transact({
     if: [
-      { key: 'a', modified: 1 },
+      { key: 'a', version: 1 },
       { key: 'b', exists: false },
     ],
     do: [{ set: 'b', value: '2' }, { delete: 'a' }, { get: 'b' }],
   });
-  expect(both).toMatchObject({ succeeded: true, revision: 2 });
+  expect(both).toMatchObject({ succeeded: true, version: 2 });
   expect(both.results[2]?.[0]?.value.toString()).toBe('2');
   const conditions: [Condition, boolean][] = [
     [{ prefix: '', exists: true }, true],
     [{ prefix: 'a', exists: true }, false],
     [{ start: 'a', end: 'b', exists: false }, true],
-    [{ prefix: '', modified: { greater: 1, less: 3 } }, true],
-    [{ prefix: '', modified: { greater: 1, less: 2 } }, false],
+    [{ prefix: '', version: { greater: 1, less: 3 } }, true],
+    [{ prefix: '', version: { greater: 1, less: 2 } }, false],
     [{ key: 'b', value: { greater: '10' }, lease: 0 }, true],
     [{ key: 'b', lease: { not: 0 } }, false],
   ];
@@ -86,8 +94,8 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
     expect([condition, succeeded]).toEqual([condition, holds]);
   }
   const unmet = { if: [{ key: 'a', exists: true }], do: [{ delete: 'b' }], else: [{ get: 'b' }] };
-  expect(await config.transact(unmet)).toMatchObject({ succeeded: false, revision: 2 });
-  expect(await keysOf(config.scan({ at: 1 }))).toEqual(['a']);
+  expect(await config.transact(unmet)).toMatchObject({ succeeded: false, version: 2 });
+  expect(await keysOf(config.scan({}, { at: 1 }))).toEqual(['a']);
   expect(await keysOf(config.scan())).toEqual(['b']);
 
   // The rows of these are longer, and more, than the keys of other namespaces.
@@ -100,14 +108,14 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   expect(await config.count()).toBe(3);
 
   // The removal of all these versions does not hold up the log.
-  const { revision } = await config.set('c', '3');
+  const { version: revision } = await config.set('c', '3');
   await config.compact(revision);
   const compacted = { code: 'COMPACTED', oldestRevision: revision };
   await expect(config.get('a', { at: 1 })).rejects.toMatchObject(compacted);
-  await expect(config.watch({}, { after: 1 }).next()).rejects.toMatchObject(compacted);
+  await expect((await config.watch({}, { after: 1 })).next()).rejects.toMatchObject(compacted);
   expect((await config.get('c', { at: revision }))?.value.toString()).toBe('3');
   await new Promise((resolve) => setTimeout(resolve, 3000));
-  expect(await config.set('c', '4')).toMatchObject({ revision: revision + 1 });
+  expect(await config.set('c', '4')).toMatchObject({ version: revision + 1 });
 });
 
 longTest('a watch delivers every change once while its primary is killed', async () => {
@@ -115,15 +123,18 @@ longTest('a watch delivers every change once while its primary is killed', async
   const seen: number[] = [];
   const stop = new AbortController();
   const watching = (async () => {
-    for await (const { revision, changes } of config.watch({}, { after: 0, signal: stop.signal })) {
-      expect(changes).toMatchObject([{ key: Buffer.from('n'), modified: revision }]);
+    for await (const { revision, changes } of await detailed(config).watch(
+      {},
+      { after: 0, signal: stop.signal },
+    )) {
+      expect(changes).toMatchObject([{ key: Buffer.from('n'), version: revision }]);
       seen.push(revision);
     }
   })();
   let last = 0;
   for (let at = 1; at <= 300; at += 1) {
     if (at === 100) await (await primaryOf(cluster, kvs)).kill();
-    last = (await config.set('n', String(at))).revision;
+    last = (await config.set('n', String(at))).version;
   }
   expect(last).toBe(300);
   await waitFor('the last change', 20_000, () => seen.length >= last);
@@ -134,11 +145,11 @@ longTest('a watch delivers every change once while its primary is killed', async
 
 test('a lock fences all hashed keys and its own ordered namespace', async () => {
   const { kvs, config } = await start();
-  await kvs.admin.createNamespace('reports', Mode.Strong, {});
-  const spaces = [kvs, await kvs.namespace('reports'), await kvs.namespace('config')];
+  await kvs.admin.namespaces.create('reports');
+  const spaces = [kvs, kvs.namespace('reports'), kvs.namespace('config')];
   const lock = await config.lock('nightly');
   for (const keys of spaces) {
-    expect(await keys.set('last', '1', { under: lock })).toMatchObject({ previous: 0 });
+    expect(await detailed(keys).set('last', '1', { under: lock })).toMatchObject({ previous: 0 });
     const written = await keys.set('last', '2', { under: lock });
     const { value, version } = (await keys.get('last'))!;
     expect([value.toString(), written.version]).toEqual(['2', version]);
@@ -150,14 +161,13 @@ test('a lock fences all hashed keys and its own ordered namespace', async () => 
     ];
     const committed = await keys.setr(writes, { under: lock });
     expect(await keys.get('b')).toMatchObject({ version: committed.version });
-    for (const invalid of [[], [...writes, { key: 'a', delete: true }]]) {
-      expect(await codeOf(keys.setr(invalid))).toBe('INVALID');
-    }
+    expect(await codeOf(keys.setr([...writes, { key: 'a', delete: true }]))).toBe('INVALID');
     // As many keys as without a lock.
     const many = Array.from({ length: 256 }, (_, at) => ({ key: `many/${at}`, value: '1' }));
     await keys.setr(many, { under: lock });
     const deleted = await keys.delete('last', { under: lock });
-    expect(deleted).toMatchObject({ deleted: true, previous: version });
+    expect(deleted).toMatchObject({ deleted: true });
+    expect(deleted.version).toBeGreaterThan(version);
     expect(await keys.delete('last', { under: lock })).toMatchObject({ deleted: false });
   }
   for (const keys of spaces) {
@@ -166,35 +176,36 @@ test('a lock fences all hashed keys and its own ordered namespace', async () => 
     expect(await codeOf(keys.add('many/0', 2 ** 53 - 1, { under: lock }))).toBe('CANNOT_ADD');
   }
   // A value keeps its end when something is added, also under a lock.
-  const [, reports, ordered] = spaces as [KvsClient, KvsClient, KvsClient];
+  const [, reports, ordered] = spaces as [Namespace, Namespace, Namespace];
   await reports.set('brief', '1', { ttlMs: 600_000, under: lock });
-  await reports.add('brief', 1, { ttlIfNew: 1_200_000, under: lock });
+  await reports.add('brief', 1, { ttlIfNewMs: 1_200_000, under: lock });
   await reports.add('long', 1, { ttlIfNewMs: 1_200_000, under: lock });
   await reports.setr([{ key: 'part', value: '1', ttlMs: 600_000 }]);
   const ends = await Promise.all(['brief', 'part', 'long', 'sum'].map((key) => reports.ttl(key)));
   const minutes = ends.map((ms) => Math.ceil((ms ?? 0) / 60_000));
   expect(minutes).toEqual([10, 10, 20, 0]);
-  expect(await codeOf(ordered.set('b', '2', { ttlMs: 1000, under: lock }))).toBe('INVALID');
-  const { revision } = await config.set('b', '2', { under: lock });
-  expect(await config.get('b')).toMatchObject({ modified: revision, writes: 2 });
-  expect(await config.delete('b', { under: lock })).toEqual({
-    revision: revision + 1,
+  await ordered.set('brief', '2', { ttlMs: 600_000, under: lock });
+  expect(await ordered.ttl('brief')).toBeGreaterThan(0);
+  const { version: revision } = await config.set('b', '2', { under: lock });
+  expect(await detailed(config).get('b')).toMatchObject({ version: revision, writes: 2 });
+  expect(await detailed(config).delete('b', { under: lock })).toMatchObject({
+    version: revision + 1,
     previous: revision,
   });
   const lease = await config.lease(60_000);
   const leased = { under: lock, lease: lease.id };
   await config.set('b', '3', leased);
-  expect(await config.get('b')).toMatchObject({ lease: lease.id });
+  expect(await detailed(config).get('b')).toMatchObject({ lease: lease.id });
   await lease.revoke();
   expect(await config.get('b')).toBeNull();
   expect(await codeOf(config.set('b', '4', leased))).toBe('LEASE_ENDED');
-  expect(await config.timeToLive(lease.id)).toBeNull();
+  expect(await config.inspectLease(lease.id)).toBeNull();
   for (const [key, options] of Object.entries({ free: {}, locked: { under: lock } })) {
-    const add = () => config.add(key, -1, { ...options, ttlIfNew: 60_000 });
+    const add = () => config.add(key, -1, { ...options, ttlIfNewMs: 60_000 });
     const sums = await Promise.all([add(), add(), add()]);
     expect(new Set(sums.map(({ value }) => value))).toEqual(new Set([-1, -2, -3]));
-    const { lease: id } = (await config.get(key))!;
-    expect(await config.timeToLive(id)).toMatchObject({ id, ttlMs: 60_000, keys: 1 });
+    const { lease: id } = (await detailed(config).get(key))!;
+    expect(await config.inspectLease(id)).toMatchObject({ id, ttlMs: 60_000, keys: 1 });
   }
   expect(await codeOf(config.add('a', 2 ** 53 - 1))).toBe('CANNOT_ADD');
   const either = { if: [{ key: 'a', exists: false }], do: [], else: [{ delete: 'free' }] };
@@ -311,7 +322,7 @@ longTest(
 
 longTest('what ordered and other strong namespaces export can be imported again', async () => {
   const { cluster, kvs } = await start();
-  await kvs.admin.createNamespace('carts', Mode.Strong);
+  await kvs.admin.namespaces.create('carts');
   for (const name of ['config', 'carts']) {
     const inSpace = (args: string[], input?: Buffer) =>
       cluster.client(['--namespace', name, ...args], input);
@@ -326,15 +337,13 @@ longTest('what ordered and other strong namespaces export can be imported again'
 longTest('locks need no namespace: the first one creates it', async () => {
   const { cluster, kvs, config } = await start();
   const lock = await kvs.lock('job', { waitMs: 0 });
-  expect(lock.namespace).toBe('locks');
+  expect(await kvs.namespace('locks').count({ prefix: 'lock/job/' })).toBe(1);
   expect(await codeOf(kvs.lock('job', { waitMs: 0 }))).toBe('LOCK_TIMEOUT');
-  const carts = await kvs.admin
-    .createNamespace('carts', Mode.Strong)
-    .then(() => kvs.namespace('carts'));
+  const carts = await kvs.admin.namespaces.create('carts').then(() => kvs.namespace('carts'));
   expect(await codeOf(carts.lock('job', { waitMs: 0 }))).toBe('LOCK_TIMEOUT');
   // An ordered namespace has locks of its own.
-  const own = await (await kvs.namespace('config')).lock('job', { waitMs: 0 });
-  expect(own.namespace).toBe('config');
+  const own = await kvs.namespace('config').lock('job', { waitMs: 0 });
+  expect(await config.count({ prefix: 'lock/job/' })).toBe(1);
   expect(await codeOf(config.set('k', 'v', { under: own }))).toBe('OK');
 
   const locked = await cluster.client(['lock', 'other', '--', 'true']);
@@ -342,9 +351,9 @@ longTest('locks need no namespace: the first one creates it', async () => {
   const listed = await cluster.client(['lock', 'list', '-o', 'json']);
   expect(JSON.parse(listed.stdout.toString())).toMatchObject({ name: 'job', waiting: 0 });
   await lock.release();
-  const options = { waitMs: 0 };
-  const places = [await kvs.semaphore('pool', 2, options), await kvs.semaphore('pool', 2, options)];
-  expect(await codeOf(kvs.semaphore('pool', 2, options))).toBe('LOCK_TIMEOUT');
+  const options = { waitMs: 0, holders: 2 };
+  const places = [await kvs.lock('pool', options), await kvs.lock('pool', options)];
+  expect(await codeOf(kvs.lock('pool', options))).toBe('LOCK_TIMEOUT');
   for (const place of [own, ...places]) await place.release();
 });
 
@@ -353,7 +362,7 @@ longTest('holders and waiters notice when their keys are taken from them', async
   const queue = { prefix: 'lock/job/' };
   // Renewals are too rare to reveal anything.
   const options = { ttlMs: 3_600_000 };
-  const ways: ((own: OrderedValue) => Promise<unknown>)[] = [
+  const ways: ((own: DetailedEntry) => Promise<unknown>)[] = [
     ({ key }) => config.delete(key),
     ({ key }) => config.set(key, 'without a lease'),
     async ({ lease }) => (await config.resumeLease(lease)).revoke(),
@@ -364,7 +373,11 @@ longTest('holders and waiters notice when their keys are taken from them', async
     const next = config.lock('job', options);
     await waitFor('the waiter', 20_000, async () => (await config.count(queue)) === 2);
     const lost = once(holder.signal, 'abort');
-    await breakLock((await config.get(holder.condition.key))!);
+    await breakLock(
+      (await detailed(config).scan(queue).toArray()).find(
+        ({ created }) => created === holder.token,
+      )!,
+    );
     await lost;
     expect(holder).toMatchObject({ held: false, signal: { reason: { code: 'LOCK_LOST' } } });
     await holder.release();
@@ -374,7 +387,7 @@ longTest('holders and waiters notice when their keys are taken from them', async
   const refused = codeOf(config.lock('job', options));
   await waitFor('the waiter', 20_000, async () => (await config.count(queue)) === 2);
   const lost = once(holder.signal, 'abort');
-  await kvs.admin.deleteNamespace('config');
+  await kvs.admin.namespaces.delete('config');
   await lost;
   expect(await refused).not.toBe('OK');
 });
@@ -395,9 +408,9 @@ test('several may hold a lock, and others see the holder of an election', async 
     return ((await seen.next()).value ?? undefined)?.value.toString();
   };
   expect(await next()).toBeUndefined();
-  const ann = await config.campaign('leader', 'ann');
+  const ann = await config.lock('leader', { value: 'ann' });
   expect(await next()).toBe('ann');
-  const bob = config.campaign('leader', 'bob');
+  const bob = config.lock('leader', { value: 'bob' });
   const queue = { prefix: 'lock/leader/' };
   await waitFor('the second candidate', 20_000, async () => (await config.count(queue)) === 2);
   await ann.release();
@@ -421,7 +434,9 @@ test('the keys of a lease disappear together when it is not renewed', async () =
   const listed = await client('lease', 'list', '-o', 'json');
   const [first, second] = listed.split('\n').map((line) => JSON.parse(line) as { id: string });
   expect([first, second].find((one) => one?.id === id)).toMatchObject({ ttl_ms: 3000, keys: 2 });
-  const { value: change } = await config.watch({ end: 'k' }, { after: 2, previous: true }).next();
+  const { value: change } = await (
+    await detailed(config).watch({ end: 'k' }, { after: 2, previous: true })
+  ).next();
   expect(change?.changes[0]?.previous).toMatchObject({ lease: Number(id) });
   expect(performance.now() - startMs).toBeGreaterThan(3000);
   expect(change?.changes.map(({ key }: { key: Buffer }) => key.toString())).toEqual(['a', 'b']);
@@ -444,22 +459,27 @@ longTest('a reader may read and watch its keys, and a writer may write them', as
   afterTest(() => cluster.killAll());
   await cluster.start(3);
   const as = async (user: string): Promise<KvsClient> => {
-    const client = await connect({ leader: cluster.leaderAddress, certsDir, user });
+    const client = await connect({
+      addresses: cluster.leaderAddress,
+      tls: { directory: certsDir, user },
+    });
     afterTest(() => client.close());
     return client;
   };
   const root = await as('root');
-  await root.admin.createNamespace('config', Mode.Strong, { history: HISTORY });
+  await root.admin.namespaces.create('config', { kind: 'ordered', history: HISTORY });
   // A client without the permission to create the namespace of locks learns who creates it.
   await expect((await as('reader')).lock('job')).rejects.toMatchObject({
     code: 'NOT_ALLOWED',
     hint: expect.stringContaining('kvs-client namespace create locks --mode strong --ordered'),
   });
   const scope = { namespace: 'config', prefix: 'web/' };
-  await root.admin.grantAccess('reader', { ...scope, read: true });
-  await root.admin.grantAccess('writer', { ...scope, write: true });
+  await root.admin.users.grant('reader', { ...scope, read: true });
+  await root.admin.users.grant('writer', { ...scope, write: true });
   const [all, reader, writer] = await Promise.all(
-    ['root', 'reader', 'writer'].map(async (user) => (await as(user)).ordered('config')),
+    ['root', 'reader', 'writer'].map(async (user) =>
+      (await as(user)).namespace('config', { kind: 'ordered' }),
+    ),
   );
   if (all === undefined || reader === undefined || writer === undefined) throw new Error('none');
   await waitFor('the permissions', 20_000, async () => {
@@ -468,16 +488,16 @@ longTest('a reader may read and watch its keys, and a writer may write them', as
   await all.set('db/password', 'secret');
 
   expect(await keysOf(reader.scan({ prefix: 'web/' }))).toEqual(['web/port']);
-  const change = reader.watch({ prefix: 'web/' }, { snapshot: true }).next();
+  const change = (await reader.watch({ prefix: 'web/' }, { snapshot: true })).next();
   expect((await change).value?.changes).toHaveLength(1);
   const lease = await writer.lease(10_000);
-  expect(await writer.timeToLive(lease.id)).toMatchObject({ ttlMs: 10_000 });
+  expect(await writer.inspectLease(lease.id)).toMatchObject({ ttlMs: 10_000 });
   const under = await all.lock('job');
   const refused: Record<string, () => Promise<unknown>> = {
     'read another key': () => reader.get('db/password'),
     'read everything': () => reader.scan().next(),
-    'watch everything': () => reader.watch().next(),
-    'watch everything from a revision': () => reader.watch({}, { after: 0 }).next(),
+    'watch everything': () => reader.watch(),
+    'watch everything from a revision': async () => (await reader.watch({}, { after: 0 })).next(),
     'compare another key': () =>
       reader.transact({
         if: [{ key: 'db/password', value: 'secret' }],
@@ -493,7 +513,7 @@ longTest('a reader may read and watch its keys, and a writer may write them', as
     'list leases as the writer of a part': () => writer.leases().next(),
     'add as a reader': () => reader.add('web/port'),
     'add as a writer': () => writer.add('web/port'),
-    'query a lease': () => reader.timeToLive(lease.id),
+    'query a lease': () => reader.inspectLease(lease.id),
     'depend on a lock': () => writer.transact({ do: [] }, { under }),
     'grant a lease': () => reader.lease(1000),
     compact: () => reader.compact(1),
@@ -509,7 +529,7 @@ longTest('a reader may read and watch its keys, and a writer may write them', as
   await lease.revoke();
   // The former value is not for those who may only write.
   const { results } = await writer.transact({ do: [{ set: 'web/port', value: '82' }] });
-  expect(results).toMatchObject([[{ modified: 1, value: Buffer.alloc(0) }]]);
+  expect(results).toMatchObject([[{ version: 1, value: Buffer.alloc(0) }]]);
 });
 
 longTest('a backup and an export have the history', async () => {
@@ -542,7 +562,7 @@ longTest('a backup and an export have the history', async () => {
   const other = await startCluster(1);
   expect(await other.client(['restore', file])).toMatchObject({ code: 0 });
   expect(await other.client(exporting)).toMatchObject({ code: 0, stdout });
-  const restored = await (await clientOf(other)).ordered('config');
+  const restored = (await clientOf(other)).namespace('config', { kind: 'ordered' });
   await (await restored.resumeLease(lease.id)).revoke();
   expect(await restored.revision()).toBe(5);
   const found: string[] = [];

@@ -10,15 +10,17 @@ import { startCluster } from './support.js';
 jest.setTimeout(120_000);
 
 const PROGRAM = `
-import { connect, type KvsClient, KvsError, Mode } from 'kvs';
+import { connect, type KvsClient, KvsError, DELETE } from 'kvs';
 export async function count(name: string): Promise<number> {
-  const kvs: KvsClient = await connect({ leader: '127.0.0.1:7400' });
+  const kvs: KvsClient = await connect({ addresses: '127.0.0.1:7400' });
   const read = await kvs.get(name);
   const { version } = await kvs.set(name, 'more', { ifVersion: read?.version ?? 0 });
   return version + Number(read?.value.toString('utf8'));
 }
-const made: string = new KvsError('A', 'b', 'c', 1, false, 'not-done').code;
-process.stdout.write(\`\${typeof connect} \${Mode.Causal} \${made}\`);
+void connect('nothing://').catch((error: unknown) => {
+  const made: string = error instanceof KvsError ? error.code : '';
+  process.stdout.write(\`\${typeof connect} \${typeof DELETE} \${made}\`);
+});
 `;
 
 test.each([
@@ -29,7 +31,7 @@ test.each([
   const directory = projectWith(source, PROGRAM);
   compile(directory, source, rules);
   const said = execFileSync(process.execPath, [made], { cwd: directory, encoding: 'utf8' });
-  expect(said).toBe('function 2 A');
+  expect(said).toBe('function symbol INVALID');
 });
 
 test.each(['README.md', 'docs/nodejs.md'])('the examples in %s have the right types', (page) => {

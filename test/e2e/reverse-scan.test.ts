@@ -1,13 +1,7 @@
 // Scans in both directions, of ranges and with cursors, in namespaces of every kind.
 import { expect, jest, test } from '@jest/globals';
 
-import {
-  type KvsClient,
-  Mode,
-  type OrderedNamespace,
-  type ReadRangeOptions,
-  type ScanOptions,
-} from '../../src/client/index.js';
+import type { Namespace, Range, ScanOptions } from '../../src/client/index.js';
 import { clientOf, startCluster } from './support.js';
 
 jest.setTimeout(180_000);
@@ -28,36 +22,43 @@ const EDGES = [
 const KEYS = [...EDGES, ...Array.from({ length: 1000 }, (_, at) => `m/${at}`)];
 const HISTORY = { ms: 3_600_000, bytes: 2 ** 30 };
 
-type Scan = (prefix: Buffer, options: ScanOptions) => AsyncIterable<{ readonly key: Buffer }>;
+const bytes = (key: string): Buffer => Buffer.from(key, 'latin1');
 
-async function found(scan: Scan, prefix: string, options: ScanOptions): Promise<string[]> {
+async function found(space: Namespace, range: Range, options: ScanOptions): Promise<string[]> {
   const keys: string[] = [];
-  for await (const { key } of scan(Buffer.from(prefix, 'latin1'), options)) {
-    keys.push(key.toString('latin1'));
-  }
+  for await (const { key } of space.scan(range, options))
+    keys.push(Buffer.from(key).toString('latin1'));
   return keys;
 }
 
-async function expectReverse(scan: Scan, kind: string): Promise<void> {
+async function expectReverse(space: Namespace, kind: string): Promise<void> {
   for (const prefix of ['', 'a', 'a/', 'a/\xff', 'm/1', 'm/99', '\xff', 'none']) {
     const all = KEYS.filter((key) => key.startsWith(prefix))
       .toSorted()
       .toReversed();
     const told = `${kind}, prefix ${JSON.stringify(prefix)}`;
-    expect([told, await found(scan, prefix, { reverse: true })]).toEqual([told, all]);
-    expect(await found(scan, prefix, { reverse: true, limit: 3 })).toEqual(all.slice(0, 3));
+    expect([told, await found(space, { prefix: bytes(prefix) }, { reverse: true })]).toEqual([
+      told,
+      all,
+    ]);
+    expect(await found(space, { prefix: bytes(prefix) }, { reverse: true, limit: 3 })).toEqual(
+      all.slice(0, 3),
+    );
     for (const at of [0, 2, all.length - 1]) {
       const key = all[at];
       if (key === undefined) continue;
-      const after = Buffer.from(key, 'latin1');
-      const next = await found(scan, prefix, { reverse: true, after, limit: 2 });
+      const next = await found(
+        space,
+        { start: bytes(prefix), end: bytes(key) },
+        { reverse: true, limit: 2 },
+      );
       expect([told, key, next]).toEqual([told, key, all.slice(at + 1, at + 3)]);
     }
   }
 }
 
 /** Reads ranges without values, in parts that cursors connect. */
-async function expectRanges(space: Pick<KvsClient, 'scan'> | OrderedNamespace): Promise<void> {
+async function expectRanges(space: Namespace): Promise<void> {
   const ranges = [
     ['', ''],
     ['a/', 'a0'],
@@ -72,9 +73,11 @@ async function expectRanges(space: Pick<KvsClient, 'scan'> | OrderedNamespace): 
       const keys: string[] = [];
       for (let cursor: string | null = ''; cursor !== null;) {
         const limit = 1 + Math.floor(all.length / 3);
-        const options: ReadRangeOptions = { ...range, reverse, cursor, limit, keysOnly: true };
-        const scan = space.scan(options);
-        for await (const { key, value } of scan) keys.push(`${key.toString('latin1')}${value}`);
+        const options: ScanOptions = { reverse, cursor, limit, keysOnly: true };
+        const scan = space.scan(range, options);
+        for await (const entry of scan) {
+          keys.push(Buffer.from(entry.key).toString('latin1') + ('value' in entry ? '=' : ''));
+        }
         ({ cursor } = scan);
       }
       expect(keys).toEqual(reverse ? all.toReversed() : all);
@@ -82,27 +85,27 @@ async function expectRanges(space: Pick<KvsClient, 'scan'> | OrderedNamespace): 
   }
 }
 
-async function fill(client: KvsClient): Promise<void> {
+async function fill(client: Namespace): Promise<void> {
   await Promise.all(KEYS.map((key) => client.set(Buffer.from(key, 'latin1'), 'v')));
 }
 
 test('scans return the same keys in every kind of namespace', async () => {
   const cluster = await startCluster(3);
   const kvs = await clientOf(cluster);
-  await kvs.admin.createNamespace('strong', Mode.Strong);
-  await kvs.admin.createNamespace('causal', Mode.Causal);
+  await kvs.admin.namespaces.create('strong');
+  await kvs.admin.namespaces.create('causal', { kind: 'causal' });
   const spaces = {
     none: kvs,
-    strong: await kvs.namespace('strong'),
-    causal: await kvs.namespace('causal'),
+    strong: kvs.namespace('strong'),
+    causal: kvs.namespace('causal'),
   };
   for (const client of Object.values(spaces)) await fill(client);
   for (const [kind, client] of Object.entries(spaces)) {
-    await expectReverse((prefix, options) => client.scan(prefix, options), kind);
+    await expectReverse(client, kind);
     await expectRanges(client);
   }
-  await kvs.admin.createNamespace('config', Mode.Strong, { history: HISTORY });
-  const config = await kvs.ordered('config');
+  await kvs.admin.namespaces.create('config', { kind: 'ordered', history: HISTORY });
+  const config = kvs.namespace('config', { kind: 'ordered' });
   const parts = Array.from({ length: Math.ceil(KEYS.length / 256) }, (_, at) => at * 256);
   for (const at of parts) {
     const some = KEYS.slice(at, at + 256);
@@ -110,11 +113,10 @@ test('scans return the same keys in every kind of namespace', async () => {
       do: some.map((key) => ({ set: Buffer.from(key, 'latin1'), value: 'v' })),
     });
   }
-  const ordered = await kvs.namespace('config');
-  await expectReverse((prefix, options) => ordered.scan(prefix, options), 'ordered');
+  const ordered = kvs.namespace('config');
+  await expectReverse(ordered, 'ordered');
   await expectRanges(ordered);
-  await expectRanges(config);
-  const former = ordered.scan({ at: 1, start: 'm/245', limit: 2 });
+  const former = config.scan({ start: 'm/245' }, { at: 1, limit: 2 });
   expect((await former.next()).value).toMatchObject({ value: Buffer.from('v'), version: 1 });
   expect((await former.next()).value?.key.toString()).toBe('m/25');
   expect(former.revision).toBe(1);

@@ -12,6 +12,7 @@ import {
   retireCas,
 } from '../../src/cli/files/certs-directory.js';
 import { connect, type KvsError, type KvsClient } from '../../src/client/index.js';
+import { internals } from '../../src/client/internal.js';
 import { channelCredentials, channelOptions } from '../../src/tools/harness/grpc-js.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
 import { KeyValueServiceClient } from '../../src/wire/gen/kvs/v1/kv.js';
@@ -47,8 +48,10 @@ async function clientAt(
   server: number,
   identity: { readonly user: string } | { readonly token: string },
 ): Promise<KvsClient> {
-  const { certsDir = '' } = cluster.clientOptions;
-  const options = { server: cluster.servers[server]!.listen, certsDir, ...identity };
+  const { certsDir = '' } = cluster;
+  const { user, token } = { user: undefined, token: undefined, ...identity };
+  const tls = { directory: certsDir, user };
+  const options = { gateways: cluster.servers[server]!.listen, tls, token };
   const client = await connect(options);
   afterTest(() => client.close());
   return client;
@@ -74,12 +77,12 @@ test('users may do what was granted, at every server, until it is revoked', asyn
   const servers = [0, 1, 2];
   const bobs = await Promise.all(servers.map((at) => clientAt(cluster, at, { user: 'bob' })));
   for (const bob of bobs) expect(await outcome(bob.get('cfg/a'))).toBe('NOT_ALLOWED');
-  await root.admin.grantAccess('bob', { prefix: 'cfg/', read: true });
-  await root.admin.createNamespace('carts', 1);
-  await root.admin.grantAccess('bob', { namespace: 'carts', write: true });
+  await root.admin.users.grant('bob', { prefix: 'cfg/', read: true });
+  await root.admin.namespaces.create('carts');
+  await root.admin.users.grant('bob', { namespace: 'carts', write: true });
   for (const bob of bobs) {
     await waitFor('the grant', 20_000, async () => (await outcome(bob.get('cfg/a'))) === 'OK');
-    const carts = await bob.namespace('carts');
+    const carts = bob.namespace('carts');
     expect(await outcome(carts.set('x', '1'))).toBe('OK');
     const refused = [
       bob.get('other'),
@@ -87,20 +90,20 @@ test('users may do what was granted, at every server, until it is revoked', asyn
       bob.set('cfg/a', '2'),
       bob.delete('cfg/a'),
       bob.setr([{ key: 'cfg/a', delete: true }]),
-      bob.scan('').next(),
+      bob.scan().next(),
       bob.count(),
       carts.get('x'),
-      bob.admin.deleteNamespace('carts'),
-      bob.admin.grantAccess('bob', { admin: true }),
-      bob.admin.listUsers(),
+      bob.admin.namespaces.delete('carts'),
+      bob.admin.users.grant('bob', { admin: true }),
+      bob.admin.users.list(),
     ];
     for (const operation of refused) expect(await outcome(operation)).toBe('NOT_ALLOWED');
     const keys: string[] = [];
-    for await (const { key } of bob.scan('cfg/')) keys.push(key.toString());
+    for await (const { key } of bob.scan({ prefix: 'cfg/' })) keys.push(key.toString());
     expect(keys).toEqual(['cfg/a']);
-    expect((await bob.view()).users.size).toBe(0);
+    expect((await internals(bob).view()).users.size).toBe(0);
   }
-  await root.admin.revokeAccess('bob', { all: true });
+  await root.admin.users.remove('bob');
   for (const bob of bobs) {
     const isRevoked = async (): Promise<boolean> => (await outcome(bob.get('cfg/a'))) !== 'OK';
     await waitFor('the end of the grant', 20_000, isRevoked);
@@ -113,10 +116,10 @@ longTest(
     const cluster = await start(1, 'reader', 'writer', 'nobody');
     const root = await clientAt(cluster, 0, { user: 'root' });
     await root.set('k', 'v');
-    await root.admin.grantAccess('reader', { prefix: 'k', read: true });
-    await root.admin.grantAccess('writer', { prefix: 'k', write: true });
+    await root.admin.users.grant('reader', { prefix: 'k', read: true });
+    await root.admin.users.grant('writer', { prefix: 'k', write: true });
     const { listen } = cluster.servers[0]!;
-    const { certsDir = '' } = cluster.clientOptions;
+    const { certsDir = '' } = cluster;
     const key = Buffer.from('k');
     const anonymous = { client: Buffer.alloc(0), clientSequence: 0 };
     const write = {
@@ -159,10 +162,10 @@ longTest(
 longTest('no user can number the writes of another user', async () => {
   const cluster = await start(1, 'ann', 'eve');
   const root = await clientAt(cluster, 0, { user: 'root' });
-  await root.admin.grantAccess('ann', { prefix: 'ann', write: true });
-  await root.admin.grantAccess('eve', { prefix: 'eve', write: true });
+  await root.admin.users.grant('ann', { prefix: 'ann', write: true });
+  await root.admin.users.grant('eve', { prefix: 'eve', write: true });
   const { listen } = cluster.servers[0]!;
-  const { certsDir = '' } = cluster.clientOptions;
+  const { certsDir = '' } = cluster;
   const write = (user: string, key: string, value: string): Promise<number> => {
     const credentials = channelCredentials(credentialsOf({ certsDir, user }), listen);
     const client = new KeyValueServiceClient(listen, credentials, channelOptions());
@@ -187,8 +190,8 @@ longTest('no user can number the writes of another user', async () => {
 longTest('secrets appear in no log, metric, error or list of processes', async () => {
   const cluster = await start(1);
   const root = await clientAt(cluster, 0, { user: 'root' });
-  const token = await root.admin.createToken('app');
-  await root.admin.grantAccess('app', { read: true, write: true });
+  const token = await root.admin.tokens.create('app');
+  await root.admin.users.grant('app', { read: true, write: true });
   const app = await clientAt(cluster, 0, { token });
   const canary = 'canary-5d1f';
   await app.set('key', canary);
@@ -197,9 +200,8 @@ longTest('secrets appear in no log, metric, error or list of processes', async (
     String(await clientAt(cluster, 0, { token: `${token}x` }).catch((error: Error) => error)),
   ];
   expect(errors).toEqual([expect.stringMatching(/KvsError/), expect.stringMatching(/token/)]);
-  const watching = app.watch()[Symbol.asyncIterator]();
-  await watching.next();
-  await root.admin.revokeToken('app');
+  const watching = await app.watch();
+  await root.admin.tokens.revoke('app');
   expect(await outcome(clientAt(cluster, 0, { token }))).toBe('UNAUTHENTICATED');
   // Clients that are connected learn it with the next view of their servers.
   await waitFor('the refusal', 20_000, async () => {
@@ -207,7 +209,7 @@ longTest('secrets appear in no log, metric, error or list of processes', async (
   });
   expect(await outcome(app.set('key', canary))).toBe('NOT_ALLOWED');
   expect(await outcome(watching.next())).toBe('NOT_ALLOWED');
-  const { certsDir = '' } = cluster.clientOptions;
+  const { certsDir = '' } = cluster;
   const key = readFileSync(join(certsDir, 'node.key'), 'utf8').split('\n')[1]!;
   const metrics = await cluster.client(['status', '-o', 'json']);
   const seen = [...errors, metrics.stdout.toString()];
@@ -228,7 +230,7 @@ longTest('secrets appear in no log, metric, error or list of processes', async (
 
 longTest('no other certificate can take over the identity of a server', async () => {
   const cluster = await start(1);
-  const { certsDir = '' } = cluster.clientOptions;
+  const { certsDir = '' } = cluster;
   const other = temporaryDirectory();
   await createNode(['localhost', HOST], other, { caDir: certsDir });
   const thief = cluster.servers[0]!;
@@ -243,7 +245,7 @@ longTest(
   'all certificates are replaced under load, the CA included, without a failure',
   async () => {
     const cluster = await start(3);
-    const { certsDir = '' } = cluster.clientOptions;
+    const { certsDir = '' } = cluster;
     // Slow machines take long to replace a server.
     const patient = { ...cluster.clientOptions, timeoutMs: 30_000 };
     const failures: unknown[] = [];
@@ -309,7 +311,7 @@ longTest(
   'the documented steps lock out the thief of a token, a client key, a node key and the CA key',
   async () => {
     const cluster = await start(1, 'ann');
-    const { certsDir = '' } = cluster.clientOptions;
+    const { certsDir = '' } = cluster;
     const leader = cluster.daemons.find((daemon) => !cluster.servers.includes(daemon))!.listen;
     const root = await clientAt(cluster, 0, { user: 'root' });
     const refuses = (client: KvsClient): Promise<unknown> =>
@@ -318,37 +320,37 @@ longTest(
       waitFor('an answer', 20_000, async () => (await outcome(client.get('k'))) === 'OK');
 
     // An undefined argument must not mean "all keys", "never expires" or "all tokens".
-    for (const user of ['app', 'ann']) await root.admin.grantAccess(user, { read: true });
-    const stolen = await root.admin.createToken('app');
+    for (const user of ['app', 'ann']) await root.admin.users.grant(user, { read: true });
+    const stolen = await root.admin.tokens.create('app');
     const absent = undefined as never;
     const mistakes = [
-      root.admin.grantAccess('eve', { prefix: absent, read: true }),
-      root.admin.grantAccess('eve', { namespace: absent, read: true }),
-      root.admin.createToken('eve', { ttlMs: absent }),
-      root.admin.revokeToken('app', { id: absent }),
-      root.admin.revokeToken('app', { id: '' }),
-      root.admin.revokeToken('app', absent),
+      root.admin.users.grant('eve', { prefix: absent, read: true }),
+      root.admin.users.grant('eve', { namespace: absent, read: true }),
+      root.admin.tokens.create('eve', { ttlMs: absent }),
+      root.admin.tokens.revoke('app', { id: absent }),
+      root.admin.tokens.revoke('app', { id: '' }),
+      root.admin.tokens.revoke('app', absent),
     ].map(outcome);
     expect(new Set(await Promise.all(mistakes))).toEqual(new Set(['INVALID']));
-    expect(await outcome(root.admin.grantAccess('eve', { admin: true, prefix: 'a' }))).toBe(
+    expect(await outcome(root.admin.users.grant('eve', { admin: true, prefix: 'a' }))).toBe(
       'AMBIGUOUS',
     );
 
-    const fresh = await root.admin.createToken('app');
-    const options = { leader, certsDir, timeoutMs: 1000 };
+    const fresh = await root.admin.tokens.create('app');
+    const options = { addresses: leader, tls: { directory: certsDir }, timeoutMs: 1000 };
     const [former, next, ann] = await Promise.all([
       connect({ ...options, token: stolen }),
       connect({ ...options, token: fresh }),
-      connect({ ...options, user: 'ann' }),
+      connect({ ...options, tls: { directory: certsDir, user: 'ann' } }),
     ]);
     for (const client of [former, next, ann]) {
       afterTest(() => client.close());
       await serves(client);
     }
-    const { tokens } = (await root.admin.listUsers()).find(({ name }) => name === 'app')!;
-    await root.admin.revokeToken('app', { id: tokens[0]!.id });
+    const { tokens } = (await root.admin.users.list()).find(({ name }) => name === 'app')!;
+    await root.admin.tokens.revoke('app', { id: tokens[0]!.id });
     await refuses(former);
-    await root.admin.revokeAccess('ann', { all: true });
+    await root.admin.users.remove('ann');
     await refuses(ann);
     expect(await outcome(next.get('k'))).toBe('OK');
 
@@ -357,9 +359,9 @@ longTest(
     for (const type of ['crt', 'key'])
       cpSync(join(certsDir, `node.${type}`), join(loot, `client.node.${type}`));
     cpSync(join(certsDir, 'ca.crt'), join(loot, 'ca.crt'));
-    const thief = await connect({ ...options, certsDir: loot });
+    const thief = await connect({ ...options, tls: { directory: loot } });
     afterTest(() => thief.close());
-    const backDoor = await connect({ ...options, token: await thief.admin.createToken('root') });
+    const backDoor = await connect({ ...options, token: await thief.admin.tokens.create('root') });
     afterTest(() => backDoor.close());
     await createCa(certsDir, { force: true });
     cpSync(join(certsDir, 'ca.crt'), join(loot, 'ca.crt'));
@@ -369,14 +371,14 @@ longTest(
     await waitFor(
       'the refusal',
       20_000,
-      async () => (await outcome(thief.admin.listUsers())) !== 'OK',
+      async () => (await outcome(thief.admin.users.list())) !== 'OK',
     );
     await refuses(thief);
     await serves(backDoor);
     await waitFor(
       'the revocation',
       20_000,
-      async () => (await outcome(root.admin.revokeToken('root'))) === 'OK',
+      async () => (await outcome(root.admin.tokens.revoke('root'))) === 'OK',
     );
     await refuses(backDoor);
     await serves(next);

@@ -63,8 +63,8 @@ export async function startCluster(servers: number): Promise<LocalCluster> {
 
 /** A client of the library that is closed after the test. */
 export async function clientOf(cluster: LocalCluster, timeoutMs = 30_000): Promise<KvsClient> {
-  const client = await connect({ leader: cluster.leaderAddress, timeoutMs });
-  undo.push(() => client.close());
+  const client = await connect({ addresses: cluster.leaderAddress, timeoutMs });
+  undo.push(() => client.close({ timeoutMs: 0 }));
   return client;
 }
 

@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { type KeysChanged, type KvsClient, type KvsError, Mode } from '../../src/client/index.js';
+import type { KvsError, Namespace, Range, Watch, WatchOptions } from '../../src/client/index.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { clientOf, startCluster } from './support.js';
 import { longTest } from '../support/suite.js';
@@ -18,11 +18,7 @@ class Follower {
   private readonly stop = new AbortController();
   private readonly running: Promise<void>;
 
-  constructor(
-    kvs: KvsClient,
-    selection: Parameters<KvsClient['watch']>[0] = {},
-    options: Parameters<KvsClient['watch']>[1] = {},
-  ) {
+  constructor(kvs: Namespace, selection: Range = {}, options: WatchOptions = {}) {
     const { signal } = this.stop;
     this.running = this.follow(kvs.watch(selection, { progressMs: 50, ...options, signal }));
   }
@@ -39,7 +35,9 @@ class Follower {
     return this.seen;
   }
 
-  private async follow(elements: AsyncIterable<KeysChanged>): Promise<void> {
+  private async follow(opening: Promise<Watch>): Promise<void> {
+    const elements = await opening;
+    this.token = elements.token;
     for await (const { changes, token } of elements) {
       for (const change of changes) {
         const key = change.key.toString();
@@ -73,7 +71,7 @@ longTest(
     await waitFor('some writes', 20_000, () => written.get('n/0')! > 20);
     const early = watch.token;
 
-    const { primary } = await kvs.locate('n/0');
+    const { primary } = await kvs.admin.locate('n/0');
     const victim = cluster.servers.find((server) => server.ports?.listen === primary)!;
     await victim.kill();
     const before = written.get('n/0')!;
@@ -110,8 +108,8 @@ longTest(
 test('expired values, transactions, prefixes and snapshots', async () => {
   const cluster = await startCluster(3);
   const kvs = await clientOf(cluster);
-  await kvs.admin.createNamespace('cache', Mode.Strong);
-  const cache = await kvs.namespace('cache');
+  await kvs.admin.namespaces.create('cache');
+  const cache = kvs.namespace('cache');
   await cache.set('a/1', 'old');
   await cache.set('b', 'other');
   const watch = await new Follower(cache, { prefix: 'a/' }, { snapshot: true }).begun();
@@ -132,39 +130,36 @@ test('expired values, transactions, prefixes and snapshots', async () => {
     'a/2 deleted',
   ]);
 
-  const begin = (space: KvsClient, from: string): Promise<unknown> =>
-    space
-      .watch({}, { from })
-      .next()
-      .catch((error: KvsError) => error);
+  const begin = (space: Namespace, from: string): Promise<unknown> =>
+    space.watch({}, { from }).catch((error: KvsError) => error);
   const [, ...positions] = watch.token.split(':');
   const foreign = ['00000000-0000-0000-0000-000000000000', ...positions].join(':');
   expect(await begin(cache, foreign)).toMatchObject({ code: 'WRONG_CLUSTER' });
   // The deletions of the former keys would be missing.
-  await kvs.admin.deleteNamespace('cache');
-  await kvs.admin.createNamespace('cache', Mode.Strong);
-  const again = await kvs.namespace('cache');
+  await kvs.admin.namespaces.delete('cache');
+  await kvs.admin.namespaces.create('cache');
+  const again = kvs.namespace('cache');
   expect(await begin(again, watch.token)).toMatchObject({ code: 'WRONG_NAMESPACE' });
 
   // One key, previous values and tokens are the same in both kinds of namespaces.
-  for (const settings of [{ previous: true }, { history: { ms: 3_600_000, bytes: 2 ** 30 } }]) {
-    await kvs.admin.createNamespace('both', Mode.Strong, settings);
-    const both = await kvs.namespace('both');
+  for (const settings of [{ previous: true }, { kind: 'ordered' } as const]) {
+    await kvs.admin.namespaces.create('both', settings);
+    const both = kvs.namespace('both');
     const { version } = await both.set('k', '1');
     await both.set('k2', 'other');
     const first = await new Follower(both, { key: 'k' }, { snapshot: true }).begun();
     expect(await first.end()).toEqual(['k=1']);
     await both.setr(['k', 'k2'].map((key) => ({ key, value: '2' })));
-    const next = both.watch({ key: 'k' }, { from: first.token, previous: true });
-    expect((await next.next()).value).toEqual({ changes: [], token: first.token });
+    const next = await both.watch({ key: 'k' }, { from: first.token, previous: true });
+    expect(next.token).toBe(first.token);
     expect((await next.next()).value.changes).toMatchObject([
       { value: Buffer.from('2'), previous: { value: Buffer.from('1'), version } },
     ]);
-    await next.return(null);
-    await kvs.admin.deleteNamespace('both');
-    await kvs.admin.createNamespace('both', Mode.Strong, settings);
-    const refusal = await begin(await kvs.namespace('both'), first.token);
+    await next.close();
+    await kvs.admin.namespaces.delete('both');
+    await kvs.admin.namespaces.create('both', settings);
+    const refusal = await begin(kvs.namespace('both'), first.token);
     expect(String(refusal)).toContain('a deleted one with this name');
-    await kvs.admin.deleteNamespace('both');
+    await kvs.admin.namespaces.delete('both');
   }
 });

@@ -2,7 +2,6 @@
 import {
   API,
   type Checker,
-  ModifierFlags,
   type Signature,
   SignatureKind,
   type Symbol,
@@ -10,9 +9,9 @@ import {
   type Type,
 } from 'typescript/unstable/sync';
 
-/** A function, or a method of a class. */
+/** A function, or a method of an interface. */
 export interface Method {
-  /** Name of the class; null for a function. */
+  /** Name of the interface; null for a function. */
   readonly owner: string | null;
   readonly name: string;
   readonly parameters: readonly Parameter[];
@@ -36,7 +35,7 @@ export interface ParameterType {
   readonly fields: readonly Parameter[] | null;
 }
 
-/** What the module `file` exports, without types and constants. */
+/** Returns the functions that the module `file` exports, and the methods of its interfaces. */
 export function publicMethods(file: string, project: string): Method[] {
   const api = new API();
   try {
@@ -59,15 +58,11 @@ class Reader {
       const symbol =
         exported.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
       if (symbol.flags & SymbolFlags.Function) return this.signatures(null, symbol);
-      if (!(symbol.flags & SymbolFlags.Class)) return [];
-      return (
-        checker
-          .getPropertiesOfType(checker.getDeclaredTypeOfSymbol(symbol))
-          .filter((member) => !(modifiersOf(member) & ModifierFlags.NonPublicAccessibilityModifier))
-          // Names such as Symbol.asyncDispose are no text.
-          .filter(({ name }) => !name.startsWith('__@'))
-          .flatMap((member) => this.signatures(symbol.name, member))
-      );
+      if (!(symbol.flags & SymbolFlags.Interface)) return [];
+      return checker
+        .getPropertiesOfType(checker.getDeclaredTypeOfSymbol(symbol))
+        .filter((member) => ownerOf(member) === symbol.name)
+        .flatMap((member) => this.signatures(symbol.name, member));
     });
   }
 
@@ -89,12 +84,6 @@ class Reader {
   private parameter(symbol: Symbol): Parameter {
     const declared = symbol.valueDeclaration?.resolve() as Partial<Declared> | undefined;
     const type = this.typeOf(symbol);
-    // `...given: [options?: …]` stands for one optional parameter.
-    if (declared?.dotDotDotToken !== undefined && type.isTypeReference()) {
-      const [only = type] = this.checker.getTypeArguments(type);
-      const options = this.described(this.checker.getNonNullableType(only) ?? only);
-      return { name: 'options', isOptional: true, type: options };
-    }
     const isOptional =
       (symbol.flags & SymbolFlags.Optional) !== 0 ||
       declared?.questionToken !== undefined ||
@@ -109,14 +98,27 @@ class Reader {
       const [element] = checker.getTypeArguments(type);
       if (element !== undefined) return { text, element: this.described(element), fields: null };
     }
+    return { text, element: null, fields: this.fieldsOf(type) };
+  }
+
+  /** A union of objects has the fields of all of them, each as the first one declares it. */
+  private fieldsOf(type: Type): Parameter[] | null {
+    const { checker } = this;
+    if (type.isUnionType()) {
+      const parts = type.getTypes().map((one) => this.fieldsOf(one));
+      if (parts.includes(null)) return null;
+      const all = parts.flatMap((one) => one!).filter((one) => one.type.text !== 'never');
+      return all.filter(({ name }, at) => all.findIndex((one) => one.name === name) === at);
+    }
+    const isObject = (one: Type): boolean =>
+      one.isIntersectionType() ? one.getTypes().every(isObject) : one.isObjectType();
+    if (!isObject(type)) return null;
     const properties = checker.getPropertiesOfType(type);
     // Neither a function nor an object with methods, such as a Date.
     const isRecord =
-      type.isObjectType() &&
       checker.getSignaturesOfType(type, SignatureKind.Call).length === 0 &&
       properties.every(({ flags }) => (flags & SymbolFlags.Method) === 0);
-    const fields = isRecord ? properties.map((field) => this.parameter(field)) : null;
-    return { text, element: null, fields };
+    return isRecord ? properties.map((field) => this.parameter(field)) : null;
   }
 
   /** Without `undefined`, which optional fields have. */
@@ -128,13 +130,13 @@ class Reader {
 }
 
 interface Declared {
-  readonly dotDotDotToken: object;
   readonly questionToken: object;
   readonly initializer: object;
 }
 
-function modifiersOf(member: Symbol): ModifierFlags {
+/** Returns the interface that declares a member, so that inherited ones count once. */
+function ownerOf(member: Symbol): string | undefined {
   const declared = member.valueDeclaration?.resolve() as
-    { readonly modifierFlags?: ModifierFlags } | undefined;
-  return declared?.modifierFlags ?? ModifierFlags.None;
+    { readonly parent?: { readonly name?: { readonly text: string } } } | undefined;
+  return declared?.parent?.name?.text;
 }

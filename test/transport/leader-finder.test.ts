@@ -8,7 +8,10 @@ import type { sendUnaryData, ServerWritableStream, ServiceError } from '@grpc/gr
 import { afterEach, expect, test } from '@jest/globals';
 import { pino } from 'pino';
 
-import { Admin } from '../../src/client/admin.js';
+import { Client } from '../../src/client/client.js';
+import { Connection } from '../../src/client/connection.js';
+import type { Admin } from '../../src/client/index.js';
+import { Router } from '../../src/client/router.js';
 import { ViewSource } from '../../src/client/view-source.js';
 import type { View } from '../../src/core/view/view.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
@@ -142,6 +145,10 @@ function blackHole(): Promise<string> {
   return balancer(null);
 }
 
+function adminOf(views: ViewSource): Admin {
+  return new Client(new Connection(views, new Router(views, []), 5000), 'default').admin;
+}
+
 function client(addresses: readonly string[], resolve?: Resolve): ViewSource {
   const views = new ViewSource(addresses.join(','), '', WAIT_MS, PLAIN, resolve);
   undo.push(() => views.close());
@@ -217,7 +224,7 @@ test.each(
       views.late();
       return epochs.at(-1) === 2 && views.view?.epoch === 2;
     });
-    expect(await new Admin(views).deleteNamespace('carts')).toEqual({ epoch: 2 });
+    expect(await adminOf(views).namespaces.delete('carts')).toEqual({ epoch: 2 });
     expect(first.count('deleteNamespace')).toBe(0);
   },
 );
@@ -263,7 +270,7 @@ test('each record of a name is a candidate, and the name is resolved again', asy
   records = null;
   other.isFrozen = true;
   first.takeovers = 2;
-  expect(await new Admin(views).deleteNamespace('carts')).toEqual({ epoch: 2 });
+  expect(await adminOf(views).namespaces.delete('carts')).toEqual({ epoch: 2 });
 });
 
 test.each(['directly', 'through a server'])(
@@ -276,7 +283,7 @@ test.each(['directly', 'through a server'])(
     const views = client(route === 'directly' ? addresses : [await relayOf(link)]);
     first.takeovers = 0;
     const asked = second.count('listLeaders');
-    const answer = new Admin(views).deleteNamespace('carts');
+    const answer = adminOf(views).namespaces.delete('carts');
     await until(() => second.count('listLeaders') > asked + 5);
     second.takeovers = 2;
     expect(await answer).toEqual({ epoch: 2 });
@@ -286,13 +293,13 @@ test.each(['directly', 'through a server'])(
 
 test('of the calls that a view leader takes with it, only reads are repeated', async () => {
   const [first, second] = await pair();
-  const admin = new Admin(client([first.address, second.address]));
+  const admin = adminOf(client([first.address, second.address]));
   const push = first.calls.push.bind(first.calls);
   first.calls.push = (name) => {
     first.isFrozen = name !== 'listLeaders';
     return push(name);
   };
-  const outcomes = Promise.allSettled([admin.deleteNamespace('carts'), admin.listUsers()]);
+  const outcomes = Promise.allSettled([admin.namespaces.delete('carts'), admin.users.list()]);
   await until(() => first.count('deleteNamespace') + first.count('listUsers') === 2);
   first.calls.push = push;
   first.isFrozen = true;
@@ -349,8 +356,8 @@ test('a program exits although a connection to a black hole was never establishe
   const [first] = await pair();
   const library = new URL('../../dist/client/index.js', import.meta.url);
   const program = `const { connect } = await import('${library.href}');
-    const client = await connect({ leader: process.argv[1], timeoutMs: ${WAIT_MS} });
-    client.close();
+    const client = await connect({ addresses: process.argv[1], timeoutMs: ${WAIT_MS} });
+    await client.close();
     console.log('closed');`;
   const leader = `${await blackHole()},${first.address}`;
   const options = ['--input-type=module', '-e', program, leader];

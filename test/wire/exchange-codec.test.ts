@@ -26,7 +26,6 @@ import { FIELDS } from '../../src/wire/gen/fields.js';
 import { ExchangeRequest, ExchangeResponse } from '../../src/wire/gen/kvs/v1/kv.js';
 import { SendRequest } from '../../src/wire/gen/kvs/v1/peer.js';
 import { ProtobufWriter } from '../../src/wire/protobuf-writer.js';
-import { recordsOf } from '../../src/wire/received-step.js';
 import { readPeerRequest, writePeerMessage } from '../../src/wire/peer-codec.js';
 import { fieldOf, fieldsOf, varintOf } from './fields.js';
 import { answer, messages, operation, some } from './support.js';
@@ -112,23 +111,15 @@ const request: Kind = {
   message: 'ExchangeRequest',
 };
 
-/** Shows the records of ordered namespaces as the core reads them and as clients do. */
-function withBothForms([{ ordered, ...result }, id]: readonly [Result, number]): unknown {
-  const results = ordered?.results.map((step) => {
-    return { records: recordsOf(step), versions: step.versions, count: step.count };
-  });
-  return [{ ...result, ordered: ordered && { ...ordered, results } }, id];
-}
-
 const response: Kind = {
   hot: (bytes) => {
     const list: [Result, number][] = [];
     readResponse(bytes, (each, id) => list.push([each, id]));
-    return list.map(withBothForms);
+    return list;
   },
   generated: (bytes) =>
     ExchangeResponse.decode(bytes).results.map((each) => {
-      return withBothForms([resultFromWire(each), each.id]);
+      return [resultFromWire(each), each.id];
     }),
   frames: some(answer).map(responseOf),
   message: 'ExchangeResponse',

@@ -4,9 +4,10 @@ import { type FileHandle, open } from 'node:fs/promises';
 import { type Command, Option } from 'commander';
 
 import type { KvsClient } from '../../client/index.js';
+import { internals } from '../../client/internal.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { count, plural, size } from '../output.js';
-import { keysIn } from '../ordered-keys.js';
+import { keysIn } from '../keys.js';
 import { Progress } from '../progress.js';
 import type { Existing, Restore } from '../files/restore.js';
 import type { Session } from '../session.js';
@@ -138,10 +139,10 @@ async function restore(
 
 /** Refuses a cluster with records, so that newer ones are not replaced or mixed with old ones. */
 async function refuseUnlessEmpty(client: KvsClient): Promise<void> {
-  const { namespaces } = await client.view();
+  const { namespaces } = await internals(client).view();
   let records = await client.count();
   for (const { name, deleted } of namespaces.values()) {
-    if (!deleted) records += await (await keysIn(client, name)).count();
+    if (!deleted) records += await (await keysIn(client, name)).keys.count();
   }
   if (records === 0) return;
   throw new CommandError(

@@ -3,6 +3,8 @@ import { once } from 'node:events';
 import { type Command, Option } from 'commander';
 
 import type { Bytes } from '../../client/index.js';
+import { internals } from '../../client/internal.js';
+import { keyIn, placedPart } from '../../core/view/namespace.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import { murmur3 } from '../../core/common/hash.js';
 import { poolsOf } from '../../core/view/key-location.js';
@@ -67,7 +69,7 @@ async function showMembers(session: Session): Promise<void> {
     const problem = leaderProblemIn(error);
     isLastKnown = true;
     await session.withClient(async (client) => {
-      const view = await client.view();
+      const view = await internals(client).view();
       rows = membersOfView(view, await lastKnown(session, view, problem));
     });
   }
@@ -139,11 +141,13 @@ async function showView(session: Session, watch: boolean): Promise<void> {
   const { output, surroundings } = session;
   await session.withClient(async (client) => {
     if (watch) {
-      client.watchView((newer) => void output.result(viewFields(newer), viewLine(newer)));
+      internals(client).watchView(
+        (newer) => void output.result(viewFields(newer), viewLine(newer)),
+      );
       if (!surroundings.interrupted.aborted) await once(surroundings.interrupted, 'abort');
       return;
     }
-    const now = await client.view();
+    const now = await internals(client).view();
     const problem = await surroundings.status(session.target).then(() => '', leaderProblemIn);
     const rows = membersOfView(
       now,
@@ -202,9 +206,11 @@ function viewScreen(view: View, rows: readonly MemberRow[]): string {
 }
 
 async function showLocation(session: Session, key: Bytes): Promise<void> {
-  await session.withSpace(async (client) => {
-    const { hashed, bucket, epoch, primary, replicas } = await client.locate(key);
-    const { bucketCount, policy } = (await client.view()).parameters;
+  await session.withKeys(async ({ client, space }) => {
+    const located = await client.admin.locate(key, { namespace: space.name });
+    const { bucket, epoch, primary, replicas } = located;
+    const hashed = placedPart(keyIn(space.number, Buffer.from(key).toString('latin1')));
+    const { bucketCount, policy } = (await internals(client).view()).parameters;
     const hash = policy === 'modulo' ? hexadecimal(sha1(hashed)) : murmur3(hashed);
     const first = bucket - (bucket % bucketCount);
     const pool = first > 0 ? `${first} + ` : '';

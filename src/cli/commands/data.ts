@@ -1,10 +1,11 @@
 import { type Command, Option } from 'commander';
 
-import type { Bytes, Deleted, SetrWrite, WriteOptions, Written } from '../../client/index.js';
+import type { Bytes, Conditions, Write } from '../../client/index.js';
+import type { DetailedWrite } from '../../client/internal.js';
 import { withKeys } from './namespaces.js';
 import { CommandError, Exit, type Failure, failureOf } from '../exit-code.js';
 import { atRevision } from './keys.js';
-import { refuseUnlessOrdered, revisionField } from '../ordered-keys.js';
+import { refuseUnlessOrdered, versionFields } from '../keys.js';
 import { gather, parseAmount, parseDuration, parseVersion, wholeNumber } from '../options.js';
 import { bytesField, plural, printable } from '../output.js';
 import type { Session } from '../session.js';
@@ -14,7 +15,7 @@ interface GetOptions extends InSession {
   readonly at?: number;
 }
 
-interface SetCommandOptions extends WriteOptions, InSession {
+interface SetCommandOptions extends Conditions, InSession {
   /** In ms. */
   readonly ttl?: number;
   readonly lease?: number;
@@ -76,7 +77,7 @@ export function addDataCommands(program: Command, session: Session): void {
     .addOption(ifVersion())
     .addOption(sessionFile())
     .addHelpText('after', '\nExample:\n  $ kvs-client del greeting farewell')
-    .action((keys: string[], options: WriteOptions & InSession) =>
+    .action((keys: string[], options: Conditions & InSession) =>
       del(session, keysFrom(session, keys), options),
     );
   program
@@ -149,8 +150,8 @@ async function get(
   key: Bytes,
   { session: file, ...options }: GetOptions,
 ): Promise<void> {
-  await withKeys(session, file, async (keys) => {
-    refuseUnlessOrdered(keys, '--at', options.at);
+  await withKeys(session, file, async ({ keys, isOrdered }) => {
+    refuseUnlessOrdered(isOrdered, '--at', options.at);
     const found = await keys.get(key, options);
     if (found === null) {
       const what = `there is no key "${session.keyText(key)}"`;
@@ -161,11 +162,9 @@ async function get(
       await output.raw(found.value);
       return;
     }
-    const { value, version, epoch, bucket, server } = found;
+    const { value, version, origin } = found;
     const content = { ...bytesField('key', key), ...bytesField('value', value) };
-    const place = { epoch, bucket, server };
-    const versions = { version: String(version), ...revisionField(found) };
-    await output.result({ ...content, ...versions, ...place }, '');
+    await output.result({ ...content, ...versionFields(version, isOrdered), ...origin }, '');
   });
 }
 
@@ -176,30 +175,30 @@ async function set(
   { ttl, session: file, ...conditions }: SetCommandOptions,
 ): Promise<void> {
   const value = await session.value(text);
-  await withKeys(session, file, async (keys) => {
-    refuseUnlessOrdered(keys, '--lease', conditions.lease);
+  await withKeys(session, file, async ({ keys, isOrdered }) => {
+    refuseUnlessOrdered(isOrdered, '--lease', conditions.lease);
     const written = await keys.set(key, value, {
       ...conditions,
       ...(ttl !== undefined && { ttlMs: ttl }),
     });
     const was = written.previous === 0 ? '' : ` (was ${written.previous})`;
     await session.output.result(
-      { ...bytesField('key', key), ...writtenFields(written) },
+      { ...bytesField('key', key), ...writtenFields(written, isOrdered) },
       `OK version ${written.version}${was}`,
     );
   });
 }
 
-function writtenFields(written: Written): Record<string, unknown> {
-  const { version, previous, epoch, bucket, server } = written;
+function writtenFields(written: DetailedWrite, isOrdered: boolean): Record<string, unknown> {
+  const { version, previous, origin } = written;
   const versions = { version: String(version), previous: String(previous) };
-  return { ...versions, ...revisionField(written), epoch, bucket, server };
+  return { ...versions, ...versionFields(version, isOrdered), ...origin };
 }
 
 async function del(
   session: Session,
   keys: readonly Bytes[],
-  { session: file, ...options }: WriteOptions & InSession,
+  { session: file, ...options }: Conditions & InSession,
 ): Promise<void> {
   if (options.ifVersion !== undefined && keys.length > 1) {
     throw CommandError.usage(
@@ -207,12 +206,12 @@ async function del(
       'use setr --del KEY --if KEY=VERSION',
     );
   }
-  await withKeys(session, file, async (place) => {
+  await withKeys(session, file, async ({ keys: place, isOrdered }) => {
     const outcomes = await Promise.allSettled(keys.map((key) => place.delete(key, options)));
     const failures: Failure[] = [];
     for (const [index, outcome] of outcomes.entries()) {
       const key = keys[index] ?? '';
-      if (outcome.status === 'fulfilled') await tellDeleted(session, key, outcome.value);
+      if (outcome.status === 'fulfilled') await tellDeleted(session, key, outcome.value, isOrdered);
       else {
         const failure = failureOf(outcome.reason);
         const message =
@@ -225,9 +224,14 @@ async function del(
   });
 }
 
-async function tellDeleted(session: Session, key: Bytes, deleted: Deleted): Promise<void> {
+async function tellDeleted(
+  session: Session,
+  key: Bytes,
+  deleted: DetailedWrite & { readonly deleted: boolean },
+  isOrdered: boolean,
+): Promise<void> {
   await session.output.result(
-    { ...bytesField('key', key), deleted: deleted.deleted, ...writtenFields(deleted) },
+    { ...bytesField('key', key), deleted: deleted.deleted, ...writtenFields(deleted, isOrdered) },
     `${session.keyText(key)} ${deleted.deleted ? 'deleted' : 'did not exist'}`,
   );
 }
@@ -245,7 +249,7 @@ async function addNumber(
   amount: number,
   { ttlIfNew }: AddCommandOptions,
 ): Promise<void> {
-  await session.withKeys(async (client) => {
+  await session.withKeys(async ({ keys: client }) => {
     const options = ttlIfNew === undefined ? {} : { ttlIfNewMs: ttlIfNew };
     const { value, version } = await client.add(key, amount, options);
     await session.output.result(
@@ -262,14 +266,14 @@ async function setr(
   conditions: string[],
 ): Promise<void> {
   const writes = setrWrites(pairs, deletions, conditions);
-  const filled: SetrWrite[] = [];
+  const filled: Write[] = [];
   for (const write of writes) {
     const { value } = write;
     const key = session.key(write.key);
     const bytes = value === undefined ? {} : { value: await session.value(value) };
-    filled.push({ ...write, key, ...bytes });
+    filled.push({ ...write, key, ...bytes } as Write);
   }
-  await session.withKeys(async (client) => {
+  await session.withKeys(async ({ keys: client }) => {
     const { txid, version, participants, epoch } = await client.setr(filled);
     await session.output.result(
       { committed: true, txid, version: String(version), participants, epoch },
@@ -279,7 +283,7 @@ async function setr(
 }
 
 async function getr(session: Session, keys: readonly Bytes[]): Promise<void> {
-  await session.withKeys(async (client) => {
+  await session.withKeys(async ({ keys: client }) => {
     const { output } = session;
     const records = await client.getr(keys);
     for (const [index, record] of records.entries()) {
@@ -299,7 +303,7 @@ async function getr(session: Session, keys: readonly Bytes[]): Promise<void> {
   });
 }
 
-type TextWrite = WriteOptions & { key: string; value?: string; delete?: boolean };
+type TextWrite = Conditions & { key: string; value?: string; delete?: boolean };
 
 /** Parses the writes of a `setr`. Each key occurs once, and only written keys have conditions. */
 export function setrWrites(

@@ -8,7 +8,7 @@ import { badFile, Exit, type Failure, failureOf } from '../exit-code.js';
 import { exportHistory } from '../export-history.js';
 import type { Format } from '../files/file-kind.js';
 import { bytesField, count, plural, printable, size } from '../output.js';
-import { type Keys, keysIn, revisionField } from '../ordered-keys.js';
+import { type Keys, keysIn, versionFields } from '../keys.js';
 import { Progress } from '../progress.js';
 import type { Row } from '../files/import-file.js';
 import type { Session } from '../session.js';
@@ -169,8 +169,8 @@ class Load {
     const bytes = key.length + Buffer.byteLength(value);
     await this.writes.add(name, bytes, async () => {
       try {
-        const space = await this.space(namespace);
-        const { previous } = await space.set(key, value, ttlMs > 0 ? { ttlMs } : {});
+        const { keys } = await this.space(namespace);
+        const { previous } = await keys.set(key, value, ttlMs > 0 ? { ttlMs } : {});
         this.records += 1;
         if (previous > 0) this.replaced += 1;
         this.bytes += bytes;
@@ -185,10 +185,9 @@ class Load {
   }
 
   private space(name: string): Promise<Keys> {
-    if (name === '') return Promise.resolve(this.client);
     let space = this.spaces.get(name);
     if (space === undefined) {
-      space = keysIn(this.client, name);
+      space = keysIn(this.client, name || undefined);
       this.spaces.set(name, space);
     }
     return space;
@@ -207,19 +206,18 @@ class Load {
 async function exportRecords(session: Session, prefix: Bytes): Promise<void> {
   const { output, surroundings } = session;
   const progress = new Progress(surroundings.stderr, 'export:');
-  await session.withKeys(async (client) => {
+  await session.withKeys(async ({ inside, isOrdered }) => {
     let records = 0;
     let chunk = '';
     const { namespace } = session;
-    for await (const record of client.export(prefix)) {
+    for await (const record of inside.export(prefix)) {
       const { key, value, version, ttlMs } = record;
       if (surroundings.interrupted.aborted) break;
       chunk += output.json
         ? JSON.stringify({
             ...bytesField('key', key),
             ...bytesField('value', value),
-            version: String(version),
-            ...revisionField(record),
+            ...versionFields(version, isOrdered),
             ...(ttlMs > 0 && { ttl_ms: ttlMs }),
             ...(namespace !== undefined && { namespace }),
           })

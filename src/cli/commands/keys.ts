@@ -7,7 +7,7 @@ import { completionScript, shellOf } from '../completion.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { rangeOf, type RangeOptions } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
-import { refuseUnlessOrdered } from '../ordered-keys.js';
+import { refuseUnlessOrdered, versionFields } from '../keys.js';
 import { bytesField, durationText, printable } from '../output.js';
 import type { Session } from '../session.js';
 
@@ -80,10 +80,9 @@ async function scan(session: Session, prefix: string, options: ScanCommandOption
     throw CommandError.usage('the cursor is not one that `scan` printed', 'copy it as a whole');
   }
   const range = rangeOf(session, prefix, options);
-  await session.withSpace(async (client) => {
-    if (!client.isOrdered) refuseUnlessOrdered(client, '--at', at);
-    const found = client.scan({
-      ...range,
+  await session.withKeys(async ({ keys, isOrdered }) => {
+    refuseUnlessOrdered(isOrdered, '--at', at);
+    const found = keys.scan(range, {
       cursor,
       keysOnly,
       reverse,
@@ -104,8 +103,7 @@ async function scan(session: Session, prefix: string, options: ScanCommandOption
         {
           ...bytesField('key', key),
           ...told,
-          version: String(version),
-          ...(client.isOrdered && { revision: String(version) }),
+          ...versionFields(version, isOrdered),
           ...(ttlMs > 0 && { ttl_ms: ttlMs }),
         },
         keysOnly ? session.keyText(key) : `${session.keyText(key)} ${printable(value)} ${version}`,
@@ -126,7 +124,7 @@ function notFound(): CommandError {
 }
 
 async function ttl(session: Session, key: Bytes): Promise<void> {
-  await session.withSpace(async (client) => {
+  await session.withKeys(async ({ keys: client }) => {
     const ttlMs = await client.ttl(key);
     if (ttlMs === null) throw notFound();
     const text = ttlMs === 0 ? 'the value does not expire' : secondsText(ttlMs);
@@ -140,7 +138,7 @@ function secondsText(ms: number): string {
 }
 
 async function expire(session: Session, key: Bytes, ttlMs: number): Promise<void> {
-  await session.withSpace(async (client) => {
+  await session.withKeys(async ({ keys: client }) => {
     for (let attempt = 1; ; attempt += 1) {
       const read = await client.get(key);
       if (read === null) throw notFound();

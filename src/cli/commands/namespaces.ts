@@ -2,12 +2,13 @@ import { open, readFile, rename } from 'node:fs/promises';
 
 import { type Command, Option } from 'commander';
 
-import { type KvsClient, type KvsError, Mode, type Namespace } from '../../client/index.js';
+import { type KvsClient, type KvsError } from '../../client/index.js';
+import { internals } from '../../client/internal.js';
 import { LIMITS } from '../../core/common/limits.js';
-import { liveNamespaces, USUAL_HISTORY } from '../../core/view/namespace.js';
-import { CommandError } from '../exit-code.js';
+import { liveNamespaces, Mode, type Namespace, USUAL_HISTORY } from '../../core/view/namespace.js';
+import { CommandError, Exit } from '../exit-code.js';
 import { parseDuration, parseSize, wholeNumber } from '../options.js';
-import { type Keys, keysIn } from '../ordered-keys.js';
+import { type Keys, keysIn } from '../keys.js';
 import { durationText, plural, size, table } from '../output.js';
 import type { Session } from '../session.js';
 
@@ -80,7 +81,6 @@ export function addNamespaceCommands(program: Command, session: Session): void {
 }
 
 async function create(session: Session, name: string, options: CreateOptions): Promise<void> {
-  const mode = options.mode === 'causal' ? Mode.Causal : Mode.Strong;
   const {
     ordered = false,
     history: ms = USUAL_HISTORY.ms,
@@ -89,10 +89,15 @@ async function create(session: Session, name: string, options: CreateOptions): P
   if (!ordered && (options.history ?? options.historySize) !== undefined) {
     throw CommandError.usage('only ordered namespaces have a history', 'add --ordered');
   }
+  if (ordered && options.mode === 'causal') {
+    const what = 'an ordered namespace needs the mode strong; nothing was changed';
+    throw new CommandError('BAD_MODE', what, 'write --mode strong', Exit.Refused);
+  }
   await session.withClient(async (client) => {
     const { ttl: ttlMs = 0, replicas = 0, previous } = options;
     const logged = previous && { previous };
-    const { epoch } = await client.admin.createNamespace(name, mode, {
+    const { epoch } = await client.admin.namespaces.create(name, {
+      kind: ordered ? 'ordered' : options.mode === 'causal' ? 'causal' : 'hashed',
       ttlMs,
       replicas,
       ...logged,
@@ -118,14 +123,14 @@ async function create(session: Session, name: string, options: CreateOptions): P
 
 async function remove(session: Session, name: string): Promise<void> {
   await session.withClient(async (client) => {
-    const { epoch } = await client.admin.deleteNamespace(name);
+    const { epoch } = await client.admin.namespaces.delete(name);
     await session.output.result({ name, deleted: true, epoch }, `${name} deleted`);
   });
 }
 
 async function list(session: Session): Promise<void> {
   await session.withClient(async (client) => {
-    const view = await client.view();
+    const view = await internals(client).view();
     const { output } = session;
     const rows: string[][] = [];
     for (const namespace of liveNamespaces(view)) {
@@ -176,9 +181,9 @@ function ttlFields(ttlMs: number): Pick<NamespaceFields, 'ttl' | 'ttl_ms'> {
   return { ttl: ttlMs / 1000, ttl_ms: ttlMs };
 }
 
-async function countOf(client: Pick<Keys, 'count'>): Promise<number | null> {
+async function countOf({ keys }: Keys): Promise<number | null> {
   try {
-    return await client.count();
+    return await keys.count();
   } catch (error) {
     if ((error as Partial<KvsError>).code === 'NOT_ALLOWED') return null;
     throw error;
@@ -189,7 +194,7 @@ async function countOf(client: Pick<Keys, 'count'>): Promise<number | null> {
 export async function withKeys(
   session: Session,
   file: string | undefined,
-  use: (keys: Pick<Keys, 'get' | 'set' | 'delete'>) => Promise<void>,
+  use: (keys: Keys) => Promise<void>,
 ): Promise<void> {
   if (file === undefined) {
     await session.withKeys(use);
@@ -199,13 +204,17 @@ export async function withKeys(
   if (namespace === undefined) {
     throw CommandError.usage('--session goes with --namespace', 'name the causal namespace');
   }
-  await session.withClient(async (client) => {
-    const causal = await client.session(namespace, await tokenIn(file));
+  await session.withKeys(async (opened) => {
+    if (opened.space.mode !== Mode.Causal) {
+      const what = `namespace ${namespace} is strong: it needs no session`;
+      throw new CommandError('INVALID', what, 'leave out --session', Exit.Usage);
+    }
+    const causal = opened.keys.session(await tokenIn(file));
     // Opened before anything is written to the cluster. Replaces the file in one step, because a
     // partial token is useless.
     const next = await open(`${file}.new`, 'w');
     try {
-      await use(causal);
+      await use({ ...opened, keys: causal });
     } finally {
       await next.writeFile(`${causal.token}\n`);
       await next.close();

@@ -2,17 +2,13 @@ import { once } from 'node:events';
 
 import { type Command, Option } from 'commander';
 
-import type {
-  KvsClient,
-  Lease,
-  ListedLease,
-  Lock,
-  LockOptions,
-  OrderedValue,
-} from '../../client/index.js';
+import type { Lease, LeaseInfo, Namespace, Lock, LockOptions } from '../../client/index.js';
 import { ended } from '../../client/ordered/lease.js';
 import { lockNameIn, LOCKS } from '../../client/ordered/lock.js';
-import { LOCK_SPACE } from '../../client/ordered/namespace-handles.js';
+import { LOCK_SPACE } from '../../client/ordered/lock-space.js';
+import { internals, type DetailedEntry } from '../../client/internal.js';
+import { namespaceNamed } from '../../core/view/namespace.js';
+import type { Keys } from '../keys.js';
 import { hasEnded } from '../../core/common/ordered.js';
 import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
@@ -31,8 +27,10 @@ interface LockCommandOptions {
   readonly listen?: boolean;
 }
 
+type Locks = Pick<Namespace, 'lock' | 'observe'>;
+
 /** Waits for a lock, or until `ends` is aborted. */
-type Take = (client: KvsClient, ends: AbortSignal) => Promise<Lock>;
+type Take = (client: Locks, ends: AbortSignal) => Promise<Lock>;
 
 /** Adds `lock`, `elect`, `lease` and `compact`, which need an ordered namespace. */
 export function addOrderedCommands(program: Command, session: Session): void {
@@ -78,7 +76,7 @@ function addElectCommand(program: Command, session: Session): void {
         }
         if (value === undefined) return observe(session, name);
         const take: Take = (client, ends) =>
-          client.campaign(name, value, lockOptions(session, options, ends));
+          client.lock(name, { ...lockOptions(session, options, ends), value });
         return command.length > 0
           ? runWithLock(session, command, take)
           : lead(session, name, value, take);
@@ -139,7 +137,7 @@ function addLeaseCommands(program: Command, session: Session): void {
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease ttl 4711')
     .action((id: number) =>
       session.withOrdered(async (space) => {
-        const found = await space.timeToLive(id);
+        const found = await space.inspectLease(id);
         if (found === null) throw ended(hasEnded(id));
         await listLeases(session, [found]);
       }),
@@ -184,7 +182,7 @@ function lockOptions(
   { surroundings }: Session,
   { ttl, wait, holders }: LockCommandOptions,
   ends: AbortSignal,
-): LockOptions {
+): LockOptions<never> {
   return {
     signal: AbortSignal.any([surroundings.interrupted, ends]),
     ...(ttl !== undefined && { ttlMs: ttl }),
@@ -193,9 +191,14 @@ function lockOptions(
   };
 }
 
+/** Passes on `--namespace` if it is ordered. All other namespaces share their locks. */
+function withLocks(session: Session, use: (locks: Locks) => Promise<void>): Promise<void> {
+  return session.withKeys(({ client, keys, isOrdered }) => use(isOrdered ? keys : client));
+}
+
 /** Wins an election, and resigns on Ctrl-C or another signal that ends the process. */
 async function lead(session: Session, name: string, value: string, take: Take): Promise<void> {
-  await session.withSpace((client) =>
+  await withLocks(session, (client) =>
     unlessEnded(async (ends) => {
       const lock = await take(client, ends);
       const resigns = AbortSignal.any([session.surroundings.interrupted, ends]);
@@ -217,11 +220,11 @@ async function lead(session: Session, name: string, value: string, take: Take): 
 
 async function observe(session: Session, name: string): Promise<void> {
   const { output, surroundings } = session;
-  await session.withSpace(async (client) => {
+  await withLocks(session, async (client) => {
     for await (const first of client.observe(name, { signal: surroundings.interrupted })) {
       if (first === null) await output.result({ name, holder: null, token: null }, '');
       else {
-        const fields = { name, ...bytesField('holder', first.value), token: String(first.created) };
+        const fields = { name, ...bytesField('holder', first.value), token: String(first.token) };
         await output.result(fields, printable(first.value));
       }
     }
@@ -234,7 +237,7 @@ async function runWithLock(
   take: Take,
 ): Promise<void> {
   const { runProgram, interrupted } = session.surroundings;
-  await session.withSpace(async (client) => {
+  await withLocks(session, async (client) => {
     const lock = await unlessEnded((ends) => take(client, ends));
     // The lock is needed until the command has ended, also after Ctrl-C.
     session.endsItself = true;
@@ -255,20 +258,21 @@ async function runWithLock(
 }
 
 /** Returns the queues of all locks that the client can take. */
-async function lockKeys(
-  { namespace = '' }: Session,
-  client: KvsClient,
-): Promise<AsyncIterable<OrderedValue> | readonly OrderedValue[]> {
-  const name = client.isOrdered ? namespace : LOCK_SPACE;
-  const { namespaces } = await client.view();
-  const isThere = Array.from(namespaces.values()).some((one) => one.name === name && !one.deleted);
-  return isThere ? (await client.ordered(name)).scan({ prefix: LOCKS }) : [];
+async function lockKeys({
+  client,
+  keys,
+  isOrdered,
+}: Keys): Promise<AsyncIterable<DetailedEntry> | readonly DetailedEntry[]> {
+  if (isOrdered) return keys.scan({ prefix: LOCKS });
+  if (namespaceNamed(await internals(client).view(), LOCK_SPACE) === undefined) return [];
+  const shared = client.namespace(LOCK_SPACE, { kind: 'ordered' });
+  return internals(shared).detailed.scan({ prefix: LOCKS });
 }
 
 async function listLocks(session: Session): Promise<void> {
-  await session.withSpace(async (client) => {
+  await session.withKeys(async (opened) => {
     const queues = new Map<string, { holder: Buffer; token: number; waiting: number }>();
-    for await (const { key, value, created } of await lockKeys(session, client)) {
+    for await (const { key, value, created } of await lockKeys(opened)) {
       const name = lockNameIn(key).toString('latin1');
       const { holder, token, waiting } = queues.get(name) ?? {
         holder: value,
@@ -291,7 +295,7 @@ async function listLocks(session: Session): Promise<void> {
 }
 
 /** `ttl` is in seconds, as in etcdctl. */
-function leaseFields({ id, ttlMs }: Lease | ListedLease): Record<string, unknown> {
+function leaseFields({ id, ttlMs }: Lease | LeaseInfo): Record<string, unknown> {
   return { id: String(id), ttl: ttlMs / 1000, ttl_ms: ttlMs };
 }
 
@@ -303,7 +307,7 @@ async function tellLease(session: Session, lease: Lease): Promise<void> {
 
 async function listLeases(
   { output }: Session,
-  leases: AsyncIterable<ListedLease> | readonly ListedLease[],
+  leases: AsyncIterable<LeaseInfo> | readonly LeaseInfo[],
 ): Promise<void> {
   const rows: string[][] = [];
   for await (const lease of leases) {

@@ -10,7 +10,6 @@ import { MemberState } from '../../core/view/view.js';
 import type {
   GetStatusResponse,
   MemberStatus,
-  PreviewPlacementResponse,
   ViewChangeStatus,
 } from '../../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit } from '../exit-code.js';
@@ -19,6 +18,8 @@ import { count, plural, size, table } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
 import { bar, changeLine } from '../view-change.js';
+import { internals } from '../../client/internal.js';
+import type { Preview } from '../../client/index.js';
 
 /** Adds `rebalance` and `placement`. */
 export function addRebalanceCommands(program: Command, session: Session): void {
@@ -90,9 +91,9 @@ async function steer(
   steering: { paused?: boolean; rateBytes?: number; cancel?: boolean },
 ): Promise<void> {
   await session.withClient(async (client) => {
-    const before = steering.cancel === true ? await client.status() : null;
+    const before = steering.cancel === true ? await internals(client).status() : null;
     const cancelled = before?.viewChange?.phase === 'idle' ? '; nothing to cancel' : '; cancelled';
-    const { epoch, paused, rateBytes } = await client.admin.steerRebalance(steering);
+    const { epoch, paused, rateBytes } = await client.admin.rebalance.steer(steering);
     const rate =
       rateBytes === 0 ? 'as fast as clients allow' : `${size(rateBytes)} per second and server`;
     const state = paused ? 'paused' : 'on';
@@ -174,13 +175,13 @@ function rebalanceScreen(
 async function preview(session: Session, added: number, without: string[]): Promise<void> {
   const ids = without.length === 0 ? [] : await serverIds(session, without);
   await session.withClient(async (client) => {
-    await showPreview(session, await client.admin.previewPlacement(added, ids));
+    await showPreview(session, await client.admin.rebalance.preview({ added, without: ids }));
   });
 }
 
 async function compare(session: Session, servers: number | undefined): Promise<void> {
   await session.withClient(async (client) => {
-    const { members, parameters } = await client.view();
+    const { members, parameters } = await internals(client).view();
     const up = Array.from(members.values()).filter(({ state }) => state === MemberState.Up);
     const rows = comparePolicies(servers ?? Math.max(2, up.length), parameters);
     const { output } = session;
@@ -226,7 +227,7 @@ function movement({ moved, least, all }: Movement): string {
  */
 export async function showPreview(
   session: Session,
-  answer: PreviewPlacementResponse,
+  answer: Preview,
   more: Readonly<Record<string, unknown>> = {},
   lines: readonly string[] = [],
 ): Promise<void> {
@@ -241,7 +242,7 @@ export async function showPreview(
 
 type NameOf = (ordinal: number) => string;
 
-function totals({ moves }: PreviewPlacementResponse): {
+function totals({ moves }: Preview): {
   replicas: number;
   records: number;
   bytes: number;
@@ -263,7 +264,7 @@ function evenness(loads: readonly number[]): number {
   return mean === 0 ? 1 : Math.max(...held) / mean;
 }
 
-function previewFields(answer: PreviewPlacementResponse, nameOf: NameOf): Record<string, unknown> {
+function previewFields(answer: Preview, nameOf: NameOf): Record<string, unknown> {
   const { moves, loads, replicasLeast, seconds } = answer;
   const { replicas, records, bytes } = totals(answer);
   return {
@@ -285,7 +286,7 @@ function previewFields(answer: PreviewPlacementResponse, nameOf: NameOf): Record
   };
 }
 
-function previewScreen(answer: PreviewPlacementResponse, nameOf: NameOf): string {
+function previewScreen(answer: Preview, nameOf: NameOf): string {
   const { moves, loads, replicasLeast, seconds } = answer;
   const { replicas, records, bytes } = totals(answer);
   const time = seconds === 0 ? '' : `, about ${Math.ceil(seconds)} s at the present rate`;

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 
-import type { RemoveServerResponse } from '../../wire/gen/kvs/v1/leader.js';
+import type { Removed } from '../../client/index.js';
 import { showPreview } from './rebalance.js';
 import { count, plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
@@ -54,10 +54,10 @@ async function drain(session: Session, name: string, options: DrainOptions): Pro
   const undo = options.undo === true;
   await session.withClient(async (client) => {
     if (options.dryRun === true) {
-      await showPreview(session, await client.admin.previewPlacement(0, [id]));
+      await showPreview(session, await client.admin.rebalance.preview({ without: [id] }));
       return;
     }
-    const { epoch, buckets } = await client.admin.drainServer(id, { undo });
+    const { epoch, buckets } = await client.admin.servers.drain(id, { undo });
     if (undo) {
       await session.output.result({ id, epoch, drained: false }, `${id} gets its share again`);
       return;
@@ -96,7 +96,7 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
   const [id = name] = await serverIds(session, [name]);
   const { acceptDataLoss = false, dryRun = false } = options;
   await session.withClient(async (client) => {
-    const answer = await client.admin.removeServer(id, { acceptDataLoss, dryRun });
+    const answer = await client.admin.servers.remove(id, { acceptDataLoss, dryRun });
     const { epoch, buckets, bucketsLost, older, preview } = answer;
     const fields = {
       id,
@@ -121,7 +121,7 @@ async function remove(session: Session, name: string, options: RemoveOptions): P
 }
 
 /** Describes the data that is lost, or would be lost, with the server. */
-function lossLines({ bucketsLost, older }: RemoveServerResponse, isDryRun: boolean): string[] {
+function lossLines({ bucketsLost, older }: Removed, isDryRun: boolean): string[] {
   if (bucketsLost === 0 && older.length === 0) return ['no data is lost'];
   const [goes, is] = isDryRun ? ['would go', 'would be'] : ['go', 'are'];
   return [

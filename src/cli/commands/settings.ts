@@ -8,6 +8,7 @@ import { CommandError } from '../exit-code.js';
 import { parseSize, parseSlowAfter, wholeNumber } from '../options.js';
 import { size } from '../output.js';
 import type { Session } from '../session.js';
+import { internals } from '../../client/internal.js';
 
 const parseReplicas = wholeNumber(1, LIMITS.replicas);
 
@@ -39,7 +40,7 @@ export function addSettingsCommands(program: Command, session: Session): void {
 
 async function show(session: Session): Promise<void> {
   await session.withClient(async (client) => {
-    const { epoch, parameters } = await client.view();
+    const { epoch, parameters } = await internals(client).view();
     const { fields, lines } = described(parameters);
     const text = lines.map(([name = '', value = '']) => `${name.padEnd(15)} ${value}`).join('\n');
     await session.output.result({ epoch, ...fields }, text);
@@ -49,7 +50,7 @@ async function show(session: Session): Promise<void> {
 async function change(session: Session, pairs: readonly string[], dryRun: boolean): Promise<void> {
   const wanted = Object.assign({}, ...pairs.map(parsePair)) as SettingsChange;
   await session.withClient(async (client) => {
-    const { epoch, effects, preview } = await client.admin.changeSettings(wanted, { dryRun });
+    const { epoch, effects, preview } = await client.admin.settings.change(wanted, { dryRun });
     const said = effects.length === 0 ? ['nothing changes'] : effects;
     if (preview !== undefined) {
       await showPreview(session, preview, { epoch, effects }, [...said, '']);

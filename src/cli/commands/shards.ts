@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 
 import { LIMITS } from '../../core/common/limits.js';
-import type { Shard } from '../../wire/gen/kvs/v1/leader.js';
+import type { Shard } from '../../client/index.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { wholeNumber } from '../options.js';
@@ -58,7 +58,7 @@ export function addShardCommands(program: Command, session: Session): void {
 
 async function list(session: Session): Promise<void> {
   await session.withClient(async (client) => {
-    const all = await client.admin.shards();
+    const all = await client.admin.shards.list();
     const { output } = session;
     if (output.json) {
       for (const one of all) await output.result(fieldsOf(one), '');
@@ -90,7 +90,7 @@ async function keys(session: Session, shard: number): Promise<void> {
 async function shardOf(session: Session, name: string): Promise<void> {
   const [id = name] = await serverIds(session, [name]);
   await session.withClient(async (client) => {
-    const all = await client.admin.shards();
+    const all = await client.admin.shards.list();
     const found = all.find((one) => one.members.some((member) => member.id === id));
     if (found === undefined) {
       const what = `server ${id} belongs to no shard`;
@@ -103,14 +103,14 @@ async function shardOf(session: Session, name: string): Promise<void> {
 async function addMember(session: Session, shard: number, name: string): Promise<void> {
   const [id = name] = await serverIds(session, [name]);
   await session.withClient(async (client) => {
-    const { epoch } = await client.admin.addShardMember(shard, id);
+    const { epoch } = await client.admin.shards.addServer(shard, id);
     await session.output.result({ shard, id, epoch }, `${id} joins shard ${shard}, epoch ${epoch}`);
   });
 }
 
 async function reshard(session: Session, shards: number, dryRun: boolean): Promise<void> {
   await session.withClient(async (client) => {
-    const { epoch, preview } = await client.admin.reshard(shards, { dryRun });
+    const { epoch, preview } = await client.admin.shards.resize(shards, { dryRun });
     if (preview !== undefined) {
       await showPreview(session, preview);
       return;
@@ -122,7 +122,7 @@ async function reshard(session: Session, shards: number, dryRun: boolean): Promi
 
 async function remove(session: Session, shard: number): Promise<void> {
   await session.withClient(async (client) => {
-    const { epoch } = await client.admin.removeShard(shard);
+    const { epoch } = await client.admin.shards.remove(shard);
     const said = `shard ${shard} is being removed: its servers are draining, epoch ${epoch}`;
     await session.output.result({ shard, epoch }, `${said}; see kvs-client rebalance status`);
   });
@@ -134,7 +134,7 @@ async function withShard(
   use: (shard: Shard) => Promise<void>,
 ): Promise<void> {
   await session.withClient(async (client) => {
-    const all = await client.admin.shards();
+    const all = await client.admin.shards.list();
     const found = all.find((one) => one.shard === shard);
     if (found === undefined) {
       const what = `there is no shard ${shard}: there are ${all.length}`;

@@ -2,7 +2,8 @@ import { isUtf8 } from 'node:buffer';
 
 import type { Command } from 'commander';
 
-import type { Action, Bytes, OrderedValue } from '../../client/index.js';
+import type { Action, Bytes } from '../../client/index.js';
+import type { DetailedEntry } from '../../client/internal.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
@@ -78,7 +79,7 @@ async function transact(session: Session, lines: Lines): Promise<void> {
     else: stepsOf('failure', lines.else),
   };
   await session.withOrdered(async (space) => {
-    const { succeeded, revision, results } = await space.transact(transaction);
+    const { succeeded, version: revision, results } = await space.transact(transaction);
     const steps = succeeded ? transaction.do : transaction.else;
     const texts = steps.flatMap((step, at) => textOf(session, step, results[at] ?? []));
     await session.output.result(
@@ -94,16 +95,16 @@ function isRead(step: Action): boolean {
 }
 
 /** Returns the lines that etcdctl prints for a step. */
-function textOf(session: Session, step: Action, found: readonly OrderedValue[]): string[] {
+function textOf(session: Session, step: Action, found: readonly DetailedEntry[]): string[] {
   if (!isRead(step)) return ['', 'set' in step ? 'OK' : String(found.length)];
   return ['', ...found.flatMap(({ key, value }) => [session.keyText(key), printable(value)])];
 }
 
-function fieldsOf({ key, value, created, modified, writes, lease }: OrderedValue): object {
+function fieldsOf({ key, value, created, version, writes, lease }: DetailedEntry): object {
   return {
     ...bytesField('key', key),
     ...bytesField('value', value),
-    version: String(modified),
+    version: String(version),
     created: String(created),
     writes: String(writes),
     lease: String(lease),

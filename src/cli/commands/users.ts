@@ -3,9 +3,9 @@ import { open, rm } from 'node:fs/promises';
 
 import { type Command, Option } from 'commander';
 
-import type { KvsClient, Permission } from '../../client/index.js';
+import type { KvsClient, Permission, User } from '../../client/index.js';
+import { DEFAULT_NAMESPACE } from '../../core/view/namespace.js';
 import { tokenIdOf } from '../../core/view/access.js';
-import type { UserAccess } from '../../wire/gen/kvs/v1/leader.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { parseDuration } from '../options.js';
 import { bytesField, printable, table } from '../output.js';
@@ -47,7 +47,7 @@ export function addUserCommands(program: Command, session: Session): void {
     .description('permit a client to read or write keys, or to do everything')
     .argument('<name>', 'name of its certificate or token')
     .addHelpText('after', `${SCOPES}\n\nExample:\n  $ kvs-client user grant shop --read carts`)
-    .action((name: string, options: ScopeOptions) => change(session, name, options, 'grantAccess'));
+    .action((name: string, options: ScopeOptions) => change(session, name, options, 'grant'));
   const revoke = user
     .command('revoke')
     .description('take permissions back, or remove a user')
@@ -61,7 +61,7 @@ export function addUserCommands(program: Command, session: Session): void {
     )
     .addHelpText('after', `${SCOPES}\n\nExample:\n  $ kvs-client user revoke shop --read carts`)
     .action((name: string, options: ScopeOptions & { all?: boolean }) =>
-      options.all === true ? remove(session, name) : change(session, name, options, 'revokeAccess'),
+      options.all === true ? remove(session, name) : change(session, name, options, 'revoke'),
     );
   for (const option of rightOptions('permit')) grant.addOption(option);
   for (const option of rightOptions('end')) revoke.addOption(option);
@@ -109,7 +109,7 @@ async function change(
   session: Session,
   name: string,
   options: ScopeOptions,
-  method: 'grantAccess' | 'revokeAccess',
+  method: 'grant' | 'revoke',
 ): Promise<void> {
   const permissions = permissionsOf(options);
   if (permissions.length === 0) {
@@ -121,7 +121,7 @@ async function change(
   await session.withClient(async (client) => {
     for (const [done, permission] of permissions.entries()) {
       try {
-        await client.admin[method](name, permission);
+        await client.admin.users[method](name, permission);
       } catch (error) {
         if (done === 0) throw error;
         const { code, message } = failureOf(error);
@@ -129,7 +129,7 @@ async function change(
         throw new CommandError(code, message, hint, Exit.Unknown);
       }
     }
-    const users = await client.admin.listUsers().catch((error: unknown) => {
+    const users = await client.admin.users.list().catch((error: unknown) => {
       session.output.note(`done, but not shown: ${failureOf(error).message}`);
       return null;
     });
@@ -141,7 +141,7 @@ async function change(
 
 async function remove(session: Session, name: string): Promise<void> {
   await session.withClient(async (client) => {
-    const { epoch } = await client.admin.revokeAccess(name, { all: true });
+    const { epoch } = await client.admin.users.remove(name);
     await session.output.result({ name, deleted: true, epoch }, `${name} removed`);
   });
 }
@@ -156,7 +156,7 @@ async function create(
     const file = path === undefined ? null : await open(path, 'wx', 0o600);
     let token: string;
     try {
-      token = await client.admin.createToken(name, ttlMs === undefined ? {} : { ttlMs });
+      token = await client.admin.tokens.create(name, ttlMs === undefined ? {} : { ttlMs });
     } catch (error) {
       if (path !== undefined) await rm(path, { force: true });
       throw error;
@@ -176,7 +176,7 @@ async function create(
 async function revokeToken(session: Session, name: string, { id }: { id?: string }): Promise<void> {
   const only = id === undefined ? {} : { id };
   await session.withClient(async (client) => {
-    const { epoch } = await client.admin.revokeToken(name, only);
+    const { epoch } = await client.admin.tokens.revoke(name, only);
     const text = `${id === undefined ? 'all tokens' : `token ${id}`} of ${name} revoked`;
     await session.output.result({ name, ...only, revoked: true, epoch }, text);
     session.output.note(
@@ -188,7 +188,7 @@ async function revokeToken(session: Session, name: string, { id }: { id?: string
 async function list(session: Session): Promise<void> {
   await session.withClient(async (client: KvsClient) => {
     const { output } = session;
-    const users = (await client.admin.listUsers()).map(fieldsOf);
+    const users = (await client.admin.users.list()).map(fieldsOf);
     if (output.json) for (const user of users) await output.result(user, '');
     else {
       const rows = users.map((user) => {
@@ -202,7 +202,7 @@ async function list(session: Session): Promise<void> {
 async function listTokens(session: Session): Promise<void> {
   await session.withClient(async (client: KvsClient) => {
     const { output } = session;
-    const tokens = (await client.admin.listUsers()).flatMap(({ name, tokens: own }) =>
+    const tokens = (await client.admin.users.list()).flatMap(({ name, tokens: own }) =>
       own.map(({ id, expiresMs }) => ({ name, id, expires: expiryOf(expiresMs) })),
     );
     if (output.json) for (const token of tokens) await output.result(token, '');
@@ -251,9 +251,10 @@ type UserFields = {
   readonly expires: string | null;
 };
 
-function fieldsOf({ name, admin, grants, tokens }: UserAccess): UserFields {
+function fieldsOf({ name, admin, grants, tokens }: User): UserFields {
   const ends = tokens.map(({ expiresMs }) => expiresMs);
-  const scopes = grants.flatMap(({ namespace, prefix, read, write }) => {
+  const scopes = grants.flatMap(({ namespace: space, prefix, read, write }) => {
+    const namespace = space === DEFAULT_NAMESPACE.name ? '' : space;
     const isWhole = prefix.length === 0 && namespace !== '';
     const start = Buffer.from(isWhole ? namespace : `${namespace}/`);
     const scope = bytesField('scope', Buffer.concat([start, prefix]));

@@ -39,7 +39,7 @@ async function change(session: Session, options: ChangeOptions): Promise<void> {
   const ids = await serverIds(session, named);
   await session.withClient(async (client) => {
     const dryRun = options.dryRun === true;
-    const { epoch, replicas, preview } = await client.admin.changeView(ids, { dryRun });
+    const { epoch, replicas, preview } = await client.admin.servers.choose(ids, { dryRun });
     if (preview !== undefined) {
       await showPreview(session, preview);
       return;

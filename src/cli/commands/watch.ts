@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander';
 
-import type { KeysChanged, KeyWatchOptions, KvsError, WatchSelection } from '../../client/index.js';
+import type { AfterRevision, KvsError, Range, WatchOptions as Wanted } from '../../client/index.js';
+import type { DetailedEvent } from '../../client/internal.js';
 import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { rangeOf } from '../key-range.js';
@@ -27,6 +28,8 @@ interface WatchOptions {
   readonly progress?: number;
   readonly limit?: number;
 }
+
+type KeysChanged = Omit<DetailedEvent, 'revision'>;
 
 /** One change, as the command prints it. */
 interface WatchEvent {
@@ -90,14 +93,17 @@ export function addWatchCommand(program: Command, session: Session): void {
 }
 
 async function watch(session: Session, prefix: string, options: WatchOptions): Promise<void> {
-  const { namespace, output, surroundings } = session;
+  const { output, surroundings } = session;
   const { exec, progress } = options;
   const selection = selectionOf(session, prefix, options);
   const wanted = { ...wantedBy(options), signal: surroundings.interrupted };
   let left = options.limit ?? Infinity;
-  await session.withClient(async (client) => {
-    const keys = namespace === undefined ? client : await client.namespace(namespace);
-    const begin = (): AsyncIterable<KeysChanged> => keys.watch(selection, wanted);
+  await session.withKeys(async ({ keys }) => {
+    async function* begin(): AsyncGenerator<KeysChanged> {
+      const opened = await keys.watch(selection, wanted);
+      if (opened.token) yield { changes: [], token: opened.token };
+      yield* opened;
+    }
     const elements = options.snapshot === true ? withNewSnapshots(session, begin) : begin();
     for await (const event of eventsOf(elements, progress)) {
       if (event.kind === 'progress') {
@@ -112,13 +118,13 @@ async function watch(session: Session, prefix: string, options: WatchOptions): P
   });
 }
 
-function selectionOf(session: Session, prefix: string, options: WatchOptions): WatchSelection {
+function selectionOf(session: Session, prefix: string, options: WatchOptions): Range {
   if (options.key === undefined) return rangeOf(session, prefix, options);
   if (prefix !== '') throw CommandError.usage('a prefix excludes --key', 'leave one of them out');
   return { key: session.key(options.key) };
 }
 
-function wantedBy(options: WatchOptions): KeyWatchOptions {
+function wantedBy(options: WatchOptions): Wanted & AfterRevision {
   const { from, snapshot = false, previous = false, progress = 0 } = options;
   const wanted = { snapshot, previous, progressMs: Math.ceil(progress / REPORTS) };
   if (from === undefined) return wanted;

@@ -1,8 +1,11 @@
 import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { type KvsClient, Mode, type View } from '../../client/index.js';
-import { type LogCursor, type LogSnapshot, SnapshotGone } from '../../client/log-snapshot.js';
+import type { KvsClient } from '../../client/index.js';
+import { Mode } from '../../core/view/namespace.js';
+import type { View } from '../../core/view/view.js';
+import { type LogCursor, type LogSnapshot, SnapshotGone } from '../../client/store/log-snapshot.js';
+import { internals } from '../../client/internal.js';
 import { FORMATS } from '../../core/common/formats.js';
 import { type DirectoryLock, takeLock } from '../../storage/lock.js';
 import { asBuffer } from '../../wire/binary.js';
@@ -62,7 +65,7 @@ export class Backup {
     onRecords: () => void,
     interrupted: AbortSignal,
   ): Promise<Backup> {
-    const view = await client.view();
+    const view = await internals(client).view();
     await checkLock(lockOf(path));
     const lock = await takeLock(lockOf(path), path);
     let file: FileHandle | null = null;
@@ -90,7 +93,11 @@ export class Backup {
     const header = { format: FORMATS.backup, clusterId, createdMs: Date.now() };
     if (this.bytes === 0) await this.writer.write({ header });
     // Repeats if namespaces with buckets of their own were created meanwhile.
-    for (let rows = -1; rows !== this.view.rows.length; this.view = await this.client.view()) {
+    for (
+      let rows = -1;
+      rows !== this.view.rows.length;
+      this.view = await internals(this.client).view()
+    ) {
       rows = this.view.rows.length;
       if (!(await this.readAll())) return false;
     }
@@ -121,7 +128,11 @@ export class Backup {
     const deadline = performance.now() + VIEW_MS;
     const isKnown = (): boolean =>
       Math.max(0, ...this.view.namespaces.keys()) >= this.lastNamespace;
-    for (; !isKnown() && performance.now() < deadline; this.view = await this.client.view()) {
+    for (
+      ;
+      !isKnown() && performance.now() < deadline;
+      this.view = await internals(this.client).view()
+    ) {
       await pause(LOOK_MS);
     }
     if (!isKnown()) {
@@ -157,7 +168,7 @@ export class Backup {
         this.damaged = damagedBefore;
         this.begun = null;
         await this.writer.cut(at);
-        this.view = await this.client.view();
+        this.view = await internals(this.client).view();
       }
     }
   }
@@ -167,11 +178,11 @@ export class Backup {
     const { begun } = this;
     if (begun !== null) {
       const { buckets, snapshot } = begun.part;
-      return this.client.keptLog(buckets, snapshot);
+      return internals(this.client).keptLog(buckets, snapshot);
     }
     // Logs may have been joined or divided since an earlier part was read.
     const buckets = this.view.rows[bucket]!.buckets.filter((other) => !this.buckets.has(other));
-    const log = await this.client.keepLog(buckets);
+    const log = await internals(this.client).keepLog(buckets);
     await this.writer.write({ part: { buckets, snapshot: log.number, namespace: 0 } });
     return log;
   }
@@ -179,10 +190,10 @@ export class Backup {
   /** Reads a causal namespace. This is no snapshot, because replicas agree on no instant. */
   private async readCausal(namespace: number, name: string): Promise<boolean> {
     await this.writer.write({ part: { buckets: [], snapshot: 0, namespace } });
-    const space = await this.client.namespace(name);
+    const space = this.client.namespace(name);
     let records: BackupRecord[] = [];
     let bytes = 0;
-    for await (const { key, value, ttlMs } of space.export()) {
+    for await (const { key, value, ttlMs } of internals(space).export()) {
       if (this.interrupted.aborted) return false;
       records.push({ namespace, key: asBuffer(key), value: asBuffer(value), ttlMs });
       bytes += key.length + value.length;

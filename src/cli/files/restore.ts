@@ -1,13 +1,14 @@
 import { createHash } from 'node:crypto';
 import type { FileHandle } from 'node:fs/promises';
 
-import { type KvsClient, KvsError, Mode, type OrderedNamespace } from '../../client/index.js';
-import { FIRST_ORDERED } from '../../core/view/namespace.js';
+import { type KvsClient, KvsError, type Namespace } from '../../client/index.js';
+import { internals, type Internals } from '../../client/internal.js';
+import { FIRST_ORDERED, Mode } from '../../core/view/namespace.js';
 import type { BackupHeader, BackupNamespace, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
 import { BadBackup, blocksOf, UNFINISHED } from './backup-file.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { durationText } from '../output.js';
-import { type Keys, keysIn } from '../ordered-keys.js';
+import { keysIn } from '../keys.js';
 import { firstPartOf, partsOf } from './restore-parts.js';
 import { SavedSpace } from './saved-space.js';
 import { WritePool } from './write-pool.js';
@@ -61,7 +62,7 @@ function livesFor(ttlMs: number): string {
 }
 
 interface Space {
-  readonly client: Keys;
+  readonly client: Pick<Namespace, 'get' | 'set'>;
   readonly isCausal: boolean;
   readonly isOrdered: boolean;
 }
@@ -69,7 +70,7 @@ interface Space {
 /** An ordered namespace that is restored with its history. */
 interface History {
   readonly saved: SavedSpace;
-  readonly target: OrderedNamespace;
+  readonly target: Internals;
 }
 
 function idOf({ clusterId, createdMs }: BackupHeader): number {
@@ -106,7 +107,7 @@ export class Restore {
   /** Creates missing namespaces. */
   async prepare(namespaces: readonly BackupNamespace[]): Promise<void> {
     this.spaces.set(0, { client: this.client, isCausal: false, isOrdered: false });
-    const { namespaces: present } = await this.client.view();
+    const { namespaces: present } = await internals(this.client).view();
     const live = Array.from(present.values()).filter(({ deleted }) => !deleted);
     for (const { name, causal: isCausal, ttlMs, history } of namespaces) {
       const mode = isCausal ? Mode.Causal : Mode.Strong;
@@ -131,13 +132,17 @@ export class Restore {
     for (const namespace of namespaces) {
       const { number, name, causal: isCausal, ttlMs, replicas, history, previous } = namespace;
       if (!live.some((one) => one.name === name)) {
-        const mode = isCausal ? Mode.Causal : Mode.Strong;
+        const kind = isCausal ? 'causal' : history === undefined ? 'hashed' : 'ordered';
         const kept = { ...(history && { history }), ...(previous && { previous }) };
-        await this.client.admin.createNamespace(name, mode, { ttlMs, replicas, ...kept });
+        await this.client.admin.namespaces.create(name, { kind, ttlMs, replicas, ...kept });
       }
       const isOrdered = history !== undefined;
       if (isOrdered && (await this.beginHistory(number, name))) continue;
-      this.spaces.set(number, { client: await keysIn(this.client, name), isCausal, isOrdered });
+      this.spaces.set(number, {
+        client: (await keysIn(this.client, name)).keys,
+        isCausal,
+        isOrdered,
+      });
     }
   }
 
@@ -173,7 +178,7 @@ export class Restore {
   /** Returns why the namespace cannot get its history, or null. */
   private async close(saved: SavedSpace, name: string): Promise<string | null> {
     if (!saved.isWhole) return 'a part of its history is missing in the backup';
-    const target = await this.client.ordered(name);
+    const target = internals(this.client.namespace(name, { kind: 'ordered' }));
     try {
       if (!(await target.restore(firstPartOf(saved, this.contents.id)))) {
         return 'it has revisions already, and only a new namespace can get those of the backup';

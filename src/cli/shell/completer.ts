@@ -1,6 +1,7 @@
 import type { Argument, Command } from 'commander';
 
 import type { KvsClient } from '../../client/index.js';
+import { internals } from '../../client/internal.js';
 import { liveNamespaces } from '../../core/view/namespace.js';
 import { escaped, lastWordOf, wordsOf } from './words.js';
 
@@ -95,12 +96,12 @@ async function namesFor(
   const find = async (): Promise<string[]> => {
     const client = await connect();
     if (isNamespace) {
-      return liveNamespaces(await client.view()).map((one) => one.name);
+      return liveNamespaces(await internals(client).view()).map((one) => one.name);
     }
-    const place = namespace === undefined ? client : await client.namespace(namespace);
+    const place = namespace === undefined ? client : client.namespace(namespace);
     const keys: string[] = [];
     const [prefix = ''] = wordsOf(word);
-    for await (const { key } of place.scan({ prefix, limit: KEYS, keysOnly: true })) {
+    for await (const { key } of place.scan({ prefix }, { limit: KEYS, keysOnly: true })) {
       const text = Buffer.from(key).toString();
       if (!/\p{Cc}|\uFFFD/u.test(text)) keys.push(escaped(text));
     }

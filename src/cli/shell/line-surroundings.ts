@@ -1,8 +1,8 @@
 import process from 'node:process';
 import { Readable, Writable } from 'node:stream';
 
-import type { ClientOptions, KvsClient } from '../../client/index.js';
-import type { Surroundings } from '../session.js';
+import type { KvsClient } from '../../client/index.js';
+import type { Surroundings, Target } from '../session.js';
 import { CommandError } from '../exit-code.js';
 import type { Terminal } from '../output.js';
 import { unlessEnded } from '../run-program.js';
@@ -17,7 +17,7 @@ export class SharedConnection {
   constructor(private readonly surroundings: Surroundings) {}
 
   /** Returns a client whose `close` does nothing. Other options replace the connection. */
-  async connect(options: ClientOptions): Promise<KvsClient> {
+  async connect(options: Target): Promise<KvsClient> {
     const key = JSON.stringify(options);
     if (this.key !== key) this.close();
     this.key = key;
@@ -34,7 +34,7 @@ export class SharedConnection {
     const { client } = this;
     this.client = null;
     // A connection that failed needs no closing.
-    void client?.then((one) => one.close()).catch(() => undefined);
+    void client?.then((one) => one.close({ timeoutMs: 0 })).catch(() => undefined);
   }
 }
 

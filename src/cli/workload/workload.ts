@@ -1,12 +1,12 @@
 import { Buffer } from 'node:buffer';
 import { randomBytes } from 'node:crypto';
 
-import type { KvsClient } from '../../client/index.js';
+import type { Namespace } from '../../client/index.js';
 import { type Distribution, Latest, type Random } from './distribution.js';
 import { distributionOf, RequestKind, type Mix } from './mix.js';
 
 /** The store under load: the library's client or a replacement. */
-export type Store = Pick<KvsClient, 'get' | 'set' | 'setr' | 'delete' | 'scan'>;
+export type WorkloadStore = Pick<Namespace, 'get' | 'set' | 'setr' | 'delete' | 'scan'>;
 
 export interface WorkloadOptions {
   readonly mix: Mix;
@@ -73,7 +73,7 @@ export class Workload {
   }
 
   /** Writes every record once. */
-  async load(store: Store, onProgress?: (loaded: number) => void): Promise<void> {
+  async load(store: WorkloadStore, onProgress?: (loaded: number) => void): Promise<void> {
     let next = 0;
     const loader = async (): Promise<void> => {
       while (next < this.records) {
@@ -92,7 +92,7 @@ export class Workload {
   }
 
   /** Not async, because another promise would add to the measured cost of an operation. */
-  begin(kind: RequestKind, store: Store): Promise<unknown> {
+  begin(kind: RequestKind, store: WorkloadStore): Promise<unknown> {
     switch (kind) {
       case RequestKind.Read:
         return store.get(this.nextKey());
@@ -112,7 +112,7 @@ export class Workload {
   }
 
   /** Begins one transaction with `count` different keys. Throws if there are fewer. */
-  private transact(store: Store, count: number): Promise<unknown> {
+  private transact(store: WorkloadStore, count: number): Promise<unknown> {
     if (count > this.records) throw new RangeError(`${count} keys of ${this.records}`);
     const keys = new Set<string>();
     while (keys.size < count) keys.add(this.nextKey());
@@ -136,7 +136,7 @@ export class Workload {
     return Buffer.from(key).toString();
   }
 
-  private async insert(store: Store): Promise<void> {
+  private async insert(store: WorkloadStore): Promise<void> {
     const record = this.inserted++;
     await store.set(this.keyOf(record), this.value());
     // As in YCSB, a record can be read when it and all earlier ones are acknowledged.
@@ -146,7 +146,7 @@ export class Workload {
   }
 
   /** Repeats until no other write came between the read and the write. */
-  private async modify(store: Store, key: string): Promise<void> {
+  private async modify(store: WorkloadStore, key: string): Promise<void> {
     for (;;) {
       const read = await store.get(key);
       try {
@@ -160,8 +160,11 @@ export class Workload {
   }
 
   /** Scans the keys that differ from `key` only in the last two digits, in order. */
-  private async scan(store: Store, key: string): Promise<void> {
-    const records = store.scan({ prefix: key.slice(0, -SCAN_DIGITS), limit: 10 ** SCAN_DIGITS });
+  private async scan(store: WorkloadStore, key: string): Promise<void> {
+    const records = store.scan(
+      { prefix: key.slice(0, -SCAN_DIGITS) },
+      { limit: 10 ** SCAN_DIGITS },
+    );
     for await (const record of records) void record;
   }
 }

@@ -5,7 +5,10 @@ import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
 import type { LeaseId, LeaseStatus, Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../runtime/kvs-error.js';
-import { checkCount } from '../arguments.js';
+import type { CallOptions } from '../api/calls.js';
+import type { Lease as PublicLease } from '../api/ordered.js';
+import { CALL_OPTIONS, check, checkCount, NONE } from '../arguments.js';
+import { hasCode } from '../store/retries.js';
 
 /** Renewals in one time to live. */
 const RENEWALS = 3;
@@ -90,14 +93,13 @@ export class LeaseTime {
 export type Renewer = (leases: LeaseId[]) => Promise<readonly LeaseStatus[]>;
 
 /**
- * Renews leases in the background, with one timer for all of them. When the first lease is due,
- * those that are due soon are renewed, too, with one request for each renewer.
+ * Renews leases in the background, with one timer for all of them. An open client keeps the
+ * process running, so the timer need not. When the first lease is due, those that are due soon are
+ * renewed, too, with one request for each renewer.
  */
 export class LeaseRenewals {
   /** Has no empty set. */
   private readonly leases = new Map<Renewer, Set<LeaseTime>>();
-  /** Renewers whose leases must not keep the process running. */
-  private readonly closed = new WeakSet<Renewer>();
   private timer: Timer | undefined;
   /** When the timer ends, by the monotonic clock. */
   private wakesMs = Infinity;
@@ -106,13 +108,6 @@ export class LeaseRenewals {
     this.leases.set(renewer, (this.leases.get(renewer) ?? new Set<LeaseTime>()).add(lease));
     const now = momentNow();
     this.wakeIn(nextMs(lease, now), now);
-    this.holdProcess();
-  }
-
-  /** Call when the client of the renewer is closed. */
-  close(renewer: Renewer): void {
-    this.closed.add(renewer);
-    this.holdProcess();
   }
 
   /** Ends all leases of the renewer. */
@@ -129,21 +124,13 @@ export class LeaseRenewals {
     if (own?.size !== 0) return;
     this.leases.delete(renewer);
     if (this.leases.size === 0) this.stop();
-    else this.holdProcess();
-  }
-
-  /** Keeps the process running while an open client has a lease, so that it sees the lease end. */
-  private holdProcess(): void {
-    const isNeeded = Array.from(this.leases.keys()).some((one) => !this.closed.has(one));
-    if (isNeeded) this.timer?.ref();
-    else this.timer?.unref();
   }
 
   private wakeIn(delayMs: number, { monotonicMs }: Moment): void {
     if (monotonicMs + delayMs >= this.wakesMs) return;
     this.stop();
     this.wakesMs = monotonicMs + delayMs;
-    this.timer = clock.setTimeout(() => this.wake(), Math.max(1, Math.ceil(delayMs)));
+    this.timer = clock.setTimeout(() => this.wake(), Math.max(1, Math.ceil(delayMs))).unref();
   }
 
   private stop(): void {
@@ -168,7 +155,6 @@ export class LeaseRenewals {
     let delayMs = Infinity;
     for (const lease of all) delayMs = Math.min(delayMs, nextMs(lease, now));
     if (delayMs < Infinity) this.wakeIn(delayMs, now);
-    this.holdProcess();
   }
 
   /** Sends one request after the other, so that the server carries out others in between. */
@@ -200,7 +186,7 @@ export class LeaseRenewals {
     } catch (error) {
       // Otherwise the leases are renewed again when they are due.
       if (isDeleted(error)) this.end(renewer);
-      if (!isDenied(error)) return;
+      if (!hasCode(error, 'NOT_ALLOWED')) return;
       for (const lease of leases) {
         lease.end(error);
         this.remove(renewer, lease);
@@ -235,10 +221,10 @@ function delay(ms: number): number {
 }
 
 /** A lease that is renewed in the background, together with all others of the process. */
-export class Lease {
+export class Lease implements PublicLease {
   constructor(
     private readonly time: LeaseTime,
-    private readonly endAtServer: () => Promise<void>,
+    private readonly endAtServer: (options: CallOptions) => Promise<void>,
     /** Newest transaction when the lease was granted; 0: unknown. */
     readonly granted: Revision = 0,
     private readonly stopRenewals: () => void = () => undefined,
@@ -280,11 +266,12 @@ export class Lease {
   }
 
   /** Ends the lease now. Its keys are deleted when this resolves. */
-  async revoke(): Promise<void> {
-    checkCount(arguments.length, 0);
+  async revoke(options: CallOptions = NONE): Promise<void> {
+    checkCount(arguments.length, 1);
+    check('options', options, CALL_OPTIONS);
     this.abandon();
     try {
-      await this.endAtServer();
+      await this.endAtServer(options);
     } catch (error) {
       if (!isDeleted(error)) throw error;
     }
@@ -295,19 +282,19 @@ export class Lease {
     try {
       await this.revoke();
     } catch (error) {
-      if (!(error instanceof KvsError && error.retryable)) throw error;
+      if (!isOutage(error)) throw error;
     }
   }
 }
 
 /** True if the namespace was deleted, or the cluster replaced, with its leases. */
 function isDeleted(error: unknown): boolean {
-  return error instanceof KvsError && ['WRONG_NAMESPACE', 'WRONG_CLUSTER'].includes(error.code);
+  return hasCode(error, 'WRONG_NAMESPACE', 'WRONG_CLUSTER');
 }
 
-/** True if the user may not use the lease, or not any more. */
-function isDenied(error: unknown): error is KvsError {
-  return error instanceof KvsError && error.code === 'NOT_ALLOWED';
+/** True if no server could be told of the end of a lease, which then ends by itself. */
+export function isOutage(error: unknown): boolean {
+  return error instanceof KvsError && (error.retryable || error.code === 'CLOSED');
 }
 
 /** Creates the error for what needs a lease that is over. */

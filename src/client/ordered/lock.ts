@@ -1,32 +1,23 @@
-import { setMaxListeners } from 'node:events';
-import { hostname } from 'node:os';
-import process from 'node:process';
-
 import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
 import { LIMITS } from '../../core/common/limits.js';
-import type { KeyRange, KeyVersion, OrderedAnswer, Revision } from '../../core/common/ordered.js';
+import type { Key } from '../../core/common/ids.js';
+import { type KeyRange, type KeyVersion, only, type Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../runtime/kvs-error.js';
-import { checkCount, keyFrom } from '../arguments.js';
+import { justAfter } from '../../core/records/scan-pages.js';
+import type { CallOptions } from '../api/calls.js';
+import type { LockOptions, Lock as PublicLock } from '../api/locks.js';
+import { CALL_OPTIONS, check, checkCount, NONE } from '../arguments.js';
+import type { Connection } from '../connection.js';
+import { hasCode } from '../store/retries.js';
+import { assertNotAborted, briefly, onAbort, untilAborted, untilAnswered } from '../signals.js';
+import { type Fence, versionOf } from '../store/store.js';
 import type { TokenScope } from '../token-scope.js';
-import { Lease } from './lease.js';
-import type {
-  Condition,
-  LockOptions,
-  OrderedValue,
-  Outcome,
-  ReadRangeOptions,
-  ResumableChange,
-  Selection,
-  Transaction,
-  WatchOptions,
-} from './ordered-types.js';
-import { untilAborted, untilAnswered } from './until.js';
-import type { Bytes, Scan } from '../types.js';
+import { closedError } from '../view-source.js';
+import { isOutage, Lease } from './lease.js';
+import type { OrderedStore } from './ordered-store.js';
 
 const TTL_MS = 10_000;
-/** A waiter that gives up waits this long for its key to be deleted, ms. */
-const LEAVE_MS = 1000;
 /** Longest wait of a request for changes, ms. Its timeout is twice its wait. */
 const QUIET_MS = LIMITS.timeoutMs / 2;
 /** A holder begins to watch its key after this time, so a brief lock needs no request, ms. */
@@ -38,23 +29,9 @@ const FIRST_TRIES = 3;
 /** All queues have this prefix. A permission for it allows to take and to list locks. */
 export const LOCKS = 'lock/';
 
-/** The part of an ordered namespace that locks use. */
-export interface LockSpace {
-  readonly name: string;
-  readonly tokens: TokenScope;
-  lease(ttlMs: number): Promise<Lease>;
-  transact(transaction: Transaction): Promise<Outcome>;
-  scan(options: ReadRangeOptions): Pick<Scan<OrderedValue>, 'toArray' | 'revision'>;
-  watch(selection: Selection, options: WatchOptions): AsyncIterable<ResumableChange>;
-  /** Sends one request for changes. `quietMs`: the server may stay silent for that long. */
-  changes(range: KeyRange, after: Revision, quietMs: number): Promise<OrderedAnswer>;
-}
-
 /** Returns what the keys of a lock's queue begin with: no queue contains another one. */
-function queueOf(name: Bytes): Buffer {
-  if (name.length === 0) throw KvsError.ofCode(Code.Invalid, 'the name of the lock is empty');
-  const escaped = keyFrom(name, 'name').replaceAll('%', '%25').replaceAll('/', '%2F');
-  return Buffer.from(`${LOCKS}${escaped}/`, 'latin1');
+function queueOf(name: Key): Key {
+  return `${LOCKS}${name.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
 }
 
 /** Returns a text whose order is that of the revisions. */
@@ -73,53 +50,52 @@ export function lockNameIn(key: Buffer): Buffer {
  * key there, held by its lease, and the oldest key has the lock. The next one is notified when that
  * key is deleted. Each process also watches its own key, because any client may delete it.
  */
-export class Lock {
-  /** The ordered namespace that has the lock. Writes there and to hashed keys can depend on it. */
-  readonly namespace: string;
-  /** Tells the namespace from others of that name, in this cluster or another one. */
-  readonly origin: TokenScope;
+export class Lock implements PublicLock, Fence {
+  readonly scope: TokenScope;
+  /** What `withLock` runs. The client waits a moment for it before it closes. */
+  work: unknown = null;
   /** True if another client has overwritten the key, so the end of the lease does not delete it. */
   private isDetached = false;
+  private isReleased = false;
 
   private constructor(
-    private readonly space: LockSpace,
+    private readonly store: OrderedStore,
     private readonly lease: Lease,
-    private readonly key: Buffer,
-    /** Grows with each holder, so that other systems can refuse a former one. */
+    readonly key: Key,
     readonly token: Revision,
   ) {
-    this.namespace = space.name;
-    this.origin = space.tokens;
+    this.scope = store.scope;
   }
 
-  /** False when the lock may be lost, also if the event loop was blocked. */
   get held(): boolean {
     return this.lease.held;
   }
 
-  /** Aborted when the lock may be lost, and when it is released. */
   get signal(): AbortSignal {
     return this.lease.signal;
   }
 
-  /** Holds as long as this process has the lock. The store judges it with each write. */
-  get condition(): Condition & { readonly key: Bytes } {
-    return { key: this.key, created: this.token };
+  async release(options: CallOptions = NONE): Promise<void> {
+    checkCount(arguments.length, 1);
+    check('options', options, CALL_OPTIONS);
+    if (this.isReleased) return;
+    try {
+      await this.lease.revoke(options);
+      if (this.isDetached) {
+        await this.store.write(this.key, null, { ...options, under: this }, () => undefined);
+      }
+    } catch (error) {
+      // A client that closes has released the lock, or has left it to expire.
+      if (!hasCode(error, 'CLOSED', 'LOCK_LOST')) throw error;
+    }
+    this.isReleased = true;
   }
 
-  async release(): Promise<void> {
-    checkCount(arguments.length, 0);
-    await this.lease.revoke();
-    if (!this.isDetached) return;
-    await this.space.transact({ if: [this.condition], do: [{ delete: this.key }] });
-  }
-
-  /** Releases the lock. If no server answers, it ends by itself after its time to live. */
   async [Symbol.asyncDispose](): Promise<void> {
     try {
       await this.release();
     } catch (error) {
-      if (!(error instanceof KvsError && error.retryable)) throw error;
+      if (!isOutage(error)) throw error;
     }
   }
 
@@ -128,33 +104,34 @@ export class Lock {
    * what others see of the holder.
    */
   static async take(
-    space: LockSpace,
-    name: Bytes,
+    store: OrderedStore,
+    name: Key,
+    value: Uint8Array,
     options: LockOptions,
-    value: Bytes = `${hostname()}/${process.pid}`,
   ): Promise<Lock> {
-    const { ttlMs = TTL_MS, waitMs = Infinity, holders = 1, signal } = options;
+    const { ttlMs = TTL_MS, timeoutMs, waitMs = timeoutMs ?? Infinity, holders = 1 } = options;
     const queue = queueOf(name);
-    const wait = new Wait(waitMs, signal);
+    const wait = new Wait(store.connection, waitMs, options);
     const quietMs = Math.min(ttlMs, QUIET_MS);
     let leave: (() => Promise<void>) | null = null;
     try {
       for (let tries = 1; wait.hasBegun || tries <= FIRST_TRIES; tries += 1) {
+        wait.assertWanted();
         // A former key would keep its place in the queue until its lease ends.
         if (leave !== null) await untilAnswered(leave, wait.nextAttempt());
-        const granted = space.lease(ttlMs);
+        const granted = store.lease(ttlMs, { timeoutMs });
         leave = async () => (await granted.catch(() => null))?.revoke();
         try {
           const lease = await untilAborted(granted, wait.attempt);
-          const key = Buffer.concat([queue, Buffer.from(`${placeOf(lease.granted)}/${lease.id}`)]);
-          const queued = space.transact({ do: [{ set: key, value, lease: lease.id }] });
-          const { revision } = await untilAborted(queued, wait.attempt);
-          const lock = new Lock(space, lease, key, revision);
+          const key = `${queue}${placeOf(lease.granted)}/${lease.id}`;
+          const queued = store.write(key, value, { lease, timeoutMs }, ({ version }) => version);
+          const lock = new Lock(store, lease, key, await untilAborted(queued, wait.attempt));
           leave = () => lock.release();
           const seen = await lock.waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
-          signal?.throwIfAborted();
+          wait.assertWanted();
           // If the lease has ended meanwhile, others may have the lock.
           if (!lock.held) continue;
+          lock.releaseOnClose();
           clock.setTimeout(() => void lock.guard(seen, quietMs), UNWATCHED_MS).unref();
           return lock;
         } catch (error) {
@@ -165,11 +142,23 @@ export class Lock {
       throw notInTime('the lease ended while waiting', 'choose a longer time to live');
     } catch (error) {
       if (leave !== null) await briefly(leave());
-      signal?.throwIfAborted();
+      wait.assertWanted();
       throw wait.isLate ? notInTime('the lock was not free in time', 'wait longer') : error;
     } finally {
       wait.end();
     }
+  }
+
+  private releaseOnClose(): void {
+    const { onIdle } = this.store.connection;
+    const close = async (): Promise<void> => {
+      // The signal asks the work to stop before the next holder begins.
+      this.lease.abandon();
+      await briefly(this.work);
+      await briefly(this.release());
+    };
+    onIdle.add(close);
+    Lease.onEnd(this.lease, () => onIdle.delete(close));
   }
 
   /**
@@ -178,15 +167,17 @@ export class Lock {
    * There may be hundreds.
    */
   private async waitForTurn(
-    queue: Buffer,
+    queue: Key,
     holders: number,
     quietMs: number,
     wait: Wait,
   ): Promise<Revision> {
     const { attempt } = wait;
+    const { timeoutMs } = wait.options;
     // Leases of later places were granted after this key was created.
-    const end = Buffer.concat([queue, Buffer.from(placeOf(this.token))]);
-    const read = (): Promise<Read> => this.read({ start: queue, end });
+    const end = queue + placeOf(this.token);
+    const read = (): Promise<Read> =>
+      this.read({ start: queue, end }, { signal: attempt, timeoutMs });
     Lease.onEnd(this.lease, wait.endAttempt);
     try {
       while (this.held) {
@@ -216,23 +207,22 @@ export class Lock {
     let seen: Revision | null = after;
     while (this.held) {
       try {
-        seen ??= (await this.read({ prefix: this.key })).revision;
+        seen ??= (await this.read(only(this.key), { signal: this.signal })).revision;
         seen = await this.untilGone([], seen, quietMs);
       } catch (error) {
-        // The lock of a closed client ends after its time to live.
-        if (hasCode(error, 'CLOSED')) return;
-        if (isPassing(error)) await sleep(AGAIN_MS);
+        if (isPassing(error)) await sleep(AGAIN_MS, { ref: false });
         else Lease.lose(this.lease, error);
       }
     }
   }
 
   /** Reads keys of the queue, among which the own one must be. */
-  private async read(selection: Selection): Promise<Read> {
-    const scan = this.space.scan({ ...selection, keysOnly: true });
-    const keys = await scan.toArray();
-    this.verify(keys.find(({ key }) => key.equals(this.key)));
-    return { keys, revision: scan.revision };
+  private async read(range: KeyRange, options: CallOptions): Promise<Read> {
+    const pages = this.store.scan(range, { ...options, keysOnly: true });
+    const keys: KeyVersion[] = [];
+    while (!pages.position.isDone) keys.push(...(await pages.fetch()).map(versionOf));
+    this.verify(keys.find(({ key }) => key === this.key));
+    return { keys, revision: pages.position.revision };
   }
 
   /** Loses the lock unless this is its key as it was queued. A deletion has the numbers 0. */
@@ -248,25 +238,28 @@ export class Lock {
    * was deleted, or to null if the lock is lost or the keys must be read again.
    */
   private async untilGone(
-    others: readonly Buffer[],
+    others: readonly Key[],
     from: Revision,
     quietMs: number,
     signal?: AbortSignal,
   ): Promise<Revision | null> {
-    const own = this.key.toString('latin1');
-    const names = new Set(others.map((key) => key.toString('latin1')));
+    const own = this.key;
+    const names = new Set(others);
     const sorted = [own, ...names].toSorted();
     const range = { start: sorted[0]!, end: `${sorted.at(-1)}\0` };
     try {
       for (let after = from; this.held;) {
-        const answer = await untilAborted(this.space.changes(range, after, quietMs), signal);
+        const answer = await untilAborted(
+          this.store.changes(range, after, quietMs, signal),
+          signal,
+        );
         const versions = answer.changes.flatMap((change) => change.versions);
         for (const version of versions) if (version.key === own) this.verify(version);
         after = answer.revision;
         if (versions.some(({ key, value }) => value === null && names.has(key))) return after;
       }
     } catch (error) {
-      if (!(error instanceof KvsError)) throw error;
+      if (!(error instanceof KvsError) || signal?.aborted === true) throw error;
       // The next read reports a failure that lasts. Only a waiter keeps the process running.
       const pauseMs = error.code === 'COMPACTED' ? 0 : AGAIN_MS;
       await sleep(pauseMs, { signal, ref: signal !== undefined });
@@ -276,7 +269,7 @@ export class Lock {
 }
 
 interface Read {
-  readonly keys: readonly OrderedValue[];
+  readonly keys: readonly KeyVersion[];
   readonly revision: Revision;
 }
 
@@ -287,15 +280,23 @@ class Wait {
   isLate = false;
   private present = new AbortController();
   private timer: Timer | undefined;
+  private isClosed = false;
+  private readonly stopListening: () => void;
 
   constructor(
+    private readonly connection: Connection,
     private readonly waitMs: number,
-    private readonly signal: AbortSignal | undefined,
+    readonly options: CallOptions,
   ) {
-    signal?.throwIfAborted();
-    // One signal may end many waits. Node.js warns of eleven.
-    if (signal !== undefined) setMaxListeners(0, signal);
-    signal?.addEventListener('abort', this.endAttempt);
+    connection.assertOpen();
+    connection.onClosing.add(this.onClosing);
+    this.stopListening = onAbort(options.signal, this.endAttempt);
+  }
+
+  /** Throws if the caller has aborted the wait, or is closing the client. */
+  assertWanted(): void {
+    assertNotAborted(this.options.signal);
+    if (this.isClosed) throw closedError();
   }
 
   /** Aborted when the attempt or the whole wait is over. */
@@ -305,9 +306,14 @@ class Wait {
 
   readonly endAttempt = (): void => this.present.abort();
 
+  private readonly onClosing = (): void => {
+    this.isClosed = true;
+    this.endAttempt();
+  };
+
   /** Returns the signal of the next attempt, which is aborted if the wait is over. */
   nextAttempt(): AbortSignal {
-    const isOver = this.isLate || this.signal?.aborted === true;
+    const isOver = this.isLate || this.isClosed || this.options.signal?.aborted === true;
     if (this.attempt.aborted && !isOver) this.present = new AbortController();
     return this.attempt;
   }
@@ -325,64 +331,42 @@ class Wait {
 
   end(): void {
     clock.clear(this.timer);
-    this.signal?.removeEventListener('abort', this.endAttempt);
+    this.stopListening();
+    this.connection.onClosing.delete(this.onClosing);
   }
-}
-
-/** Resolves when the promise is settled, or after `LEAVE_MS`. */
-async function briefly(leaving: Promise<void>): Promise<void> {
-  let timer: Timer | undefined;
-  const late = new Promise<void>((resolve) => (timer = clock.setTimeout(resolve, LEAVE_MS)));
-  await Promise.race([leaving.catch(() => undefined), late]);
-  clock.clear(timer);
 }
 
 /** Yields the oldest key of a lock's queue whenever it changes; null: the queue is empty. */
 export async function* holdersOf(
-  space: LockSpace,
-  name: Bytes,
-  options: Pick<WatchOptions, 'signal'>,
-): AsyncGenerator<OrderedValue | null> {
-  let shown: string | null = null;
-  for await (const queue of queuesOf(space, name, options)) {
-    const first = queue.reduce<OrderedValue | null>((one, other) => {
-      return one !== null && one.created < other.created ? one : other;
-    }, null);
-    const version = `${first?.created} ${first?.modified}`;
-    if (shown === version) continue;
-    shown = version;
-    yield first;
-  }
-}
-
-/** Yields the keys of a queue after each change. Skips changes whose history is gone. */
-async function* queuesOf(
-  space: LockSpace,
-  name: Bytes,
-  options: Pick<WatchOptions, 'signal'>,
-): AsyncGenerator<OrderedValue[]> {
+  store: OrderedStore,
+  name: Key,
+  options: CallOptions & { readonly signal: AbortSignal },
+): AsyncGenerator<KeyVersion | null, void> {
+  const start = queueOf(name);
+  const range = { start, end: justAfter(start) };
+  let shown: number | undefined;
   for (;;) {
-    const queue = new Map<string, OrderedValue>();
-    const watch = space.watch({ prefix: queueOf(name) }, { ...options, snapshot: true });
+    const queue = new Map<Key, KeyVersion>();
     try {
-      for await (const { token, changes } of watch) {
-        for (const change of changes) {
-          const key = change.key.toString('latin1');
-          if ('deleted' in change) queue.delete(key);
-          else queue.set(key, change);
+      for await (const { token, versions } of store.watch(range, { ...options, snapshot: true })) {
+        for (const version of versions) {
+          if (version.value === null) queue.delete(version.key);
+          else queue.set(version.key, version);
         }
         // Without a token, the snapshot is not complete yet.
-        if (token !== '') yield Array.from(queue.values());
+        if (token === '') continue;
+        let first: KeyVersion | null = null;
+        for (const one of queue.values())
+          if (one.created < (first?.created ?? Infinity)) first = one;
+        if (shown === (first?.modified ?? 0)) continue;
+        shown = first?.modified ?? 0;
+        yield first;
       }
-      return;
     } catch (error) {
+      // Changes whose history is gone are skipped.
       if (!hasCode(error, 'COMPACTED')) throw error;
     }
   }
-}
-
-function hasCode(error: unknown, code: string): boolean {
-  return error instanceof KvsError && error.code === code;
 }
 
 /** True for a failure after which the same request may succeed. */

@@ -1,26 +1,14 @@
-import {
-  type Comparison,
-  Field,
-  type HeldLock,
-  type KeyRange,
-  only,
-  Relation,
-  type Step,
-} from '../../core/common/ordered.js';
-import type { TransactRequest as Request } from '../../core/ordered/evaluate.js';
-import { justAfter } from '../../core/records/scan-pages.js';
-import { keyFrom, valueFrom } from '../arguments.js';
-import type { Bytes } from '../types.js';
-import type { Lock } from './lock.js';
-import type { Action, Bounds, Condition, WatchSelection, Transaction } from './ordered-types.js';
-
-/** Converts the checked arguments of calls to requests of the protocol. */
+import { type Comparison, Field, Relation, type Step } from '../../core/common/ordered.js';
+import type { TransactRequest } from '../../core/ordered/evaluate.js';
+import type { Action, Bounds, Condition, Transaction } from '../api/ordered.js';
+import { isRecord } from '../arguments.js';
+import type { HandleFormat } from '../handle-format.js';
+import { rangeOfKey, stepOf } from './ordered-store.js';
 
 const NO_BYTES = new Uint8Array(0);
-const FIELDS = [
-  ['value', Field.Value],
+const NUMBERS = [
+  ['version', Field.Modified],
   ['created', Field.Created],
-  ['modified', Field.Modified],
   ['writes', Field.Writes],
   ['lease', Field.Lease],
 ] as const;
@@ -30,60 +18,58 @@ const RELATIONS = [
   ['not', Relation.NotEqual],
 ] as const;
 
-/** Returns the range of a selection of keys. */
-export function rangeOf({ key, prefix, start = '', end = '' }: WatchSelection): KeyRange {
-  if (key !== undefined) return only(keyFrom(key));
-  if (prefix === undefined) return { start: keyFrom(start), end: keyFrom(end) };
-  const first = keyFrom(prefix);
-  return { start: first, end: justAfter(first) };
+/** Converts a checked transaction to a request of the protocol. Throws for a wrong value. */
+export function requestOf(transaction: Transaction<unknown>, format: HandleFormat): TransactRequest {
+  const stepsOf = (branch: 'do' | 'else'): Step[] =>
+    (transaction[branch] ?? []).map((action, at) => {
+      return actionStep(action, format, `transaction.${branch}[${at}].value`);
+    });
+  const conditions = (transaction.if ?? []).flatMap((condition, at) => {
+    return comparisonsOf(condition, format, `transaction.if[${at}].value`);
+  });
+  return { type: 'transact', conditions, success: stepsOf('do'), failure: stepsOf('else') };
 }
 
-export function requestOf({
-  if: conditions = [],
-  do: steps,
-  else: others = [],
-}: Transaction): Request {
-  return {
-    type: 'transact',
-    conditions: conditions.flatMap(comparisonsOf),
-    success: steps.map(stepOf),
-    failure: others.map(stepOf),
-  };
-}
-
-/** Returns the lock as a transaction of its namespace names it. */
-export function heldLock({ condition, token }: Lock): HeldLock {
-  return { key: keyFrom(condition.key), created: token };
-}
-
-export function isBounds(value: unknown): value is Bounds<unknown> {
-  return Object.prototype.toString.call(value) === '[object Object]';
-}
-
-function comparisonsOf(condition: Condition): Comparison[] {
-  const { exists } = condition;
-  const range = rangeOf(condition);
-  const comparisons: Comparison[] = [];
-  const compare = (field: Field, relation: Relation, wanted: Bytes | number | undefined): void => {
-    if (wanted === undefined) return;
-    const [number, value] =
-      typeof wanted === 'number' ? [wanted, NO_BYTES] : [0, valueFrom(wanted)];
-    comparisons.push({ range, field, relation, number, value });
-  };
+/** `name`: that of the value in an error. */
+function comparisonsOf(condition: Condition<unknown>, format: HandleFormat, name: string): Comparison[] {
+  const { exists, value: wanted } = condition;
+  const range = format.range(condition);
+  const all: Comparison[] = [];
+  const compare = (
+    field: Field,
+    relation: Relation,
+    number: number,
+    value: Uint8Array = NO_BYTES,
+  ) => all.push({ range, field, relation, number, value });
   if (exists !== undefined) compare(Field.Created, exists ? Relation.Greater : Relation.Equal, 0);
-  for (const [name, field] of FIELDS) {
-    const wanted = condition[name];
-    if (!isBounds(wanted)) compare(field, Relation.Equal, wanted);
-    else for (const [bound, relation] of RELATIONS) compare(field, relation, wanted[bound]);
+  for (const [relation, value, path] of relationsOf(wanted, format.hasObjects)) {
+    compare(Field.Value, relation, 0, format.encode(value, name + path));
   }
-  return comparisons;
+  for (const [own, field] of NUMBERS) {
+    for (const [relation, number] of relationsOf(condition[own])) {
+      compare(field, relation, number as number);
+    }
+  }
+  return all;
 }
 
-function stepOf(action: Action): Step {
-  if ('get' in action) return { type: 'read', range: only(keyFrom(action.get)) };
-  if ('read' in action) return { type: 'read', range: rangeOf(action.read) };
-  if ('delete' in action) return { type: 'delete', range: only(keyFrom(action.delete)) };
-  if ('deleteAll' in action) return { type: 'delete', range: rangeOf(action.deleteAll) };
-  const { set, value, lease = 0 } = action;
-  return { type: 'put', key: keyFrom(set), value: valueFrom(value), lease };
+/** Returns what a field is compared with. `isValue`: an object is a value, not `Bounds`. */
+function relationsOf(wanted: unknown, isValue = false): [Relation, unknown, path: string][] {
+  if (wanted === undefined) return [];
+  if (isValue || !isRecord(wanted)) return [[Relation.Equal, wanted, '']];
+  const bounds: Bounds<unknown> = wanted;
+  const given = RELATIONS.filter(([bound]) => bound in bounds);
+  return given.map(([bound, relation]) => [relation, bounds[bound], `.${bound}`]);
+}
+
+function actionStep(action: Action<unknown>, format: HandleFormat, name: string): Step {
+  if ('get' in action) return { type: 'read', range: rangeOfKey(format.key(action.get)) };
+  if ('read' in action) return { type: 'read', range: format.range(action.read) };
+  if ('delete' in action) return stepOf({ key: format.key(action.delete), value: null });
+  if ('deleteAll' in action) return { type: 'delete', range: format.range(action.deleteAll) };
+  return stepOf({
+    ...action,
+    key: format.key(action.set),
+    value: format.encode(action.value, name),
+  });
 }

@@ -1,6 +1,6 @@
 import { clock, sleep } from '../../runtime/clock.js';
 import { Code } from '../../core/common/codes.js';
-import type { BucketId, Key, LogId, Version } from '../../core/common/ids.js';
+import type { BucketId, Epoch, Key, LogId, Ordinal } from '../../core/common/ids.js';
 import { LIMITS } from '../../core/common/limits.js';
 import {
   OperationKind,
@@ -8,52 +8,25 @@ import {
   type Result,
   sizeOf,
 } from '../../core/common/operation.js';
-import type { OrderedRequest } from '../../core/common/ordered.js';
 import { justBefore, SCAN_BYTES } from '../../core/records/scan-pages.js';
 import { keyIn, plainKey, RESERVED, storedRange } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { KvsError } from '../../runtime/kvs-error.js';
-import { asBuffer } from '../../wire/binary.js';
-import type { Pages } from './paged.js';
+import type { OperationParts } from '../store/operation-factory.js';
+import type { FoundKey, Pages } from '../store/store.js';
 import type { ScanPosition } from './position.js';
 
 const LEAST_PAGE = 16;
 /** Pause before the next attempt while client and server have different logs in their views. */
 export const REGROUP_MS = 25;
 
-/** Fields of a bucket operation in addition to its kind and key. */
-export interface BucketParts {
-  readonly bucket: BucketId;
-  /** Most records that a scan returns. */
-  readonly limit?: number;
-  readonly snapshot?: number;
-  /** Beginning of the stored keys that a scan returns. */
-  readonly prefix?: Key;
-  /** End of the range of a count or clear: see `Operation`. */
-  readonly end?: Key;
-  /** The scan reads backwards: see `Operation`. */
-  readonly isReverse?: boolean;
-  readonly keysOnly?: boolean;
-  readonly ordered?: OrderedRequest;
-}
-
-export interface ExportedRecord {
-  readonly key: Buffer;
-  readonly value: Buffer;
-  readonly version: Version;
-  /** Remaining time to live in ms; 0: unlimited. */
-  readonly ttlMs: number;
-  /** Address of the server that answered. */
-  readonly server: string;
-}
-
-/** `BucketReads`, as far as scans use it. */
+/** The part of `BucketReads` that a scan uses. */
 interface LogReads {
   readonly namespace: number;
-  view(): Promise<View>;
-  logs(): Promise<Map<LogId, BucketId>>;
-  ask(kind: OperationKind, key: Key, parts: BucketParts): Promise<Result>;
-  addressOf(result: Result): string;
+  view(): View;
+  logs(): Map<LogId, BucketId>;
+  ask(kind: OperationKind, key: Key, parts: OperationParts): Promise<Result>;
+  found(record: AnsweredRecord, epoch: Epoch, server: Ordinal): FoundKey;
 }
 
 /** The records of one log, which its server has merged. */
@@ -67,7 +40,8 @@ interface Stream {
   after: Key | null;
   /** Received records, the next one last. */
   records: AnsweredRecord[];
-  server: string;
+  server: Ordinal;
+  epoch: Epoch;
   /** Most records of the next page. */
   pageRecords: number;
 }
@@ -76,7 +50,7 @@ interface Stream {
  * The pages of a scan of hashed keys. Merges one stream for each log into one order. All buckets
  * that the same servers hold share a log.
  */
-export class HashedPages implements Pages<ExportedRecord> {
+export class HashedPages implements Pages {
   private streams: readonly Stream[] | null = null;
 
   constructor(
@@ -87,12 +61,12 @@ export class HashedPages implements Pages<ExportedRecord> {
     private readonly timeoutMs: number,
   ) {}
 
-  async fetch(): Promise<readonly ExportedRecord[]> {
+  async fetch(): Promise<readonly FoundKey[]> {
     const { start, end } = this.position.range;
     if (end !== '' && start >= end) return this.merge([]);
     const untilMs = clock.now() + this.timeoutMs;
     do {
-      const streams = (this.streams ??= await this.open());
+      const streams = (this.streams ??= this.open());
       const filled = await Promise.all(streams.map((one) => this.fill(one)));
       if (!filled.includes(false)) return this.merge(streams);
       // An answer from a newer view makes the client fetch that view.
@@ -104,10 +78,10 @@ export class HashedPages implements Pages<ExportedRecord> {
   }
 
   /** Returns a stream for each log of the present view, from the position of the scan on. */
-  private async open(): Promise<Stream[]> {
+  private open(): Stream[] {
     const { reads } = this;
-    const logs = await reads.logs();
-    const { rows, parameters } = await reads.view();
+    const logs = reads.logs();
+    const { rows, parameters } = reads.view();
     const after = keyIn(reads.namespace, this.firstAfter());
     return Array.from(logs, ([log, bucket]) => ({
       log,
@@ -115,7 +89,8 @@ export class HashedPages implements Pages<ExportedRecord> {
       share: (rows[bucket]?.buckets.length ?? 1) / parameters.bucketCount,
       after,
       records: [],
-      server: '',
+      server: 0,
+      epoch: 0,
       pageRecords: LIMITS.scanRecords,
     }));
   }
@@ -146,22 +121,23 @@ export class HashedPages implements Pages<ExportedRecord> {
       const isBeyond = last !== undefined && (isReverse ? last < start : last >= end);
       stream.after = result.more && !isBeyond ? (last ?? stream.after) : null;
       stream.records = result.records.filter(({ key }) => key >= start && key < end).toReversed();
-      stream.server = reads.addressOf(result);
+      stream.server = result.server;
+      stream.epoch = result.epoch;
       stream.pageRecords = pageRecordsAfter(result.records);
     }
     return true;
   }
 
   /** Takes records in order until a stream needs its next page. */
-  private merge(streams: readonly Stream[]): ExportedRecord[] {
+  private merge(streams: readonly Stream[]): FoundKey[] {
     const { position } = this;
-    const page: ExportedRecord[] = [];
+    const page: FoundKey[] = [];
     let last: AnsweredRecord | undefined;
     while (page.length < position.left) {
       const stream = nearestOf(streams, position.isReverse);
       if (stream === undefined) break;
       last = stream.records.pop()!;
-      page.push(exported(last, stream.server));
+      page.push(this.reads.found(last, stream.epoch, stream.server));
       if (stream.records.length === 0 && stream.after !== null) break;
     }
     if (last !== undefined) position.pass(plainKey(last.key));
@@ -189,17 +165,4 @@ function nearestOf(streams: readonly Stream[], isReverse: boolean): Stream | und
 function pageRecordsAfter(records: readonly AnsweredRecord[]): number {
   const fitting = Math.floor((SCAN_BYTES * records.length) / Math.max(1, sizeOf(records)));
   return Math.min(LIMITS.longScanRecords, Math.max(LIMITS.scanRecords, fitting));
-}
-
-function exported(
-  { key, value, version, ttlMs = 0 }: AnsweredRecord,
-  server: string,
-): ExportedRecord {
-  return {
-    key: Buffer.from(plainKey(key), 'latin1'),
-    value: asBuffer(value),
-    version,
-    ttlMs,
-    server,
-  };
 }

@@ -1,14 +1,10 @@
 import type { Revision } from '../../core/common/ordered.js';
-import { KvsError } from '../../runtime/kvs-error.js';
-import type { ScanPosition } from './position.js';
-import type { Scan } from '../types.js';
+import type { Scan } from '../api/entries.js';
+import { hasCode } from '../store/retries.js';
+import type { FoundKey, Pages } from '../store/store.js';
 
-/** The pages of one scan. */
-export interface Pages<T> {
-  readonly position: ScanPosition;
-  /** Fetches the next page, which may be empty, and advances the position. */
-  fetch(): Promise<readonly T[]>;
-}
+/** Runs work as one call of the handle. `open` returns the pages from the beginning. */
+type RunCall = <R>(work: (open: () => Pages) => Promise<R>) => Promise<R>;
 
 const NO_PAGE: readonly never[] = [];
 /** Times that `toArray` reads a range whose revision is compacted meanwhile. */
@@ -18,24 +14,28 @@ const TRIES = 3;
  * Yields the elements of pages one by one. An async generator would do the same, but costs several
  * turns of the queue of promises for each element.
  */
-export class Paged<T extends { readonly key: Buffer }> implements Scan<T> {
-  private pages: Pages<T> | null = null;
+export class Paged<T> implements Scan<T> {
+  private pages: Pages | null = null;
   /** The last page that had elements. */
-  private page: readonly T[] = NO_PAGE;
+  private page: readonly FoundKey[] = NO_PAGE;
   private at = 0;
   /** True if no element of the range comes after `page`. */
   private isLastPage = false;
   private isEnded = false;
-  /** The first element of the next page, if that is on its way. */
-  private coming: Promise<IteratorResult<T, undefined>> | null = null;
+  /** The call under way. One that has failed stays, so that later calls fail in the same way. */
+  private coming: Promise<unknown> | null = null;
 
-  /** `open` is called on first use, so that `next` rejects if an argument is wrong. */
-  constructor(private readonly open: () => Pages<T>) {}
+  constructor(
+    private readonly run: RunCall,
+    private readonly convert: (found: FoundKey) => T,
+    /** The cursor with which the scan begins. */
+    private readonly firstCursor: string,
+  ) {}
 
   get cursor(): string | null {
     if (this.isLastPage && this.at === this.page.length) return null;
-    this.pages ??= this.open();
-    return this.pages.position.cursorAfter(this.page[this.at - 1]?.key);
+    const last = this.page[this.at - 1];
+    return last === undefined ? this.firstCursor : this.pages!.position.cursorAfter(last.key);
   }
 
   get revision(): Revision {
@@ -44,49 +44,23 @@ export class Paged<T extends { readonly key: Buffer }> implements Scan<T> {
 
   next(): Promise<IteratorResult<T, undefined>> {
     if (this.isEnded) return this.return();
-    if (this.at < this.page.length) return Promise.resolve(this.take());
     // Callers that do not await each element share the page.
     if (this.coming !== null) return this.coming.then(() => this.next());
-    try {
-      this.pages ??= this.open();
-    } catch (error) {
-      return this.throw(error);
-    }
-    if (this.pages.position.isDone) return this.return();
-    this.coming = this.turn(this.pages);
-    return this.coming;
-  }
-
-  async toArray(): Promise<T[]> {
-    for (let tries = 1; ; tries += 1) {
-      const isNew = this.pages === null;
+    if (this.at < this.page.length) {
       try {
-        return await this.rest();
+        return Promise.resolve({ value: this.convert(this.page[this.at++]!), done: false });
       } catch (error) {
-        const isCompacted = error instanceof KvsError && error.code === 'COMPACTED';
-        if (!isCompacted || !isNew || tries === TRIES) throw error;
-        // The caller has seen nothing of the scan, so it may begin again at the newest revision.
-        this.pages = null;
-        this.coming = null;
+        return Promise.reject(error);
       }
     }
+    if (this.pages?.position.isDone === true) return this.return();
+    return this.call((open) => this.turn(open)).then(() => this.next());
   }
 
-  private async rest(): Promise<T[]> {
-    const all: T[] = [];
-    const { page, at } = this;
-    try {
-      for (let first = await this.next(); first.done !== true; first = await this.next()) {
-        all.push(first.value);
-        for (; this.at < this.page.length; this.at += 1) all.push(this.page[this.at]!);
-      }
-    } catch (error) {
-      // The caller gets none of the elements, so the cursor must not pass them.
-      this.page = page;
-      this.at = at;
-      throw error;
-    }
-    return all;
+  toArray(): Promise<T[]> {
+    if (this.isEnded) return Promise.resolve([]);
+    if (this.coming !== null) return this.coming.then(() => this.toArray());
+    return this.call((open) => this.rest(open));
   }
 
   return(): Promise<IteratorResult<T, undefined>> {
@@ -94,33 +68,44 @@ export class Paged<T extends { readonly key: Buffer }> implements Scan<T> {
     return Promise.resolve({ value: undefined, done: true });
   }
 
-  throw(error: unknown): Promise<IteratorResult<T, undefined>> {
-    this.isEnded = true;
-    return Promise.reject(error);
-  }
-
   [Symbol.asyncIterator](): this {
     return this;
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.return();
+  private call<R>(work: (open: () => Pages) => Promise<R>): Promise<R> {
+    const coming = this.run(work).then((result) => {
+      this.coming = null;
+      return result;
+    });
+    this.coming = coming;
+    return coming;
   }
 
-  private take(): IteratorResult<T, undefined> {
-    const value = this.page[this.at]!;
-    this.at += 1;
-    return { value, done: false };
+  private async rest(open: () => Pages): Promise<T[]> {
+    const { pages, page, at, isLastPage } = this;
+    for (let tries = 1; ; tries += 1) {
+      const all: T[] = [];
+      try {
+        for (; ; await this.turn(open)) {
+          while (this.at < this.page.length) all.push(this.convert(this.page[this.at++]!));
+          if (this.pages?.position.isDone === true) return all;
+        }
+      } catch (error) {
+        // The caller gets none of the elements, so the cursor must not pass them.
+        Object.assign(this, { pages, page, at, isLastPage });
+        // If the caller has seen nothing of the scan, it may begin again at the newest revision.
+        if (!hasCode(error, 'COMPACTED') || pages !== null || tries === TRIES) throw error;
+      }
+    }
   }
 
-  /** Fetches the next page. If that fails, `coming` stays, so later calls fail in the same way. */
-  private async turn(pages: Pages<T>): Promise<IteratorResult<T, undefined>> {
+  private async turn(open: () => Pages): Promise<void> {
+    const pages = (this.pages ??= open());
+    if (pages.position.isDone) return;
     const page = await pages.fetch();
-    this.coming = null;
     this.isLastPage = !pages.position.hasMore;
-    if (page.length === 0) return this.next();
+    if (page.length === 0) return;
     this.page = page;
     this.at = 0;
-    return this.take();
   }
 }

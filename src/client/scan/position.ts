@@ -2,7 +2,8 @@ import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
 import type { KeyRange, Revision } from '../../core/common/ordered.js';
 import { KvsError } from '../../runtime/kvs-error.js';
-import type { ReadRangeOptions } from '../ordered/ordered-types.js';
+import type { ScanOptions } from '../api/entries.js';
+import type { AtRevision } from '../api/ordered.js';
 import { TokenScope } from '../token-scope.js';
 
 /** Origin, forward or reverse, the last key in base64url, and the revision: 0 for hashed keys. */
@@ -21,10 +22,10 @@ export class ScanPosition {
   hasMore = true;
   private readonly firstCursor: string;
 
-  /** Throws if the cursor or `at` does not fit the scan. */
+  /** Throws if the cursor does not fit the scan. */
   constructor(
     public range: KeyRange,
-    options: ReadRangeOptions,
+    options: ScanOptions & AtRevision,
     isOrdered: boolean,
     private readonly origin: TokenScope,
   ) {
@@ -33,10 +34,6 @@ export class ScanPosition {
     this.revision = options.at ?? 0;
     this.left = options.limit ?? Number.MAX_SAFE_INTEGER;
     this.firstCursor = options.cursor ?? '';
-    if (this.revision > 0 && !isOrdered) {
-      const why = 'options.at needs an ordered namespace, because others keep no history';
-      throw KvsError.ofCode(Code.Invalid, why, 'leave it out to read the present records');
-    }
     if (this.firstCursor !== '') this.resume(isOrdered);
   }
 
@@ -52,12 +49,9 @@ export class ScanPosition {
     } else if (key >= start) this.range = { start: `${key}\0`, end };
   }
 
-  /** Returns the cursor after a key; without a key, the one that the scan began with. */
-  cursorAfter(key: Buffer | undefined): string {
-    if (key === undefined) return this.firstCursor;
-    return this.origin.at(
-      `${this.isReverse ? 'r' : 'f'}.${key.toString('base64url')}.${this.revision}`,
-    );
+  cursorAfter(key: Key): string {
+    const name = Buffer.from(key, 'latin1').toString('base64url');
+    return this.origin.at(`${this.isReverse ? 'r' : 'f'}.${name}.${this.revision}`);
   }
 
   private resume(isOrdered: boolean): void {

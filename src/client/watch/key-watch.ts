@@ -1,5 +1,5 @@
 import type { BucketId, Key, LogId, Sequence } from '../../core/common/ids.js';
-import type { Result } from '../../core/common/operation.js';
+import { OperationKind, type Result } from '../../core/common/operation.js';
 import {
   answerAt,
   type Follow,
@@ -8,31 +8,17 @@ import {
   type KeyVersion,
   onlyKeyOf,
 } from '../../core/common/ordered.js';
-import { Code } from '../../core/common/codes.js';
 import { commonStart } from '../../core/view/access.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import { LogPositions, SnapshotFilter } from '../../core/view/log-positions.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
 import type { LogRow, View } from '../../core/view/view.js';
-import { KvsError } from '../../runtime/kvs-error.js';
 import { asBuffer } from '../../wire/binary.js';
-import type { BucketReads } from '../bucket-reads.js';
-import { untilAnswered } from '../ordered/until.js';
-import type { KeyChange, KeyWatchOptions, KeysChanged, RecordRead } from '../types.js';
-import { WatchTokens } from './watch-tokens.js';
-
-/** The client's connection to the cluster, as a watch uses it. */
-export interface WatchedCluster {
-  readonly view: () => Promise<View>;
-  /** Calls back with each new view. Returns the function that stops it. */
-  readonly onView: (call: () => void) => () => void;
-  readonly ask: (bucket: BucketId, follow: Follow) => Promise<Result>;
-  /** Returns reads that are repeated until they are answered, or until the signal is aborted. */
-  readonly reads: (signal: AbortSignal) => BucketReads;
-  readonly get: (key: Buffer) => Promise<RecordRead | null>;
-  /** Longest time until a server reports progress, ms. */
-  readonly progressMs: number;
-}
+import type { BucketParts, BucketReads } from '../store/bucket-reads.js';
+import { assertNotAborted, onAbort, untilAnswered } from '../signals.js';
+import { type ChangeBatch, type FollowOptions, versionOf } from '../store/store.js';
+import type { ViewSource } from '../view-source.js';
+import { progressFor, type WatchTokens } from './watch-tokens.js';
 
 /** An answer for a log, or the reason why there is none. */
 interface Arrived {
@@ -77,50 +63,43 @@ export class KeyWatch {
   private readonly arrivals = new Arrivals();
   private readonly open = new Set<LogId>();
   private positions = new LogPositions(0, 0);
-  private view!: View;
-  private tokens!: WatchTokens;
-  private readonly stop = new AbortController();
-  /** Aborted when the caller ends the watch, or leaves it. */
-  private readonly signal: AbortSignal;
+  private readonly namespace: number;
+  private view: View;
+  /** Longest time until a server reports progress, ms. */
+  private waitMs = 0;
+  /** True once the watch has begun. Requests are repeated from then on. */
+  private hasBegun = false;
 
   constructor(
-    private readonly cluster: WatchedCluster,
-    /** Number of the namespace; 0: keys without one. */
-    private readonly namespace: number,
+    private readonly reads: BucketReads,
+    private readonly views: Pick<ViewSource, 'watch'>,
+    private readonly tokens: WatchTokens,
     /** The user's part of the keys. */
     private readonly range: KeyRange,
-    private readonly options: KeyWatchOptions,
+    private readonly options: FollowOptions,
   ) {
-    const { signal } = options;
-    const own = this.stop.signal;
-    this.signal = signal === undefined ? own : AbortSignal.any([signal, own]);
+    this.namespace = reads.namespace;
+    this.view = reads.view();
   }
 
-  async *run(): AsyncGenerator<KeysChanged> {
-    const { cluster, signal } = this;
-    const { from, after, snapshot = false } = this.options;
-    if (after !== undefined) {
-      const hint = 'continue from the token of an earlier watch';
-      throw KvsError.ofCode(Code.Invalid, 'only ordered namespaces have revisions', hint);
-    }
+  /** See `Store.watch`. `timeoutMs`: that of each request. */
+  async *run(timeoutMs: number): AsyncGenerator<ChangeBatch, void> {
+    const { from, snapshot = false, progressMs, signal } = this.options;
+    this.waitMs = progressFor(timeoutMs, progressMs);
     const hurry = (): void => this.arrivals.hurry();
-    signal.addEventListener('abort', hurry);
-    this.view = await cluster.view();
-    this.tokens = new WatchTokens(this.view.clusterId, this.namespace);
-    const leave = cluster.onView(hurry);
+    const stops = [this.views.watch(hurry), onAbort(signal, hurry)];
     try {
-      if (snapshot) yield* this.snapshot();
-      else this.positions = from === undefined ? await this.begin() : this.positionsIn(from);
-      // The watch has begun, which its caller may wait for.
-      yield { changes: [], token: this.token };
+      const filter = new SnapshotFilter();
+      this.positions = from === undefined ? await this.begin(filter) : this.positionsIn(from);
+      this.hasBegun = true;
+      if (snapshot) {
+        yield { versions: [], token: '' };
+        yield* this.snapshot(filter);
+      }
+      yield { versions: [], token: this.token };
       yield* this.changes();
-    } catch (error) {
-      if (!signal.aborted) throw error;
     } finally {
-      leave();
-      // Node.js keeps a signal of `AbortSignal.any` in memory as long as it has a listener.
-      signal.removeEventListener('abort', hurry);
-      this.stop.abort();
+      for (const stop of stops) stop();
     }
   }
 
@@ -138,8 +117,8 @@ export class KeyWatch {
     return Array.from(new Set(this.buckets.flatMap((bucket) => this.view.rows[bucket] ?? [])));
   }
 
-  /** Returns the present positions. `onLog`: gets each answer. */
-  private async begin(onLog: (result: Result) => void = () => undefined): Promise<LogPositions> {
+  /** Returns the present positions, and enters them into the filter. */
+  private async begin(filter?: SnapshotFilter): Promise<LogPositions> {
     const { buckets } = this;
     const positions = new LogPositions(buckets[0]!, buckets.length);
     const left = new Set(buckets);
@@ -147,7 +126,7 @@ export class KeyWatch {
       const result = await this.ask(bucket, { after: 0, epoch: 0 }, 0);
       const answer = result.ordered ?? answerAt(0);
       for (const _ of positions.take({ after: 0, epoch: result.epoch, answer }, () => bucket));
-      onLog(result);
+      filter?.begin(answer.buckets, result.version);
       for (const one of answer.buckets) left.delete(one);
     }
     return positions;
@@ -162,56 +141,54 @@ export class KeyWatch {
     return this.tokens.at(this.positions.token);
   }
 
-  /** Yields the present records of the range, and perhaps others. */
-  private async *records(): AsyncGenerator<RecordRead & { readonly key: Buffer }> {
-    const { range, cluster, signal } = this;
-    if (onlyKeyOf(range) === null) {
-      yield* cluster.reads(signal).export(keyIn(this.namespace, commonStart(range)));
+  /** Yields the present keys of the range, and perhaps others. */
+  private async *records(): AsyncGenerator<KeyVersion> {
+    const { range } = this;
+    const reads = this.reads.through((kind, key, parts) => this.insist(kind, key, parts));
+    const key = onlyKeyOf(range);
+    if (key === null) {
+      const prefix = keyIn(this.namespace, commonStart(range));
+      for await (const found of reads.export(prefix)) yield versionOf(found);
       return;
     }
-    const key = Buffer.from(range.start, 'latin1');
-    const record = await untilAnswered(() => cluster.get(key), signal);
-    if (record !== null) yield { key, ...record };
+    const stored = keyIn(this.namespace, key);
+    const { found, value, version } = await reads.ask(OperationKind.Get, stored, { bucket: 0 });
+    if (found)
+      yield { key, value: asBuffer(value), created: 0, modified: version, writes: 0, lease: 0 };
   }
 
   /**
    * Yields the present keys, then the changes made while they were read. Only after these there is
    * a token.
    */
-  private async *snapshot(): AsyncGenerator<KeysChanged> {
-    const { range, view, signal } = this;
-    const filter = new SnapshotFilter();
-    this.positions = await this.begin(({ version, ordered }) => {
-      filter.begin(ordered?.buckets ?? [], version);
-    });
-    for await (const { key, value, version } of this.records()) {
-      const name = key.toString('latin1');
-      if (!isInRange(name, range)) continue;
-      const stored = keyIn(this.namespace, name);
-      signal.throwIfAborted();
-      filter.noteRead(stored, bucketOf(stored, view), version);
-      yield { changes: [{ key, value, version }], token: '' };
+  private async *snapshot(filter: SnapshotFilter): AsyncGenerator<ChangeBatch> {
+    const { range, view } = this;
+    for await (const record of this.records()) {
+      if (!isInRange(record.key, range)) continue;
+      const stored = keyIn(this.namespace, record.key);
+      filter.noteRead(stored, bucketOf(stored, view), record.modified);
+      yield { versions: [record], token: '' };
     }
     const end = await this.begin();
     const isBehind = (bucket: BucketId): boolean => {
       return this.positions.sequenceOf(bucket) < end.sequenceOf(bucket);
     };
     if (this.buckets.some(isBehind)) {
-      for await (const { changes, token } of this.changes(filter, true)) {
+      for await (const batch of this.changes(filter, true)) {
         const isWhole = !this.buckets.some(isBehind);
-        if (changes.length > 0) yield { changes, token: isWhole ? token : '' };
+        if (batch.versions.length > 0) yield isWhole ? batch : { ...batch, token: '' };
         if (isWhole) break;
       }
     }
   }
 
   /** `isEager`: also yields an element without changes for each answer that has none. */
-  private async *changes(filter?: SnapshotFilter, isEager = false): AsyncGenerator<KeysChanged> {
-    const { arrivals, cluster, signal } = this;
-    const { progressMs = 0 } = this.options;
+  private async *changes(filter?: SnapshotFilter, isEager = false): AsyncGenerator<ChangeBatch> {
+    const { arrivals } = this;
+    const { progressMs = 0, signal } = this.options;
     for (;;) {
-      signal.throwIfAborted();
-      this.view = await cluster.view();
+      assertNotAborted(signal);
+      this.view = this.reads.view();
       for (const row of this.logs) if (!this.open.has(row.log)) void this.follow(row);
       const arrived = await arrivals.take();
       if (arrived === undefined) continue;
@@ -228,11 +205,10 @@ export class KeyWatch {
       )) {
         const fresh = filter === undefined ? versions : versions.filter((one) => filter.isNew(one));
         if (fresh.length === 0) continue;
-        signal.throwIfAborted();
-        yield { changes: fresh.map((one) => changeOf(one, previous)), token: this.token };
+        yield { versions: plain(fresh), previous: plain(previous), token: this.token };
         isTold = true;
       }
-      if (isEager || (!isTold && progressMs > 0)) yield { changes: [], token: this.token };
+      if (isEager || (!isTold && progressMs > 0)) yield { versions: [], token: this.token };
     }
   }
 
@@ -240,11 +216,9 @@ export class KeyWatch {
     const watched = onlyKeyOf(this.range) === null ? buckets : this.buckets;
     const { bucket, ...position } = this.positions.next(watched);
     const { after } = position;
-    const { progressMs = 0 } = this.options;
-    const most = this.cluster.progressMs;
     this.open.add(log);
     try {
-      const result = await this.ask(bucket, position, Math.min(progressMs || most, most));
+      const result = await this.ask(bucket, position, this.waitMs);
       this.arrivals.add({ log, after, result, error: null });
     } catch (error) {
       this.arrivals.add({ log, after, result: null, error });
@@ -260,16 +234,19 @@ export class KeyWatch {
     const { previous = false } = this.options;
     const wanted = { range, ...position, waitMs, previous };
     const follow = { type: 'follow', ...wanted, log: 0, server: 0 } as const;
-    return untilAnswered(() => this.cluster.ask(bucket, follow), this.signal);
+    return this.insist(OperationKind.Follow, keyIn(this.namespace, ''), {
+      bucket,
+      ordered: follow,
+    });
+  }
+
+  private insist(kind: OperationKind, key: Key, parts: BucketParts): Promise<Result> {
+    const request = (): Promise<Result> => this.reads.ask(kind, key, parts);
+    return this.hasBegun ? untilAnswered(request, this.options.signal) : request();
   }
 }
 
-function changeOf(written: KeyVersion, replaced: readonly KeyVersion[]): KeyChange {
-  const { value, modified: version } = written;
-  const key = Buffer.from(plainKey(written.key), 'latin1');
-  const change: KeyChange =
-    value === null ? { key, deleted: true, version } : { key, value: asBuffer(value), version };
-  const before = replaced.find((one) => one.key === written.key);
-  if (before === undefined) return change;
-  return { ...change, previous: { value: asBuffer(before.value), version: before.modified } };
+/** Returns the versions with the user's part of their keys. */
+function plain(versions: readonly KeyVersion[]): KeyVersion[] {
+  return versions.map((one) => ({ ...one, key: plainKey(one.key) }));
 }

@@ -4,6 +4,13 @@ import { KvsError } from '../../runtime/kvs-error.js';
 import { TokenScope } from '../token-scope.js';
 
 const HINT = 'begin a new watch with a snapshot';
+/** Longest time in which a server reports progress, ms. */
+const PROGRESS_MS = 2000;
+
+/** Returns the longest time that a request of a watch waits for a change, ms. */
+export function progressFor(timeoutMs: number, progressMs = 0): number {
+  return Math.max(1, Math.min(PROGRESS_MS, progressMs || Infinity, Math.floor(timeoutMs / 2)));
+}
 
 /** The tokens of the watches of one namespace. */
 export class WatchTokens extends TokenScope {

@@ -123,16 +123,18 @@ export class Serving {
     }
     const isBehind = operation.after !== null && operation.kind === OperationKind.Get;
     if (isBehind && !this.isInTurn(request, operation)) return;
+    if (operation.kind === OperationKind.ConfirmedGet && !this.isConfirmed(request)) {
+      this.awaitConfirmation(request, operation);
+      return;
+    }
     if (isForOrdered(operation)) {
       this.ordered.submit(request, operation, bucket);
       return;
     }
     switch (operation.kind) {
       case OperationKind.Get:
-        this.get(request, operation, bucket);
-        break;
       case OperationKind.ConfirmedGet:
-        this.confirmedGet(request, operation, bucket);
+        this.get(request, operation, bucket);
         break;
       case OperationKind.Scan:
       case OperationKind.ScanLog:
@@ -213,11 +215,9 @@ export class Serving {
     host.answer(request, partResult(records, { deletes, ballot: primary.ballot }, from));
   }
 
-  /** Serves a get once the other replicas have confirmed this primary after the get arrived. */
-  private confirmedGet(request: number, operation: Operation, bucket: BucketId): void {
-    if (this.primary.confirmedMs > this.host.parking.sinceMs(request)) {
-      this.get(request, operation, bucket);
-    } else this.awaitConfirmation(request, operation);
+  /** True if the other replicas have confirmed this primary after the request arrived. */
+  private isConfirmed(request: number): boolean {
+    return this.primary.confirmedMs > this.host.parking.sinceMs(request);
   }
 
   private write(request: number, operation: Operation): void {

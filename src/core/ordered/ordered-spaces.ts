@@ -111,7 +111,8 @@ export class OrderedSpaces implements SpaceWriter {
       this.host.refuse(request, this.log.id, Code.Unavailable, BEING_RESTORED);
       return;
     }
-    if (kind === OperationKind.Get) this.keys.get(request, operation, space);
+    const isGet = kind === OperationKind.Get || kind === OperationKind.ConfirmedGet;
+    if (isGet) this.keys.get(request, operation, space);
     else if (ordered === null) this.keys.write(request, operation, space);
     else this.carryOut(request, operation, space, ordered);
   }

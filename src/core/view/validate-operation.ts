@@ -93,7 +93,7 @@ export function objection(
       }
       // Their rows are no keys, so permissions for prefixes do not apply to them.
       if (!isOfAll && isOrdered(operation.prefix)) {
-        return invalid('an ordered namespace is read by ranges (`kvs.ordered(name)`)');
+        return invalid('an ordered namespace is read by ranges');
       }
       if (operation.isReverse && operation.snapshot > 0) {
         return invalid('a snapshot is not read in reverse');
@@ -119,9 +119,9 @@ function hasForeignPart(operation: Operation): boolean {
 
 /** True for the kinds of operations that may name a key of an ordered namespace. */
 function isForOrdered({ kind, ttlMs }: Operation): boolean {
-  const { Delete, Get, OrderedRead, OrderedWrite, Set, SetR } = OperationKind;
+  const { ConfirmedGet, Delete, Get, OrderedRead, OrderedWrite, Set, SetR } = OperationKind;
   if (kind === OrderedRead || kind === OrderedWrite || kind === Get || kind === SetR) return true;
-  return (kind === Set || kind === Delete) && ttlMs === 0;
+  return kind === ConfirmedGet || ((kind === Set || kind === Delete) && ttlMs === 0);
 }
 
 function isFollow({ key, ordered }: Operation): boolean {

@@ -7,7 +7,7 @@ const MOVE_MS = 1_800_000;
 export const KILL_PRIMARY: ClusterEvent = {
   name: '`kill -9` of a primary, until its key is written',
   async happen(cluster, client) {
-    const { primary } = await client.locate(KEY);
+    const { primary } = await client.admin.locate(KEY);
     await running(cluster)
       .find(({ listen }) => listen === primary)!
       .kill();
@@ -38,7 +38,7 @@ export const DRAIN_SERVER: ClusterEvent = {
   async happen(cluster, client) {
     const server = cluster.servers.at(-1)!;
     const { id } = server.ports!;
-    await client.admin.drainServer(id);
+    await client.admin.servers.drain(id);
     await cluster.waitForStatus('the drained server to be empty', MOVE_MS, (status) => {
       const holds = status.members.some(({ member, buckets }) => member?.id === id && buckets > 0);
       return !holds && status.viewChange?.phase === 'idle';

@@ -1,6 +1,6 @@
 import { join, resolve } from 'node:path';
 
-import { type KvsClient, Mode } from '../../client/index.js';
+import type { KvsClient } from '../../client/index.js';
 import { makeCertificates } from '../harness/certificates.js';
 import { ClientProcess } from '../harness/client-process.js';
 import type { LocalCluster } from '../harness/local-cluster.js';
@@ -30,10 +30,10 @@ export async function startKvs(side: Side, surroundings: Surroundings): Promise<
   await cluster.settled(servers);
   const options = cluster.clientOptions;
   const client = await connectWith(checkout, options);
-  defer(() => client.close());
-  if (namespace === 'causal') await client.admin.createNamespace(namespace, Mode.Causal);
+  defer(() => client.close({ timeoutMs: 0 }));
+  if (namespace === 'causal') await client.admin.namespaces.create(namespace, { kind: 'causal' });
   if (namespace === 'ordered') {
-    await client.admin.createNamespace(namespace, Mode.Strong, { history: HISTORY });
+    await client.admin.namespaces.create(namespace, { kind: 'ordered', history: HISTORY });
   }
   const pids = cluster.daemons.map(({ pid }) => pid);
   const target: Target = { checkout, options, namespace, servers: pids };
@@ -49,7 +49,7 @@ export async function startKvs(side: Side, surroundings: Surroundings): Promise<
     fill: (mix, records) => processAt(0).ask({ type: 'fill', target, mix, records }),
     async load(turn) {
       if (turn.isUnary === true) {
-        const { primary: address } = await client.locate(UNARY_KEY);
+        const { primary: address } = await client.admin.locate(UNARY_KEY);
         return [await unary({ system: 'kvs', address, servers: pids, directory }, turn)];
       }
       const reports = Array.from({ length: turn.processes ?? 1 }, (_, index) => {

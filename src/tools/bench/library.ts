@@ -9,7 +9,7 @@ const TIMEOUT_MS = 30_000;
 /** Connects with the library of a built checkout. */
 export async function connectWith(
   checkout: string,
-  options: Library.ClientOptions,
+  options: Library.ConnectOptions,
 ): Promise<Library.KvsClient> {
   const entry = pathToFileURL(resolve(checkout, 'dist/client/index.js'));
   const { connect } = (await import(entry.href)) as typeof Library;

@@ -3,8 +3,8 @@ import process from 'node:process';
 
 import type { Mix } from '../../cli/workload/mix.js';
 import { run } from '../../cli/workload/run.js';
-import { type Store, Workload } from '../../cli/workload/workload.js';
-import type { ClientOptions } from '../../client/index.js';
+import { type WorkloadStore, Workload } from '../../cli/workload/workload.js';
+import type { ConnectOptions } from '../../client/index.js';
 import { serveTasks } from '../harness/client-process.js';
 import { cpuMs, type Report } from './figures.js';
 import { connectWith } from './library.js';
@@ -13,7 +13,7 @@ import type { Side, Turn } from './scenario.js';
 /** The cluster under load. It is the same in all tasks of a process. */
 export interface Target {
   readonly checkout: string;
-  readonly options: ClientOptions;
+  readonly options: ConnectOptions;
   /** The kind of the namespace, which is its name, too. */
   readonly namespace: Side['namespace'];
   /** Process ids of the daemons. */
@@ -25,19 +25,19 @@ export type Task =
   /** `index`: the number of this process among those of the turn. */
   | { readonly type: 'load'; readonly target: Target; readonly turn: Turn; readonly index: number };
 
-const stores: Store[] = [];
+const stores: WorkloadStore[] = [];
 
-async function storesOf(target: Target, clients: number): Promise<Store[]> {
+async function storesOf(target: Target, clients: number): Promise<WorkloadStore[]> {
   while (stores.length < clients) stores.push(await open(target));
   return stores.slice(0, clients);
 }
 
-async function open({ checkout, options, namespace }: Target): Promise<Store> {
+async function open({ checkout, options, namespace }: Target): Promise<WorkloadStore> {
   const client = await connectWith(checkout, options);
   if (namespace === undefined) return client;
-  // These handles lack some methods of a store, so a scenario gives them only the mixes they serve.
-  const handle = namespace === 'ordered' ? client.ordered(namespace) : client.session(namespace);
-  return (await handle) as unknown as Store;
+  if (namespace === 'ordered') return client.namespace(namespace);
+  // A session lacks some methods of a store, so a scenario gives it only the mixes that it serves.
+  return client.namespace(namespace, { kind: 'causal' }).session() as unknown as WorkloadStore;
 }
 
 async function load(target: Target, turn: Turn, index: number): Promise<Report> {

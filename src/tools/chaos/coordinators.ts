@@ -41,7 +41,7 @@ export async function killCoordinators(
 ): Promise<void> {
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
-  const client = await connect({ leader: cluster.leaderAddress, timeoutMs: TIMEOUT_MS });
+  const client = await connect({ addresses: cluster.leaderAddress, timeoutMs: TIMEOUT_MS });
   try {
     for (const point of POINTS) {
       const endings: Ending[] = [];
@@ -61,7 +61,7 @@ export async function killCoordinators(
       }
     }
   } finally {
-    client.close();
+    await client.close();
   }
 }
 

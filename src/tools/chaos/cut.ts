@@ -5,7 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
 import type { NewCluster } from '../harness/temporary-clusters.js';
-import { connect, Mode } from '../../client/index.js';
+import { connect } from '../../client/index.js';
 import type { Errand, Held, Wrote } from './islander.js';
 import { Islands } from './islands.js';
 
@@ -68,9 +68,9 @@ export async function cutInTwo(
   try {
     await cluster.start(2);
     await cluster.settled(2);
-    const client = await connect({ leader: cluster.leaderAddress });
-    await client.admin.createNamespace(NAMESPACE, Mode.Causal);
-    client.close();
+    const client = await connect({ addresses: cluster.leaderAddress });
+    await client.admin.namespaces.create(NAMESPACE, { kind: 'causal' });
+    await client.close();
     for (const [at, { listen }] of cluster.servers.entries()) {
       islanders.push(new Islander(islands.prefix(at + 1), listen));
     }

@@ -4,7 +4,7 @@ import { Worker } from 'node:worker_threads';
 
 import type { LocalCluster, Place } from '../harness/local-cluster.js';
 import { MemoryCell } from '../harness/memory-cell.js';
-import { type ClientOptions, connect } from '../../client/index.js';
+import { type ConnectOptions, connect } from '../../client/index.js';
 import { Memory } from '../../transport/http2/memory.js';
 import type { Orders } from './attacker.js';
 import { LARGE_KEY } from './attacks.js';
@@ -68,7 +68,7 @@ export async function fuzz(
   await cluster.settled(3);
   const forMs = seconds * 1000;
   const addresses = cluster.daemons.flatMap(({ listen, ports }) => [listen, ports?.http ?? listen]);
-  const { certsDir } = cluster.clientOptions;
+  const { certsDir } = cluster;
   const workerData: Orders = { addresses, seed, forMs, kinds, hasTls: certsDir !== undefined };
   const worker = new Worker(new URL('./attacker.js', import.meta.url), { workerData });
   const attacks = new Promise<number>((resolve, reject) => {
@@ -95,7 +95,7 @@ export async function fuzz(
 
 /** Runs a well-behaved client. Returns latencies, and how often each error occurred. */
 async function work(
-  options: ClientOptions,
+  options: ConnectOptions,
   forMs: number,
 ): Promise<{ latencies: number[]; failures: Map<string, number> }> {
   const client = await connect(options);
@@ -121,6 +121,6 @@ async function work(
     await pause(Math.max(0, beganMs + (number + 1) * (1000 / RATE) - performance.now()));
   }
   await Promise.all(all);
-  client.close();
+  await client.close();
   return { latencies, failures };
 }

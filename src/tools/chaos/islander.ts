@@ -4,6 +4,7 @@ import process from 'node:process';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { connect, type KvsClient } from '../../client/index.js';
+import { internals } from '../../client/internal.js';
 
 /** A task, sent as one line of JSON on standard input. */
 export type Errand =
@@ -36,8 +37,8 @@ async function write(
   server: string,
   namespace: string,
 ): Promise<Wrote> {
-  const client = await connect({ server, timeoutMs: 10_000 });
-  const session = await client.session(namespace);
+  const client = await connect({ gateways: server, timeoutMs: 10_000 });
+  const session = client.namespace(namespace, { kind: 'causal' }).session();
   const took: number[] = [];
   let failed = 0;
   let firstError = '';
@@ -59,7 +60,7 @@ async function write(
     await pause(5);
   }
   await Promise.all(open);
-  client.close();
+  await client.close();
   took.sort((left, right) => left - right);
   const at = (share: number): number => took[Math.floor(took.length * share)] ?? 0;
   return { writes: took.length, failed, p50Ms: at(0.5), p99Ms: at(0.99), firstError };
@@ -76,9 +77,9 @@ class Reader {
 
   async find(keys: readonly string[]): Promise<boolean> {
     return this.ask(false, async (client) => {
-      const session = await client.session(this.namespace);
+      const session = client.namespace(this.namespace, { kind: 'causal' }).session();
       for (const key of keys) {
-        if ((await session.get(key))?.server !== this.server) return false;
+        if ((await session.get(key))?.origin.server !== this.server) return false;
       }
       return true;
     });
@@ -88,8 +89,8 @@ class Reader {
     const nothing = { digest: null, records: 0 };
     return this.ask(nothing, async (client) => {
       const lines: string[] = [];
-      for await (const record of (await client.namespace(this.namespace)).export()) {
-        if (record.server !== this.server) return nothing;
+      for await (const record of internals(client.namespace(this.namespace)).export()) {
+        if (record.origin.server !== this.server) return nothing;
         const { key, value, version } = record;
         lines.push(`${key.toString()} ${Buffer.from(value).toString()} ${version}`);
       }
@@ -100,7 +101,7 @@ class Reader {
 
   private async ask<A>(otherwise: A, asking: (client: KvsClient) => Promise<A>): Promise<A> {
     try {
-      this.client ??= connect({ server: this.server, timeoutMs: ANSWER_MS });
+      this.client ??= connect({ gateways: this.server, timeoutMs: ANSWER_MS });
       return await asking(await this.client);
     } catch {
       await this.close();
@@ -111,7 +112,7 @@ class Reader {
   private async close(): Promise<void> {
     const client = await this.client?.catch(() => null);
     this.client = null;
-    client?.close();
+    await client?.close();
   }
 }
 

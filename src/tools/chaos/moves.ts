@@ -1,6 +1,7 @@
 import { MemberState } from '../../core/view/view.js';
 import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
 import { connect, type KvsClient } from '../../client/index.js';
+import { internals } from '../../client/internal.js';
 
 const SERVERS = 3;
 const REPLICAS = 3;
@@ -30,7 +31,7 @@ export async function killMovers(
 ): Promise<void> {
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
-  const client = await connect({ leader: cluster.leaderAddress, timeoutMs: TIMEOUT_MS });
+  const client = await connect({ addresses: cluster.leaderAddress, timeoutMs: TIMEOUT_MS });
   try {
     const records = new Records(client);
     await records.fill();
@@ -48,7 +49,7 @@ export async function killMovers(
       );
     }
   } finally {
-    client.close();
+    await client.close();
   }
 }
 
@@ -95,7 +96,7 @@ function victimOf(cluster: LocalCluster, receiver: Daemon, role: Role): Daemon {
 
 async function takeOut(cluster: LocalCluster, client: KvsClient, server: Daemon): Promise<void> {
   const id = server.ports?.id ?? '';
-  await client.admin.drainServer(id);
+  await client.admin.servers.drain(id);
   await cluster.waitForStatus('an empty server', SETTLE_MS, ({ members }) => {
     return members.find(({ member }) => member?.id === id)?.buckets === 0;
   });
@@ -104,7 +105,7 @@ async function takeOut(cluster: LocalCluster, client: KvsClient, server: Daemon)
   await cluster.waitForStatus(`${server.name} to be down`, SETTLE_MS, ({ members }) => {
     return members.some(({ member }) => member?.id === id && member.state !== MemberState.Up);
   });
-  await client.admin.removeServer(id);
+  await client.admin.servers.remove(id);
   await cluster.settled(SERVERS);
 }
 
@@ -146,7 +147,7 @@ class Records {
   /** Throws if a record does not have its last written value. */
   async verify(): Promise<void> {
     const left = new Map(this.values);
-    for await (const { key, value } of this.client.export('record ')) {
+    for await (const { key, value } of internals(this.client).export('record ')) {
       const name = Buffer.from(key).toString();
       const wanted = left.get(name);
       if (wanted !== Buffer.from(value).toString()) throw new Error(`D2: ${name} is not ${wanted}`);

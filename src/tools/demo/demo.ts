@@ -2,8 +2,9 @@ import { strict as assert } from 'node:assert';
 import { relative } from 'node:path';
 import process from 'node:process';
 
-import type { KvsClient, View } from '../../client/index.js';
-import { MemberState } from '../../client/index.js';
+import type { KvsClient } from '../../client/index.js';
+import { MemberState, type View } from '../../core/view/view.js';
+import { internals } from '../../client/internal.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { changeLine } from '../../cli/view-change.js';
 import { checkExport, checkGets, checkSome, expectedRecords, type Records } from './data.js';
@@ -47,7 +48,7 @@ export class Demo {
       cluster.daemons.map(({ name, pid, listen }) => `${name}: pid ${pid}, ${listen}`).join('\n'),
     );
     const client = await this.connect(cluster.leaderAddress);
-    client.watchView((view) => this.epochs.push(view));
+    internals(client).watchView((view) => this.epochs.push(view));
     try {
       await this.load();
       const joined = await this.join(client);
@@ -55,7 +56,7 @@ export class Demo {
       await this.talk();
       await this.summary(client, joined, replaced);
     } finally {
-      client.close();
+      await client.close();
     }
   }
 
@@ -182,9 +183,9 @@ export class Demo {
   /** Returns the view leader's view. The client may receive it later than a status. */
   private async newestView(client: KvsClient): Promise<View> {
     await this.cluster.waitForStatus('the view at the client', WAIT_MS, async ({ epoch }) => {
-      return (await client.view()).epoch >= epoch;
+      return (await internals(client).view()).epoch >= epoch;
     });
-    return client.view();
+    return internals(client).view();
   }
 
   /** Waits until every record has the required number of copies, as the servers count them. */

@@ -54,7 +54,7 @@ async function show(cluster: LocalCluster, directory: string, keep: boolean): Pr
   });
   const demo = new Demo(
     cluster,
-    (leader) => connect({ leader, timeoutMs: 30_000 }),
+    (leader) => connect({ addresses: leader, timeoutMs: 30_000 }),
     join(ROOT, 'data', 'navaids.csv'),
   );
   const run = async (): Promise<void> => {

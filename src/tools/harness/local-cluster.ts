@@ -3,8 +3,9 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 
 import { connect } from '../../client/index.js';
-import type { ClientOptions } from '../../client/types.js';
+import type { ConnectOptions } from '../../client/index.js';
 import { ViewSource } from '../../client/view-source.js';
+import { internals } from '../../client/internal.js';
 import { MemberState } from '../../core/view/view.js';
 import { Daemon, environment, waitFor } from '../../embedded/daemon.js';
 import { BIN } from '../../embedded/programs.js';
@@ -108,10 +109,18 @@ export class LocalCluster {
     await leader.ready();
   }
 
+  /** Directory of the certificates; undefined without TLS. */
+  get certsDir(): string | undefined {
+    return this.options.certsDir;
+  }
+
   /** Options for the client library. */
-  get clientOptions(): ClientOptions {
-    const { certsDir } = this.options;
-    return { leader: this.leaderAddress, ...(certsDir !== undefined && { certsDir }) };
+  get clientOptions(): ConnectOptions {
+    const { certsDir: directory } = this;
+    return {
+      addresses: this.leaderAddress,
+      ...(directory !== undefined && { tls: { directory } }),
+    };
   }
 
   /** All processes, the view leaders first. */
@@ -125,7 +134,7 @@ export class LocalCluster {
       this.leaderAddress,
       '',
       STATUS_MS * this.leaders.length,
-      credentialsOf(this.clientOptions),
+      credentialsOf(this.certsDir === undefined ? {} : { certsDir: this.certsDir }),
     );
     try {
       return await source.status();
@@ -230,17 +239,19 @@ export class LocalCluster {
   private async endProbations(): Promise<void> {
     const client = await connect({ ...this.clientOptions, timeoutMs: SETTLE_MS });
     try {
-      const { slowAfterMs } = (await client.view()).parameters;
-      await client.admin.changeSettings({ slowAfterMs: 0 });
+      const { slowAfterMs } = (await internals(client).view()).parameters;
+      await client.admin.settings.change({ slowAfterMs: 0 });
       await waitFor('the end of the probations', SETTLE_MS, () =>
-        client.status().then(
-          (status) => !hasSlowServer(status),
-          () => false,
-        ),
+        internals(client)
+          .status()
+          .then(
+            (status) => !hasSlowServer(status),
+            () => false,
+          ),
       );
-      await client.admin.changeSettings({ slowAfterMs });
+      await client.admin.settings.change({ slowAfterMs });
     } finally {
-      client.close();
+      await client.close();
     }
   }
 

@@ -1,40 +1,35 @@
 // A program that only waits for `lock.signal` has no connection when its servers are away.
 import { expect, test } from '@jest/globals';
 
-import { OrderedNamespace } from '../../../src/client/ordered/ordered-namespace.js';
 import { answerAt } from '../../../src/core/common/ordered.js';
+import { offline, orderedWith } from '../offline.js';
 
 /** Number of timers that keep this process running. */
 function timers(): number {
   return process.getActiveResourcesInfo().filter((one) => one === 'Timeout').length;
 }
 
-test.each(['revoke', 'abandon'] as const)(
-  'a lease keeps the process running until %s',
+const ask = () => Promise.resolve({ ...answerAt(1), hasMore: false });
+
+test.each(['close', 'unref'] as const)(
+  'a client with a lease keeps the process running until %s',
   async (end) => {
-    const ask = () => Promise.resolve({ ...answerAt(1), hasMore: false });
-    const space = new OrderedNamespace(ask, () => new Promise(() => undefined), 5000);
     const before = timers();
-    const lease = await space.lease(60_000);
+    const client = offline();
+    const lease = await orderedWith(ask, client).lease(60_000);
     expect(timers()).toBe(before + 1);
-    await lease[end]();
-    expect(timers()).toBe(before);
+    await client.kvs[end]();
+    expect([timers(), lease.held]).toEqual([before, end === 'unref']);
   },
 );
 
-test('all clients share one timer, which keeps the process running until the last is closed', async () => {
-  const ask = () => Promise.resolve({ ...answerAt(1), hasMore: false });
-  const never = () => new Promise<never>(() => undefined);
-  const closes: (() => void)[] = [];
-  const spaces = ['a', 'b'].map(
-    (name) => new OrderedNamespace(ask, never, 5000, name, (close) => closes.push(close)),
-  );
+test('after unref, a call keeps the process running until it ends', async () => {
   const before = timers();
-  const leases = await Promise.all(spaces.map((space) => space.lease(60_000)));
-  for (const close of closes) {
-    expect(timers()).toBe(before + 1);
-    close();
-  }
+  const { kvs } = offline();
+  const end = new AbortController();
+  const read = kvs.unref().get('a', { signal: end.signal });
+  expect(timers()).toBeGreaterThan(before);
+  end.abort();
+  await expect(read).rejects.toMatchObject({ code: 'ABORTED', outcome: 'not-done' });
   expect(timers()).toBe(before);
-  for (const lease of leases) await lease.revoke();
 });

@@ -2,10 +2,7 @@
 import { EventEmitter, once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import {
-  type AskOrdered,
-  OrderedNamespace,
-} from '../../../src/client/ordered/ordered-namespace.js';
+import type { OrderedNamespace } from '../../../src/client/index.js';
 import {
   answerAt,
   type Change,
@@ -14,6 +11,7 @@ import {
   type OrderedAnswer,
   type OrderedRequest,
 } from '../../../src/core/common/ordered.js';
+import { type AskOrdered, orderedWith } from '../offline.js';
 
 /** Emits each request by its type. Leases do not end by themselves. */
 export class FakeQueue extends EventEmitter {
@@ -29,7 +27,7 @@ export class FakeQueue extends EventEmitter {
   }
 
   namespace(): OrderedNamespace {
-    return new OrderedNamespace(this.answer, () => new Promise(() => undefined), 5000);
+    return orderedWith(this.answer);
   }
 
   readonly answer: AskOrdered = async (request) => {

@@ -3,10 +3,10 @@ import { EventEmitter, once } from 'node:events';
 
 import { expect, test } from '@jest/globals';
 
-import { OrderedNamespace } from '../../../src/client/ordered/ordered-namespace.js';
 import { Code } from '../../../src/core/common/codes.js';
 import type { OrderedRequest } from '../../../src/core/common/ordered.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
+import { orderedWith } from '../offline.js';
 import { FakeQueue } from './fake-queue.js';
 
 const TIMEOUT_MS = 1000;
@@ -22,7 +22,7 @@ test('the wait for a lock can be ended during an outage', async () => {
     }
     return queue.answer(request);
   };
-  const space = new OrderedNamespace(ask, () => new Promise(() => undefined), TIMEOUT_MS);
+  const space = orderedWith(ask);
   const end = new AbortController();
   const taken = space.lock('a', { signal: end.signal }).catch((error) => error);
   await new Promise((resolve) => setTimeout(resolve, 200));
@@ -30,7 +30,7 @@ test('the wait for a lock can be ended during an outage', async () => {
   end.abort(new Error('ended by the user'));
   const error = await taken;
 
-  expect(error).toEqual(new Error('ended by the user'));
+  expect(error).toMatchObject({ code: 'ABORTED', cause: new Error('ended by the user') });
 });
 
 test.each(['grant', 'transact', 'read', 'changes'])(
@@ -47,7 +47,7 @@ test.each(['grant', 'transact', 'read', 'changes'])(
       if (end.signal.aborted) await once(back, 'answers');
       return queue.answer(request);
     };
-    const space = new OrderedNamespace(ask, () => new Promise(() => undefined), TIMEOUT_MS);
+    const space = orderedWith(ask);
     await expect(space.lock('a', { signal: end.signal })).rejects.toThrow('ended by the user');
     back.emit('answers');
     await new Promise((resolve) => setImmediate(resolve));
@@ -57,6 +57,6 @@ test.each(['grant', 'transact', 'read', 'changes'])(
 
 test('a lock needs a name', async () => {
   const never = () => new Promise<never>(() => undefined);
-  const space = new OrderedNamespace(never, never, TIMEOUT_MS);
+  const space = orderedWith(never);
   await expect(space.lock('')).rejects.toMatchObject({ code: 'INVALID' });
 });

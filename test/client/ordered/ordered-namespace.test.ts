@@ -1,13 +1,10 @@
 // Watches of ordered namespaces: how they end, go on after failures, and begin with a snapshot.
 import { expect, test } from '@jest/globals';
 
-import { TokenScope } from '../../../src/client/token-scope.js';
+import type { OrderedNamespace } from '../../../src/client/index.js';
+import { internals } from '../../../src/client/internal.js';
 import { Lock } from '../../../src/client/ordered/lock.js';
-import {
-  type AskOrdered,
-  OrderedNamespace,
-} from '../../../src/client/ordered/ordered-namespace.js';
-import { watchOrdered } from '../../../src/client/watch/ordered-key-watch.js';
+import { TokenScope } from '../../../src/client/token-scope.js';
 import { Code } from '../../../src/core/common/codes.js';
 import {
   answerAt,
@@ -15,6 +12,7 @@ import {
   type OrderedRequest,
 } from '../../../src/core/common/ordered.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
+import { type AskOrdered, CONFIG_SCOPE, orderedWith } from '../offline.js';
 
 type Answer = Awaited<ReturnType<AskOrdered>>;
 
@@ -34,7 +32,7 @@ function answering(...answers: readonly (Answer | KvsError)[]): {
     if (answer === undefined) return new Promise(() => undefined);
     return answer instanceof KvsError ? Promise.reject(answer) : Promise.resolve(answer);
   };
-  const space = new OrderedNamespace(ask, () => new Promise(() => undefined), 5000);
+  const space = orderedWith(ask);
   return { space, requests };
 }
 
@@ -54,7 +52,8 @@ const away = KvsError.ofCode(Code.Unavailable, 'away');
 test('the signal ends a watch at once, while the server still waits for a change', async () => {
   const { space, requests } = answering();
   const end = new AbortController();
-  const next = space.watch({}, { after: 5, signal: end.signal }).next();
+  const next = (await space.watch({}, { after: 5, signal: end.signal })).next();
+  await Promise.resolve();
   expect(requests).toMatchObject([{ type: 'changes', after: 5 }]);
   end.abort();
   expect(await next).toEqual({ done: true, value: undefined });
@@ -63,7 +62,7 @@ test('the signal ends a watch at once, while the server still waits for a change
 test('a watch continues after the last change when servers fail', async () => {
   const { space, requests } = answering(changed(6, 'a'), away, changed(7, 'b'));
   const revisions: number[] = [];
-  for await (const { revision } of space.watch({}, { after: 5 })) {
+  for await (const { revision } of await internals(space).detailed.watch({}, { after: 5 })) {
     revisions.push(revision);
     if (revision === 7) break;
   }
@@ -75,13 +74,17 @@ test('a snapshot is of one revision, also across failures, and counts when it is
   const answers = [page(9, true, 'a'), away, page(9, false, 'b'), changed(10, 'c')];
   const { space, requests } = answering(...answers);
   const seen: [number, string][] = [];
-  for await (const { revision, changes } of space.watch({}, { snapshot: true })) {
+  for await (const { revision, changes } of await internals(space).detailed.watch(
+    {},
+    { snapshot: true },
+  )) {
     seen.push([revision, changes.map(({ key }) => key.toString()).join()]);
     if (revision === 10) break;
   }
   expect(seen).toEqual([
     [0, 'a'],
-    [9, 'b'],
+    [0, 'b'],
+    [9, ''],
     [10, 'c'],
   ]);
   const later = { type: 'read', range: { start: 'a\0' }, options: { revision: 9 } };
@@ -90,7 +93,7 @@ test('a snapshot is of one revision, also across failures, and counts when it is
 
 test('a watch without a revision needs permission for its own keys only', async () => {
   const { space, requests } = answering(page(3, false), changed(4, 'svc/a'));
-  await space.watch({ prefix: 'svc/' }).next();
+  await (await space.watch({ prefix: 'svc/' })).next();
   expect(requests).toMatchObject([
     { type: 'read', range: { start: 'svc/', end: 'svc0' } },
     { type: 'changes', after: 3 },
@@ -103,10 +106,10 @@ test('a replaced value that was too large for the answer is read from the histor
   const changes = [{ revision: 9, versions, previous: [{ ...before, value: null }] }];
   const deleted = { ...answerAt(9, { changes }), hasMore: false };
   const { space, requests } = answering(deleted, away, page(8, false, 'big'));
-  const { value } = await space.watch({}, { after: 8, previous: true }).next();
+  const { value } = await (await space.watch({}, { after: 8, previous: true })).next();
   expect(value?.changes).toMatchObject([
-    { key: Buffer.from('big'), deleted: true, previous: { value: Buffer.from('v') } },
-    { key: Buffer.from('new') },
+    { key: 'big', deleted: true, previous: { value: Buffer.from('v') } },
+    { key: 'new' },
   ]);
   expect(value?.changes[1]).not.toHaveProperty('previous');
   expect(requests.at(-1)).toMatchObject({ type: 'read', options: { revision: 8 } });
@@ -131,59 +134,60 @@ test('the error for a duration without its unit names the option', async () => {
 
 test('progress has a token, and the server is asked for it at the stated interval', async () => {
   const { space, requests } = answering({ ...answerAt(8), hasMore: false });
-  const { value } = await space
-    .watch({ key: 'a' }, { from: space.tokens.at(5), progressMs: 70 })
-    .next();
-  expect(value).toEqual({ revision: 8, changes: [], token: space.tokens.at(8) });
+  const { value } = await (
+    await space.watch({ key: 'a' }, { from: `${CONFIG_SCOPE}5`, progressMs: 70 })
+  ).next();
+  expect(value).toEqual({ changes: [], token: `${CONFIG_SCOPE}8` });
   expect(requests).toMatchObject([{ after: 5, waitMs: 70, range: { start: 'a', end: 'a\0' } }]);
 });
 
 test.each([
   ['other:0:5', 'another cluster'],
-  [':1:5', 'another namespace'],
-  [':0:', 'these keys'],
+  ['test:1:5', 'another namespace'],
+  [CONFIG_SCOPE, 'these keys'],
   ['', 'not one of a watch'],
 ])('the token "%s" is refused', async (from, why) => {
-  await expect(answering().space.watch({}, { from }).next()).rejects.toThrow(why);
+  await expect(answering().space.watch({}, { from })).rejects.toThrow(why);
 });
 
 test.each([
-  ['now', false, [page(9, false, 'a')], [':0:9']],
-  ['a snapshot', true, [page(9, true, 'a'), page(9, false, 'b')], ['a', 'b', ':0:9']],
-  ['the snapshot of a new namespace', true, [page(0, false)], [':0:0']],
-])('kvs.watch from %s has a token before the first change', async (_, snapshot, pages, first) => {
+  ['now', false, [page(9, false, 'a')], ['9']],
+  ['a snapshot', true, [page(9, true, 'a'), page(9, false, 'b')], ['a', 'b', '9']],
+  ['the snapshot of a new namespace', true, [page(0, false)], ['0']],
+])('a watch from %s has a token before the first change', async (_, snapshot, pages, first) => {
   const { space } = answering(...pages, changed(10, 'c'));
-  const seen: string[] = [];
-  for await (const { changes, token } of watchOrdered(space, {}, { snapshot })) {
+  const watch = await space.watch({}, { snapshot });
+  const seen = snapshot ? [] : [watch.token];
+  for await (const { changes, token } of watch) {
     if (seen.push(changes.map(({ key }) => key).join() + token) > first.length) break;
   }
-  expect(seen).toEqual([...first, 'c:0:10']);
+  expect(seen.map((one) => one.replace(CONFIG_SCOPE, ''))).toEqual([...first, 'c10']);
 });
 
 test('a watch of the empty key is refused, as in hashed namespaces', async () => {
   const { space } = answering(changed(1, 'a'));
-  const next = space.watch({ key: '' }, { after: 0 }).next();
+  const next = space.watch({ key: '' }, { after: 0 });
   await expect(next).rejects.toMatchObject({ code: 'INVALID' });
 });
 
 test.each([
-  ['WRONG_NAMESPACE', new TokenScope('', 1)],
+  ['WRONG_NAMESPACE', new TokenScope('test', 1)],
   ['WRONG_CLUSTER', new TokenScope('other', 0)],
-])('a write under a foreign lock fails with %s, and sends nothing', async (code, origin) => {
+])('a write under a foreign lock fails with %s, and sends nothing', async (code, scope) => {
   const sent: unknown[] = [];
   const send = (request: unknown) => {
     sent.push(request);
     return Promise.reject(away);
   };
-  const space = new OrderedNamespace(send, send, 5000, 'config');
-  const under = Object.assign(Object.create(Lock.prototype) as Lock, { origin });
+  const space = orderedWith(send);
+  const under = Object.assign(Object.create(Lock.prototype) as Lock, { scope });
   for (const write of [
     () => space.set('a', '1', { under }),
     () => space.delete('a', { under }),
     () => space.add('a', 1, { under }),
     () => space.transact({ do: [] }, { under }),
   ]) {
-    const hint = expect.stringContaining("ordered('config')).lock(");
+    const hint = expect.stringContaining("namespace('config').lock(");
     await expect(write()).rejects.toMatchObject({ code, outcome: 'not-done', hint });
   }
   expect(sent).toEqual([]);
@@ -199,7 +203,7 @@ const GONE = KvsError.ofCode(Code.Compacted, 'gone');
 test('observe begins again when its history is gone', async () => {
   const { space } = answering(page(1, false, 'lock/a/1'), GONE, page(9, false));
   const holders = space.observe('a');
-  expect((await holders.next()).value).toMatchObject({ created: 1 });
+  expect((await holders.next()).value).toMatchObject({ token: 1 });
   expect((await holders.next()).value).toBeNull();
 });
 

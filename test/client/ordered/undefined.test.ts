@@ -1,8 +1,9 @@
 // Undefined fields with which a call silently does more, or less, than its author wanted.
 import { expect, test } from '@jest/globals';
 
-import { OrderedNamespace } from '../../../src/client/ordered/ordered-namespace.js';
+import type { OrderedNamespace } from '../../../src/client/index.js';
 import { answerAt, type OrderedRequest } from '../../../src/core/common/ordered.js';
+import { orderedWith } from '../offline.js';
 
 function recording(): { readonly space: OrderedNamespace; readonly requests: OrderedRequest[] } {
   const requests: OrderedRequest[] = [];
@@ -10,7 +11,7 @@ function recording(): { readonly space: OrderedNamespace; readonly requests: Ord
     requests.push(request);
     return Promise.resolve({ ...answerAt(9), hasMore: false });
   };
-  return { space: new OrderedNamespace(ask, () => new Promise(() => undefined), 5000), requests };
+  return { space: orderedWith(ask), requests };
 }
 
 const NONE = undefined as unknown as never;

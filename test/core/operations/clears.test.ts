@@ -1,8 +1,9 @@
 // Clears and counts of ranges of hashed keys, with the steps that the client library repeats.
 import { expect, test } from '@jest/globals';
 
-import { BucketReads } from '../../../src/client/bucket-reads.js';
-import { clearHashed } from '../../../src/client/clear.js';
+import { BucketReads } from '../../../src/client/store/bucket-reads.js';
+import { clearHashed } from '../../../src/client/store/clear.js';
+import type { KeyRange } from '../../../src/core/common/ordered.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { Operation, OperationKind } from '../../../src/core/common/operation.js';
@@ -52,7 +53,7 @@ function readsOf(
 ) {
   return new BucketReads(
     0,
-    async () => cluster.node(1).machine.view,
+    () => cluster.node(1).machine.view,
     async (kind, key, { bucket, end = '' }) => {
       const operation = request({ kind, key, bucket, end, identity });
       before(operation);
@@ -62,8 +63,14 @@ function readsOf(
       expect(result).toMatchObject({ code: Code.Ok });
       return result;
     },
-    () => '',
+    (epoch, bucket) => ({ epoch, bucket, server: '' }),
   );
+}
+
+async function cleared(reads: BucketReads, range: KeyRange): Promise<number> {
+  let deleted = 0;
+  await clearHashed(reads, range, (count) => (deleted += count));
+  return deleted;
 }
 
 test('a clear deletes its range in bounded steps, and a count has the same keys', async () => {
@@ -71,8 +78,8 @@ test('a clear deletes its range in bounded steps, and a count has the same keys'
   const reads = readsOf(cluster);
   expect(await reads.count(RANGE)).toBe(MANY);
   expect(await reads.count({ start: 'k/10', end: 'k/100' })).toBe(1);
-  expect(await clearHashed(reads, { start: 'k/2', end: 'k/1' })).toBe(0);
-  expect(await clearHashed(reads, RANGE)).toBe(MANY);
+  expect(await cleared(reads, { start: 'k/2', end: 'k/1' })).toBe(0);
+  expect(await cleared(reads, RANGE)).toBe(MANY);
   expect(await reads.count({ start: '', end: '' })).toBe(2);
   const sizes = cluster.node(1).deletions.map(({ keys }) => keys.length);
   expect(Math.max(...sizes)).toBeLessThanOrEqual(LIMITS.clearedKeys);
@@ -93,7 +100,7 @@ test('the count is exact although answers are lost and the log is split meanwhil
     cluster.adopt(viewOf(3, parts, ALL));
     cluster.pass(1000);
   });
-  expect(await clearHashed(reads, RANGE)).toBe(MANY);
+  expect(await cleared(reads, RANGE)).toBe(MANY);
   expect(await reads.count(RANGE)).toBe(0);
 });
 
@@ -159,7 +166,7 @@ test('a clear needs the permission to write all of its range, and shows no key (
   }
   const first = answerOf(cluster, 1, as('ann', clear('k/', 'k0')))!;
   expect(first).toMatchObject({ code: Code.Ok, more: true, records: [] });
-  expect(await clearHashed(readsOf(cluster, undefined, 'ann'), RANGE)).toBe(MANY - first.count);
+  expect(await cleared(readsOf(cluster, undefined, 'ann'), RANGE)).toBe(MANY - first.count);
 });
 
 test('a setr counts the keys that it deletes in all logs, also for its retry', () => {

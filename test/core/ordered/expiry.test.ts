@@ -1,8 +1,8 @@
 // Times to live and clears in an ordered namespace, with the requests of the client library.
 import { expect, test } from '@jest/globals';
 
-import { clearOrdered } from '../../../src/client/clear.js';
-import { expireRequest, putStep } from '../../../src/client/ordered/expiry.js';
+import { clearOrdered } from '../../../src/client/store/clear.js';
+import { expireStep, stepOf } from '../../../src/client/ordered/ordered-store.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
@@ -37,7 +37,8 @@ function leases(cluster: Cluster): number | undefined {
 
 test('a key has one private lease at most, which ends when the key leaves it', () => {
   const cluster = ordered();
-  const set = () => run(cluster, transaction([putStep('k', toBytes('v'), 60_000)]));
+  const set = () =>
+    run(cluster, transaction([stepOf({ key: 'k', value: toBytes('v'), ttlMs: 60_000 })]));
   for (let left = 3; left > 0; left -= 1) set();
   expect([leases(cluster), get(cluster, 'k')?.ttlMs]).toEqual([1, 60_000]);
   for (const next of [put('k', 'w'), { type: 'delete', range: only('k') } as const]) {
@@ -54,16 +55,19 @@ test('replaced private leases do not count for the share of their user (R2)', ()
   cluster.register();
   cluster.pass(2000);
   for (let left = 5; left > 0; left -= 1) {
-    expect(run(cluster, transaction([putStep('k', toBytes('v'), 60_000)]))?.code).toBe(Code.Ok);
+    expect(
+      run(cluster, transaction([stepOf({ key: 'k', value: toBytes('v'), ttlMs: 60_000 })]))?.code,
+    ).toBe(Code.Ok);
   }
 });
 
 test('an expire keeps the value without showing it, and never creates a key', () => {
   const cluster = ordered();
   const large = 'v'.repeat(2000);
-  const expire = (ttlMs: number) => run(cluster, expireRequest('k', ttlMs))?.ordered?.results[0];
+  const expire = (ttlMs: number) =>
+    run(cluster, transaction([expireStep('k', ttlMs)]))?.ordered?.results[0];
   expect([expire(100)?.count, leases(cluster)]).toEqual([0, 0]);
-  run(cluster, transaction([putStep('k', toBytes(large), 100)]));
+  run(cluster, transaction([stepOf({ key: 'k', value: toBytes(large), ttlMs: 100 })]));
   expect(expire(0)).toMatchObject({ count: 1, versions: [{ value: new Uint8Array(0) }] });
   cluster.pass(300);
   expect([text(get(cluster, 'k')), leases(cluster)]).toEqual([large, 0]);
@@ -77,11 +81,16 @@ test('a clear has an exact count although each step is sent twice (D4)', async (
   const keys = 2 * LIMITS.clearedKeys + 3;
   for (let at = 0; at < keys; at += 1) cluster.submit(1, asked(transaction([put(`k${at}`, 'v')])));
   run(cluster, transaction([put('j', 'v'), put('l', 'v')]));
-  const deleted = await clearOrdered({ start: 'k', end: 'l' }, async (request) => {
-    const operation = asked(request);
-    answerOf(cluster, 1, operation);
-    return answerOf(cluster, 1, operation)!.ordered!;
-  });
+  let deleted = 0;
+  await clearOrdered(
+    { start: 'k', end: 'l' },
+    async (request) => {
+      const operation = asked(request);
+      answerOf(cluster, 1, operation);
+      return answerOf(cluster, 1, operation)!.ordered!;
+    },
+    (count) => (deleted += count),
+  );
   expect(deleted).toBe(keys);
   expect(keysOf(answerOf(cluster, 1, asked(read())))).toEqual(['j', 'l']);
 });

@@ -8,9 +8,12 @@ import {
   type KvsClient,
   KvsError,
   type Lock,
-  Mode,
+  type Namespace,
+  type User,
+  type Watch,
   type OrderedNamespace,
 } from '../../../src/client/index.js';
+import { internals } from '../../../src/client/internal.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 
 /** Records with this prefix fill several pages of a scan. All cases of a namespace share them. */
@@ -21,7 +24,7 @@ const TTL_MS = 600_000;
 /** The handles of one user for one namespace. */
 export interface Handles {
   readonly kvs: KvsClient;
-  readonly space: KvsClient;
+  readonly space: Namespace;
   /** The namespace itself if it is ordered, and otherwise `locks`. */
   readonly ordered: OrderedNamespace;
 }
@@ -74,15 +77,13 @@ async function all<T>(elements: AsyncIterable<T>): Promise<T[]> {
 }
 
 /** Returns the first changed key that a watch delivers. */
-async function firstChange(
-  watch: AsyncIterable<{ readonly changes: readonly { readonly key: Buffer }[] }>,
-): Promise<string | undefined> {
+async function firstChange(watch: Watch): Promise<string | undefined> {
   for await (const { changes } of watch) if (changes.length > 0) return changes[0]?.key.toString();
   return undefined;
 }
 
 /** The watch is open during the event. It must end by itself, without a change that wakes it. */
-async function watches(scene: Scene, watch: Parameters<typeof firstChange>[0]): Promise<void> {
+async function watches(scene: Scene, watch: Watch): Promise<void> {
   const change = pending(firstChange(watch));
   await scene.event();
   if (scene.succeeds) await scene.root.space.set(scene.b, '3');
@@ -90,15 +91,17 @@ async function watches(scene: Scene, watch: Parameters<typeof firstChange>[0]): 
 }
 
 /** The scan has delivered one record of several pages when the event happens. */
-async function scans(scene: Scene, scan: AsyncGenerator<{ readonly key: Buffer }>): Promise<void> {
+async function scans(
+  scene: Scene,
+  scan: AsyncIterableIterator<{ readonly key: unknown }>,
+): Promise<void> {
   const first = await scan.next();
   await scene.event();
   const keys = [first.value, ...(await all(scan))].map(({ key }) => String(key));
   expect([keys.length, new Set(keys).size]).toEqual([MANY.records, MANY.records]);
 }
 
-type Locks = KvsClient | OrderedNamespace;
-type Take = (locks: Locks, name: string, options: { ttlMs: number }) => Promise<Lock>;
+type Take = (locks: Namespace, name: string, options: { ttlMs: number }) => Promise<Lock>;
 
 /** The user waits behind an administrator during the event. */
 function waits(handle: 'space' | 'ordered', take: Take): Case {
@@ -125,19 +128,19 @@ function observes(handle: 'space' | 'ordered'): Case {
     expect((await holders.next()).value).toBeNull();
     const next = pending(holders.next());
     await scene.event();
-    if (scene.succeeds) await root[handle].campaign(own, 'ann', { ttlMs: TTL_MS });
-    expect(text((await next).value)).toBe('ann');
+    if (scene.succeeds) await root[handle].lock(own, { value: 'ann', ttlMs: TTL_MS });
+    expect(text((await next).value ?? null)).toBe('ann');
   };
 }
 
 function lockCases(owner: string, handle: 'space' | 'ordered'): Record<string, Case> {
   return {
     [`${owner}.lock`]: waits(handle, (locks, name, options) => locks.lock(name, options)),
-    [`${owner}.semaphore`]: waits(handle, (locks, name, options) =>
-      locks.semaphore(name, 1, options),
+    [`${owner}.lock/holders`]: waits(handle, (locks, name, options) =>
+      locks.lock(name, { ...options, holders: 1 }),
     ),
-    [`${owner}.campaign`]: waits(handle, (locks, name, options) =>
-      locks.campaign(name, 'ann', options),
+    [`${owner}.lock/value`]: waits(handle, (locks, name, options) =>
+      locks.lock(name, { ...options, value: 'ann' }),
     ),
     [`${owner}.observe`]: observes(handle),
   };
@@ -152,126 +155,149 @@ function refused(command: (admin: Admin) => Promise<unknown>, reason: RegExp): C
   });
 }
 
-async function userOf({ root, own }: Scene): ReturnType<Admin['listUsers']> {
-  return (await root.kvs.admin.listUsers()).filter(({ name }) => name === own);
+async function userOf({ root, own }: Scene): Promise<User[]> {
+  return (await root.kvs.admin.users.list()).filter(({ name }) => name === own);
 }
 
 const CLIENT: Record<string, Case> = {
-  'KvsClient.get': after(async ({ space, a }) => expect(text(await space.get(a))).toBe('1')),
-  'KvsClient.get/confirm': after(async ({ space, a }) => {
+  'Namespace.get': after(async ({ space, a }) => expect(text(await space.get(a))).toBe('1')),
+  'Namespace.get/confirm': after(async ({ space, a }) => {
     expect(text(await space.get(a, { confirm: true }))).toBe('1');
   }),
-  'KvsClient.set': after(async ({ space, a, root }) => {
+  'Namespace.set': after(async ({ space, a, root }) => {
     await space.set(a, '3');
     await waitFor('the value', 30_000, async () => text(await root.space.get(a)) === '3');
   }),
-  'KvsClient.set/ifVersion': async ({ space, a, root, event }) => {
+  'Namespace.set/ifVersion': async ({ space, a, root, event }) => {
     const { version = 0 } = (await root.space.get(a)) ?? {};
     await event();
-    expect((await space.set(a, '3', { ifVersion: version })).previous).toBe(version);
+    expect((await internals(space).detailed.set(a, '3', { ifVersion: version })).previous).toBe(
+      version,
+    );
   },
-  'KvsClient.set/under': async ({ space: former, own, a, event, reopen }) => {
+  'Namespace.set/under': async ({ space: former, own, a, event, reopen }) => {
     const lock = await former.lock(own, { ttlMs: TTL_MS });
     await event();
     const { space } = await reopen();
     await space.set(a, '3', { under: lock });
     expect(text(await space.get(a))).toBe('3');
   },
-  'KvsClient.delete': after(async ({ space, a }) => {
+  'Namespace.delete': after(async ({ space, a }) => {
     expect((await space.delete(a)).deleted).toBe(true);
   }),
-  'KvsClient.add': after(async ({ space, a }) => expect((await space.add(a, 5)).value).toBe(6)),
-  'KvsClient.setr': after(async ({ space, a, b }) => {
+  'Namespace.add': after(async ({ space, a }) => expect((await space.add(a, 5)).value).toBe(6)),
+  'Namespace.setr': after(async ({ space, a, b }) => {
     await space.setr([
       { key: a, value: '3' },
       { key: b, delete: true },
     ]);
     expect([await space.get(a), await space.get(b)].map(text)).toEqual(['3', null]);
   }),
-  'KvsClient.getr': after(async ({ space, a, b }) => {
+  'Namespace.getr': after(async ({ space, a, b }) => {
     expect((await space.getr([a, b])).map(text)).toEqual(['1', '2']);
   }),
-  'KvsClient.ttl': after(async ({ space, a }) => expect(await space.ttl(a)).toBe(0)),
-  'KvsClient.count': after(async ({ space }) => {
+  'Namespace.update': after(async ({ space, a }) => {
+    expect(text(await space.update(a, (old) => `${old}0`))).toBe('10');
+  }),
+  'Namespace.expire': after(async ({ space, a }) => {
+    expect([await space.expire(a, TTL_MS), (await space.ttl(a))! > 0]).toEqual([true, true]);
+  }),
+  'Namespace.clear': after(async ({ space, own }) => {
+    expect(await space.clear({ prefix: `${own}/` })).toEqual({ deleted: 2 });
+  }),
+  'Namespace.withLock': async ({ space, own, a, event }) => {
+    const work = async (under: Lock): Promise<void> => {
+      await event();
+      await space.set(a, '3', { under });
+    };
+    await space.withLock(own, work, { ttlMs: TTL_MS });
+  },
+  'Namespace.ttl': after(async ({ space, a }) => expect(await space.ttl(a)).toBe(0)),
+  'Namespace.count': after(async ({ space }) => {
     expect(await space.count({ prefix: MANY.prefix })).toBe(MANY.records);
   }),
-  'KvsClient.export': after(async ({ space, own }) => {
-    expect((await all(space.export(`${own}/`))).map(text).toSorted()).toEqual(['1', '2']);
+  'internal.export': after(async ({ space, own }) => {
+    expect((await all(internals(space).export(`${own}/`))).map(text).toSorted()).toEqual([
+      '1',
+      '2',
+    ]);
   }),
-  'KvsClient.scan/open': (scene) => scans(scene, scene.space.scan(MANY.prefix)),
-  'KvsClient.scan/cursor': async ({ space, own, event, reopen }) => {
-    const first = space.scan({ prefix: `${own}/`, limit: 1 });
+  'Namespace.scan/open': (scene) => scans(scene, scene.space.scan({ prefix: MANY.prefix })),
+  'Namespace.scan/cursor': async ({ space, own, event, reopen }) => {
+    const first = space.scan({ prefix: `${own}/` }, { limit: 1 });
     await first.toArray();
     await event();
-    const rest = (await reopen()).space.scan({ prefix: `${own}/`, cursor: first.cursor! });
+    const rest = (await reopen()).space.scan({ prefix: `${own}/` }, { cursor: first.cursor! });
     expect((await rest.toArray()).map(text)).toEqual(['2']);
   },
-  'KvsClient.watch/open': async (scene) => {
-    const watch = scene.space.watch({ key: scene.b }, { signal: scene.signal });
-    await watch.next();
+  'Namespace.watch/open': async (scene) => {
+    const watch = await scene.space.watch({ key: scene.b }, { signal: scene.signal });
     await watches(scene, watch);
   },
-  'KvsClient.watch/token': async ({ space, root, b, signal, event, reopen }) => {
-    const watch = space.watch({ key: b }, { signal });
-    const { token } = (await watch.next()).value;
-    await watch.return(undefined);
+  'Namespace.watch/token': async ({ space, root, b, signal, event, reopen }) => {
+    const watch = await space.watch({ key: b }, { signal });
+    const { token } = watch;
+    await watch.close();
     await root.space.set(b, '3');
     await event();
-    const later = (await reopen()).space.watch({ key: b }, { from: token, signal });
+    const later = await (await reopen()).space.watch({ key: b }, { from: token, signal });
     expect(await firstChange(later)).toBe(b);
   },
-  ...lockCases('KvsClient', 'space'),
+  ...lockCases('Namespace', 'space'),
   'KvsClient.namespace': after(async ({ kvs, name, own }) => {
-    expect(await (await kvs.namespace(name)).get(`${own}/absent`)).toBeNull();
+    expect(await kvs.namespace(name).get(`${own}/absent`)).toBeNull();
   }),
-  'KvsClient.ordered': after(async ({ kvs, name, own }) => {
-    expect(await (await kvs.ordered(name)).get(`${own}/absent`)).toBeNull();
+  'KvsClient.namespace/kind': after(async ({ kvs, name, own }) => {
+    expect(await kvs.namespace(name, { kind: 'ordered' }).get(`${own}/absent`)).toBeNull();
   }),
-  'KvsClient.session/token': async ({ kvs, name, a, event, reopen }) => {
-    const session = await kvs.session(name);
+  'CausalNamespace.session': async ({ kvs, name, a, event, reopen }) => {
+    const session = kvs.namespace(name, { kind: 'causal' }).session();
     await session.set(a, '3');
     await event();
-    const later = await (await reopen()).kvs.session(name, session.token);
+    const later = (await reopen()).kvs.namespace(name, { kind: 'causal' }).session(session.token);
     expect(text(await later.get(a))).toBe('3');
   },
-  'KvsClient.keepLog': after(async ({ kvs, a }) => {
-    const snapshot = await kvs.keepLog([(await kvs.locate(a)).bucket]);
+  'internal.keepLog': after(async ({ kvs, a }) => {
+    const snapshot = await internals(kvs).keepLog([(await kvs.admin.locate(a)).bucket]);
     const pages = await all(snapshot.pages());
     expect(pages.flatMap(({ records }) => records).map(({ key }) => String(key))).toContain(a);
   }),
-  'KvsClient.keptLog': async ({ kvs, a, event }) => {
-    const { buckets, number } = await kvs.keepLog([(await kvs.locate(a)).bucket]);
+  'internal.keptLog': async ({ kvs, a, event }) => {
+    const { buckets, number } = await internals(kvs).keepLog([(await kvs.admin.locate(a)).bucket]);
     await event();
-    const pages = await all((await kvs.keptLog(buckets, number)).pages());
+    const pages = await all((await internals(kvs).keptLog(buckets, number)).pages());
     expect(pages.flatMap(({ records }) => records).map(({ key }) => String(key))).toContain(a);
   },
-  'KvsClient.status': after(async ({ kvs }) => {
-    expect((await kvs.status()).members.length).toBeGreaterThanOrEqual(3);
+  'Admin.status': after(async ({ kvs }) => {
+    expect((await kvs.admin.status()).servers.length).toBeGreaterThanOrEqual(3);
   }),
-  'KvsClient.view': after(async ({ kvs }) => {
-    expect((await kvs.view()).members.size).toBeGreaterThanOrEqual(3);
+  'internal.view': after(async ({ kvs }) => {
+    expect((await internals(kvs).view()).members.size).toBeGreaterThanOrEqual(3);
   }),
-  'KvsClient.locate': after(async ({ space, a }) => {
-    const { primary, replicas } = await space.locate(a);
+  'Admin.locate': after(async ({ kvs, name, a }) => {
+    const namespace = name === 'plain' ? undefined : name;
+    const { primary, replicas } = await kvs.admin.locate(a, { namespace });
     expect(replicas).toContain(primary);
   }),
 };
 
 const CAUSAL: Record<string, Case> = {
-  'CausalSession.get': async ({ kvs, name, a, event }) => {
-    const session = await kvs.session(name);
+  'CausalKeys.get': async ({ kvs, name, a, event }) => {
+    const session = kvs.namespace(name, { kind: 'causal' }).session();
     await session.set(a, '3');
     await event();
     expect(text(await session.get(a))).toBe('3');
   },
-  'CausalSession.set': async ({ kvs, name, a, event }) => {
-    const session = await kvs.session(name);
+  'CausalKeys.set': async ({ kvs, name, a, event }) => {
+    const session = kvs.namespace(name, { kind: 'causal' }).session();
+    await session.get(`${a}/absent`).catch(() => null);
     await event();
     await session.set(a, '3');
     expect(text(await session.get(a))).toBe('3');
   },
-  'CausalSession.delete': async ({ kvs, name, a, event }) => {
-    const session = await kvs.session(name);
+  'CausalKeys.delete': async ({ kvs, name, a, event }) => {
+    const session = kvs.namespace(name, { kind: 'causal' }).session();
+    await session.get(`${a}/absent`).catch(() => null);
     await event();
     await session.delete(a);
     expect(await session.get(a)).toBeNull();
@@ -283,22 +309,34 @@ const ORDERED: Record<string, Case> = {
     expect(text(await ordered.get(a))).toBe('1');
   }),
   'OrderedNamespace.get/at': async ({ ordered, root, a, event }) => {
-    const { previous } = await root.ordered.set(a, '3');
+    const { previous } = await internals(root.ordered).detailed.set(a, '3');
     await event();
     expect(text(await ordered.get(a, { at: previous }))).toBe('1');
   },
+  'OrderedNamespace.getr': async ({ ordered, root, a, b, event }) => {
+    const at = await root.ordered.revision();
+    await root.ordered.set(a, '3');
+    await event();
+    expect((await ordered.getr([a, b], { at })).map(text)).toEqual(['1', '2']);
+  },
+  'OrderedNamespace.setr': async ({ ordered, a, event }) => {
+    const lease = await ordered.lease(TTL_MS);
+    await event();
+    await ordered.setr([{ key: a, value: '3', lease }]);
+    expect(await ordered.inspectLease(lease.id)).toMatchObject({ keys: 1 });
+  },
   'OrderedNamespace.set': after(async ({ ordered, a }) => {
-    const { revision } = await ordered.set(a, '3');
-    expect((await ordered.get(a))?.modified).toBe(revision);
+    const { version } = await ordered.set(a, '3');
+    expect((await ordered.get(a))?.version).toBe(version);
   }),
   'OrderedNamespace.set/lease': async ({ ordered, a, event }) => {
     const lease = await ordered.lease(TTL_MS);
     await event();
     await ordered.set(a, '3', { lease: lease.id });
-    expect((await ordered.get(a))?.lease).toBe(lease.id);
+    expect((await internals(ordered).detailed.get(a))?.lease).toBe(lease.id);
   },
   'OrderedNamespace.delete': after(async ({ ordered, a }) => {
-    expect((await ordered.delete(a)).previous).toBeGreaterThan(0);
+    expect((await ordered.delete(a)).deleted).toBe(true);
   }),
   'OrderedNamespace.add': after(async ({ ordered, a }) => {
     expect((await ordered.add(a, 5)).value).toBe(6);
@@ -326,7 +364,10 @@ const ORDERED: Record<string, Case> = {
   },
   'OrderedNamespace.watch': async (scene) => {
     const { ordered, b, signal } = scene;
-    await watches(scene, ordered.watch({ key: b }, { after: await ordered.revision(), signal }));
+    await watches(
+      scene,
+      await ordered.watch({ key: b }, { after: await ordered.revision(), signal }),
+    );
   },
   'OrderedNamespace.lease': after(async ({ ordered }) => {
     expect((await ordered.lease(TTL_MS)).held).toBe(true);
@@ -336,11 +377,11 @@ const ORDERED: Record<string, Case> = {
     await event();
     expect((await ordered.resumeLease(id)).ttlMs).toBe(TTL_MS);
   },
-  'OrderedNamespace.timeToLive': async ({ ordered, a, event }) => {
+  'OrderedNamespace.inspectLease': async ({ ordered, a, event }) => {
     const { id } = await ordered.lease(TTL_MS);
     await ordered.set(a, '3', { lease: id });
     await event();
-    expect(await ordered.timeToLive(id)).toMatchObject({ ttlMs: TTL_MS, keys: 1 });
+    expect(await ordered.inspectLease(id)).toMatchObject({ ttlMs: TTL_MS, keys: 1 });
   },
   'OrderedNamespace.leases': async ({ ordered, event }) => {
     const lease = await ordered.lease(TTL_MS);
@@ -351,9 +392,9 @@ const ORDERED: Record<string, Case> = {
   'OrderedNamespace.compact': after(async ({ ordered }) => {
     expect(await ordered.compact(1)).toBeUndefined();
   }),
-  'OrderedNamespace.restore': after(async ({ ordered }) => {
+  'internal.restore': after(async ({ ordered }) => {
     const part = { backup: 1, oldest: 1, keys: [], changes: [], leases: [], isLast: true };
-    expect(await ordered.restore(part)).toBe(false);
+    expect(await internals(ordered).restore(part)).toBe(false);
   }),
   ...lockCases('OrderedNamespace', 'ordered'),
   'Lease.revoke': async ({ ordered, root, a, succeeds, event }) => {
@@ -367,7 +408,7 @@ const ORDERED: Record<string, Case> = {
     const lease = await ordered.lease(TTL_MS);
     lease.abandon();
     await event();
-    expect((await ordered.timeToLive(lease.id))?.remainingMs).toBeLessThan(TTL_MS);
+    expect((await ordered.inspectLease(lease.id))?.remainingMs).toBeLessThan(TTL_MS);
   },
   'Lock.release': async ({ space, own, event, reopen }) => {
     const lock = await space.lock(own, { ttlMs: TTL_MS });
@@ -389,59 +430,72 @@ const NO_SERVER = /no server|not a server|unknown server/i;
 const NO_SHARDS = /policy/;
 
 const ADMIN: Record<string, Case> = {
-  'Admin.createNamespace': after(async ({ kvs, own }) => {
-    await kvs.admin.createNamespace(own, Mode.Strong);
-    expect(await (await kvs.namespace(own)).get('a')).toBeNull();
+  'NamespaceAdmin.create': after(async ({ kvs, own }) => {
+    await kvs.admin.namespaces.create(own);
+    expect(await kvs.namespace(own).get('a')).toBeNull();
   }),
-  'Admin.deleteNamespace': async ({ kvs, root, own, event }) => {
-    await root.kvs.admin.createNamespace(own, Mode.Strong);
-    const space = await root.kvs.namespace(own);
+  'NamespaceAdmin.delete': async ({ kvs, root, own, event }) => {
+    await root.kvs.admin.namespaces.create(own);
+    const space = root.kvs.namespace(own);
+    await space.get('a');
     await event();
-    await kvs.admin.deleteNamespace(own);
+    await kvs.admin.namespaces.delete(own);
     await waitFor('a refusal', 30_000, () => space.get('a').then(Boolean, () => true));
   },
-  'Admin.grantAccess': after(async (scene) => {
-    await scene.kvs.admin.grantAccess(scene.own, { read: true });
+  'UserAdmin.grant': after(async (scene) => {
+    await scene.kvs.admin.users.grant(scene.own, { read: true });
     expect(await userOf(scene)).toHaveLength(1);
   }),
-  'Admin.revokeAccess': async (scene) => {
-    await scene.root.kvs.admin.grantAccess(scene.own, { read: true });
+  'UserAdmin.remove': async (scene) => {
+    await scene.root.kvs.admin.users.grant(scene.own, { read: true });
     await scene.event();
-    await scene.kvs.admin.revokeAccess(scene.own, { all: true });
+    await scene.kvs.admin.users.remove(scene.own);
     expect(await userOf(scene)).toEqual([]);
   },
-  'Admin.createToken': after(async (scene) => {
-    await scene.kvs.admin.createToken(scene.own);
+  'UserAdmin.revoke': async (scene) => {
+    await scene.root.kvs.admin.users.grant(scene.own, { read: true });
+    await scene.event();
+    await scene.kvs.admin.users.revoke(scene.own, { read: true });
+    expect((await userOf(scene)).flatMap(({ grants }) => grants)).toEqual([]);
+  },
+  'NamespaceAdmin.list': after(async ({ kvs }) => {
+    expect((await kvs.admin.namespaces.list())[0]).toMatchObject({ name: 'default' });
+  }),
+  'SettingsAdmin.get': after(async ({ kvs }) => {
+    expect(await kvs.admin.settings.get()).toMatchObject({ replicas: 3 });
+  }),
+  'TokenAdmin.create': after(async (scene) => {
+    await scene.kvs.admin.tokens.create(scene.own);
     expect(await userOf(scene)).toHaveLength(1);
   }),
-  'Admin.revokeToken': async (scene) => {
-    await scene.root.kvs.admin.createToken(scene.own);
+  'TokenAdmin.revoke': async (scene) => {
+    await scene.root.kvs.admin.tokens.create(scene.own);
     await scene.event();
-    await scene.kvs.admin.revokeToken(scene.own);
+    await scene.kvs.admin.tokens.revoke(scene.own);
     expect(await userOf(scene)).toEqual([]);
   },
-  'Admin.listUsers': after(async ({ kvs }) => expect(await kvs.admin.listUsers()).not.toEqual([])),
-  'Admin.changeSettings': after(async ({ kvs }) => {
-    expect(await kvs.admin.changeSettings({ minInSync: 1 }, { dryRun: true })).toBeDefined();
+  'UserAdmin.list': after(async ({ kvs }) => expect(await kvs.admin.users.list()).not.toEqual([])),
+  'SettingsAdmin.change': after(async ({ kvs }) => {
+    expect(await kvs.admin.settings.change({ minInSync: 1 }, { dryRun: true })).toBeDefined();
   }),
-  'Admin.steerRebalance': after(async ({ kvs }) => {
-    expect(await kvs.admin.steerRebalance({ paused: false })).toBeDefined();
+  'RebalanceAdmin.steer': after(async ({ kvs }) => {
+    expect(await kvs.admin.rebalance.steer({ paused: false })).toBeDefined();
   }),
-  'Admin.previewPlacement': after(async ({ kvs }) => {
-    expect(await kvs.admin.previewPlacement(1)).toBeDefined();
+  'RebalanceAdmin.preview': after(async ({ kvs }) => {
+    expect(await kvs.admin.rebalance.preview({ added: 1 })).toBeDefined();
   }),
-  'Admin.changeView': refused((admin) => admin.changeView(['absent']), NO_SERVER),
-  'Admin.drainServer': refused((admin) => admin.drainServer('absent'), NO_SERVER),
-  'Admin.removeServer': refused((admin) => admin.removeServer('absent'), NO_SERVER),
-  'Admin.shards': refused((admin) => admin.shards(), NO_SHARDS),
-  'Admin.addShardMember': refused((admin) => admin.addShardMember(1, 'absent'), NO_SHARDS),
-  'Admin.reshard': refused((admin) => admin.reshard(2), NO_SHARDS),
-  'Admin.removeShard': refused((admin) => admin.removeShard(1), NO_SHARDS),
+  'ServerAdmin.choose': refused((admin) => admin.servers.choose(['absent']), NO_SERVER),
+  'ServerAdmin.drain': refused((admin) => admin.servers.drain('absent'), NO_SERVER),
+  'ServerAdmin.remove': refused((admin) => admin.servers.remove('absent'), NO_SERVER),
+  'ShardAdmin.list': refused((admin) => admin.shards.list(), NO_SHARDS),
+  'ShardAdmin.addServer': refused((admin) => admin.shards.addServer(1, 'absent'), NO_SHARDS),
+  'ShardAdmin.resize': refused((admin) => admin.shards.resize(2), NO_SHARDS),
+  'ShardAdmin.remove': refused((admin) => admin.shards.remove(1), NO_SHARDS),
 };
 
 export const CASES: Readonly<Record<string, Case>> = { ...CLIENT, ...CAUSAL, ...ORDERED, ...ADMIN };
 
 /** True for a case that only an administrator can run. Others run with permissions on keys. */
 export function needsAdministrator(name: string): boolean {
-  return /^Admin\.|\.(keepLog|keptLog|restore)$/.test(name);
+  return /^\w+Admin\.|\.(keepLog|keptLog|restore)$/.test(name);
 }

@@ -44,9 +44,8 @@ test('every public operation has a row, and every row has a case', () => {
     ...Object.keys(WITHOUT_ROW),
   ]);
   const missing = publicMethods(source('client/index.ts'), source('tsconfig.json'))
-    .filter(({ owner }) => owner !== 'KvsError')
     .map(({ owner, name }) => (owner === null ? name : `${owner}.${name}`))
-    .filter((name) => !covered.has(name));
+    .filter((name) => !covered.has(name) && !/\.(json|text)$/.test(name));
   expect(missing).toEqual([]);
   expect(new Set(ROWS.map(({ name }) => name))).toEqual(new Set(Object.keys(CASES)));
 });
@@ -55,7 +54,7 @@ test.each(EVENTS)('%s: each operation has the result of the table', async (event
   const prefix = `e${EVENTS.indexOf(event)}-`;
   const cells = ROWS.flatMap((row, at): Cell[] => {
     // Calls to the view leader do not wait for it to return.
-    const asksViewLeader = needsAdministrator(row.name) || row.name === 'KvsClient.status';
+    const asksViewLeader = needsAdministrator(row.name) || row.name === 'Admin.status';
     const isTwice = LASTING.has(event) && !asksViewLeader;
     const times = isTwice ? (['during', 'after'] as const) : (['after'] as const);
     return times.map((when) => ({ ...row, when, own: `${prefix}${at}-${when}` }));

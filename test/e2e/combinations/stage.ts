@@ -2,8 +2,8 @@
 import { join } from 'node:path';
 
 import { createCa, createClient, createNode } from '../../../src/cli/files/certs-directory.js';
-import { connect, type KvsClient, Mode } from '../../../src/client/index.js';
-import { USUAL_HISTORY } from '../../../src/core/view/namespace.js';
+import { connect, type KvsClient } from '../../../src/client/index.js';
+import { internals } from '../../../src/client/internal.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { type Handles, MANY } from './cases.js';
 import type { EventName, Kind } from './table.js';
@@ -12,10 +12,10 @@ const SERVERS = 3;
 const WAIT_MS = 60_000;
 /** Namespaces by their names. `locks` has the locks of those that are not ordered. */
 const NAMESPACES = {
-  hashed: [Mode.Strong, {}],
-  ordered: [Mode.Strong, { history: USUAL_HISTORY }],
-  causal: [Mode.Causal, {}],
-  locks: [Mode.Strong, { history: USUAL_HISTORY }],
+  hashed: 'hashed',
+  ordered: 'ordered',
+  causal: 'causal',
+  locks: 'ordered',
 } as const;
 const KINDS: readonly Kind[] = ['plain', 'hashed', 'ordered', 'causal'];
 
@@ -62,10 +62,13 @@ export class Stage {
   /** Connects in a role, or as `root`. */
   async open(role?: Role): Promise<Connection> {
     const kvs = await this.connect(role);
-    const locks = await kvs.ordered('locks');
+    const locks = kvs.namespace('locks', { kind: 'ordered' });
     const handles = async (kind: Kind): Promise<[Kind, Handles]> => {
-      const space = kind === 'plain' ? kvs : await kvs.namespace(kind);
-      return [kind, { kvs, space, ordered: kind === 'ordered' ? await kvs.ordered(kind) : locks }];
+      const space = kind === 'plain' ? kvs : kvs.namespace(kind);
+      const ordered = kind === 'ordered' ? kvs.namespace(kind, { kind }) : locks;
+      // A handle is bound to its namespace at its first use.
+      await Promise.all([space, ordered].map((one) => internals(one).space()));
+      return [kind, { kvs, space, ordered }];
     };
     return Object.fromEntries(await Promise.all(KINDS.map(handles))) as Connection;
   }
@@ -76,7 +79,7 @@ export class Stage {
     await Promise.all(records.map(([key, value]) => space.set(key, value)));
     if (kind !== 'causal' || records.length === 0) return;
     await this.atEveryServer(async (kvs) => {
-      const causal = await kvs.namespace(kind);
+      const causal = kvs.namespace(kind);
       return (await Promise.all(records.map(([key]) => causal.get(key)))).every(Boolean);
     });
   }
@@ -84,7 +87,7 @@ export class Stage {
   /** Returns all records with the prefix, each as `kind key=value@version`. */
   async dump(prefix: string): Promise<string[]> {
     const lists = KINDS.map(async (kind) => {
-      const records = await this.root[kind].space.scan(prefix).toArray();
+      const records = await this.root[kind].space.scan({ prefix }).toArray();
       return records.map(({ key, value, version }) => `${kind} ${key}=${value}@${version}`);
     });
     return (await Promise.all(lists)).flat();
@@ -93,11 +96,11 @@ export class Stage {
   /** Removes all permissions of both roles, and waits until every server knows it. */
   async revoke(): Promise<void> {
     const { admin } = this.root.plain.kvs;
-    await admin.revokeAccess('operator', { admin: true });
+    await admin.users.revoke('operator', { admin: true });
     for (const namespace of Object.keys(NAMESPACES)) {
-      await admin.revokeAccess('user', { namespace, read: true, write: true });
+      await admin.users.revoke('user', { namespace, read: true, write: true });
     }
-    await admin.revokeAccess('user', { read: true, write: true });
+    await admin.users.revoke('user', { read: true, write: true });
     await this.untilViewHasSpread();
   }
 
@@ -134,7 +137,7 @@ export class Stage {
       case 'data moved': {
         const { id } = (await this.primary()).ports!;
         await cluster.addServer();
-        await kvs.admin.drainServer(id);
+        await kvs.admin.servers.drain(id);
         underWay();
         await cluster.waitForStatus('the drain', WAIT_MS, ({ members, viewChange }) => {
           const drained = members.find(({ member }) => member?.id === id);
@@ -144,11 +147,11 @@ export class Stage {
       }
       case 'compaction':
         for (const space of [ordered, this.root.plain.ordered]) {
-          await space.compact((await space.set('compaction', 'done')).revision);
+          await space.compact((await space.set('compaction', 'done')).version);
         }
         return;
       case 'namespace recreated':
-        for (const name of Object.keys(NAMESPACES)) await kvs.admin.deleteNamespace(name);
+        for (const name of Object.keys(NAMESPACES)) await kvs.admin.namespaces.delete(name);
         return this.furnish();
       case 'cluster replaced': {
         const addresses = cluster.daemons.map(({ listen }) => listen);
@@ -175,7 +178,7 @@ export class Stage {
     await cluster.settled(SERVERS);
     const { admin } = await this.connect();
     for (const role of ['user', 'operator'] as const) {
-      this.tokens.set(role, await admin.createToken(role));
+      this.tokens.set(role, await admin.tokens.create(role));
     }
     await this.furnish();
   }
@@ -183,8 +186,8 @@ export class Stage {
   /** Creates the namespaces with their shared records and permissions. */
   private async furnish(): Promise<void> {
     const { admin } = await this.connect();
-    for (const [name, [mode, options]] of Object.entries(NAMESPACES)) {
-      await admin.createNamespace(name, mode, options);
+    for (const [name, kind] of Object.entries(NAMESPACES)) {
+      await admin.namespaces.create(name, { kind });
     }
     this.root = await this.open();
     await this.grant();
@@ -194,17 +197,17 @@ export class Stage {
 
   private async grant(): Promise<void> {
     const { admin } = this.root.plain.kvs;
-    await admin.grantAccess('operator', { admin: true });
+    await admin.users.grant('operator', { admin: true });
     for (const namespace of Object.keys(NAMESPACES)) {
-      await admin.grantAccess('user', { namespace, read: true, write: true });
+      await admin.users.grant('user', { namespace, read: true, write: true });
     }
-    await admin.grantAccess('user', { read: true, write: true });
+    await admin.users.grant('user', { read: true, write: true });
     await this.untilViewHasSpread();
   }
 
   private async untilViewHasSpread(): Promise<void> {
     const { epoch } = await this.cluster.status();
-    await this.atEveryServer(async (kvs) => (await kvs.view()).epoch >= epoch);
+    await this.atEveryServer(async (kvs) => (await internals(kvs).view()).epoch >= epoch);
   }
 
   /** Waits until a condition holds for a new client of each server. */
@@ -228,8 +231,8 @@ export class Stage {
 
   private async connect(role?: Role, server?: string): Promise<KvsClient> {
     const kvs = await connect({
-      ...(server === undefined ? { leader: this.leader } : { server }),
-      certsDir: this.certsDir,
+      ...(server === undefined ? { addresses: this.leader } : { gateways: server }),
+      tls: { directory: this.certsDir },
       ...(role !== undefined && { token: this.tokens.get(role)! }),
       timeoutMs: WAIT_MS,
     });
@@ -238,7 +241,7 @@ export class Stage {
   }
 
   private closeClients(): void {
-    for (const client of this.clients.splice(0)) client.close();
+    for (const client of this.clients.splice(0)) void client.close({ timeoutMs: 0 });
   }
 }
 

@@ -13,7 +13,7 @@ export const EVENTS = [
 ] as const;
 export type EventName = (typeof EVENTS)[number];
 
-/** Kinds of namespace by their letters in the table. `plain` is the keys without a namespace. */
+/** Kinds of namespace by their letters in the table. `plain` is `default`. */
 const KINDS = { p: 'plain', h: 'hashed', o: 'ordered', c: 'causal' } as const;
 export type Kind = (typeof KINDS)[keyof typeof KINDS];
 
@@ -37,62 +37,74 @@ const RESULTS: Readonly<Record<string, string>> = {
  */
 const TABLE = `
 case                            kinds no-perm revoked restart killed  moved   compact recreated replaced
-KvsClient.get                   p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.get                   hoc   denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.get/confirm           h     denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.get/confirm           o     none    none    none    none    none    none    none      none
-KvsClient.set                   p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.set                   hoc   denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.set/ifVersion         p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.set/ifVersion         ho    denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.set/under             pho   denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.delete                p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.delete                hoc   denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.add                   p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.add                   ho    denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.setr                  p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.setr                  ho    denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.getr                  p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.getr                  h     denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.getr                  o     none    none    none    none    none    none    none      none
-KvsClient.ttl                   p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.ttl                   hc    denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.ttl                   o     none    none    none    none    none    none    none      none
-KvsClient.count                 p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.count                 hoc   denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.export                p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.export                hc    denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.export                o     none    none    none    none    none    none    none      none
-KvsClient.scan/open             p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.scan/open             hc    denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.scan/open             o     denied  denied  ok      ok      ok      too-old gone      other
-KvsClient.scan/cursor           p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.scan/cursor           hc    denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.scan/cursor           o     denied  denied  ok      ok      ok      too-old gone      other
-KvsClient.watch/open            p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.watch/open            ho    denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.watch/token           p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.watch/token           h     denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.watch/token           o     denied  denied  ok      ok      ok      too-old gone      other
-KvsClient.lock                  phoc  denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.semaphore             phoc  denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.campaign              phoc  denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.observe               phoc  denied  denied  ok      ok      ok      ok      gone      other
+Namespace.get                   p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.get                   hoc   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.get/confirm           h     denied  denied  ok      ok      ok      ok      gone      other
+Namespace.get/confirm           o     denied  denied  ok      ok      ok      ok      gone      other
+Namespace.set                   p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.set                   hoc   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.set/ifVersion         p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.set/ifVersion         ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.set/under             pho   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.delete                p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.delete                hoc   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.add                   p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.add                   ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.setr                  p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.setr                  ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.getr                  p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.getr                  h     denied  denied  ok      ok      ok      ok      gone      other
+Namespace.getr                  o     denied  denied  ok      ok      ok      ok      gone      other
+Namespace.ttl                   p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.ttl                   hc    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.ttl                   o     denied  denied  ok      ok      ok      ok      gone      other
+Namespace.count                 p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.count                 hoc   denied  denied  ok      ok      ok      ok      gone      other
+internal.export                 p     denied  denied  ok      ok      ok      ok      ok        other
+internal.export                 hc    denied  denied  ok      ok      ok      ok      gone      other
+internal.export                 o     denied  denied  ok      ok      ok      ok      gone      other
+Namespace.scan/open             p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.scan/open             hc    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.scan/open             o     denied  denied  ok      ok      ok      too-old gone      other
+Namespace.scan/cursor           p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.scan/cursor           hc    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.scan/cursor           o     denied  denied  ok      ok      ok      too-old gone      other
+Namespace.watch/open            p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.watch/open            ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.watch/token           p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.watch/token           h     denied  denied  ok      ok      ok      ok      gone      other
+Namespace.watch/token           o     denied  denied  ok      ok      ok      too-old gone      other
+Namespace.lock                  pho   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.lock/holders          pho   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.lock/value            pho   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.observe               pho   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.withLock              pho   denied  denied  ok      ok      ok      ok      gone      other
+Namespace.update                p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.update                ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.update                c     none    none    none    none    none    none    none      none
+Namespace.expire                p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.expire                ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.expire                c     none    none    none    none    none    none    none      none
+Namespace.clear                 p     denied  denied  ok      ok      ok      ok      ok        other
+Namespace.clear                 ho    denied  denied  ok      ok      ok      ok      gone      other
+Namespace.clear                 c     none    none    none    none    none    none    none      none
 KvsClient.namespace             hoc   denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.ordered               o     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.session/token         c     denied  denied  ok      ok      ok      ok      gone      other
-KvsClient.keepLog               p     denied  denied  ok      ok      ok      ok      ok        other
-KvsClient.keptLog               p     denied  denied  dropped dropped dropped ok      ok        other
-KvsClient.status                p     ok      ok      ok      ok      ok      ok      ok        other
-KvsClient.view                  p     ok      ok      ok      ok      ok      ok      ok        ok
-KvsClient.locate                phoc  ok      ok      ok      ok      ok      ok      ok        ok
+KvsClient.namespace/kind        o     denied  denied  ok      ok      ok      ok      ok        other
+CausalNamespace.session         c     denied  denied  ok      ok      ok      ok      gone      other
+internal.keepLog                p     denied  denied  ok      ok      ok      ok      ok        other
+internal.keptLog                p     denied  denied  dropped dropped dropped ok      ok        other
+Admin.status                    p     ok      ok      ok      ok      ok      ok      ok        other
+internal.view                   p     ok      ok      ok      ok      ok      ok      ok        ok
+Admin.locate                    phoc  ok      ok      ok      ok      ok      ok      ok        ok
 
-CausalSession.get               c     denied  denied  ok      ok      ok      ok      gone      other
-CausalSession.set               c     denied  denied  ok      ok      ok      ok      gone      other
-CausalSession.delete            c     denied  denied  ok      ok      ok      ok      gone      other
+CausalKeys.get                  c     denied  denied  ok      ok      ok      ok      gone      other
+CausalKeys.set                  c     denied  denied  ok      ok      ok      ok      gone      other
+CausalKeys.delete               c     denied  denied  ok      ok      ok      ok      gone      other
 
 OrderedNamespace.get            o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.get/at         o     denied  denied  ok      ok      ok      too-old gone      other
+OrderedNamespace.getr           o     denied  denied  ok      ok      ok      too-old gone      other
+OrderedNamespace.setr           o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.set            o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.set/lease      o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.delete         o     denied  denied  ok      ok      ok      ok      gone      other
@@ -101,17 +113,17 @@ OrderedNamespace.transact       o     denied  denied  ok      ok      ok      ok
 OrderedNamespace.transact/under o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.scan           o     denied  denied  ok      ok      ok      too-old gone      other
 OrderedNamespace.count          o     denied  denied  ok      ok      ok      ok      gone      other
-OrderedNamespace.revision       o     denied  denied  ok      ok      ok      ok      gone      other
+OrderedNamespace.revision       o     ok      ok      ok      ok      ok      ok      gone      other
 OrderedNamespace.watch          o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.lease          o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.resumeLease    o     denied  denied  ok      ok      ok      ok      gone      other
-OrderedNamespace.timeToLive     o     denied  denied  ok      ok      ok      ok      gone      other
+OrderedNamespace.inspectLease   o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.leases         o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.compact        o     denied  denied  ok      ok      ok      ok      gone      other
-OrderedNamespace.restore        o     denied  denied  ok      ok      ok      ok      gone      other
+internal.restore                o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.lock           o     denied  denied  ok      ok      ok      ok      gone      other
-OrderedNamespace.semaphore      o     denied  denied  ok      ok      ok      ok      gone      other
-OrderedNamespace.campaign       o     denied  denied  ok      ok      ok      ok      gone      other
+OrderedNamespace.lock/holders   o     denied  denied  ok      ok      ok      ok      gone      other
+OrderedNamespace.lock/value     o     denied  denied  ok      ok      ok      ok      gone      other
 OrderedNamespace.observe        o     denied  denied  ok      ok      ok      ok      gone      other
 
 Lease.revoke                    o     denied  denied  ok      ok      ok      ok      ok        ok
@@ -119,34 +131,41 @@ Lease.abandon                   o     denied  denied  ok      ok      ok      ok
 Lock.release                    po    denied  denied  ok      ok      ok      ok      ok        ok
 Lock.signal                     po    denied  lost    ok      ok      ok      ok      lost      lost
 
-Admin.createNamespace           p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.deleteNamespace           p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.grantAccess               p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.revokeAccess              p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.createToken               p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.revokeToken               p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.listUsers                 p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.changeSettings            p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.steerRebalance            p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.changeView                p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.drainServer               p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.removeServer              p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.previewPlacement          p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.shards                    p     ok      ok      ok      ok      ok      ok      ok        other
-Admin.addShardMember            p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.reshard                   p     denied  denied  ok      ok      ok      ok      ok        other
-Admin.removeShard               p     denied  denied  ok      ok      ok      ok      ok        other
+NamespaceAdmin.create           p     denied  denied  ok      ok      ok      ok      ok        other
+NamespaceAdmin.delete           p     denied  denied  ok      ok      ok      ok      ok        other
+NamespaceAdmin.list             p     ok      ok      ok      ok      ok      ok      ok        ok
+SettingsAdmin.get               p     ok      ok      ok      ok      ok      ok      ok        ok
+UserAdmin.grant                 p     denied  denied  ok      ok      ok      ok      ok        other
+UserAdmin.remove                p     denied  denied  ok      ok      ok      ok      ok        other
+UserAdmin.revoke                p     denied  denied  ok      ok      ok      ok      ok        other
+TokenAdmin.create               p     denied  denied  ok      ok      ok      ok      ok        other
+TokenAdmin.revoke               p     denied  denied  ok      ok      ok      ok      ok        other
+UserAdmin.list                  p     denied  denied  ok      ok      ok      ok      ok        other
+SettingsAdmin.change            p     denied  denied  ok      ok      ok      ok      ok        other
+RebalanceAdmin.steer            p     denied  denied  ok      ok      ok      ok      ok        other
+ServerAdmin.choose              p     denied  denied  ok      ok      ok      ok      ok        other
+ServerAdmin.drain               p     denied  denied  ok      ok      ok      ok      ok        other
+ServerAdmin.remove              p     denied  denied  ok      ok      ok      ok      ok        other
+RebalanceAdmin.preview          p     denied  denied  ok      ok      ok      ok      ok        other
+ShardAdmin.list                 p     ok      ok      ok      ok      ok      ok      ok        other
+ShardAdmin.addServer            p     denied  denied  ok      ok      ok      ok      ok        other
+ShardAdmin.resize               p     denied  denied  ok      ok      ok      ok      ok        other
+ShardAdmin.remove               p     denied  denied  ok      ok      ok      ok      ok        other
 `;
 
 /** Public functions that need no row, with the reason. */
 export const WITHOUT_ROW: Readonly<Record<string, string>> = {
   connect: 'every event connects the client that it tests',
-  'KvsClient.close': 'sends no request',
-  'KvsClient.watchView': 'only registers a listener',
+  'KvsClient.close': 'only releases locks, and never fails',
+  'KvsClient.unref': 'sends no request',
+  'KvsClient.on': 'only registers a listener',
+  'KvsClient.off': 'only removes a listener',
+  'Scan.toArray': 'is a part of the cases of scans',
+  'Watch.close': 'sends no request',
 };
 
 export interface Row {
-  /** `Class.method`, or `Class.method/variant`. */
+  /** `Interface.method`, or `Interface.method/variant`. */
   readonly name: string;
   readonly kind: Kind;
   readonly expected: Readonly<Record<EventName, string>>;

@@ -2,7 +2,7 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { connect, type KvsClient, Mode } from '../../../src/client/index.js';
+import { connect, type KvsClient } from '../../../src/client/index.js';
 import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);
@@ -36,9 +36,9 @@ async function readAfterSleep(
   await cluster.settled(3);
   const client = await clientOf(cluster);
   await client.set('key', 'old');
-  const address = (await client.get('key'))?.server;
+  const address = (await client.get('key'))?.origin.server;
   const primary = cluster.servers.find(({ listen }) => listen === address);
-  const direct = await connect({ server: primary?.listen ?? '', timeoutMs: 30_000 });
+  const direct = await connect({ gateways: primary?.listen ?? '', timeoutMs: 30_000 });
   afterTest(() => direct.close());
   expect(await textOf(direct)).toBe('old');
   primary?.signal('SIGSTOP');
@@ -59,12 +59,12 @@ test('a confirmed read is right even when no clock of a paused machine advanced'
 test('a value ends in time although its primary restarts', async () => {
   const cluster = await startCluster(3);
   const client = await clientOf(cluster);
-  await client.admin.createNamespace('sessions', Mode.Strong);
-  const sessions = await client.namespace('sessions');
+  await client.admin.namespaces.create('sessions');
+  const sessions = client.namespace('sessions');
   await sessions.set('key', 'value', { ttlMs: 8000 });
   const writtenMs = performance.now();
   while (performance.now() - writtenMs < 6000) {
-    const address = (await sessions.get('key'))?.server;
+    const address = (await sessions.get('key'))?.origin.server;
     const primary = cluster.servers.find(({ listen }) => listen === address);
     await primary?.kill();
     primary?.spawn();

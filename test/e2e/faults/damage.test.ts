@@ -6,10 +6,9 @@ import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { Mode } from '../../../src/client/index.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
 import { blockRow } from '../../../src/core/ordered/rows.js';
-import { FIRST_ORDERED, keyIn, USUAL_HISTORY } from '../../../src/core/view/namespace.js';
+import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import {
   countsKey,
   decodeCounts,
@@ -47,11 +46,11 @@ test('damaged and lost rows are copied again from another replica; other differe
   await cluster.settled(3);
   const client = await clientOf(cluster);
   for (const key of keys) await client.set(key, `value of ${key}`);
-  await client.admin.createNamespace('config', Mode.Strong, { history: USUAL_HISTORY });
-  const config = await client.ordered('config');
+  await client.admin.namespaces.create('config', { kind: 'ordered' });
+  const config = client.namespace('config', { kind: 'ordered' });
   // The large value begins a second block. So only the scrub of a secondary reads the first one.
   for (const value of ['former value', 'x'.repeat(2000)]) await config.set('a', value);
-  const { bucket, primary } = await (await client.namespace('config')).locate('a');
+  const { bucket, primary } = await client.admin.locate('a', { namespace: 'config' });
   const block = (rows: Rows): Buffer => rowOf(rows, keyIn(FIRST_ORDERED, blockRow(1)), bucket);
   const victim = cluster.servers.find((server) => server.listen !== primary);
   if (victim === undefined) throw new Error('there is no second server');

@@ -5,7 +5,6 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { Mode } from '../../../src/client/index.js';
 import { SmallDisk } from '../../support/small-disk.js';
 import { afterTest, clientOf, newCluster, temporaryDirectory, says } from '../support.js';
 
@@ -71,8 +70,8 @@ testIfPossible(
     await cluster.start(3);
     await cluster.settled(3);
     const client = await clientOf(cluster);
-    await client.admin.createNamespace('carts', Mode.Causal);
-    const carts = await client.namespace('carts');
+    await client.admin.namespaces.create('carts', { kind: 'causal' });
+    const carts = client.namespace('carts');
 
     disk.fill(8 * MiB);
     await cluster.waitForStatus('a warning', 20_000, ({ warnings }) => {
@@ -80,9 +79,9 @@ testIfPossible(
         warning.startsWith("the view leader's disk is nearly full"),
       );
     });
-    const removal = client.admin.deleteNamespace('carts');
+    const removal = client.admin.namespaces.delete('carts');
     await expect(removal).rejects.toMatchObject({ code: 'DISK_FULL', outcome: 'not-done' });
-    expect(await client.admin.removeServer(idOf(cluster), { dryRun: true })).toBeDefined();
+    expect(await client.admin.servers.remove(idOf(cluster), { dryRun: true })).toBeDefined();
 
     // The little room that is left is for failures.
     await cluster.servers[0]?.kill();
@@ -94,7 +93,7 @@ testIfPossible(
       return warnings.every((warning) => !warning.includes('disk'));
     });
     expect(await carts.get('key')).not.toBeNull();
-    await client.admin.deleteNamespace('carts');
+    await client.admin.namespaces.delete('carts');
   },
 );
 

@@ -5,6 +5,7 @@ import { expect, jest, test } from '@jest/globals';
 import { isSlow } from '../../../src/core/view/slow-members.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { internals } from '../../../src/client/internal.js';
 
 jest.setTimeout(180_000);
 
@@ -19,23 +20,23 @@ test('writes and reads continue without a stopped secondary that is not down', a
   await cluster.settled(3);
   const client = await clientOf(cluster, 60_000);
   await client.set('k', 'before');
-  const { rows, members } = await client.view();
+  const { rows, members } = await internals(client).view();
   const server = rows[0]!.replicas[2]!;
   const { address } = members.get(server)!;
   const daemon = cluster.servers.find(({ listen }) => listen === address)!;
   daemon.signal('SIGSTOP');
   // Set only now, so that no stall of another server comes first.
-  await client.admin.changeSettings({ slowAfterMs: 2000 });
+  await client.admin.settings.change({ slowAfterMs: 2000 });
 
   await client.set('k', 'after');
   expect(Buffer.from((await client.get('k'))?.value ?? '').toString()).toBe('after');
-  await waitFor('the mark', 60_000, async () => isSlow(await client.view(), server));
+  await waitFor('the mark', 60_000, async () => isSlow(await internals(client).view(), server));
   const evidence = `server ${server} (${address}) is slow: server`;
   expect((await cluster.status()).warnings.join('\n')).toContain(evidence);
   expect(cluster.leader.logTail()).toContain(evidence);
 
   daemon.signal('SIGCONT');
   await waitFor('its return', 120_000, async () => {
-    return (await client.view()).rows.every(({ replicas }) => replicas.includes(server));
+    return (await internals(client).view()).rows.every(({ replicas }) => replicas.includes(server));
   });
 });

@@ -10,7 +10,7 @@ import { expect, jest, test } from '@jest/globals';
 import { processSurroundings, run } from '../../../src/cli/client-main.js';
 import { freePort } from '../../../src/tools/harness/free-port.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { type ClientOptions, connect } from '../../../src/client/index.js';
+import { type ConnectOptions, connect } from '../../../src/client/index.js';
 import { insecure } from '../../../src/tools/harness/grpc-js.js';
 import { LeaderServiceClient } from '../../../src/wire/gen/kvs/v1/leader.js';
 import {
@@ -38,7 +38,7 @@ async function status(...target: string[]): Promise<string> {
 }
 
 /** What a client is told when it reads or writes. */
-async function errorOf(options: ClientOptions, operation: 'get' | 'set' = 'set'): Promise<string> {
+async function errorOf(options: ConnectOptions, operation: 'get' | 'set' = 'set'): Promise<string> {
   try {
     const client = await connect({ timeoutMs: TIMEOUT_MS, ...options });
     try {
@@ -62,16 +62,31 @@ test('addresses that are of no use, and what is there instead', async () => {
   const { leaderAddress: leader, servers } = cluster;
   const web = cluster.leader.ports?.http ?? '';
   const nothing = await freeAddress();
-  const rows: [ClientOptions, RegExp, 'get'?][] = [
-    [{ leader: nothing }, /^UNAVAILABLE: .*connection refused at 127.*; start the process there/],
-    [{ leader: 'nowhere.invalid' }, /the name in nowhere.invalid:7400 was not found; correct/],
-    [{ leader: web }, new RegExp(`${web} is not a kvs process; .*the port of --listen`)],
-    [{ server: leader }, new RegExp(`${leader} is a view leader, not a server; name it with`)],
+  const rows: [ConnectOptions, RegExp, 'get'?][] = [
+    [
+      { addresses: nothing },
+      /^UNAVAILABLE: .*connection refused at 127.*; start the process there/,
+    ],
+    [{ addresses: 'nowhere.invalid' }, /the name in nowhere.invalid:7400 was not found; correct/],
+    [{ addresses: web }, new RegExp(`${web} is not a kvs process; .*the port of --listen`)],
+    [{ gateways: leader }, new RegExp(`${leader} is a view leader, not a server; name it with`)],
     // Known too late to be told at the connection.
-    [{ leader, server: leader }, new RegExp(`^UNAVAILABLE: .*${leader} is a view leader`), 'get'],
-    [{ leader, server: web }, new RegExp(`^UNAVAILABLE: .*${web} is not a kvs process`), 'get'],
-    [{ leader, server: nothing }, new RegExp(`^UNAVAILABLE: .*refused at ${nothing}`), 'get'],
-    [{ leader: `${nothing},${servers[0]?.listen}`, timeoutMs: 20_000 }, /^$/],
+    [
+      { addresses: leader, gateways: leader },
+      new RegExp(`^UNAVAILABLE: .*${leader} is a view leader`),
+      'get',
+    ],
+    [
+      { addresses: leader, gateways: web },
+      new RegExp(`^UNAVAILABLE: .*${web} is not a kvs process`),
+      'get',
+    ],
+    [
+      { addresses: leader, gateways: nothing },
+      new RegExp(`^UNAVAILABLE: .*refused at ${nothing}`),
+      'get',
+    ],
+    [{ addresses: `${nothing},${servers[0]?.listen}`, timeoutMs: 20_000 }, /^$/],
   ];
   const told = await Promise.all(rows.map(([options, , kind]) => errorOf(options, kind)));
   for (const [at, [, pattern]] of rows.entries()) expect(told[at]).toMatch(pattern);
@@ -89,7 +104,7 @@ test('a cluster without servers, with too few, and with one that is refused', as
   const target = ['--leader', leader.listen];
   expect(await status(...target)).toMatch(/not founded: no server has registered[^]*start servers/);
   await says(leader, /^200 ready\nno server has registered/);
-  expect(await errorOf({ leader: leader.listen })).toMatch(
+  expect(await errorOf({ addresses: leader.listen })).toMatch(
     /not founded yet: no server has registered; start servers/,
   );
 
@@ -97,7 +112,7 @@ test('a cluster without servers, with too few, and with one that is refused', as
   await cluster.settled(1);
   expect(await status(...target)).toMatch(/fewer replicas than the 3 wanted[^]*start 2 more/);
   await says(cluster.servers[0], /^200 ready/);
-  expect(await errorOf({ leader: leader.listen, timeoutMs: 20_000 })).toBe('');
+  expect(await errorOf({ addresses: leader.listen, timeoutMs: 20_000 })).toBe('');
 
   const client = new LeaderServiceClient(leader.listen, insecure());
   afterTest(() => client.close());
@@ -115,7 +130,7 @@ test('a cluster without servers, with too few, and with one that is refused', as
     /at 127.0.0.1:9 was refused \d+ s ago: .*cluster another/,
   );
   await says(leader, /^200 ready\n[^]*at 127.0.0.1:9 was refused/);
-  expect(await errorOf({ leader: leader.listen })).toBe('');
+  expect(await errorOf({ addresses: leader.listen })).toBe('');
 });
 
 test('a server whose view leader does not run', async () => {
@@ -140,26 +155,26 @@ test('a server whose view leader does not run', async () => {
 test('a cluster that loses most servers, then all', async () => {
   const cluster = await startCluster(3);
   const [one, two, three] = cluster.servers;
-  const target = { leader: cluster.leaderAddress };
+  const target = { addresses: cluster.leaderAddress };
   for (const server of cluster.servers) await says(server, /^200 ready\n$/);
   await three?.kill();
   expect(await errorOf({ ...target, timeoutMs: 20_000 })).toBe('');
   await says(one, /^200 ready\n$/);
   await says(cluster.leader, /^200 ready\n[^]*no heartbeat from server \d/);
-  expect(await status('--leader', target.leader)).toMatch(/no heartbeat from server \d/);
+  expect(await status('--leader', target.addresses)).toMatch(/no heartbeat from server \d/);
 
   await two?.kill();
   await says(one, /^200 ready\n64 of the 64 buckets .* take no writes: there are too few in-sync/);
   expect(await errorOf(target)).toMatch(
     /^NOT_ENOUGH_REPLICAS: .*1 of 3 in sync, 2 wanted; down: server \d, \d; start the missing/,
   );
-  expect(await status('--leader', target.leader)).toMatch(
+  expect(await status('--leader', target.addresses)).toMatch(
     /64 buckets without writes[^]*64 of 64 buckets can be read, 0 take[^]*bring back server/,
   );
 
   await one?.kill();
   await waitFor('the last server to count as silent', 30_000, async () => {
-    return /no server is up[^]*no live replica/.test(await status('--leader', target.leader));
+    return /no server is up[^]*no live replica/.test(await status('--leader', target.addresses));
   });
   await says(cluster.leader, /^200 ready\n[^]*no live replica/);
   expect(await errorOf(target, 'get')).toMatch(/^UNAVAILABLE: no answer in time: .*refused at/);
@@ -175,9 +190,11 @@ test('a cluster that loses its view leader: any server stands in for it', async 
     one,
     /^200 ready\nthe view leader does not answer \(.*: no other server can take over/,
   );
-  expect(await errorOf({ leader })).toMatch(/connection refused at .*`leader` takes .* servers/);
+  expect(await errorOf({ addresses: leader })).toMatch(
+    /connection refused at .*may name .* servers/,
+  );
   const known = `${leader},${one?.listen}`;
-  expect(await errorOf({ leader: known, timeoutMs: 20_000 })).toBe('');
+  expect(await errorOf({ addresses: known, timeoutMs: 20_000 })).toBe('');
   expect(await status('--leader', known)).toMatch(
     /3 up[^]*all buckets take reads and writes[^]*does not answer: .*start the view leader[^]*code 0/,
   );
@@ -191,7 +208,7 @@ test('a cluster that loses its view leader: any server stands in for it', async 
       told.every((text) => text.startsWith('200 ready')) && told.some((text) => gone.test(text))
     );
   });
-  expect(await errorOf({ leader: known }, 'get')).toMatch(/^UNAVAILABLE: no/);
+  expect(await errorOf({ addresses: known }, 'get')).toMatch(/^UNAVAILABLE: no/);
   expect(await status('--leader', known)).toMatch(
     /last known view[^]*2 up, 1 down[^]*a client was refused: UNAVAILABLE[^]*exit code 5/,
   );
@@ -203,7 +220,9 @@ test('a view leader that lost its view waits for the servers', async () => {
   leader.spawn(['--recover', '--data-dir', join(leader.directory, 'empty')]);
   await leader.ready();
   expect(await readyz(leader.ports?.http)).toMatch(/^503 not ready: the view leader waits for/);
-  expect(await errorOf({ leader: leader.listen })).toMatch(/the view leader waits for the servers/);
+  expect(await errorOf({ addresses: leader.listen })).toMatch(
+    /the view leader waits for the servers/,
+  );
   expect(await status('--leader', leader.listen)).toMatch(
     /UNAVAILABLE: .*the view leader waits for the servers/,
   );

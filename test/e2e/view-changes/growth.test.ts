@@ -4,6 +4,7 @@ import { expect, jest, test } from '@jest/globals';
 import { Writers } from '../writers.js';
 import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { internals } from '../../../src/client/internal.js';
 
 jest.setTimeout(120_000);
 
@@ -12,7 +13,7 @@ const RECORDS = 3000;
 async function untilLogs(cluster: LocalCluster, count: number): Promise<void> {
   const client = await clientOf(cluster);
   await waitFor(`${count} logs`, 20_000, async () => {
-    const logs = Array.from((await client.view()).logs.values());
+    const logs = Array.from((await internals(client).view()).logs.values());
     return logs.length === count && logs.every(({ ending }) => !ending);
   });
 }

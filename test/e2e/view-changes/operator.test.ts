@@ -9,7 +9,7 @@ import {
   type LocalCluster,
   waitFor,
 } from '../../../src/tools/harness/local-cluster.js';
-import { MemberState } from '../../../src/client/index.js';
+import { MemberState } from '../../../src/core/view/view.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(180_000);

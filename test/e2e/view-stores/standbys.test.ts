@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import { connect, type KvsClient } from '../../../src/client/index.js';
+import { internals } from '../../../src/client/internal.js';
 import { makeCertificates } from '../../../src/tools/harness/certificates.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
@@ -125,7 +126,7 @@ describeWith('etcd')('standby view leaders', () => {
     afterTest(() => client.close());
     const tokenFile = join(directory, 'token');
     await run('--leader', standby.listen, 'user', 'grant', 'ann', '--admin');
-    writeFileSync(tokenFile, await client.admin.createToken('ann'));
+    writeFileSync(tokenFile, await client.admin.tokens.create('ann'));
     const asAnn = ['--token-file', tokenFile, '--leader', standby.listen];
     expect(await run(...asAnn, 'call', 'LeaderService/ListUsers')).toContain('ann');
     writeFileSync(tokenFile, 'ann.wrong');
@@ -155,10 +156,12 @@ describeWith('etcd')('standby view leaders', () => {
     await cluster.settled(4);
 
     // A command follows its view change across a clean stop.
-    await client.admin.steerRebalance({ paused: true });
+    await client.admin.rebalance.steer({ paused: true });
     const drained = run('--leader', name, 'server', 'drain', servers[3]!.ports!.id);
     await waitFor('the drain to begin', WAIT_MS, async () => {
-      return Array.from((await client.view()).members.values()).some((one) => one.drained);
+      return Array.from((await internals(client).view()).members.values()).some(
+        (one) => one.drained,
+      );
     });
     active = await successorOf(null, 3);
     expect(await active.stop()).toBe(0);

@@ -1,7 +1,7 @@
 // The shortest way through a takeover, on each shared store. standbys.test.ts has the other faults.
 import { expect, jest, test } from '@jest/globals';
 
-import { Mode } from '../../../src/client/index.js';
+import { internals } from '../../../src/client/internal.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { KubeApiServer } from '../../../src/tools/harness/kube-api-server.js';
 import { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
@@ -28,9 +28,9 @@ async function expectTakeover(...storeOptions: string[]): Promise<void> {
   await (await cluster.activeLeader()).kill();
   await cluster.activeLeader();
   const client = await clientOf(cluster, 60_000);
-  await client.admin.createNamespace('after', Mode.Strong);
-  await (await client.namespace('after')).set('k', 'v');
-  expect((await client.view()).clusterId).toBe(clusterId);
+  await client.admin.namespaces.create('after');
+  await client.namespace('after').set('k', 'v');
+  expect((await internals(client).view()).clusterId).toBe(clusterId);
 }
 
 describeWith('etcd')('with the view in etcd', () => {

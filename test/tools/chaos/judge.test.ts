@@ -6,14 +6,16 @@ import {
   NO_HASH,
   START,
   summed,
+  type WatchedChange,
 } from '../../../src/tools/chaos/ordered/digest.js';
 import { judge } from '../../../src/tools/chaos/ordered/judge.js';
 import type { Written } from '../../../src/tools/chaos/ordered/writer.js';
-import type { OrderedValue, WatchedChange } from '../../../src/client/index.js';
+import type { DetailedEntry } from '../../../src/client/internal.js';
 
-function valueOf(key: string, value: string, modified: number): OrderedValue {
-  const numbers = { created: modified, modified, writes: 1, lease: 0 };
-  return { key: Buffer.from(key), value: Buffer.from(value), ...numbers };
+function valueOf(key: string, value: string, modified: number): DetailedEntry {
+  const numbers = { created: modified, version: modified, writes: 1, lease: 0, ttlMs: 0 };
+  const origin = { epoch: 1, bucket: 0, server: '' };
+  return { key: Buffer.from(key), value: Buffer.from(value), ...numbers, origin };
 }
 
 const FIRST = { revision: 1, changes: [valueOf('00/a', '0.1 1', 1)] };
@@ -22,7 +24,7 @@ const SECOND = {
   changes: [
     valueOf('01/b', '0.2 2', 2),
     valueOf('02/c', '0.2 2', 2),
-    { key: Buffer.from('00/a'), deleted: true as const },
+    { key: Buffer.from('00/a'), deleted: true as const, version: 2 },
   ],
 };
 const THIRD = { revision: 3, changes: [valueOf('00/d', '0.3 1', 3)] };
@@ -38,12 +40,13 @@ const WRITTEN: Written = {
 
 function judged(
   history: readonly WatchedChange[],
-  present: readonly OrderedValue[],
+  present: readonly DetailedEntry[],
 ): ReturnType<typeof judge> {
+  async function* elements() {
+    for (const element of history) yield { ...element, token: '' };
+  }
   const space = {
-    async *watch() {
-      for (const element of history) yield { ...element, token: '' };
-    },
+    watch: () => Promise.resolve(Object.assign(elements(), { token: '' })),
     async *scan() {
       for (const element of present) yield { ...element, token: '' };
     },
@@ -51,7 +54,7 @@ function judged(
   return judge(space, history.at(-1)?.revision ?? 0, [WRITTEN]);
 }
 
-const PRESENT = [SECOND.changes[0], SECOND.changes[1], THIRD.changes[0]] as OrderedValue[];
+const PRESENT = [SECOND.changes[0], SECOND.changes[1], THIRD.changes[0]] as DetailedEntry[];
 
 test('a history with the acknowledged transactions is right, with and without unknown ones', async () => {
   const { positions, tookEffect } = await judged([FIRST, SECOND, THIRD], PRESENT);

@@ -88,7 +88,7 @@ export async function besideBusy(trial: Trial): Promise<Figures> {
   noteEpochs(trial, [cluster.leader]);
   await cluster.settled(3);
   const client = await connect(cluster.clientOptions);
-  trial.defer(() => client.close());
+  trial.defer(() => client.close({ timeoutMs: 0 }));
   const load = await warmLoad(trial, client);
   const before = await cluster.status();
   // The loops also end if this process is killed.

@@ -94,8 +94,8 @@ export class Machines {
     noteEpochs(trial, machines.leaders);
     await Promise.all(booted);
     await machines.whole();
-    const client = await connect({ leader: machines.leaderList });
-    trial.defer(() => client.close());
+    const client = await connect({ addresses: machines.leaderList });
+    trial.defer(() => client.close({ timeoutMs: 0 }));
     return [machines, await warmLoad(trial, client)];
   }
 

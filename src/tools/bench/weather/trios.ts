@@ -1,4 +1,5 @@
 import { connect } from '../../../client/index.js';
+import { internals } from '../../../client/internal.js';
 import type { Forwarder } from '../../chaos/forwarder.js';
 import { EtcdCluster } from '../../harness/etcd-cluster.js';
 import { waitFor } from '../../harness/local-cluster.js';
@@ -60,12 +61,13 @@ export async function startKvs(trial: Trial, { prefix = [], forwarder }: Third):
   // The server that joins last becomes a secondary.
   const third = await cluster.addServer(forwarder?.options);
   const client = await connect(cluster.clientOptions);
-  trial.defer(() => client.close());
-  const whole = () => waitFor('3 replicas', START_MS, async () => isWhole(await client.view(), 3));
+  trial.defer(() => client.close({ timeoutMs: 0 }));
+  const whole = () =>
+    waitFor('3 replicas', START_MS, async () => isWhole(await internals(client).view(), 3));
   await whole();
   const victim: Trio['victim'] = async (role) => {
     await whole();
-    const address = primaryAddress(await client.view());
+    const address = primaryAddress(await internals(client).view());
     const primary = cluster.servers.find(({ listen }) => listen === address) ?? third;
     return chosen(role, primary, third);
   };

@@ -56,8 +56,8 @@ async function write(key: string, value: string): Promise<Attempt> {
 serveTasks(async (task: Task) => {
   switch (task.do) {
     case 'connect': {
-      const client = await connect({ leader: task.leader, timeoutMs: TIMEOUT_MS });
-      space = await client.ordered(task.namespace);
+      const client = await connect({ addresses: task.leader, timeoutMs: TIMEOUT_MS });
+      space = client.namespace(task.namespace, { kind: 'ordered' });
       return null;
     }
     case 'lock':

@@ -1,5 +1,8 @@
-import type { WatchedChange } from '../../../client/index.js';
+import type { DetailedEvent } from '../../../client/internal.js';
 import { murmur3 } from '../../../core/common/hash.js';
+
+/** A transaction, or progress, as a watcher gets it. */
+export type WatchedChange = Omit<DetailedEvent, 'token'>;
 
 /** A hash of 64 bits, as it is sent between processes. */
 export type Hash = readonly [number, number];
@@ -39,8 +42,8 @@ export function textOf({ revision, changes }: WatchedChange): string {
   const parts = changes.map((change) => {
     const key = change.key.toString('latin1');
     if ('deleted' in change) return `${key} deleted`;
-    const { value, created, modified, writes } = change;
-    return `${key} ${value.toString('latin1')} ${created} ${modified} ${writes}`;
+    const { value, created, version, writes } = change;
+    return `${key} ${value.toString('latin1')} ${created} ${version} ${writes}`;
   });
   return `${revision} ${parts.join(' ')}`;
 }

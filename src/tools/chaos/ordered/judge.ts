@@ -1,9 +1,5 @@
-import type {
-  OrderedNamespace,
-  OrderedValue,
-  ReadRangeOptions,
-  WatchedChange,
-} from '../../../client/index.js';
+import type { AtRevision, Range } from '../../../client/index.js';
+import type { DetailedEntry, DetailedNamespace } from '../../../client/internal.js';
 import {
   acknowledgement,
   advanced,
@@ -15,6 +11,7 @@ import {
   START,
   summed,
   textOf,
+  type WatchedChange,
 } from './digest.js';
 import type { Written } from './writer.js';
 
@@ -31,8 +28,8 @@ export interface Verdict {
  * broken.
  */
 export async function judge(
-  space: Pick<OrderedNamespace, 'watch'> & {
-    scan(options: ReadRangeOptions): AsyncIterable<OrderedValue>;
+  space: Pick<DetailedNamespace, 'watch'> & {
+    scan(range: Range, options: AtRevision): AsyncIterable<DetailedEntry>;
   },
   upTo: number,
   written: readonly Written[],
@@ -45,7 +42,7 @@ export async function judge(
   const keys = new Map<string, string>();
   let hash = NO_HASH;
   let acknowledged = 0;
-  for await (const element of space.watch({}, { after: 0 })) {
+  for await (const element of await space.watch({}, { after: 0 })) {
     const { revision, changes } = element;
     const { name, sets } = transactionOf(element);
     // A transaction that took effect twice is not in the set any more, and changes the hash.
@@ -70,7 +67,7 @@ export async function judge(
   const all = positions.get('')!;
   if (all.broken !== null || all.revision !== upTo) throw new Error(`W1: ${JSON.stringify(all)}`);
   compare(written, acknowledged, hash);
-  for await (const value of space.scan({ at: upTo })) {
+  for await (const value of space.scan({}, { at: upTo })) {
     const key = value.key.toString();
     const text = textOf({ revision: 0, changes: [value] });
     if (keys.get(key) !== text) throw new Error(`O1: scan: ${text}, history: ${keys.get(key)}`);

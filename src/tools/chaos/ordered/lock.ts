@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { connect, Mode, type OrderedNamespace } from '../../../client/index.js';
+import { connect, type OrderedNamespace } from '../../../client/index.js';
 import { ClientProcess, sharedMs } from '../../harness/client-process.js';
 import type { LocalCluster } from '../../harness/local-cluster.js';
 import { Latencies } from '../../../cli/workload/latencies.js';
@@ -48,11 +48,11 @@ export async function lockQueue(
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const { leaderAddress: leader } = cluster;
-  const client = await connect({ leader, timeoutMs: TIMEOUT_MS });
+  const client = await connect({ addresses: leader, timeoutMs: TIMEOUT_MS });
   const processes: ClientProcess<Task>[] = [];
   try {
-    await client.admin.createNamespace(NAMESPACE, Mode.Strong, { history: HISTORY });
-    const space = await client.ordered(NAMESPACE);
+    await client.admin.namespaces.create(NAMESPACE, { kind: 'ordered', history: HISTORY });
+    const space = client.namespace(NAMESPACE, { kind: 'ordered' });
     const beganMs = performance.now();
     const start = async (): Promise<void> => {
       while (processes.length < count) {
@@ -72,7 +72,7 @@ export async function lockQueue(
     await new HandOvers(space, queue, ttlMs, say).run(harmAt);
   } finally {
     await Promise.all(processes.map((one) => one.kill()));
-    client.close();
+    await client.close();
   }
 }
 
@@ -83,7 +83,7 @@ async function queueUp(
   ttlMs: number,
 ): Promise<Contender[]> {
   const after = await space.revision();
-  const queued = space.watch({ prefix: QUEUE }, { after });
+  const queued = await space.watch({ prefix: QUEUE }, { after });
   const contenders: Contender[] = [];
   for (const one of processes) {
     const taken = one.ask<Taken | null>({ do: 'lock', name: NAME, ttlMs });
@@ -92,6 +92,7 @@ async function queueUp(
     contenders.push({ process: one, taken });
     await queued.next();
   }
+  await queued.close();
   return contenders;
 }
 

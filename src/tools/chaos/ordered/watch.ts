@@ -1,6 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { connect, Mode, type OrderedNamespace } from '../../../client/index.js';
+import { connect, type OrderedNamespace } from '../../../client/index.js';
+import { internals } from '../../../client/internal.js';
 import { ClientProcess } from '../../harness/client-process.js';
 import type { LocalCluster } from '../../harness/local-cluster.js';
 import { type Position, prefixOf, PREFIXES, START } from './digest.js';
@@ -79,9 +80,9 @@ export async function watchUnderKills(
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const leader = cluster.leaderAddress;
-  const client = await connect({ leader, timeoutMs: TIMEOUT_MS });
-  await client.admin.createNamespace(NAMESPACE, Mode.Strong, { history: HISTORY });
-  const space = await client.ordered(NAMESPACE);
+  const client = await connect({ addresses: leader, timeoutMs: TIMEOUT_MS });
+  await client.admin.namespaces.create(NAMESPACE, { kind: 'ordered', history: HISTORY });
+  const space = internals(client.namespace(NAMESPACE, { kind: 'ordered' })).detailed;
   const watchers = Array.from({ length: count }, (_, number): Watcher => {
     const prefix = number % WATCHES_ALL === 0 ? '' : prefixOf(number % PREFIXES);
     return { prefix, isSlow: number % READS_SLOWLY === 0, position: START };
@@ -140,12 +141,15 @@ export async function watchUnderKills(
     );
   } finally {
     await Promise.all([...groups, ...writers].map((one) => one.kill()));
-    client.close();
+    await client.close();
   }
 }
 
 /** Waits until every watcher has got everything. Returns the newest revision. */
-async function caughtUp(space: OrderedNamespace, groups: readonly Watchers[]): Promise<number> {
+async function caughtUp(
+  space: Pick<OrderedNamespace, 'revision'>,
+  groups: readonly Watchers[],
+): Promise<number> {
   for (;;) {
     // A write whose writer gave up may still take effect.
     const revision = await space.revision();

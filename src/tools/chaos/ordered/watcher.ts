@@ -2,6 +2,7 @@
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { connect } from '../../../client/index.js';
+import { internals } from '../../../client/internal.js';
 import { serveTasks } from '../../harness/client-process.js';
 import { advanced, type Position } from './digest.js';
 
@@ -33,11 +34,11 @@ const positions: Position[] = [];
 let mayPause = true;
 
 async function watch({ leader, namespace, watchers }: Task & { do: 'watch' }): Promise<void> {
-  const client = await connect({ leader, timeoutMs: TIMEOUT_MS });
-  const space = await client.ordered(namespace);
+  const client = await connect({ addresses: leader, timeoutMs: TIMEOUT_MS });
+  const space = internals(client.namespace(namespace, { kind: 'ordered' })).detailed;
   const follow = async ({ prefix, isSlow, position }: Watcher, index: number): Promise<void> => {
     const options = { after: position.revision, progressMs: PROGRESS_MS };
-    for await (const element of space.watch({ prefix }, options)) {
+    for await (const element of await space.watch({ prefix }, options)) {
       const next = advanced(positions[index]!, prefix, element);
       positions[index] = next;
       const isDue = isSlow && next.transactions % SLOW.transactions === 0;

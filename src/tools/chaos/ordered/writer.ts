@@ -86,14 +86,18 @@ class Writer {
     const steps: Action[] = [first, ...others].map((key) => ({ set: key, value }));
     if (deleted !== undefined) steps.push({ delete: deleted });
     const isWrong = kind > 0.97;
-    const modified = kind > 0.94 ? ((await this.space.get(first))?.modified ?? 0) : null;
+    const modified = kind > 0.94 ? ((await this.space.get(first))?.version ?? 0) : null;
     const conditions =
-      modified === null ? [] : [{ key: first, modified: isWrong ? modified + 2 ** 40 : modified }];
+      modified === null ? [] : [{ key: first, version: isWrong ? modified + 2 ** 40 : modified }];
     if (steps.length === 1 && modified === null) {
-      const { revision } = await this.space.set(first, value);
+      const { version: revision } = await this.space.set(first, value);
       return this.count(name, revision, 1, 0);
     }
-    const { succeeded, revision, results } = await this.space.transact({
+    const {
+      succeeded,
+      version: revision,
+      results,
+    } = await this.space.transact({
       if: conditions,
       do: steps,
     });
@@ -122,7 +126,7 @@ function keyOf(): string {
 async function connectTo(leader: string, timeoutMs: number): Promise<KvsClient> {
   for (;;) {
     try {
-      return await connect({ leader, timeoutMs });
+      return await connect({ addresses: leader, timeoutMs });
     } catch (error) {
       if (!(error instanceof KvsError && error.retryable)) throw error;
     }
@@ -134,7 +138,7 @@ serveTasks(async ({ leader, namespace, writers: numbers, transactions }: Task) =
     numbers.map(async (number) => {
       const timeoutMs = TIMEOUTS_MS[number % TIMEOUTS_MS.length]!;
       const client = await connectTo(leader, timeoutMs);
-      return new Writer(await client.ordered(namespace), number, transactions);
+      return new Writer(client.namespace(namespace, { kind: 'ordered' }), number, transactions);
     }),
   );
   await Promise.all(writers.map((writer) => writer.run()));

@@ -1,10 +1,10 @@
-import type { BucketId, Key } from '../core/common/ids.js';
-import { bucketInPool } from '../core/common/hash.js';
-import { LIMITS } from '../core/common/limits.js';
-import { isNamed, namespaceOf, placedPart, plainKey, RESERVED } from '../core/view/namespace.js';
-import type { View } from '../core/view/view.js';
-import { asBuffer } from '../wire/binary.js';
-import { OperationKind, type Result } from '../core/common/operation.js';
+import type { BucketId, Key } from '../../core/common/ids.js';
+import { bucketInPool } from '../../core/common/hash.js';
+import { LIMITS } from '../../core/common/limits.js';
+import { isNamed, namespaceOf, placedPart, plainKey, RESERVED } from '../../core/view/namespace.js';
+import type { View } from '../../core/view/view.js';
+import { asBuffer } from '../../wire/binary.js';
+import { OperationKind, type Result } from '../../core/common/operation.js';
 
 /** Carries out an operation on a bucket. */
 type Ask = (
@@ -46,7 +46,7 @@ export class SnapshotGone extends Error {
 export class LogSnapshot {
   constructor(
     private readonly ask: Ask,
-    private readonly view: () => Promise<View>,
+    private readonly view: () => View,
     /** At least one, in ascending order. */
     readonly buckets: readonly BucketId[],
     readonly number: number,
@@ -54,7 +54,7 @@ export class LogSnapshot {
 
   /** Yields the records in key order. Throws SnapshotGone. */
   async *pages(from: LogCursor = ''): AsyncGenerator<SnapshotPage> {
-    const { parameters } = await this.view();
+    const { parameters } = this.view();
     // The server keeps all buckets of the log, which are in one pool.
     const wanted = new Set(this.buckets.map((bucket) => bucket % parameters.bucketCount));
     const isWanted = (key: Key): boolean => wanted.has(bucketInPool(placedPart(key), parameters));

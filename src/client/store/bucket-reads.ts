@@ -1,27 +1,38 @@
 import { randomInt } from 'node:crypto';
 
-import { Code } from '../core/common/codes.js';
-import type { BucketId, Key, LogId } from '../core/common/ids.js';
-import { keyIn, plainKey } from '../core/view/namespace.js';
-import { OperationKind, type Result } from '../core/common/operation.js';
-import { bucketOf } from '../core/view/key-location.js';
-import type { KeyRange } from '../core/common/ordered.js';
-import { justAfter } from '../core/records/scan-pages.js';
-import { logOf } from '../core/view/log-layout.js';
-import type { View } from '../core/view/view.js';
-import { clock, sleep } from '../runtime/clock.js';
-import { KvsError } from '../runtime/kvs-error.js';
+import { Code } from '../../core/common/codes.js';
+import type { BucketId, Epoch, Key, LogId, Ordinal } from '../../core/common/ids.js';
+import { keyIn, plainKey } from '../../core/view/namespace.js';
+import { type AnsweredRecord, OperationKind, type Result } from '../../core/common/operation.js';
+import { bucketOf } from '../../core/view/key-location.js';
+import type { KeyRange, OrderedRequest } from '../../core/common/ordered.js';
+import { justAfter } from '../../core/records/scan-pages.js';
+import { logOf } from '../../core/view/log-layout.js';
+import type { View } from '../../core/view/view.js';
+import { clock, sleep } from '../../runtime/clock.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import type { Origin } from '../api/entries.js';
 import { LogSnapshot, SnapshotGone } from './log-snapshot.js';
-import {
-  type BucketParts,
-  type ExportedRecord,
-  HashedPages,
-  REGROUP_MS,
-} from './scan/hashed-pages.js';
-import { ScanPosition } from './scan/position.js';
-import { TokenScope } from './token-scope.js';
+import { HashedPages, REGROUP_MS } from '../scan/hashed-pages.js';
+import { ScanPosition } from '../scan/position.js';
+import type { FoundKey } from './store.js';
+import { TokenScope } from '../token-scope.js';
 
-export type { BucketParts, ExportedRecord };
+/** Fields of a bucket operation in addition to its kind and key. */
+export interface BucketParts {
+  readonly bucket: BucketId;
+  /** Most records that a scan returns. */
+  readonly limit?: number;
+  readonly snapshot?: number;
+  /** Beginning of the stored keys that a scan returns. */
+  readonly prefix?: Key;
+  /** End of the range of a count or clear: see `Operation`. */
+  readonly end?: Key;
+  /** The scan reads backwards: see `Operation`. */
+  readonly isReverse?: boolean;
+  readonly keysOnly?: boolean;
+  readonly ordered?: OrderedRequest;
+}
 
 /** Time for which an export or a count waits while logs are split or merged, ms. */
 const REGROUP_WAIT_MS = 30_000;
@@ -29,20 +40,31 @@ const REGROUP_WAIT_MS = 30_000;
 /** Reads whole buckets, for the keys of one namespace. Keys have their stored form. */
 export class BucketReads {
   constructor(
-    /** Number of the namespace; 0: keys without one. */
+    /** Number of the namespace; 0: `default`. */
     readonly namespace: number,
-    readonly view: () => Promise<View>,
+    readonly view: () => View,
     readonly ask: (kind: OperationKind, key: Key, parts: BucketParts) => Promise<Result>,
-    readonly addressOf: (result: Result) => string,
+    private readonly originOf: (epoch: Epoch, bucket: BucketId, server: Ordinal) => Origin,
   ) {}
 
+  /** Returns the same reads with another way to send their requests. */
+  through(ask: BucketReads['ask']): BucketReads {
+    return new BucketReads(this.namespace, this.view, ask, this.originOf);
+  }
+
+  /** Converts a record that `server` has sent. */
+  found({ key, value, version, ttlMs = 0 }: AnsweredRecord, epoch: Epoch, server: Ordinal): FoundKey {
+    const origin = this.originOf(epoch, bucketOf(key, this.view()), server);
+    return { key: plainKey(key), value, version, origin, ttlMs, lineage: null };
+  }
+
   /** Yields the records whose key starts with `prefix`. */
-  async *export(prefix: Key): AsyncGenerator<ExportedRecord> {
+  async *export(prefix: Key): AsyncGenerator<FoundKey> {
     const start = plainKey(prefix);
     const scope = new TokenScope('', this.namespace);
     const position = new ScanPosition({ start, end: justAfter(start) }, {}, false, scope);
     const pages = new HashedPages(this, position, start, REGROUP_WAIT_MS);
-    for (let next: Promise<readonly ExportedRecord[]> | null = pages.fetch(); next !== null;) {
+    for (let next: Promise<readonly FoundKey[]> | null = pages.fetch(); next !== null;) {
       const records = await next;
       next = position.isDone ? null : pages.fetch();
       // The next page may fail before it is awaited, which must not be unhandled.
@@ -55,7 +77,7 @@ export class BucketReads {
   async count(range: KeyRange): Promise<number> {
     const untilMs = clock.now() + REGROUP_WAIT_MS;
     for (;;) {
-      const logs = await this.logs();
+      const logs = this.logs();
       const counts = await Promise.all(
         Array.from(logs, ([log, bucket]) => this.countIn(log, bucket, range)),
       );
@@ -89,17 +111,17 @@ export class BucketReads {
   }
 
   /** Returns the logs that may have keys of the namespace, each with one of its buckets. */
-  async logs(): Promise<Map<LogId, BucketId>> {
-    const buckets = await this.buckets();
-    const view = await this.view();
+  logs(): Map<LogId, BucketId> {
+    const buckets = this.buckets();
+    const view = this.view();
     return new Map(buckets.map((bucket) => [logOf(bucket, view), bucket]));
   }
 
-  /** See `KvsClient.keepLog`. */
+  /** Keeps a snapshot of all strong namespaces in `buckets`, which share a log. */
   async keep(buckets: readonly BucketId[]): Promise<LogSnapshot> {
     const snapshot = randomInt(1, 2 ** 48 - 1);
     const { log } = await this.ask(OperationKind.Keep, '', { bucket: buckets[0]!, snapshot });
-    const { rows } = await this.view();
+    const { rows } = this.view();
     if (buckets.length > 1 && buckets.some((bucket) => rows[bucket]?.log !== log)) {
       throw new SnapshotGone(`bucket ${buckets[0]} no longer shares a log with the other buckets`);
     }
@@ -111,8 +133,8 @@ export class BucketReads {
   }
 
   /** Returns the buckets that may have keys of the namespace. */
-  async buckets(): Promise<BucketId[]> {
-    const view = await this.view();
+  buckets(): BucketId[] {
+    const view = this.view();
     const first = bucketOf(keyIn(this.namespace, ''), view);
     const { bucketCount } = view.parameters;
     const start = first - (first % bucketCount);

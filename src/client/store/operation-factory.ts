@@ -1,27 +1,26 @@
-import type { BucketId, Epoch, Key } from '../core/common/ids.js';
-import { LIMITS } from '../core/common/limits.js';
+import type { BucketId, Key, Version } from '../../core/common/ids.js';
+import { LIMITS } from '../../core/common/limits.js';
 import {
   type ConditionalWrite,
+  ConditionKind,
   isRead,
   isScan,
   Operation,
   type OperationKind,
   type ReadSet,
-} from '../core/common/operation.js';
-import type { OrderedRequest } from '../core/common/ordered.js';
-import { type Context, NO_CONTEXT } from '../core/common/session-context.js';
-import { conditionOf } from './conditions.js';
-import type { Numbering } from './numbering.js';
-import type { WriteOptions } from './types.js';
+} from '../../core/common/operation.js';
+import type { OrderedRequest } from '../../core/common/ordered.js';
+import { type Context, NO_CONTEXT } from '../../core/common/session-context.js';
+import type { CallOptions } from '../api/calls.js';
+import type { Conditions, Expiry } from '../api/namespace.js';
+import type { Connection } from '../connection.js';
 
 /** Fields that only some kinds of operations have. */
-interface OperationParts {
-  readonly ttlMs?: number;
-  readonly timeoutMs?: number;
+export interface OperationParts extends CallOptions, Conditions, Expiry {
   readonly writes?: readonly ConditionalWrite[];
   readonly bucket?: BucketId;
   readonly reads?: ReadSet;
-  readonly context?: Context;
+  readonly context?: Context | undefined;
   readonly snapshot?: number;
   readonly limit?: number;
   readonly prefix?: Key;
@@ -31,26 +30,24 @@ interface OperationParts {
   readonly ordered?: OrderedRequest;
 }
 
-/** Makes the operations of one client. */
+/** Makes the operations of one store. */
 export class OperationFactory {
   /** The context of the last operation. */
   private context = NO_CONTEXT;
 
   constructor(
-    private readonly numbering: Numbering,
-    private readonly timeoutMs: number,
-    /** True if the keys are in a namespace. */
+    private readonly connection: Connection,
+    /** False for the namespace `default`. */
     private readonly isNamed: boolean,
-    /** Returns the epoch of the client's view. */
-    private readonly epoch: () => Epoch,
   ) {}
 
   make(
     kind: OperationKind,
     key: Key,
     value: Uint8Array | null,
-    options: WriteOptions & OperationParts,
+    options: OperationParts,
   ): Operation {
+    const { numbering } = this.connection.router;
     const reads = isRead(kind);
     const [condition, ifVersion] = conditionOf(options);
     const operation = Operation.draft(kind, key);
@@ -58,13 +55,13 @@ export class OperationFactory {
     operation.value = value;
     operation.condition = condition;
     operation.ifVersion = ifVersion;
-    operation.client = this.numbering.id;
-    operation.clientSequence = reads ? 0 : this.numbering.next();
-    operation.resolvedBelow = this.numbering.resolvedBelow;
+    operation.client = numbering.id;
+    operation.clientSequence = reads ? 0 : numbering.next();
+    operation.resolvedBelow = numbering.resolvedBelow;
     operation.writes = options.writes ?? null;
     operation.bucket = options.bucket ?? 0;
     operation.limit = isScan(kind) ? (options.limit ?? LIMITS.scanRecords) : 0;
-    operation.timeoutMs = options.timeoutMs ?? this.timeoutMs;
+    operation.timeoutMs = options.timeoutMs ?? this.connection.timeoutMs;
     operation.reads = options.reads ?? null;
     operation.context = options.context ?? (this.isNamed ? this.viewContext : null);
     operation.ttlMs = options.ttlMs ?? 0;
@@ -78,8 +75,13 @@ export class OperationFactory {
 
   /** Operations on keys of a namespace carry the epoch of the client's view. */
   get viewContext(): Context {
-    const epoch = this.epoch();
+    const epoch = this.connection.views.view?.epoch ?? 0;
     if (this.context.epoch !== epoch) this.context = { ...NO_CONTEXT, epoch };
     return this.context;
   }
+}
+
+export function conditionOf({ ifAbsent, ifVersion }: Conditions): [ConditionKind, Version] {
+  if (ifAbsent === true) return [ConditionKind.IfAbsent, 0];
+  return ifVersion === undefined ? [ConditionKind.None, 0] : [ConditionKind.IfVersion, ifVersion];
 }

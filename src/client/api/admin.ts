@@ -1,0 +1,346 @@
+import type { Bytes, CallOptions, NamespaceKind } from './calls.js';
+
+/**
+ * Administration of a cluster. Changes need an administrator (`NOT_ALLOWED`), and a running view
+ * leader (`UNAVAILABLE`). A refusal changes nothing.
+ */
+export interface Admin {
+  readonly namespaces: NamespaceAdmin;
+  readonly servers: ServerAdmin;
+  readonly users: UserAdmin;
+  readonly tokens: TokenAdmin;
+  readonly shards: ShardAdmin;
+  readonly rebalance: RebalanceAdmin;
+  readonly settings: SettingsAdmin;
+  /** Returns the view leader's report on the cluster. */
+  status(options?: CallOptions): Promise<ClusterStatus>;
+  /** Returns the servers that hold a key, whether or not it exists. */
+  locate(key: Bytes, options?: LocateOptions): Promise<Location>;
+}
+
+/** The result of a command. */
+export interface Applied {
+  /** Number of the configuration of the cluster that has the change. */
+  readonly epoch: number;
+}
+
+export interface DryRunOptions extends CallOptions {
+  /** Changes nothing, and only reports what would happen. */
+  readonly dryRun?: boolean | undefined;
+}
+
+/** The result of a command that moves data. It has been planned; `status` shows the progress. */
+export interface Planned extends Applied {
+  /** What would move. Only with `dryRun`. */
+  readonly preview?: Preview | undefined;
+}
+
+export interface NamespaceAdmin {
+  /**
+   * Creates a namespace. Its name has 1 to 63 of `a-z`, `0-9`, `.`, `_` and `-`. Creating it again
+   * with the same settings changes nothing; other settings fail with `EXISTS`.
+   */
+  create(name: string, options?: NamespaceOptions): Promise<Applied>;
+  /** Deletes a namespace with all its keys. Fails with `NOT_FOUND` if there is none. */
+  delete(name: string, options?: CallOptions): Promise<Applied>;
+  /** Returns the namespaces, beginning with `default`. */
+  list(options?: CallOptions): Promise<NamespaceInfo[]>;
+}
+
+/** An ordered namespace drops former values when they exceed either limit. */
+export interface History {
+  /** Age in ms. Default: one hour. */
+  readonly ms?: number | undefined;
+  /** Size of all values in bytes. Default: 1 GiB. */
+  readonly bytes?: number | undefined;
+}
+
+export interface NamespaceOptions extends CallOptions {
+  /** Default: `hashed`. */
+  readonly kind?: NamespaceKind | undefined;
+  /** Hashed and causal: time to live in ms of values that are written without one; 0: none. */
+  readonly ttlMs?: number | undefined;
+  /** Number of copies, 1 to 16. Default, or 0: as in the whole cluster. */
+  readonly replicas?: number | undefined;
+  /** Ordered: how much history is kept. */
+  readonly history?: History | undefined;
+  /** Hashed: logs replaced values, so that a watch can have the option `previous`. */
+  readonly previous?: boolean | undefined;
+}
+
+/** A namespace with its settings: see `NamespaceOptions`. */
+export interface NamespaceInfo {
+  readonly name: string;
+  readonly kind: NamespaceKind;
+  readonly ttlMs: number;
+  /** The number of copies that is in effect. */
+  readonly replicas: number;
+  readonly history?: { readonly ms: number; readonly bytes: number };
+  /** True if a watch can have the option `previous`. */
+  readonly previous: boolean;
+}
+
+/** Servers are named by their `id`. An unknown one fails with `UNKNOWN_SERVER`. */
+export interface ServerAdmin {
+  /** Moves all data off a server, which serves until that is done. */
+  drain(id: string, options?: DrainOptions): Promise<Drained>;
+  /**
+   * Removes a server that is down (`SERVER_IS_UP`). Fails with `DATA_LOSS` while the server has the
+   * only in-sync copy of a bucket, unless the loss is accepted.
+   */
+  remove(id: string, options?: RemoveOptions): Promise<Removed>;
+  /** Moves all data to exactly these servers, in one change. */
+  choose(ids: readonly string[], options?: DryRunOptions): Promise<Chosen>;
+}
+
+export interface DrainOptions extends CallOptions {
+  /** Ends the drain, so that the server receives data again. */
+  readonly undo?: boolean | undefined;
+}
+
+export interface Drained extends Applied {
+  /** Number of buckets that the server holds now. */
+  readonly buckets: number;
+}
+
+export interface RemoveOptions extends DryRunOptions {
+  /** Such buckets return to the most complete copy on a live server, or become empty. */
+  readonly acceptDataLoss?: boolean | undefined;
+}
+
+export interface Removed extends Planned {
+  /** Number of buckets that had a copy on the server. */
+  readonly buckets: number;
+  /** Number of buckets that become empty. */
+  readonly bucketsLost: number;
+  /** The servers, by id, whose copies take over although they may be older. */
+  readonly older: readonly {
+    readonly server: string;
+    readonly buckets: number;
+    readonly records: number;
+  }[];
+}
+
+export interface Chosen extends Planned {
+  /** Number of copies of buckets to place. */
+  readonly replicas: number;
+}
+
+/** A user is the name in a client certificate, or the name that a token was created for. */
+export interface UserAdmin {
+  /** Returns the users that have permissions or tokens. */
+  list(options?: CallOptions): Promise<User[]>;
+  /** Grants a permission. Granting it again changes nothing. */
+  grant(name: string, permission: Permission, options?: CallOptions): Promise<Applied>;
+  /** Revokes a permission, which must have the namespace and prefix with which it was granted. */
+  revoke(name: string, permission: Permission, options?: CallOptions): Promise<Applied>;
+  /** Removes a user with all its permissions and tokens. */
+  remove(name: string, options?: CallOptions): Promise<Applied>;
+}
+
+/** Rights to the keys of a namespace, or `admin`. A field that is `undefined` is refused. */
+export interface Permission {
+  /** Default: `default`. */
+  readonly namespace?: string;
+  /** Beginning of the keys, at most 256 bytes. Default: all keys. */
+  readonly prefix?: Bytes;
+  readonly read?: boolean;
+  /** Does not include `read`. */
+  readonly write?: boolean;
+  /** Allows everything. It excludes the other fields. */
+  readonly admin?: boolean;
+}
+
+export interface User {
+  readonly name: string;
+  readonly admin: boolean;
+  readonly grants: readonly {
+    readonly namespace: string;
+    readonly prefix: Buffer;
+    readonly read: boolean;
+    readonly write: boolean;
+  }[];
+  /** Oldest first. `expiresMs`: the end in ms since 1970; 0: never. */
+  readonly tokens: readonly { readonly id: string; readonly expiresMs: number }[];
+}
+
+export interface TokenAdmin {
+  /**
+   * Creates a bearer token for a user, which may have 8 (`TOO_MANY`). The cluster stores only its
+   * hash, so it cannot be shown again.
+   */
+  create(user: string, options?: TokenOptions): Promise<string>;
+  /** Ends tokens at once. The user keeps its permissions. */
+  revoke(user: string, options?: RevokeTokenOptions): Promise<Applied>;
+}
+
+export interface TokenOptions extends CallOptions {
+  /** Time in ms until the token expires. Default: never. An explicit `undefined` is refused. */
+  readonly ttlMs?: number;
+}
+
+export interface RevokeTokenOptions extends CallOptions {
+  /** The token as `users.list` names it. Default: all. An explicit `undefined` is refused. */
+  readonly id?: string;
+}
+
+/** For clusters with the placement policy `shards`; others refuse with `NO_SHARDS`. */
+export interface ShardAdmin {
+  /** Returns the shards with their servers. */
+  list(options?: CallOptions): Promise<Shard[]>;
+  /** Adds a server to a shard, whose data it then receives. */
+  addServer(shard: number, id: string, options?: CallOptions): Promise<Applied>;
+  /** Changes the number of shards. Fails with `TOO_FEW_SERVERS` unless each gets two. */
+  resize(shards: number, options?: DryRunOptions): Promise<Planned>;
+  /** Drains the servers of a shard. Its data moves to the other shards. */
+  remove(shard: number, options?: CallOptions): Promise<Applied>;
+}
+
+export interface Shard {
+  /** Its number, from 1 on. */
+  readonly shard: number;
+  readonly members: readonly Pick<ServerStatus, 'id' | 'address' | 'state' | 'records'>[];
+  /** Number of keys. */
+  readonly records: number;
+}
+
+export interface RebalanceAdmin {
+  /** Pauses, resumes or cancels the move of data, or changes its rate. */
+  steer(steering: Steering, options?: CallOptions): Promise<Steered>;
+  /** Returns what would move if servers joined or left. Changes nothing. */
+  preview(servers: PreviewedServers, options?: CallOptions): Promise<Preview>;
+}
+
+/** Absent fields stay as they are. */
+export interface Steering {
+  readonly paused?: boolean | undefined;
+  /** Bytes per second that one server may send; 0: as fast as clients allow. */
+  readonly rateBytes?: number | undefined;
+  /** Returns to the placement before the running change. Moved data moves back. */
+  readonly cancel?: boolean | undefined;
+}
+
+export interface Steered extends Applied {
+  readonly paused: boolean;
+  readonly rateBytes: number;
+}
+
+export interface PreviewedServers {
+  /** Number of servers that would join. */
+  readonly added?: number | undefined;
+  /** Ids of the servers that would leave. */
+  readonly without?: readonly string[] | undefined;
+}
+
+/** Servers are named by the `ordinal` of their status. New ones have higher numbers. */
+export interface Preview {
+  readonly moves: readonly {
+    readonly from: number;
+    readonly to: number;
+    readonly replicas: number;
+    readonly records: number;
+    readonly bytes: number;
+  }[];
+  readonly loads: readonly {
+    readonly server: number;
+    readonly replicasBefore: number;
+    readonly replicasAfter: number;
+    readonly primariesBefore: number;
+    readonly primariesAfter: number;
+  }[];
+  /** The fewest copies of buckets that any plan with these loads would move. */
+  readonly replicasLeast: number;
+  /** Estimated duration at the present rate; 0 if the rate is unlimited. */
+  readonly seconds: number;
+}
+
+export interface SettingsAdmin {
+  /** Returns the settings of the cluster. */
+  get(options?: CallOptions): Promise<Settings>;
+  /** Changes settings. Absent ones stay as they are. */
+  change(
+    settings: { readonly [Name in keyof Settings]?: number | undefined },
+    options?: DryRunOptions,
+  ): Promise<SettingsChanged>;
+}
+
+export interface Settings {
+  /** Number of copies of each key, 1 to 16. */
+  readonly replicas: number;
+  /** Writes are refused while fewer copies are in sync. */
+  readonly minInSync: number;
+  /** Bytes per second that one server may send during a move; 0: as fast as clients allow. */
+  readonly rebalanceRateBytes: number;
+  /** Least delay in ms at which a replica counts as slow; 0: never. */
+  readonly slowAfterMs: number;
+}
+
+export interface SettingsChanged extends Planned {
+  /** The effects for people, one sentence each. */
+  readonly effects: readonly string[];
+}
+
+export interface ClusterStatus {
+  readonly clusterId: string;
+  /** Number of the present configuration. */
+  readonly epoch: number;
+  readonly servers: readonly ServerStatus[];
+  readonly viewLeaders: readonly {
+    readonly id: string;
+    readonly address: string;
+    readonly active: boolean;
+  }[];
+  /** Number of stored records, without their copies. */
+  readonly records: number;
+  /** Number of buckets with fewer copies in sync than they should have. */
+  readonly underReplicated: number;
+  /** Number of buckets without a live copy. */
+  readonly unavailable: number;
+  /** The move of data that is under way, in copies of buckets; null if there is none. */
+  readonly rebalance: {
+    readonly paused: boolean;
+    readonly replicasPlanned: number;
+    readonly replicasMoved: number;
+  } | null;
+  /** What needs the attention of an operator, one sentence each. */
+  readonly warnings: readonly string[];
+}
+
+export interface ServerStatus {
+  /** The identity in the server's data directory. */
+  readonly id: string;
+  /** A small number that is never used again in the cluster. */
+  readonly ordinal: number;
+  /** `HOST:PORT`. */
+  readonly address: string;
+  readonly zone: string;
+  readonly machine: string;
+  /** `replaced`: it stayed down, and its data is copied elsewhere. */
+  readonly state: 'up' | 'down' | 'replaced';
+  /** True if it is to hold no data. */
+  readonly drained: boolean;
+  /** Number of buckets of which it has a copy. */
+  readonly buckets: number;
+  /** Number of buckets of which it is the primary. */
+  readonly primaries: number;
+  /** Number of records on this server. */
+  readonly records: number;
+  /** Size of their keys and values. */
+  readonly bytes: number;
+}
+
+export interface LocateOptions extends CallOptions {
+  /** Default: that of the client. */
+  readonly namespace?: string | undefined;
+}
+
+export interface Location {
+  /** The share of the key space that has the key. */
+  readonly bucket: number;
+  /** Number of the configuration since which these servers hold the bucket. */
+  readonly epoch: number;
+  /** `HOST:PORT` of the server that serves the key. */
+  readonly primary: string;
+  /** `HOST:PORT` of all servers that are in sync, the primary first. */
+  readonly replicas: readonly string[];
+}

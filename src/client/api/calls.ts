@@ -1,0 +1,25 @@
+/**
+ * A string is encoded as UTF-8. A `Uint8Array` that is written as a value is not copied. Do not
+ * change it before the call has settled, nor after an error whose outcome is `unknown`.
+ */
+export type Bytes = string | Uint8Array;
+
+/** The options of every call. */
+export interface CallOptions {
+  /**
+   * Ends the call with `ABORTED`. The outcome of a write that was already sent is `unknown`. A
+   * watch that has begun ends without an error.
+   */
+  readonly signal?: AbortSignal | undefined;
+  /**
+   * Longest wait for the cluster in ms, including retries: 1 to 60 000. Default: that of the
+   * client. A call with many requests, such as a scan, applies it to each of them.
+   */
+  readonly timeoutMs?: number | undefined;
+}
+
+/**
+ * `hashed`: linearizable keys that are spread over all servers. `ordered`: linearizable keys on one
+ * primary, with a history, transactions and leases. `causal`: every replica accepts writes.
+ */
+export type NamespaceKind = 'hashed' | 'ordered' | 'causal';

@@ -1,0 +1,189 @@
+import type { Bytes, CallOptions } from './calls.js';
+import type {
+  Entry,
+  Input,
+  KeyEntry,
+  Range,
+  Scan,
+  ScanOptions,
+  Watch,
+  WatchOptions,
+} from './entries.js';
+import type {
+  GetOptions,
+  Namespace,
+  SetOptions,
+  Write,
+  WriteOptions,
+  Written,
+} from './namespace.js';
+
+export interface AtRevision {
+  /**
+   * Reads the keys as this revision left them. Fails with `COMPACTED` if the history does not go
+   * back that far. Default: the newest revision.
+   */
+  readonly at?: number | undefined;
+}
+
+export interface AfterRevision {
+  /** Begins after this revision. Unlike a token, it cannot detect a replaced namespace. */
+  readonly after?: number | undefined;
+}
+
+export interface WithLease {
+  /**
+   * Deletes the key when this lease ends: a `Lease` or its `id`; 0: none. Fails with `LEASE_ENDED`
+   * if it has ended. It excludes `ttlMs`. An explicit `undefined` is refused.
+   */
+  readonly lease?: Lease | number;
+}
+
+/** A time to live for keys, which is renewed in the background while the client is open. */
+export interface Lease extends AsyncDisposable {
+  readonly id: number;
+  /** Time in ms from the last renewal to the end. */
+  readonly ttlMs: number;
+  /** False when the lease may have ended, also if the event loop was blocked. */
+  readonly held: boolean;
+  /** Aborted when the lease may have ended, and when it is revoked or abandoned. */
+  readonly signal: AbortSignal;
+  /** Ends the lease, and resolves when its keys are deleted. `await using` ignores an outage. */
+  revoke(options?: CallOptions): Promise<void>;
+  /** Stops the renewals. The lease ends after `ttlMs`, unless a process resumes it. */
+  abandon(): void;
+}
+
+/** A lease as its server sees it. */
+export interface LeaseInfo {
+  readonly id: number;
+  readonly ttlMs: number;
+  /** Time in ms after which the lease ends if it is not renewed. */
+  readonly remainingMs: number;
+  /** Number of keys that the lease holds. */
+  readonly keys: number;
+}
+
+/** What a field must be greater than, less than, or different from. All given ones must hold. */
+export interface Bounds<T> {
+  readonly greater?: T;
+  readonly less?: T;
+  readonly not?: T;
+}
+
+/**
+ * A condition on every key of a range. An absent key and an empty range have the numbers 0, and no
+ * comparison of their value holds. A field that is `undefined` is refused.
+ */
+export interface Condition<V = Buffer> extends Range {
+  /** Whether the range has any key. */
+  readonly exists?: boolean;
+  /** The value is compared byte by byte. A `json` handle only compares for equality. */
+  readonly value?: Input<V> | ([V] extends [Buffer | string] ? Bounds<Input<V>> : never);
+  readonly version?: number | Bounds<number>;
+  /** The revision that created the key. */
+  readonly created?: number | Bounds<number>;
+  /** The number of writes since the key was created. */
+  readonly writes?: number | Bounds<number>;
+  /** The id of the key's lease; 0: none. */
+  readonly lease?: number | Bounds<number>;
+}
+
+/** One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. */
+export type Action<V = Buffer> =
+  | { readonly get: Bytes }
+  | { readonly read: Range }
+  | (WithLease & {
+      readonly set: Bytes;
+      readonly value: Input<V>;
+      readonly ttlMs?: number | undefined;
+    })
+  | { readonly delete: Bytes }
+  | { readonly deleteAll: Range };
+
+/** At most 256 conditions and steps, which read and write 3 MiB and change 10,000 keys. */
+export interface Transaction<V = Buffer> {
+  /** The conditions. Default: none. */
+  readonly if?: readonly Condition<V>[];
+  /** The steps that run if all conditions hold. Each sees the changes of earlier ones. */
+  readonly do: readonly Action<V>[];
+  /** The steps that run otherwise. */
+  readonly else?: readonly Action<V>[] | undefined;
+}
+
+/** An entry with the other fields that conditions compare. */
+export interface TransactionEntry<V = Buffer> extends Entry<V> {
+  /** The revision that created the key. */
+  readonly created: number;
+  /** The number of writes since the key was created. */
+  readonly writes: number;
+  /** The id of the key's lease; 0: none. */
+  readonly lease: number;
+}
+
+export interface TransactionResult<V = Buffer> {
+  /** True if all conditions held, so `do` ran. */
+  readonly succeeded: boolean;
+  /** The version of the written keys, or the newest revision if nothing changed. */
+  readonly version: number;
+  /**
+   * For each step that ran, the entries that it read, replaced or deleted. A `value` that the
+   * handle cannot decode throws `UNDECODABLE` when it is used.
+   */
+  readonly results: readonly (readonly TransactionEntry<V>[])[];
+}
+
+/**
+ * A namespace whose writes are numbered 1, 2, 3, …: its revisions. It keeps a history, and has
+ * transactions with conditions, and leases. A time to live is a lease that is not renewed. In other
+ * kinds of namespace, the additional methods and options fail with `INVALID`.
+ */
+export interface OrderedNamespace<V = Buffer> extends Namespace<V> {
+  /** As in `Namespace`, with the option `at`. */
+  get(key: Bytes, options?: GetOptions & AtRevision): Promise<Entry<V> | null>;
+  /** As in `Namespace`, with the option `at`. */
+  getr(keys: readonly Bytes[], options?: CallOptions & AtRevision): Promise<(Entry<V> | null)[]>;
+  /** As in `Namespace`, with the option `lease`. */
+  set(key: Bytes, value: Input<V>, options?: SetOptions & WithLease): Promise<Written>;
+  /** As in `Namespace`; each write may have a `lease`. */
+  setr(writes: readonly Write<V, WithLease>[], options?: WriteOptions): Promise<Written>;
+  /** As in `Namespace`, with the option `at`. */
+  scan(
+    range?: Range,
+    options?: ScanOptions & AtRevision & { readonly keysOnly?: false | undefined },
+  ): Scan<Entry<V>>;
+  /** With `keysOnly`, the entries have no values. */
+  scan(range: Range | undefined, options: ScanOptions & AtRevision): Scan<KeyEntry<V>>;
+  /** As in `Namespace`, with the option `at`. */
+  count(range?: Range, options?: CallOptions & AtRevision): Promise<number>;
+  /** As in `Namespace`, with the option `after`. Each element is one whole transaction. */
+  watch(range?: Range, options?: WatchOptions & AfterRevision): Promise<Watch<V>>;
+  /** See `Namespace.json`. */
+  json<T = unknown>(prefix?: Bytes): OrderedNamespace<T>;
+  /** See `Namespace.text`. */
+  text(prefix?: Bytes): OrderedNamespace<string>;
+
+  /**
+   * Runs `do` if all conditions hold, and otherwise `else`, atomically. If the lock in `under` is
+   * lost, neither branch runs.
+   */
+  transact(transaction: Transaction<V>, options?: WriteOptions): Promise<TransactionResult<V>>;
+
+  /** Returns the newest revision: the version of the last write; 0 in a new namespace. */
+  revision(options?: CallOptions): Promise<number>;
+
+  /** Drops the history before a revision. Needs the permission to write every key. */
+  compact(revision: number, options?: CallOptions): Promise<void>;
+
+  /** Grants a lease with a time to live in ms, and renews it in the background. */
+  lease(ttlMs: number, options?: CallOptions): Promise<Lease>;
+
+  /** Renews a lease of any process from now on. Fails with `LEASE_ENDED` if it has ended. */
+  resumeLease(id: number, options?: CallOptions): Promise<Lease>;
+
+  /** Returns the state of a lease without renewing it; null if it has ended. */
+  inspectLease(id: number, options?: CallOptions): Promise<LeaseInfo | null>;
+
+  /** Yields all leases of the namespace. Needs the permission to write every key. */
+  leases(options?: CallOptions): AsyncGenerator<LeaseInfo, void>;
+}

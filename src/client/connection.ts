@@ -1,0 +1,207 @@
+import { tracingChannel } from 'node:diagnostics_channel';
+
+import { Code } from '../core/common/codes.js';
+import type { BucketId, Epoch, Ordinal } from '../core/common/ids.js';
+import { type Operation, refused, type Result } from '../core/common/operation.js';
+import { objection } from '../core/view/validate-operation.js';
+import { NO_VIEW } from '../core/view/view.js';
+import { clock } from '../runtime/clock.js';
+import { deferred } from '../runtime/deferred.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import type { CallOptions } from './api/calls.js';
+import type { TracedCall } from './api/client.js';
+import type { Origin } from './api/entries.js';
+import { ConnectionEvents } from './connection-events.js';
+import type { ResultReceiver, Router } from './router.js';
+import { abortedError, onAbort } from './signals.js';
+import { closedError, type ViewSource } from './view-source.js';
+
+const CALLS = tracingChannel<unknown, TracedCall>('kvs:call');
+
+/** What all handles of a client share: the calls under way, and their end. */
+export class Connection {
+  readonly events: ConnectionEvents;
+  /** Called when `close` begins. Each ends a watch or a wait. */
+  readonly onClosing = new Set<() => void>();
+  /** Called when the calls under way have ended. Each releases a lock, and does not reject. */
+  readonly onIdle = new Set<() => Promise<void>>();
+  /** Called when the connection has closed. */
+  readonly onClosed = new Set<() => void>();
+  private isClosing = false;
+  private isEnded = false;
+  private isUnref = false;
+  /** Number of calls and requests that `close` waits for. */
+  private pending = 0;
+  private whenIdle: (() => void) | null = null;
+  private readonly ended = deferred<void>();
+  /** By bucket, so that a read allocates none. */
+  private origins: ({ readonly server: Ordinal; readonly origin: Origin } | undefined)[] = [];
+
+  constructor(
+    readonly views: ViewSource,
+    readonly router: Router,
+    /** The default timeout of calls. */
+    readonly timeoutMs: number,
+  ) {
+    this.events = new ConnectionEvents(views);
+    views.watch((view) => {
+      this.origins = [];
+      router.onView(view);
+    });
+  }
+
+  /** True if a call that is one request needs no `call` around it. */
+  get isDirect(): boolean {
+    return !this.isClosing && !CALLS.hasSubscribers;
+  }
+
+  /** Throws `CLOSED` once `close` was called. */
+  assertOpen(): void {
+    if (this.isClosing) throw closedError();
+  }
+
+  /** Runs a public call: `close` waits for it, it is traced, and its error gets a stack. */
+  async call<T>(trace: () => TracedCall, work: () => Promise<T>): Promise<T> {
+    this.assertOpen();
+    this.enter();
+    try {
+      return await (CALLS.hasSubscribers ? CALLS.tracePromise(work, trace()) : work());
+    } catch (error) {
+      throw withCaller(error);
+    } finally {
+      this.leave();
+    }
+  }
+
+  /** Sends an operation with a single promise. Rejects unless the code of the result is Ok. */
+  send<T>(
+    operation: Operation,
+    signal: AbortSignal | undefined,
+    read: (result: Result) => T,
+  ): Promise<T> {
+    return new Promise((resolve) => {
+      if (this.isEnded) throw closedError();
+      const request = new Request(this, operation, signal, read, resolve);
+      const problem = objection(operation, NO_VIEW);
+      if (problem !== null) request.done(refused(problem.code, problem.detail));
+      else if (signal?.aborted === true) request.done(refused(Code.Unavailable, ''));
+      else {
+        const number = this.router.submit(operation, request);
+        if (signal !== undefined) request.stop = onAbort(signal, () => this.router.abort(number));
+      }
+    });
+  }
+
+  enter(): void {
+    if (this.pending++ === 0 && this.isUnref) this.views.keepAlive.ref();
+  }
+
+  leave(): void {
+    if (--this.pending > 0) return;
+    if (this.isUnref) this.views.keepAlive.unref();
+    this.whenIdle?.();
+  }
+
+  originOf(epoch: Epoch, bucket: BucketId, server: Ordinal): Origin {
+    const known = this.origins[bucket];
+    if (known?.server === server && known.origin.epoch === epoch) return known.origin;
+    const address = this.views.view?.members.get(server)?.address ?? `server ${server}`;
+    const origin = Object.freeze({ epoch, bucket, server: address });
+    this.origins[bucket] = { server, origin };
+    return origin;
+  }
+
+  unref(): void {
+    this.isUnref = true;
+    this.router.unref();
+    if (this.pending === 0) this.views.keepAlive.unref();
+  }
+
+  /** See `KvsClient.close`. */
+  async close({ timeoutMs, signal }: CallOptions): Promise<void> {
+    const end = (): void => this.end();
+    if (!this.isClosing) void this.shutDown();
+    if (timeoutMs === 0 || signal?.aborted === true) end();
+    const timer = timeoutMs === undefined ? null : clock.setTimeout(end, timeoutMs);
+    await this.ended.promise.finally(onAbort(signal, end));
+    clock.clear(timer);
+  }
+
+  private async shutDown(): Promise<void> {
+    this.isClosing = true;
+    this.events.stop();
+    for (const call of this.onClosing) call();
+    if (this.pending > 0) await new Promise<void>((resolve) => (this.whenIdle = resolve));
+    if (this.onIdle.size > 0) await Promise.all(Array.from(this.onIdle, (call) => call()));
+    this.end();
+  }
+
+  private end(): void {
+    if (this.isEnded) return;
+    this.isEnded = true;
+    this.router.close();
+    this.views.close();
+    this.ended.resolve();
+    for (const call of this.onClosed) call();
+    this.events.emit('close');
+  }
+}
+
+/** The promise of one operation. */
+class Request<T> implements ResultReceiver {
+  /** Stops listening to the signal. */
+  stop: (() => void) | null = null;
+  /** False for the requests that watches, locks and leases make in the background. */
+  private readonly isAwaited: boolean;
+
+  constructor(
+    private readonly connection: Connection,
+    private readonly operation: Operation,
+    private readonly signal: AbortSignal | undefined,
+    private readonly read: (result: Result) => T,
+    private readonly resolve: (value: T | Promise<never>) => void,
+  ) {
+    const { ordered } = operation;
+    this.isAwaited = ordered === null || !(ordered.type === 'renew' || 'waitMs' in ordered);
+    if (this.isAwaited) connection.enter();
+  }
+
+  done(result: Result): void {
+    const { connection } = this;
+    connection.router.numbering.resolve(this.operation.clientSequence);
+    this.stop?.();
+    try {
+      this.resolve(result.code === Code.Ok ? this.read(result) : this.refusal(result));
+    } catch (error) {
+      this.resolve(failing(() => withCaller(error)));
+    }
+    if (this.isAwaited) connection.leave();
+  }
+
+  private refusal(result: Result): Promise<never> {
+    const { signal } = this;
+    const isUnknown = result.code === Code.OutcomeUnknown;
+    if (signal?.aborted === true) return failing(() => abortedError(signal, isUnknown));
+    if (isUnknown || result.code === Code.Unavailable) this.connection.events.check();
+    return failing(() => KvsError.ofResult(result));
+  }
+}
+
+/**
+ * Returns a promise that rejects with a new error. V8 adds the functions that await a promise to
+ * the stack of an error that a reaction to it creates, so no successful call pays for a stack. The
+ * first reaction leaves time for the promise of the call to adopt this one.
+ */
+function failing(create: () => unknown): Promise<never> {
+  return Promise.resolve()
+    .then(() => undefined)
+    .then(() => {
+      throw create();
+    });
+}
+
+/** Gives an error of the library the stack of the present function, with those that await it. */
+export function withCaller(error: unknown): unknown {
+  if (error instanceof KvsError) Error.captureStackTrace(error, withCaller);
+  return error;
+}

@@ -1,0 +1,144 @@
+import { isUtf8 } from 'node:buffer';
+
+import type { Key } from '../core/common/ids.js';
+import type { KeyRange, KeyVersion } from '../core/common/ordered.js';
+import { justAfter } from '../core/records/scan-pages.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import { asBuffer, fromBinary } from '../wire/binary.js';
+import type { Bytes } from './api/calls.js';
+import type { Range } from './api/entries.js';
+import { check, isAscii, keyFrom, refuse, refused, TEXT, valueFrom } from './arguments.js';
+import { rangeOfKey } from './ordered/ordered-store.js';
+import type { ChangeBatch, FoundKey } from './store/store.js';
+
+/** The values of a handle. `detailed` is `bytes` for our own tools: see `internal.ts`. */
+export type Encoding = 'bytes' | 'text' | 'json' | 'detailed';
+
+/** Converts between the keys and values of a handle and those of its store. */
+export class HandleFormat {
+  readonly isDetailed: boolean;
+  /** True if an object can be a value. */
+  readonly hasObjects: boolean;
+
+  constructor(
+    private readonly encoding: Encoding,
+    private readonly prefix: Key = '',
+  ) {
+    this.isDetailed = encoding === 'detailed';
+    this.hasObjects = encoding === 'json';
+  }
+
+  nested(encoding: Encoding, prefix: Bytes): HandleFormat {
+    return new HandleFormat(encoding, this.key(prefix, 'prefix'));
+  }
+
+  /** Returns the key in the store. Throws for a wrong argument, which is called `name`. */
+  key(key: Bytes, name?: string): Key {
+    return this.prefix + keyFrom(key, name);
+  }
+
+  range({ key, prefix, start = '', end = '' }: Range): KeyRange {
+    if (key !== undefined) return rangeOfKey(this.key(key));
+    const first = this.key(prefix ?? start);
+    if (prefix !== undefined) return { start: first, end: justAfter(first) };
+    return { start: first, end: end.length === 0 ? justAfter(this.prefix) : this.key(end) };
+  }
+
+  /** Returns a key of the store as the caller gets it. */
+  shown(stored: Key): string | Buffer {
+    const key = stored.slice(this.prefix.length);
+    return this.isDetailed ? fromBinary(key) : textOrBytes(key);
+  }
+
+  /** Throws for a wrong argument, which is called `name`. */
+  encode(value: unknown, name = 'value'): Uint8Array {
+    if (this.encoding === 'json') return Buffer.from(jsonOf(value, name));
+    if (this.encoding === 'text') check(name, value, TEXT);
+    return valueFrom(value as Bytes, name);
+  }
+
+  /** Throws `UNDECODABLE`. The error has no part of the value, which may be secret. */
+  decode(value: Uint8Array | null, key: Key): unknown {
+    const { encoding } = this;
+    const bytes = asBuffer(value);
+    if (encoding === 'bytes' || encoding === 'detailed') return bytes;
+    if (!isUtf8(bytes)) throw undecodable(key, 'UTF-8 text');
+    try {
+      return encoding === 'text' ? bytes.toString() : JSON.parse(bytes.toString());
+    } catch {
+      throw undecodable(key, 'JSON');
+    }
+  }
+
+  /** Returns the `Entry` of a key. */
+  entry(found: FoundKey, keysOnly = false): object {
+    const { version, origin } = found;
+    const key = this.shown(found.key);
+    const entry = keysOnly
+      ? { key, version, origin }
+      : { key, value: this.decode(found.value, found.key), version, origin };
+    return this.isDetailed ? { ...entry, ttlMs: found.ttlMs, ...lineageOf(found.lineage) } : entry;
+  }
+
+  /**
+   * Returns the `TransactionEntry` of a key. A value that cannot be decoded throws only when it is
+   * used, because the caller must learn that its transaction took effect.
+   */
+  result(found: FoundKey): object {
+    try {
+      return { ...this.entry(found), ...lineageOf(found.lineage) };
+    } catch {
+      const get = (): unknown => this.decode(found.value, found.key);
+      const rest = { ...this.entry(found, true), ...lineageOf(found.lineage) };
+      return Object.defineProperty(rest, 'value', { get });
+    }
+  }
+
+  /** Returns the `WatchEvent` of a batch. */
+  event({ versions, previous = [], token, revision = 0 }: ChangeBatch): object {
+    const replaced = new Map(previous.map((one) => [one.key, one]));
+    const changes = versions.map((one) => {
+      const key = this.shown(one.key);
+      const before = replaced.get(one.key);
+      const now = one.value === null ? { deleted: true, version: one.modified } : this.state(one);
+      return { key, ...now, ...(before && { previous: this.state(before) }) };
+    });
+    return this.isDetailed ? { changes, token, revision } : { changes, token };
+  }
+
+  private state(version: KeyVersion): object {
+    const state = { value: this.decode(version.value, version.key), version: version.modified };
+    return this.isDetailed ? { ...state, ...lineageOf(version) } : state;
+  }
+}
+
+/** Returns the fields that a `TransactionEntry` has beside those of an `Entry`. */
+function lineageOf(lineage: FoundKey['lineage']): object {
+  const { created = 0, writes = 0, lease = 0 } = lineage ?? {};
+  return { created, writes, lease };
+}
+
+/** Returns a key as a string if its bytes are UTF-8. */
+export function textOrBytes(key: Key): string | Buffer {
+  if (isAscii(key)) return key;
+  const bytes = fromBinary(key);
+  return isUtf8(bytes) ? bytes.toString() : bytes;
+}
+
+function jsonOf(value: unknown, name: string): string {
+  const accepted = 'what JSON.stringify converts';
+  let text: string | undefined;
+  try {
+    text = JSON.stringify(value);
+  } catch {
+    refuse(name, { path: '', is: 'has a cycle, a bigint, or a toJSON that throws', accepted });
+  }
+  return text ?? refuse(name, refused(value, accepted));
+}
+
+function undecodable(key: Key, expected: string): KvsError {
+  const shown = textOrBytes(key);
+  const name = typeof shown === 'string' ? JSON.stringify(shown) : `0x${shown.toString('hex')}`;
+  const hint = 'read it with a handle of bytes, overwrite it, or choose a prefix without it';
+  return KvsError.ofProcess('UNDECODABLE', `the value of the key ${name} is not ${expected}`, hint);
+}

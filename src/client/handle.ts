@@ -1,0 +1,487 @@
+import { hostname } from 'node:os';
+import process from 'node:process';
+
+import { Code } from '../core/common/codes.js';
+import type { Key } from '../core/common/ids.js';
+import type { Result } from '../core/common/operation.js';
+import type { LeaseStatus } from '../core/common/ordered.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import { asBuffer } from '../wire/binary.js';
+import type { Bytes, CallOptions } from './api/calls.js';
+import type { CausalNamespace, CausalSession } from './api/causal.js';
+import type { Range, ScanOptions, WatchOptions } from './api/entries.js';
+import type { Holder, LockOptions } from './api/locks.js';
+import { type AddOptions, type Cleared, DELETE, type Sum, type Write } from './api/namespace.js';
+import type {
+  AfterRevision,
+  AtRevision,
+  LeaseInfo,
+  OrderedNamespace,
+  Transaction,
+} from './api/ordered.js';
+import {
+  type ArgumentCheck,
+  CALL_OPTIONS,
+  check,
+  checkCount,
+  FUNCTION,
+  NONE,
+  TEXT,
+} from './arguments.js';
+import { Binding } from './store/binding.js';
+import type { Connection } from './connection.js';
+import { type HandleFormat, textOrBytes } from './handle-format.js';
+import * as accepted from './options.js';
+import type { Lease } from './ordered/lease.js';
+import { holdersOf, Lock } from './ordered/lock.js';
+import { lockStoreOf } from './ordered/lock-space.js';
+import { OrderedStore } from './ordered/ordered-store.js';
+import { requestOf } from './ordered/requests.js';
+import { readAndWrite } from './store/retries.js';
+import { Paged } from './scan/paged.js';
+import { untilAborted } from './signals.js';
+import type { ChangeBatch, Fenced, FoundKey, KeyOptions, KeyWrite, KeyReadOptions, Store } from './store/store.js';
+import { OpenWatch } from './watch/open-watch.js';
+
+type Method = keyof OrderedNamespace | keyof CausalNamespace | keyof CausalSession;
+
+const OF_CAUSAL: ReadonlySet<Method> = new Set(['get', 'set', 'delete', 'scan', 'count', 'ttl']);
+const ONLY_ORDERED = ['at', 'after', 'lease'] as const;
+
+/**
+ * The handle of a namespace of any kind; `api/` has its types and its documentation. Each method
+ * checks its arguments, converts them with the format, and calls the store. `get`, `set` and
+ * `delete` are not async, because a second promise would cost a fifth of the whole call.
+ */
+export class Handle implements Record<Method, unknown> {
+  protected readonly connection: Connection;
+
+  constructor(
+    readonly binding: Binding,
+    readonly format: HandleFormat,
+  ) {
+    this.connection = binding.stores.connection;
+  }
+
+  get(key: Bytes, options: KeyReadOptions = NONE): Promise<object | null> {
+    try {
+      const name = this.format.key(key);
+      checkLast(arguments.length, 2, options, accepted.GET_OPTIONS);
+      const read = (result: Result): object | null => this.entryOf(name, result);
+      const store = this.direct(options);
+      if (store !== null) return store.get(name, options, read);
+      return this.call('get', name, options, (found, left) => found.get(name, left, read));
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  set(key: Bytes, value: unknown, options: KeyOptions = NONE): Promise<object> {
+    try {
+      const name = this.format.key(key);
+      const bytes = this.format.encode(value);
+      checkLast(arguments.length, 3, options, accepted.SET_OPTIONS);
+      return this.write('set', name, bytes, options);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  delete(key: Bytes, options: KeyOptions = NONE): Promise<object> {
+    try {
+      const name = this.format.key(key);
+      checkLast(arguments.length, 2, options, accepted.DELETE_OPTIONS);
+      return this.write('delete', name, null, options);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  async getr(keys: readonly Bytes[], options: KeyReadOptions = NONE): Promise<(object | null)[]> {
+    check('keys', keys, accepted.KEYS);
+    checkLast(arguments.length, 2, options, accepted.READ_OPTIONS);
+    const { format } = this;
+    const names = keys.map((key) => format.key(key));
+    return this.call('getr', null, options, async (store, left) => {
+      const found = names.length === 0 ? [] : await store.getr([...new Set(names)], left);
+      const byKey = new Map(found.map((one) => [one.key, one]));
+      return names.map((name) => (byKey.has(name) ? format.entry(byKey.get(name)!) : null));
+    });
+  }
+
+  async setr(writes: readonly Write<unknown>[], options: Fenced = NONE): Promise<object> {
+    check('writes', writes, accepted.WRITES);
+    checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
+    const { format } = this;
+    const list = writes.map((write, at): KeyWrite => {
+      const value = write.delete ? null : format.encode(write.value, `writes[${at}].value`);
+      return { ...write, key: format.key(write.key), value };
+    });
+    return this.call('setr', null, options, async (store, left) => {
+      if (list.some(({ lease }) => lease !== undefined)) ordered(store, 'the option `lease`');
+      if (list.length === 0) return { version: 0 };
+      const committed = await store.setr(list, left);
+      return format.isDetailed ? committed : { version: committed.version };
+    });
+  }
+
+  async update(
+    key: Bytes,
+    change: (value: unknown) => unknown,
+    options: KeyOptions = NONE,
+  ): Promise<object | null> {
+    const { format } = this;
+    const name = format.key(key);
+    check('change', change, FUNCTION);
+    checkLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
+    return this.call('update', name, options, (store, left) =>
+      readAndWrite(store, name, left, this.connection.timeoutMs, async (before, write) => {
+        // A copy, because `change` may modify its argument and still decline.
+        const old = before.found
+          ? format.decode(Buffer.from(asBuffer(before.value)), name)
+          : undefined;
+        const wanted = await untilAborted(Promise.resolve(change(old)), options.signal);
+        if (wanted === undefined) return this.entryOf(name, before);
+        const value = wanted === DELETE ? null : format.encode(wanted, 'the result of change');
+        const version = await write(value, options.ttlMs);
+        return value && format.entry({ ...this.foundOf(name, before), value, version });
+      }),
+    );
+  }
+
+  async clear(range: Range | { readonly all: true }, options: Fenced = NONE): Promise<Cleared> {
+    check('range', range, accepted.CLEARED);
+    checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
+    const keys = this.format.range(range as Range);
+    return this.call('clear', null, options, async (store) => {
+      let deleted = 0;
+      try {
+        await store.clear(keys, options, (count) => (deleted += count));
+      } catch (error) {
+        if (deleted === 0 || !(error instanceof KvsError)) throw error;
+        const { code, message, hint, exitCode, retryable, cause } = error;
+        const why = `${message}; ${deleted} keys were deleted before`;
+        throw new KvsError(code, why, hint, exitCode, retryable, 'unknown', cause);
+      }
+      return { deleted };
+    });
+  }
+
+  async add(key: Bytes, amount = 1, options: Fenced & AddOptions = NONE): Promise<Sum> {
+    const name = this.format.key(key);
+    check('amount', amount, accepted.AMOUNT);
+    checkLast(arguments.length, 3, options, accepted.ADD_OPTIONS);
+    const { ttlIfNewMs = 0 } = options;
+    return this.call('add', name, options, (store, left) =>
+      store.add(name, amount, ttlIfNewMs, left),
+    );
+  }
+
+  async expire(key: Bytes, ttlMs: number | null, options: Fenced = NONE): Promise<boolean> {
+    const name = this.format.key(key);
+    if (ttlMs !== null) check('ttlMs', ttlMs, accepted.LIFE_MS);
+    checkLast(arguments.length, 3, options, accepted.WRITE_OPTIONS);
+    return this.call('expire', name, options, (store, left) =>
+      store.expire(name, ttlMs ?? 0, left),
+    );
+  }
+
+  async ttl(key: Bytes, options: CallOptions = NONE): Promise<number | null> {
+    const name = this.format.key(key);
+    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    return this.call('ttl', name, options, (store, left) => {
+      return store.get(name, { ...left, keysOnly: true }, (one) => (one.found ? one.ttlMs : null));
+    });
+  }
+
+  scan(range: Range = NONE, options: ScanOptions & AtRevision = NONE): Paged<object> {
+    const { format } = this;
+    try {
+      check('range', range, accepted.RANGE);
+      checkLast(arguments.length, 2, options, accepted.SCAN_OPTIONS);
+      const keys = format.range(range);
+      // Pages are fetched later, and the caller may change its object meanwhile.
+      const own = { ...options };
+      return new Paged(
+        (work) => this.call('scan', null, own, (store) => work(() => store.scan(keys, own))),
+        (found) => format.entry(found, own.keysOnly),
+        own.cursor ?? '',
+      );
+    } catch (error) {
+      return new Paged(() => Promise.reject(error), Object, '');
+    }
+  }
+
+  async count(range: Range = NONE, options: KeyReadOptions = NONE): Promise<number> {
+    check('range', range, accepted.RANGE);
+    checkLast(arguments.length, 2, options, accepted.READ_OPTIONS);
+    const keys = this.format.range(range);
+    return this.call('count', null, options, (store, left) => store.count(keys, left));
+  }
+
+  async watch(range: Range = NONE, options: WatchOptions & AfterRevision = NONE): Promise<object> {
+    check('range', range, accepted.RANGE);
+    checkLast(arguments.length, 2, options, accepted.WATCH_OPTIONS);
+    const keys = this.format.range(range);
+    return this.call('watch', null, options, async (store) => {
+      const open = (signal: AbortSignal) => store.watch(keys, { ...options, signal });
+      const convert = (batch: ChangeBatch): object => {
+        const event = this.format.event(batch);
+        watch.token = batch.token;
+        return event;
+      };
+      const elements = new OpenWatch(this.connection, options.signal, open, convert);
+      const watch = Object.assign(elements, { token: '' });
+      await watch.begin();
+      return watch;
+    });
+  }
+
+  async lock(name: Bytes, options: LockOptions = NONE): Promise<Lock> {
+    check('name', name, accepted.LOCK_NAME);
+    checkLast(arguments.length, 2, options, accepted.LOCK_OPTIONS);
+    return this.take('lock', name, options);
+  }
+
+  async withLock(
+    name: Bytes,
+    work: (lock: Lock) => unknown,
+    options: LockOptions = NONE,
+  ): Promise<unknown> {
+    check('name', name, accepted.LOCK_NAME);
+    check('work', work, FUNCTION);
+    checkLast(arguments.length, 3, options, accepted.LOCK_OPTIONS);
+    const lock = await this.take('withLock', name, options);
+    try {
+      return await (lock.work = work(lock));
+    } finally {
+      // The caller needs the outcome of the work. A lock that is not released expires.
+      await lock.release().catch(() => undefined);
+    }
+  }
+
+  async *observe(name: Bytes, options: CallOptions = NONE): AsyncGenerator<Holder<unknown> | null> {
+    check('name', name, accepted.LOCK_NAME);
+    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    const { binding, connection, format } = this;
+    const key = format.key(name);
+    yield* await this.call('observe', key, options, async (store) => {
+      const locks = await lockStoreOf(store, binding.stores, options);
+      return new OpenWatch(
+        connection,
+        options.signal,
+        (signal) => holdersOf(locks, key, { ...options, signal }),
+        (first) => first && { value: format.decode(first.value, first.key), token: first.created },
+      );
+    });
+  }
+
+  json(prefix: Bytes = ''): Handle {
+    checkCount(arguments.length, 1);
+    return this.derived(this.format.nested('json', prefix));
+  }
+
+  text(prefix: Bytes = ''): Handle {
+    checkCount(arguments.length, 1);
+    return this.derived(this.format.nested('text', prefix));
+  }
+
+  session(token = ''): Handle {
+    checkCount(arguments.length, 1);
+    check('token', token, TEXT);
+    const { binding: parent, format } = this;
+    return new Handle(new Binding(parent.stores, parent.name, 'causal', { parent, token }), format);
+  }
+
+  get token(): string | undefined {
+    return this.binding.token;
+  }
+
+  async transact(transaction: Transaction<unknown>, options: Fenced = NONE): Promise<object> {
+    const { format } = this;
+    const shape = format.hasObjects ? accepted.JSON_TRANSACTION : accepted.TRANSACTION;
+    check('transaction', transaction, shape);
+    checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
+    const request = requestOf(transaction, format);
+    return this.callOrdered('transact', options, async (store, left) => {
+      const result = await store.transact(request, left);
+      const { succeeded, revision: version } = result.ordered;
+      const results = store.foundIn(result).map((all) => all.map((one) => format.result(one)));
+      return { succeeded, version, results };
+    });
+  }
+
+  async revision(options: CallOptions = NONE): Promise<number> {
+    checkLast(arguments.length, 1, options, CALL_OPTIONS);
+    return this.callOrdered('revision', options, async (store, left) => {
+      // Unlike a read, an empty transaction needs no permission for any key.
+      return (await store.transact({ success: [] }, left)).ordered.revision;
+    });
+  }
+
+  async compact(revision: number, options: CallOptions = NONE): Promise<void> {
+    check('revision', revision, accepted.REVISION);
+    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    await this.callOrdered('compact', options, (store, left) => {
+      return store.ask({ type: 'compact', revision }, left);
+    });
+  }
+
+  async lease(ttlMs: number, options: CallOptions = NONE): Promise<Lease> {
+    check('ttlMs', ttlMs, accepted.LIFE_MS);
+    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    return this.callOrdered('lease', options, (store, left) => store.lease(ttlMs, left));
+  }
+
+  async resumeLease(id: number, options: CallOptions = NONE): Promise<Lease> {
+    check('id', id, accepted.LEASE_ID);
+    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    return this.callOrdered('resumeLease', options, (store, left) => store.resumeLease(id, left));
+  }
+
+  async inspectLease(id: number, options: CallOptions = NONE): Promise<LeaseInfo | null> {
+    check('id', id, accepted.LEASE_ID);
+    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    return this.callOrdered('inspectLease', options, async (store, left) => {
+      const [state] = (await store.ask({ type: 'timeToLive', lease: id }, left)).ordered.leases;
+      return state === undefined || state.ttlMs === 0 ? null : infoOf(state);
+    });
+  }
+
+  async *leases(options: CallOptions = NONE): AsyncGenerator<LeaseInfo, void> {
+    checkLast(arguments.length, 1, options, CALL_OPTIONS);
+    for (let after = 0, hasMore = true; hasMore;) {
+      const request = { type: 'leases', after } as const;
+      const result = await this.callOrdered('leases', options, (one, left) =>
+        one.ask(request, left),
+      );
+      yield* result.ordered.leases.map(infoOf);
+      after = result.ordered.leases.at(-1)?.lease ?? after;
+      hasMore = result.more;
+    }
+  }
+
+  /** Returns a handle of the same namespace. */
+  derived(format: HandleFormat): Handle {
+    return new Handle(this.binding, format);
+  }
+
+  /** Runs a call with the store. Refuses methods and options that its kind lacks. */
+  private call<Options extends CallOptions, T>(
+    method: Method,
+    key: Key | null,
+    options: Options,
+    work: (store: Store, options: Options) => Promise<T>,
+  ): Promise<T> {
+    const { binding } = this;
+    const trace = () => {
+      return { method, namespace: binding.name, ...(key !== null && { key: textOrBytes(key) }) };
+    };
+    return this.connection.call(trace, async () =>
+      binding.use(options, (store, left) => {
+        if (store.kind === 'causal' && !OF_CAUSAL.has(method)) {
+          const why = `namespace ${binding.name} is causal: its writes have no committed order`;
+          const hint = 'use a hashed or an ordered namespace';
+          throw KvsError.ofCode(Code.Invalid, `${why}, which \`${method}\` needs`, hint);
+        }
+        checkOptions(store, options);
+        return work(store, left);
+      }),
+    );
+  }
+
+  private callOrdered<Options extends CallOptions, T>(
+    method: Method,
+    options: Options,
+    work: (store: OrderedStore, options: Options) => Promise<T>,
+  ): Promise<T> {
+    return this.call(method, null, options, (one, left) =>
+      work(ordered(one, `\`${method}\``), left),
+    );
+  }
+
+  /** Returns the store if a read or write of one key can go there without `call`. */
+  private direct(options: KeyOptions): Store | null {
+    const store = this.connection.isDirect ? this.binding.known() : null;
+    if (store === null || options === NONE) return store;
+    checkOptions(store, options);
+    // A write under a lock may take several requests.
+    return options.under === undefined ? store : null;
+  }
+
+  private write(
+    method: 'set' | 'delete',
+    key: Key,
+    value: Uint8Array | null,
+    options: KeyOptions,
+  ): Promise<object> {
+    const usual = value === null ? deletedIn : writtenIn;
+    const read = this.format.isDetailed ? this.withDetails(usual) : usual;
+    const store = this.direct(options);
+    if (store !== null) return store.write(key, value, options, read);
+    return this.call(method, key, options, (found, left) => found.write(key, value, left, read));
+  }
+
+  private withDetails(read: (result: Result) => object): (result: Result) => object {
+    return (result) => {
+      return {
+        ...read(result),
+        previous: result.previous,
+        origin: this.foundOf('', result).origin,
+      };
+    };
+  }
+
+  private entryOf(key: Key, result: Result): object | null {
+    return result.found ? this.format.entry(this.foundOf(key, result)) : null;
+  }
+
+  private foundOf(key: Key, result: Result): FoundKey {
+    const { value, version, epoch, bucket, server, ttlMs, lineage } = result;
+    const origin = this.connection.originOf(epoch, bucket, server);
+    return { key, value: asBuffer(value), version, origin, ttlMs, lineage };
+  }
+
+  private take(method: Method, name: Bytes, options: LockOptions): Promise<Lock> {
+    const { binding, format } = this;
+    const key = format.key(name);
+    const { value = `${hostname()}/${process.pid}` } = options;
+    const bytes = format.encode(value, 'options.value');
+    return this.call(method, key, options, async (store) => {
+      return Lock.take(await lockStoreOf(store, binding.stores, options), key, bytes, options);
+    });
+  }
+}
+
+/** Checks the options, which are the last of at most `most` arguments. */
+function checkLast(given: number, most: number, options: unknown, kind: ArgumentCheck): void {
+  checkCount(given, most);
+  if (options !== NONE) check('options', options, kind);
+}
+
+/** Refuses the options of ordered namespaces in others. */
+function checkOptions(store: Store, options: object): void {
+  if (options === NONE || store.kind === 'ordered') return;
+  const given: Partial<Record<(typeof ONLY_ORDERED)[number], unknown>> = options;
+  for (const name of ONLY_ORDERED) if (given[name] !== undefined) ordered(store, `options.${name}`);
+}
+
+/** Returns the store if it is ordered. `what`: the method or option that needs that. */
+function ordered(store: Store, what: string): OrderedStore {
+  if (store instanceof OrderedStore) return store;
+  const why = `${what} needs an ordered namespace, but ${store.space.name} is ${store.kind}`;
+  const hint = "create one with `admin.namespaces.create(name, { kind: 'ordered' })`";
+  throw KvsError.ofCode(Code.Invalid, why, hint);
+}
+
+function writtenIn({ version }: Result): object {
+  return { version };
+}
+
+function deletedIn({ found: deleted, version }: Result): object {
+  return { deleted, version };
+}
+
+function infoOf({ lease: id, ttlMs, remainingMs = 0, keys = 0 }: LeaseStatus): LeaseInfo {
+  return { id, ttlMs, remainingMs, keys };
+}

@@ -1,0 +1,157 @@
+import type { BucketId } from '../core/common/ids.js';
+import type { RestorePart } from '../core/common/ordered.js';
+import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../core/view/namespace.js';
+import type { View } from '../core/view/view.js';
+import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
+import type { Bytes, CallOptions } from './api/calls.js';
+import type { CausalKeys } from './api/causal.js';
+import type { KvsClient } from './api/client.js';
+import type { Origin, Range, Scan, ScanOptions, WatchOptions } from './api/entries.js';
+import type { DeleteOptions, GetOptions, SetOptions, Write } from './api/namespace.js';
+import type {
+  AfterRevision,
+  AtRevision,
+  OrderedNamespace,
+  Transaction,
+  WithLease,
+} from './api/ordered.js';
+import type { HandleFormat } from './handle-format.js';
+import type { Handle } from './handle.js';
+import type { HashedStore } from './store/hashed-store.js';
+import type { LogSnapshot } from './store/log-snapshot.js';
+import type { OrderedStore } from './ordered/ordered-store.js';
+import type { Committed, Store } from './store/store.js';
+
+/**
+ * What our own command line, tools and tests need beside the public interface. It is no part of the
+ * package, does not check its arguments, and loads nothing of the library.
+ */
+
+/** The fields of an ordered namespace; 0 in others. */
+interface History {
+  readonly created: number;
+  readonly writes: number;
+  readonly lease: number;
+}
+
+export interface DetailedEntry extends History {
+  readonly key: Buffer;
+  readonly value: Buffer;
+  readonly version: number;
+  readonly origin: Origin;
+  /** Remaining time to live, ms; 0: unlimited. Ranges of an ordered namespace do not report it. */
+  readonly ttlMs: number;
+}
+
+export interface DetailedWrite {
+  readonly version: number;
+  /** The version that was replaced; 0 if there was none, or if it is not known. */
+  readonly previous: number;
+  readonly origin: Origin;
+}
+
+type State = History & { readonly value: Buffer; readonly version: number };
+
+export type DetailedChange = (State | { readonly deleted: true; readonly version: number }) & {
+  readonly key: Buffer;
+  readonly previous?: State;
+};
+
+export interface DetailedEvent {
+  readonly changes: readonly DetailedChange[];
+  readonly token: string;
+  /** In an ordered namespace: the revision of the token; otherwise 0. */
+  readonly revision: number;
+}
+
+type Replaced = 'get' | 'getr' | 'set' | 'setr' | 'delete' | 'scan' | 'watch' | 'transact';
+
+/** A handle whose keys are Buffers, and whose results have all that the servers report. */
+export interface DetailedNamespace extends Omit<OrderedNamespace, Replaced> {
+  get(key: Bytes, options?: GetOptions & AtRevision): Promise<DetailedEntry | null>;
+  getr(keys: readonly Bytes[]): Promise<(DetailedEntry | null)[]>;
+  set(key: Bytes, value: Bytes, options?: SetOptions & WithLease): Promise<DetailedWrite>;
+  setr(writes: readonly Write[]): Promise<Committed>;
+  delete(
+    key: Bytes,
+    options?: DeleteOptions,
+  ): Promise<DetailedWrite & { readonly deleted: boolean }>;
+  scan(range?: Range, options?: ScanOptions & AtRevision): Scan<DetailedEntry>;
+  watch(
+    range?: Range,
+    options?: WatchOptions & AfterRevision,
+  ): Promise<AsyncIterableIterator<DetailedEvent> & { readonly token: string }>;
+  transact(transaction: Transaction): Promise<{
+    readonly succeeded: boolean;
+    readonly version: number;
+    readonly results: readonly (readonly DetailedEntry[])[];
+  }>;
+  session(token: string): DetailedNamespace & { readonly token: string };
+}
+
+/** What a client or a handle offers internally. */
+export interface Internals {
+  /** The handle with detailed results. */
+  readonly detailed: DetailedNamespace;
+  /** Returns the namespace of the handle. */
+  space(): Promise<Namespace>;
+  /** Returns the newest known view. */
+  view(): Promise<View>;
+  /** Calls `onView` with the present view and each new one. Returns the function that stops it. */
+  watchView(onView: (view: View) => void): () => void;
+  /** Returns the view leader's whole report. */
+  status(): Promise<GetStatusResponse>;
+  /** Yields the entries whose key starts with `prefix`, in no particular order. */
+  export(prefix?: Bytes): AsyncIterable<DetailedEntry>;
+  /** Keeps a snapshot of all strong namespaces in `buckets`, which share a log. */
+  keepLog(buckets: readonly BucketId[]): Promise<LogSnapshot>;
+  /** Returns a snapshot that was kept before. */
+  keptLog(buckets: readonly BucketId[], snapshot: number): Promise<LogSnapshot>;
+  /**
+   * Sends a part of a backup to an ordered namespace. Resolves to false, and changes nothing, if
+   * that has transactions of its own.
+   */
+  restore(part: RestorePart): Promise<boolean>;
+}
+
+/** A fake client of a test has its `Internals` under this symbol. */
+export const FAKE_INTERNALS = Symbol('internals');
+
+const NO_OPTIONS: CallOptions = {};
+
+/** Returns the internals of a client or a handle, also of another copy of the library. */
+export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Internals {
+  if (FAKE_INTERNALS in subject) return subject[FAKE_INTERNALS] as Internals;
+  const { binding, format: own } = subject as unknown as Handle;
+  const { stores } = binding;
+  const { views } = stores.connection;
+  const format: HandleFormat = own.nested('detailed', '');
+  const detailed = (subject as unknown as Handle).derived(format) as unknown as DetailedNamespace;
+  const store = async (): Promise<Store> => binding.use(NO_OPTIONS, (one) => Promise.resolve(one));
+  const logs = async () => {
+    await views.current();
+    return (stores.known(DEFAULT_NAMESPACE.name) as HashedStore).reads(NO_OPTIONS);
+  };
+  return {
+    detailed,
+    space: async () => (await store()).space,
+    view: () => views.current(),
+    watchView: (onView) => views.watch(onView),
+    status: () => views.status(),
+    async *export(prefix = '') {
+      const found = await store();
+      if (found.kind === 'ordered') yield* detailed.scan({ prefix });
+      else {
+        const start = keyIn(found.space.number, format.key(prefix, 'prefix'));
+        const records = (found as HashedStore).reads(NO_OPTIONS).export(start);
+        for await (const record of records) yield format.entry(record) as DetailedEntry;
+      }
+    },
+    keepLog: async (buckets) => (await logs()).keep(buckets),
+    keptLog: async (buckets, snapshot) => (await logs()).kept(buckets, snapshot),
+    restore: async (part) => {
+      const request = { ...part, type: 'restore' } as const;
+      return (await ((await store()) as OrderedStore).ask(request, NO_OPTIONS)).ordered.succeeded;
+    },
+  };
+}

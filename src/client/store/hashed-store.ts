@@ -1,0 +1,239 @@
+import { Code } from '../../core/common/codes.js';
+import { fromDecimal, toDecimal } from '../../core/common/decimal.js';
+import type { Key } from '../../core/common/ids.js';
+import {
+  type ConditionalWrite,
+  ConditionKind,
+  KEPT_TTL,
+  OperationKind,
+  Result,
+} from '../../core/common/operation.js';
+import type { KeyRange } from '../../core/common/ordered.js';
+import { commonStart } from '../../core/view/access.js';
+import { bucketOf } from '../../core/view/key-location.js';
+import { isNamed, keyIn, Mode, type Namespace } from '../../core/view/namespace.js';
+import { clock } from '../../runtime/clock.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import type { CallOptions, NamespaceKind } from '../api/calls.js';
+import type { ScanOptions } from '../api/entries.js';
+import type { Sum } from '../api/namespace.js';
+import { BucketReads } from './bucket-reads.js';
+import { clearHashed, clearListed } from './clear.js';
+import type { Connection } from '../connection.js';
+import { conditionOf, OperationFactory, type OperationParts } from './operation-factory.js';
+import { backOff, checkedSum, hasCode, readAndWrite } from './retries.js';
+import { HashedPages } from '../scan/hashed-pages.js';
+import { ScanPosition } from '../scan/position.js';
+import type {
+  ChangeBatch,
+  Committed,
+  Fence,
+  Fenced,
+  FollowOptions,
+  FoundKey,
+  KeyOptions,
+  KeyWrite,
+  Pages,
+  KeyReadOptions,
+  Store,
+} from './store.js';
+import { KeyWatch } from '../watch/key-watch.js';
+import { WatchTokens } from '../watch/watch-tokens.js';
+
+/** The store of a hashed or causal namespace. The servers refuse what a causal one lacks. */
+export class HashedStore implements Store {
+  readonly kind: NamespaceKind;
+  readonly scope: WatchTokens;
+  private readonly factory: OperationFactory;
+
+  constructor(
+    readonly connection: Connection,
+    readonly space: Namespace,
+  ) {
+    this.kind = space.mode === Mode.Causal ? 'causal' : 'hashed';
+    this.scope = new WatchTokens(connection.views.clusterId, space.number);
+    this.factory = new OperationFactory(connection, space.number > 0);
+  }
+
+  get<T>(key: Key, options: KeyReadOptions, read: (result: Result) => T): Promise<T> {
+    const kind = options.confirm === true ? OperationKind.ConfirmedGet : OperationKind.Get;
+    return this.ask(kind, this.stored(key), null, options, read);
+  }
+
+  write<T>(
+    key: Key,
+    value: Uint8Array | null,
+    options: KeyOptions,
+    read: (result: Result) => T,
+  ): Promise<T> {
+    const { under, keeps } = options;
+    // Only a transaction can depend on a lock, or keep the end of a value.
+    if (under === undefined && (keeps === undefined || keeps.ttlMs + this.space.ttlMs === 0)) {
+      const kind = value === null ? OperationKind.Delete : OperationKind.Set;
+      return this.ask(kind, this.stored(key), value, options, read);
+    }
+    const ttlMs = keeps === undefined ? options.ttlMs : KEPT_TTL;
+    const write = this.conditional({ ...options, key, value, ttlMs });
+    return this.commit([write], options, (result) => {
+      return read(Result.of({ ...result, found: result.count > 0 }));
+    });
+  }
+
+  getr(keys: readonly Key[], options: CallOptions): Promise<FoundKey[]> {
+    const reads = { keys: keys.map((key) => this.stored(key)), holdMs: 0 };
+    return this.ask(OperationKind.GetR, reads.keys[0]!, null, { ...options, reads }, (result) => {
+      const view = this.connection.views.view!;
+      const buckets = this.reads(options);
+      return result.records.map((record) => {
+        const [primary = 0] = view.rows[bucketOf(record.key, view)]?.replicas ?? [];
+        return buckets.found(record, result.epoch, primary);
+      });
+    });
+  }
+
+  setr(writes: readonly KeyWrite[], options: Fenced): Promise<Committed> {
+    const list = writes.map((write) => this.conditional(write));
+    return this.commit(list, options, ({ version, participants, epoch }, number) => {
+      const client = Buffer.from(this.connection.router.numbering.id, 'latin1').toString('hex');
+      return { txid: `${client}-${number}`, version, participants, epoch };
+    });
+  }
+
+  add(key: Key, amount: number, ttlMs: number, options: Fenced): Promise<Sum> {
+    if (options.under === undefined) {
+      const parts = { signal: options.signal, timeoutMs: options.timeoutMs, ttlMs };
+      return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
+    }
+    return readAndWrite(this, key, options, this.connection.timeoutMs, async (before, write) => {
+      const value = checkedSum(before.found ? before.value : null, amount);
+      const version = await write(toDecimal(value), before.found ? undefined : ttlMs || undefined);
+      return { value, version, ttlMs: before.found ? before.ttlMs : ttlMs || this.space.ttlMs };
+    });
+  }
+
+  async expire(key: Key, ttlMs: number, options: Fenced): Promise<boolean> {
+    const name = this.stored(key);
+    if (options.under === undefined) {
+      return this.ask(OperationKind.Expire, name, null, { ...options, ttlMs }, (one) => one.found);
+    }
+    const { KeepsValue: condition } = ConditionKind;
+    const write = { key: name, value: new Uint8Array(0), condition, ifVersion: 0, ttlMs };
+    try {
+      return await this.commit([write], options, () => true);
+    } catch (error) {
+      if (hasCode(error, 'CONDITION_NOT_MET')) return false;
+      throw error;
+    }
+  }
+
+  clear(range: KeyRange, options: Fenced, onDeleted: (count: number) => void): Promise<void> {
+    if (options.under === undefined) return clearHashed(this.reads(options), range, onDeleted);
+    return clearListed(this.scan(range, { ...options, keysOnly: true }), async (keys) => {
+      const writes = keys.map((key) => this.conditional({ key, value: null }));
+      onDeleted(await this.commit(writes, options, ({ count }) => count));
+    });
+  }
+
+  count(range: KeyRange, options: CallOptions): Promise<number> {
+    return this.reads(options).count(range);
+  }
+
+  scan(range: KeyRange, options: ScanOptions): Pages {
+    const position = new ScanPosition(range, options, false, this.scope);
+    const { timeoutMs = this.connection.timeoutMs } = options;
+    return new HashedPages(this.reads(options), position, commonStart(range), timeoutMs);
+  }
+
+  watch(range: KeyRange, options: FollowOptions): AsyncGenerator<ChangeBatch, void> {
+    const { views, timeoutMs } = this.connection;
+    const watch = new KeyWatch(this.reads(options), views, this.scope, range, options);
+    return watch.run(options.timeoutMs ?? timeoutMs);
+  }
+
+  /** Returns the reads of whole buckets for one call. */
+  reads({ signal, timeoutMs }: CallOptions): BucketReads {
+    const { connection } = this;
+    return new BucketReads(
+      this.space.number,
+      () => connection.views.view!,
+      (kind, key, parts) => this.ask(kind, key, null, { ...parts, signal, timeoutMs }, asItIs),
+      (epoch, bucket, server) => connection.originOf(epoch, bucket, server),
+    );
+  }
+
+  /** `key`: as it is stored. */
+  ask<T>(
+    kind: OperationKind,
+    key: Key,
+    value: Uint8Array | null,
+    parts: OperationParts,
+    read: (result: Result) => T,
+  ): Promise<T> {
+    return this.connection.send(this.factory.make(kind, key, value, parts), parts.signal, read);
+  }
+
+  private stored(key: Key): Key {
+    const { number } = this.space;
+    if (number > 0 || !isNamed(key)) return keyIn(number, key);
+    const why = 'keys that begin with the bytes ff ff are reserved for namespaces';
+    throw KvsError.ofCode(Code.Invalid, why, 'use another namespace than `default` for such keys');
+  }
+
+  private conditional(write: KeyWrite): ConditionalWrite {
+    const { value, ttlMs } = write;
+    const [condition, ifVersion] = conditionOf(write);
+    const plain = { key: this.stored(write.key), value, condition, ifVersion };
+    return ttlMs === undefined || value === null ? plain : { ...plain, ttlMs };
+  }
+
+  /** Sends a transaction, and again after a conflict. `read` also gets its request number. */
+  private async commit<T>(
+    changes: readonly ConditionalWrite[],
+    { under, signal, timeoutMs = this.connection.timeoutMs }: Fenced,
+    read: (result: Result, number: number) => T,
+  ): Promise<T> {
+    const { connection, factory } = this;
+    const deadlineMs = clock.now() + timeoutMs;
+    const writes = under === undefined ? changes : [this.partOf(under), ...changes];
+    // The lock is in a namespace.
+    const context = under && factory.viewContext;
+    for (let attempt = 1; ; attempt += 1) {
+      const parts = {
+        writes,
+        context,
+        timeoutMs: Math.max(1, Math.ceil(deadlineMs - clock.now())),
+      };
+      const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);
+      try {
+        return await connection.send(operation, signal, (result) => {
+          return read(result, operation.clientSequence);
+        });
+      } catch (error) {
+        if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
+          throw error;
+      }
+    }
+  }
+
+  /**
+   * Returns the first part of a transaction that depends on a lock. Throws if the namespace of the
+   * lock was deleted, or is in another cluster (I1).
+   */
+  private partOf({ scope, key, token }: Fence): ConditionalWrite {
+    scope.assertCluster(this.scope.clusterId, 'the lock', 'take a lock in the cluster of the keys');
+    const space = this.connection.views.view?.namespaces.get(scope.namespace);
+    if (space?.deleted === true) {
+      throw KvsError.ofCode(Code.WrongNamespace, `namespace ${space.name} was deleted`);
+    }
+    const { IfHeld: condition } = ConditionKind;
+    return { key: keyIn(scope.namespace, key), value: null, condition, ifVersion: token };
+  }
+}
+
+function sumIn({ value, version, ttlMs }: Result): Sum {
+  return { value: fromDecimal(value) ?? 0, version, ttlMs };
+}
+
+function asItIs(result: Result): Result {
+  return result;
+}

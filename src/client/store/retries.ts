@@ -1,0 +1,80 @@
+import { Code } from '../../core/common/codes.js';
+import { sumOf } from '../../core/common/decimal.js';
+import type { Key, Version } from '../../core/common/ids.js';
+import type { Result } from '../../core/common/operation.js';
+import { clock, sleep } from '../../runtime/clock.js';
+import type { ErrorCode } from '../../runtime/error-code.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import { untilAborted } from '../signals.js';
+import type { Fenced, Store } from './store.js';
+
+const PAUSE_MS = { least: 5, most: 200 } as const;
+
+export function hasCode(error: unknown, ...codes: readonly ErrorCode[]): error is KvsError {
+  return error instanceof KvsError && codes.includes(error.code);
+}
+
+/** Pauses after a conflict, with jitter. Returns false if no time is left for another attempt. */
+export async function backOff(
+  attempt: number,
+  deadlineMs: number,
+  signal: AbortSignal | undefined,
+): Promise<boolean> {
+  const ceilingMs = Math.min(PAUSE_MS.most, PAUSE_MS.least * 2 ** Math.min(attempt, 10));
+  // A request that is sent just before the deadline would end with an unknown outcome.
+  if (deadlineMs - clock.now() <= ceilingMs + PAUSE_MS.least * 10) return false;
+  await untilAborted(sleep(ceilingMs * Math.random()), signal);
+  return true;
+}
+
+/**
+ * Writes a key unless it has changed since it was read; null deletes it. Without `ttlMs` an
+ * existing key keeps its end.
+ */
+type WriteBack = (value: Uint8Array | null, ttlMs: number | undefined) => Promise<Version>;
+
+/**
+ * Reads a key and runs `attempt`, and again while another write comes before its own. Throws
+ * `CONFLICT` after the timeout, whose default is `usualMs`.
+ */
+export async function readAndWrite<T>(
+  store: Store,
+  key: Key,
+  options: Fenced,
+  usualMs: number,
+  attempt: (before: Result, write: WriteBack) => Promise<T>,
+): Promise<T> {
+  const { signal, timeoutMs = usualMs } = options;
+  const deadlineMs = clock.now() + timeoutMs;
+  for (let count = 1; ; count += 1) {
+    const before = await store.get(key, { signal, timeoutMs }, (result) => result);
+    let isDisturbed = false;
+    const write: WriteBack = async (value, ttlMs) => {
+      const life = value === null ? {} : ttlMs || !before.found ? { ttlMs } : { keeps: before };
+      const fields = { ...options, ttlMs: undefined, ...life };
+      const ifVersion = before.found ? before.version : 0;
+      try {
+        return await store.write(key, value, { ...fields, ifVersion }, ({ version }) => version);
+      } catch (error) {
+        // The end of a lease deletes the key.
+        isDisturbed = hasCode(error, 'CONDITION_NOT_MET', 'LEASE_ENDED');
+        throw error;
+      }
+    };
+    try {
+      return await attempt(before, write);
+    } catch (error) {
+      if (!isDisturbed) throw error;
+    }
+    if (await backOff(count, deadlineMs, signal)) continue;
+    const why = `other writes came between the read and the write in all ${count} attempts`;
+    throw KvsError.ofCode(Code.Conflict, why, 'try again, or choose a longer timeoutMs');
+  }
+}
+
+/** Returns the sum of a value and a number; null counts as 0. Throws `CANNOT_ADD`. */
+export function checkedSum(value: Uint8Array | null, amount: number): number {
+  const sum = sumOf(value, amount);
+  if (typeof sum === 'string') throw KvsError.ofCode(Code.CannotAdd, sum);
+  return sum;
+}
