@@ -120,7 +120,10 @@ export function adminOf(own: Binding): api.Admin {
         check(argument, value, kind);
         return value;
       });
-      return connection.call(() => ({ method: `admin.${name}` }), async () => run(...(args as Required<Args>)));
+      return connection.call(
+        () => ({ method: `admin.${name}` }),
+        async () => run(...(args as Required<Args>)),
+      );
     };
   const ask = <M extends LeaderMethod>(
     name: M,

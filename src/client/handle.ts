@@ -40,7 +40,15 @@ import { requestOf } from './ordered/requests.js';
 import { readAndWrite } from './store/retries.js';
 import { Paged } from './scan/paged.js';
 import { untilAborted } from './signals.js';
-import type { ChangeBatch, Fenced, FoundKey, KeyOptions, KeyWrite, KeyReadOptions, Store } from './store/store.js';
+import type {
+  ChangeBatch,
+  Fenced,
+  FoundKey,
+  KeyOptions,
+  KeyWrite,
+  KeyReadOptions,
+  Store,
+} from './store/store.js';
 import { OpenWatch } from './watch/open-watch.js';
 
 type Method = keyof OrderedNamespace | keyof CausalNamespace | keyof CausalSession;

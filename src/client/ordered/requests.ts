@@ -19,7 +19,10 @@ const RELATIONS = [
 ] as const;
 
 /** Converts a checked transaction to a request of the protocol. Throws for a wrong value. */
-export function requestOf(transaction: Transaction<unknown>, format: HandleFormat): TransactRequest {
+export function requestOf(
+  transaction: Transaction<unknown>,
+  format: HandleFormat,
+): TransactRequest {
   const stepsOf = (branch: 'do' | 'else'): Step[] =>
     (transaction[branch] ?? []).map((action, at) => {
       return actionStep(action, format, `transaction.${branch}[${at}].value`);
@@ -31,7 +34,11 @@ export function requestOf(transaction: Transaction<unknown>, format: HandleForma
 }
 
 /** `name`: that of the value in an error. */
-function comparisonsOf(condition: Condition<unknown>, format: HandleFormat, name: string): Comparison[] {
+function comparisonsOf(
+  condition: Condition<unknown>,
+  format: HandleFormat,
+  name: string,
+): Comparison[] {
   const { exists, value: wanted } = condition;
   const range = format.range(condition);
   const all: Comparison[] = [];

@@ -53,7 +53,11 @@ export class BucketReads {
   }
 
   /** Converts a record that `server` has sent. */
-  found({ key, value, version, ttlMs = 0 }: AnsweredRecord, epoch: Epoch, server: Ordinal): FoundKey {
+  found(
+    { key, value, version, ttlMs = 0 }: AnsweredRecord,
+    epoch: Epoch,
+    server: Ordinal,
+  ): FoundKey {
     const origin = this.originOf(epoch, bucketOf(key, this.view()), server);
     return { key: plainKey(key), value, version, origin, ttlMs, lineage: null };
   }

@@ -1,6 +1,12 @@
 import type { Key, Version } from '../../core/common/ids.js';
 import type { Result } from '../../core/common/operation.js';
-import type { KeyRange, KeyVersion, LeaseId, Lineage, Revision } from '../../core/common/ordered.js';
+import type {
+  KeyRange,
+  KeyVersion,
+  LeaseId,
+  Lineage,
+  Revision,
+} from '../../core/common/ordered.js';
 import type { Namespace } from '../../core/view/namespace.js';
 import type { CallOptions, NamespaceKind } from '../api/calls.js';
 import type { Origin, ScanOptions, WatchOptions } from '../api/entries.js';
