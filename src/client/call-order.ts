@@ -47,13 +47,10 @@ export interface CallSender<Call> {
 const State = {
   /** Not sent, or not to be sent again, before the earlier places allow it. */
   Waiting: 0,
-  /** Sent behind earlier writes. */
-  Following: 1,
-  /** Begun after all earlier places were cleared. */
-  Leading: 2,
+  Begun: 1,
   /** Ended, but later places still wait for the earlier ones through this one. */
-  Ended: 3,
-  Cleared: 4,
+  Ended: 2,
+  Cleared: 3,
 } as const;
 type State = (typeof State)[keyof typeof State];
 
@@ -167,7 +164,7 @@ export class CallOrder<Call extends OrderedCall> {
    * send it, because `sender.begin` gets it when it is its turn, perhaps at once.
    */
   recall(place: CallPlace): boolean {
-    if (place.state === State.Leading) return false;
+    if (!place.isWaiting && place.call?.operation.after === null) return false;
     place.state = State.Waiting;
     if (place.blockers === 0) this.advance(place);
     return true;
@@ -274,7 +271,7 @@ export class CallOrder<Call extends OrderedCall> {
     const before = place.blockers === 0 ? NONE : this.pipelineOf(place);
     if (before === null) return;
     if (before.length === 0) lead(place);
-    else place.state = State.Following;
+    else place.state = State.Begun;
     if (call === null) place.onTurn?.();
     else {
       this.sender.begin(call, before);
@@ -344,8 +341,9 @@ export function operationBehind(
   return { operation: draft, leastClock };
 }
 
+/** Begins a place whose earlier ones are cleared. */
 function lead(place: CallPlace): void {
-  place.state = State.Leading;
+  place.state = State.Begun;
   place.credit = 2 * place.streak;
   place.streak = 0;
 }

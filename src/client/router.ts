@@ -162,6 +162,8 @@ export class Router implements CallKeeper, CallSender<Call> {
   private readonly home = Math.floor(Math.random() * 2 ** 16);
   /** Unreachable servers with the reason, and until when others are preferred. */
   private readonly broken = new Map<string, { readonly untilMs: number; readonly why: string }>();
+  /** The server whose answer is being reported; otherwise ''. */
+  private answering = '';
   private closed = false;
   private isUnref = false;
   private readonly clock = new WriteClock();
@@ -214,6 +216,12 @@ export class Router implements CallKeeper, CallSender<Call> {
   begin(call: Call, before: readonly Call[]): void {
     if (this.closed || call.refusal !== null) return;
     const now = clock.now();
+    // The server is only slow. Copies of a whole pipeline would make it slower.
+    if (call.open === 1 && call.attempts === 1 && call.address === this.answering) {
+      call.attemptMs = now;
+      this.wakeAt(dueOf(call), now);
+      return;
+    }
     if (isTooLate(call, now)) {
       this.giveUp(call);
       return;
@@ -346,7 +354,9 @@ export class Router implements CallKeeper, CallSender<Call> {
     const { retryable, noEffect } = CODES[result.code];
     if (result.code === Code.Ok) {
       if (call.attempts > 1) this.gateway = address;
+      this.answering = address;
       this.finish(call, result);
+      this.answering = '';
       return;
     }
     if (!noEffect) call.uncertain = true;
@@ -469,7 +479,8 @@ export class Router implements CallKeeper, CallSender<Call> {
       address === '' || trouble.has(address) ? '' : `${address} has not answered${waits}`;
     const others = silenceIn(view, trouble);
     const waited = address === '' && place?.before ? WAITED : '';
-    return `no answer in time: ${[waited, silent, others].filter((part) => part !== '').join('; ')}`;
+    const parts = [waited, silent, others].filter((part) => part !== '');
+    return `no answer in time: ${parts.join('; ')}`;
   }
 
   private finish(call: Call, result: Result): void {

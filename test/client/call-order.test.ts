@@ -20,6 +20,7 @@ import { Prng } from '../../src/tools/checkers/prng.js';
 import { text, threeServers } from '../core/cluster.js';
 import { put, transaction } from '../core/ordered/namespace.js';
 import { following, rowOf, withBuckets } from '../core/views.js';
+import { until } from '../transport/support.js';
 import { CAUSAL, type Fate, Machines } from './machines.js';
 
 const { Add, Delete, Expire, Get, GetR, OrderedWrite, SetR } = OperationKind;
@@ -246,6 +247,15 @@ test('writes that are all refused take a linear number of attempts', async () =>
   expect(new Set(results.map(({ code }) => code))).toEqual(new Set([Code.ConditionNotMet]));
   expect(caller.machines.attempts).toBeLessThanOrEqual(400);
 });
+
+test('a server that is slow with 500 adds gets copies of only the first one', async () => {
+  const caller = new Caller('ordered');
+  const { machines } = caller;
+  const adds = Promise.all(Array.from({ length: 500 }, () => caller.add('a')));
+  await until(() => machines.attempts > 500);
+  await machines.until(adds);
+  expect(machines.attempts).toBeLessThan(520);
+}, 60_000);
 
 test('gets behind a write share its round trip, and calls on other keys do not wait', async () => {
   const caller = new Caller('hashed');
