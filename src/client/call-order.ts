@@ -170,6 +170,12 @@ export class CallOrder<Call extends OrderedCall> {
     return true;
   }
 
+  /** Turns the place of a call that has ended into that of a task, which repeats the call. */
+  keep(place: CallPlace): void {
+    place.call = null;
+    place.state = State.Begun;
+  }
+
   /** Call when a call or a task has ended, also if it never began. */
   end(place: CallPlace, result: Result | null = null): void {
     if (place.state >= State.Ended) return;

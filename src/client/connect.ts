@@ -55,6 +55,7 @@ const OPTIONS = fields<ConnectOptions>({
   tls: optional((value) => (typeof value === 'boolean' ? null : TLS(value))),
   token: optional(NAME),
   lazy: IS_SET,
+  callOrder: IS_SET,
 });
 
 /**
@@ -96,7 +97,7 @@ export async function connect(
     throw withCaller(error);
   }
   const router = new Router(views, views.gateways, credentials);
-  const connection = new Connection(views, router, timeoutMs);
+  const connection = new Connection(views, router, timeoutMs, options.callOrder);
   if (lazy === true) void connection.events.connect();
   return new Client(connection, namespace) as unknown as KvsClient;
 }

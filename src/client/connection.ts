@@ -42,6 +42,8 @@ export class Connection {
     readonly router: Router,
     /** The default timeout of calls. */
     readonly timeoutMs: number,
+    /** False if calls do not wait for earlier ones on their keys (D8). */
+    readonly keepsOrder = true,
   ) {
     this.events = new ConnectionEvents(views);
     views.watch((view) => {
@@ -73,11 +75,15 @@ export class Connection {
     }
   }
 
-  /** Sends an operation with a single promise. Rejects unless the code of the result is Ok. */
+  /**
+   * Sends an operation with a single promise. Rejects unless the code of the result is Ok. `order`:
+   * false exempts it from the order of calls; a function is `ResultReceiver.onConflict`.
+   */
   send<T>(
     operation: Operation,
     signal: AbortSignal | undefined,
     read: (result: Result) => T,
+    order: boolean | ResultReceiver['onConflict'] = true,
   ): Promise<T> {
     return new Promise((resolve) => {
       if (this.isEnded) throw closedError();
@@ -86,7 +92,8 @@ export class Connection {
       if (problem !== null) request.done(refused(problem.code, problem.detail));
       else if (signal?.aborted === true) request.done(refused(Code.Unavailable, ''));
       else {
-        const number = this.router.submit(operation, request);
+        if (typeof order === 'function') request.onConflict = order;
+        const number = this.router.submit(operation, request, this.keepsOrder && order !== false);
         if (signal !== undefined) request.stop = onAbort(signal, () => this.router.abort(number));
       }
     });
@@ -151,6 +158,7 @@ export class Connection {
 class Request<T> implements ResultReceiver {
   /** Stops listening to the signal. */
   stop: (() => void) | null = null;
+  onConflict: ResultReceiver['onConflict'] = undefined;
   /** False for the requests that watches, locks and leases make in the background. */
   private readonly isAwaited: boolean;
 

@@ -5,6 +5,7 @@ import { Code } from '../core/common/codes.js';
 import type { Key } from '../core/common/ids.js';
 import type { Result } from '../core/common/operation.js';
 import type { LeaseStatus } from '../core/common/ordered.js';
+import { clock } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer } from '../wire/binary.js';
 import type { Bytes, CallOptions } from './api/calls.js';
@@ -49,11 +50,14 @@ import type {
   KeyReadOptions,
   Store,
 } from './store/store.js';
+import { afterWrites, alone } from './store/turns.js';
 import { OpenWatch } from './watch/open-watch.js';
 
 type Method = keyof OrderedNamespace | keyof CausalNamespace | keyof CausalSession;
 
 const OF_CAUSAL: ReadonlySet<Method> = new Set(['get', 'set', 'delete', 'scan', 'count', 'ttl']);
+/** Later calls wait this long for the function of an update, ms, because it may await them. */
+const CHANGE_MS = 250;
 const ONLY_ORDERED = ['at', 'after', 'lease'] as const;
 
 /**
@@ -142,29 +146,29 @@ export class Handle implements Record<Method, unknown> {
     const name = format.key(key);
     check('change', change, FUNCTION);
     checkLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
-    return this.call('update', name, options, (store, left) =>
+    const work = (store: Store, left: KeyOptions, giveWay: () => void): Promise<object | null> =>
       readAndWrite(store, name, left, this.connection.timeoutMs, async (before, write) => {
         // A copy, because `change` may modify its argument and still decline.
-        const old = before.found
-          ? format.decode(Buffer.from(asBuffer(before.value)), name)
-          : undefined;
-        const wanted = await untilAborted(Promise.resolve(change(old)), options.signal);
+        const old = before.found ? format.decode(Buffer.from(asBuffer(before.value)), name) : undefined;
+        const changed = untilAborted(Promise.resolve(change(old)), options.signal);
+        const timer = clock.setTimeout(giveWay, CHANGE_MS);
+        const wanted = await changed.finally(() => clock.clear(timer));
         if (wanted === undefined) return this.entryOf(name, before);
         const value = wanted === DELETE ? null : format.encode(wanted, 'the result of change');
         const version = await write(value, options.ttlMs);
         return value && format.entry({ ...this.foundOf(name, before), value, version });
-      }),
-    );
+      });
+    return this.call('update', name, options, (store, left) => alone(store, name, left, work));
   }
 
   async clear(range: Range | { readonly all: true }, options: Fenced = NONE): Promise<Cleared> {
     check('range', range, accepted.CLEARED);
     checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
     const keys = this.format.range(range as Range);
-    return this.call('clear', null, options, async (store) => {
+    return this.call('clear', null, options, async (store, left) => {
       let deleted = 0;
       try {
-        await store.clear(keys, options, (count) => (deleted += count));
+        await alone(store, keys, left, (own) => own.clear(keys, options, (count) => (deleted += count)));
       } catch (error) {
         if (deleted === 0 || !(error instanceof KvsError)) throw error;
         const { code, message, hint, exitCode, retryable, cause } = error;
@@ -210,8 +214,13 @@ export class Handle implements Record<Method, unknown> {
       const keys = format.range(range);
       // Pages are fetched later, and the caller may change its object meanwhile.
       const own = { ...options };
+      let calls = 0;
       return new Paged(
-        (work) => this.call('scan', null, own, (store) => work(() => store.scan(keys, own))),
+        (work) =>
+          this.call('scan', null, own, (store, left) => {
+            const read = () => work(() => store.scan(keys, own));
+            return ++calls === 1 ? afterWrites(store, keys, left, read) : read();
+          }),
         (found) => format.entry(found, own.keysOnly),
         own.cursor ?? '',
       );
@@ -224,7 +233,9 @@ export class Handle implements Record<Method, unknown> {
     check('range', range, accepted.RANGE);
     checkLast(arguments.length, 2, options, accepted.READ_OPTIONS);
     const keys = this.format.range(range);
-    return this.call('count', null, options, (store, left) => store.count(keys, left));
+    return this.call('count', null, options, (store, left) => {
+      return afterWrites(store, keys, left, (_, rest) => store.count(keys, rest));
+    });
   }
 
   async watch(range: Range = NONE, options: WatchOptions & AfterRevision = NONE): Promise<object> {

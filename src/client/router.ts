@@ -53,6 +53,8 @@ const CLOCKS_TRIED = 3;
 /** Receives the outcome of an operation, once. */
 export interface ResultReceiver {
   done(result: Result): void;
+  /** Takes over the place of a transaction that has had a conflict, in order to repeat it. */
+  readonly onConflict?: ((place: CallPlace) => void) | undefined;
 }
 
 /** One operation until its outcome is reported. Receives the results of its attempts. */
@@ -488,8 +490,13 @@ export class Router implements CallKeeper, CallSender<Call> {
     call.finished = true;
     this.calls.delete(call.number);
     if (this.calls.size === 0) this.timer?.unref();
-    call.outcome.done(result);
-    if (call.place !== null) this.order.end(call.place, result);
+    const { outcome, place } = call;
+    outcome.done(result);
+    if (place === null) return;
+    if (result.code === Code.Conflict && outcome.onConflict !== undefined) {
+      this.order.keep(place);
+      outcome.onConflict(place);
+    } else this.order.end(place, result);
   }
 
   /**

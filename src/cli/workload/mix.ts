@@ -18,6 +18,7 @@ export const RequestKind = {
   Scan: 4,
   Modify: 5,
   Transaction: 6,
+  Add: 7,
 } as const;
 export type RequestKind = (typeof RequestKind)[keyof typeof RequestKind];
 
@@ -146,6 +147,7 @@ const NAMES: Readonly<Record<RequestKind, string>> = {
   [Scan]: 'scans',
   [Modify]: 'read-modify-writes',
   [Transaction]: 'transactions',
+  [RequestKind.Add]: 'adds',
 };
 
 function sharesOf(operations: string, where: string): [RequestKind, number][] {

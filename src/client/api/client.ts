@@ -40,6 +40,11 @@ export interface ConnectOptions {
   readonly timeoutMs?: number | undefined;
   /** `connect` resolves at once, and connects in the background. Calls wait for the cluster. */
   readonly lazy?: boolean | undefined;
+  /**
+   * Calls on one key take effect in their order, also if they are not awaited. With `false` they do
+   * not wait for each other, which is faster if many callers read and write one key. Default: true.
+   */
+  readonly callOrder?: boolean | undefined;
   /** Ends `connect` with `ABORTED`. It has no effect on the connected client. */
   readonly signal?: AbortSignal | undefined;
 }

@@ -121,7 +121,8 @@ export interface Namespace<V = Buffer> {
    * Reads a value, and writes what `change` returns unless another write came between. Then it
    * begins again, so `change` may run several times, and must not have side effects. `change` gets
    * `undefined` if the key does not exist. Returns the new entry. Fails with the error of `change`,
-   * or with `CONFLICT` if other writes interfere until the timeout.
+   * or with `CONFLICT` if other writes interfere until the timeout. Later calls of this client on
+   * the key wait for the update, unless a promise of `change` takes more than 250 ms.
    *
    * @example
    * await visits.update('home', (count = 0) => count + 1);

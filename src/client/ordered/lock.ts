@@ -39,6 +39,18 @@ function placeOf(revision: Revision): string {
   return String(revision).padStart(16, '0');
 }
 
+let lastArrival = 0;
+
+/**
+ * Returns a text that sorts contenders whose leases were granted together by their arrival. A
+ * waiter watches the range up to its predecessors, so in a random order each release would wake a
+ * third of the queue. Only the cost depends on this clock.
+ */
+function nextArrival(): string {
+  lastArrival = Math.max(lastArrival + 1, Math.floor(clock.wallMs() * 1000));
+  return placeOf(lastArrival);
+}
+
 /** Returns the name of the lock in whose queue the key is. */
 export function lockNameIn(key: Buffer): Buffer {
   const [name = ''] = key.toString('latin1').slice(LOCKS.length).split('/');
@@ -123,7 +135,7 @@ export class Lock implements PublicLock, Fence {
         leave = async () => (await granted.catch(() => null))?.revoke();
         try {
           const lease = await untilAborted(granted, wait.attempt);
-          const key = `${queue}${placeOf(lease.granted)}/${lease.id}`;
+          const key = `${queue}${placeOf(lease.granted)}/${nextArrival()}-${lease.id}`;
           const queued = store.write(key, value, { lease, timeoutMs }, ({ version }) => version);
           const lock = new Lock(store, lease, key, await untilAborted(queued, wait.attempt));
           leave = () => lock.release();
@@ -187,10 +199,10 @@ export class Lock implements PublicLock, Fence {
         const older = keys.filter(({ created }) => created < this.token);
         if (older.length < holders) return revision;
         wait.begin();
-        // When a key is deleted, only the next two in the queue are notified: one gets the lock,
-        // and the other learns that it is the next one.
+        // When a key is deleted, only the next `holders + 1` in the queue are notified. A waiter
+        // cannot be the next one while that number of older keys exists.
         const last = older.toSorted((one, other) => other.created - one.created);
-        const watched = (holders > 1 ? last : last.slice(0, 2)).map(({ key }) => key);
+        const watched = last.slice(0, holders + 1).map(({ key }) => key);
         const isNext = older.length === holders;
         const gone = await this.untilGone(watched, revision, isNext ? 0 : quietMs, attempt);
         // No other key can become an older one.

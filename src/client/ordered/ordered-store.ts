@@ -91,10 +91,15 @@ export class OrderedStore implements Store {
   constructor(
     readonly connection: Connection,
     readonly space: Namespace,
+    private readonly isOrdered = true,
   ) {
     this.scope = new WatchTokens(connection.views.clusterId, space.number);
     this.factory = new OperationFactory(connection, true);
     this.prefix = keyIn(space.number, '');
+  }
+
+  exempt(): Store {
+    return new OrderedStore(this.connection, this.space, false);
   }
 
   get<T>(key: Key, options: KeyReadOptions, read: (result: Result) => T): Promise<T> {
@@ -102,7 +107,7 @@ export class OrderedStore implements Store {
     if (at === undefined) {
       const kind = confirm === true ? OperationKind.ConfirmedGet : OperationKind.Get;
       const operation = this.factory.make(kind, this.prefix + key, null, options);
-      return this.connection.send(operation, signal, read);
+      return this.connection.send(operation, signal, read, this.isOrdered);
     }
     return this.read(rangeOfKey(key), { revision: at }, options).then((result) => {
       const [found] = result.ordered.results[0]?.versions ?? [];
@@ -121,7 +126,7 @@ export class OrderedStore implements Store {
     if (under === undefined && ttlMs === undefined && lease === 0) {
       const kind = value === null ? OperationKind.Delete : OperationKind.Set;
       const operation = this.factory.make(kind, this.prefix + key, value, options);
-      return this.connection.send(operation, options.signal, read);
+      return this.connection.send(operation, options.signal, read, this.isOrdered);
     }
     return this.commit([{ ...options, key, value, lease }], options).then((result) => {
       const { revision: version, results } = result.ordered;
@@ -292,7 +297,7 @@ export class OrderedStore implements Store {
     const leastMs = 'waitMs' in ordered ? 2 * ordered.waitMs : 0;
     const parts = { ordered, timeoutMs: Math.max(timeoutMs, leastMs) };
     const operation = this.factory.make(kindOf(ordered), this.prefix, null, parts);
-    return this.connection.send(operation, signal, answered);
+    return this.connection.send(operation, signal, answered, this.isOrdered);
   }
 
   /** Carries out writes with conditions as one transaction. Throws `CONDITION_NOT_MET`. */

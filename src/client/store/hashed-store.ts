@@ -18,6 +18,7 @@ import type { CallOptions, NamespaceKind } from '../api/calls.js';
 import type { ScanOptions } from '../api/entries.js';
 import type { Sum } from '../api/namespace.js';
 import { BucketReads } from './bucket-reads.js';
+import type { CallPlace } from '../call-order.js';
 import { clearHashed, clearListed } from './clear.js';
 import type { Connection } from '../connection.js';
 import { conditionOf, OperationFactory, type OperationParts } from './operation-factory.js';
@@ -37,6 +38,7 @@ import type {
   KeyReadOptions,
   Store,
 } from './store.js';
+import { alone } from './turns.js';
 import { KeyWatch } from '../watch/key-watch.js';
 import { WatchTokens } from '../watch/watch-tokens.js';
 
@@ -49,10 +51,15 @@ export class HashedStore implements Store {
   constructor(
     readonly connection: Connection,
     readonly space: Namespace,
+    private readonly isOrdered = true,
   ) {
     this.kind = space.mode === Mode.Causal ? 'causal' : 'hashed';
     this.scope = new WatchTokens(connection.views.clusterId, space.number);
     this.factory = new OperationFactory(connection, space.number > 0);
+  }
+
+  exempt(): Store {
+    return new HashedStore(this.connection, this.space, false);
   }
 
   get<T>(key: Key, options: KeyReadOptions, read: (result: Result) => T): Promise<T> {
@@ -104,10 +111,12 @@ export class HashedStore implements Store {
       const parts = { signal: options.signal, timeoutMs: options.timeoutMs, ttlMs };
       return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
     }
-    return readAndWrite(this, key, options, this.connection.timeoutMs, async (before, write) => {
+    return alone(this, key, options, (store, left) => {
+    return readAndWrite(store, key, left, this.connection.timeoutMs, async (before, write) => {
       const value = checkedSum(before.found ? before.value : null, amount);
       const version = await write(toDecimal(value), before.found ? undefined : ttlMs || undefined);
       return { value, version, ttlMs: before.found ? before.ttlMs : ttlMs || this.space.ttlMs };
+    });
     });
   }
 
@@ -169,7 +178,8 @@ export class HashedStore implements Store {
     parts: OperationParts,
     read: (result: Result) => T,
   ): Promise<T> {
-    return this.connection.send(this.factory.make(kind, key, value, parts), parts.signal, read);
+    const operation = this.factory.make(kind, key, value, parts);
+    return this.connection.send(operation, parts.signal, read, this.isOrdered);
   }
 
   private stored(key: Key): Key {
@@ -197,6 +207,10 @@ export class HashedStore implements Store {
     const writes = under === undefined ? changes : [this.partOf(under), ...changes];
     // The lock is in a namespace.
     const context = under && factory.viewContext;
+    // Later calls on the keys wait for the repetitions, too.
+    let kept: CallPlace | undefined;
+    const keep = (place: CallPlace): void => void (kept = place);
+    try {
     for (let attempt = 1; ; attempt += 1) {
       const parts = {
         writes,
@@ -205,13 +219,16 @@ export class HashedStore implements Store {
       };
       const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);
       try {
-        return await connection.send(operation, signal, (result) => {
-          return read(result, operation.clientSequence);
-        });
+        const numbered = (result: Result): T => read(result, operation.clientSequence);
+        const order = this.isOrdered && attempt === 1 && keep;
+        return await connection.send(operation, signal, numbered, order);
       } catch (error) {
         if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
           throw error;
       }
+    }
+    } finally {
+      if (kept !== undefined) connection.router.order.end(kept);
     }
   }
 

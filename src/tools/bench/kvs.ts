@@ -28,7 +28,7 @@ export async function startKvs(side: Side, surroundings: Surroundings): Promise<
   const cluster = create({ bin: resolve(checkout, 'bin'), ...identity });
   await cluster.start(servers);
   await cluster.settled(servers);
-  const options = cluster.clientOptions;
+  const options = { ...cluster.clientOptions, ...(side.isUnordered && { callOrder: false }) };
   const client = await connectWith(checkout, options);
   defer(() => client.close({ timeoutMs: 0 }));
   if (namespace === 'causal') await client.admin.namespaces.create(namespace, { kind: 'causal' });

@@ -30,6 +30,8 @@ export interface Side {
   /** Default: keys without a namespace. */
   readonly namespace?: 'ordered' | 'causal';
   readonly hasTls?: boolean;
+  /** True if the clients have `callOrder: false`. */
+  readonly isUnordered?: boolean;
   /** Directory of the built checkout whose daemons and library run. Default: this one. */
   readonly checkout?: string;
 }

@@ -10,6 +10,8 @@ const WRITE: Mix = { ...UPDATES, about: 'writes', skew: UNIFORM };
 const MIXED: Mix = { ...YCSB[0]!, about: 'half reads, half writes', skew: UNIFORM };
 const SCAN: Mix = { ...READ, about: 'scans of 100 records', shares: [[RequestKind.Scan, 1]] };
 
+const ADD: Mix = { ...WRITE, about: 'adds', shares: [[RequestKind.Add, 1]] };
+
 function transactions(keys: number): Mix {
   const about = `transactions of ${keys} writes`;
   return { ...WRITE, about, shares: [[RequestKind.Transaction, 1]], transactionKeys: keys };
@@ -89,6 +91,28 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     title: 'Causal namespaces',
     sides: [{ name: 'causal', namespace: 'causal' }, { name: 'strong' }],
     loads: [{ name: 'writes, 64 clients', mix: WRITE, inFlight: 64, clients: 64 }, ...at(WRITE, 1)],
+  },
+  hot: {
+    title: 'One hot key',
+    notes: 'The CPU time of an operation must not grow with the number in flight.',
+    sides: [{ name: 'ordered', namespace: 'ordered' }, { name: 'hashed' }],
+    loads: [
+      ...at(ADD, 100, 500, 2000),
+      { name: 'adds, 500 clients', mix: ADD, inFlight: 500, clients: 500 },
+      ...at(WRITE, 500),
+    ].map((load) => ({ ...load, records: 1 })),
+  },
+  order: {
+    title: 'The order of calls',
+    notes: 'What it costs that calls on one key keep their order. All callers share one client.',
+    sides: [{ name: 'in order' }, { name: '`callOrder: false`', isUnordered: true }],
+    loads: [
+      ...at(READ, 1000),
+      ...at(WRITE, 1000),
+      ...at(MIXED, 1000),
+      ...YCSB.slice(0, 2).flatMap((mix) => at({ ...mix, about: `Zipf, ${mix.about}` }, 64)),
+      ...at(transactions(64), 16),
+    ],
   },
   tls: {
     title: 'TLS',
