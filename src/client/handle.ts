@@ -149,7 +149,9 @@ export class Handle implements Record<Method, unknown> {
     const work = (store: Store, left: KeyOptions, giveWay: () => void): Promise<object | null> =>
       readAndWrite(store, name, left, this.connection.timeoutMs, async (before, write) => {
         // A copy, because `change` may modify its argument and still decline.
-        const old = before.found ? format.decode(Buffer.from(asBuffer(before.value)), name) : undefined;
+        const old = before.found
+          ? format.decode(Buffer.from(asBuffer(before.value)), name)
+          : undefined;
         const changed = untilAborted(Promise.resolve(change(old)), options.signal);
         const timer = clock.setTimeout(giveWay, CHANGE_MS);
         const wanted = await changed.finally(() => clock.clear(timer));
@@ -168,7 +170,9 @@ export class Handle implements Record<Method, unknown> {
     return this.call('clear', null, options, async (store, left) => {
       let deleted = 0;
       try {
-        await alone(store, keys, left, (own) => own.clear(keys, options, (count) => (deleted += count)));
+        await alone(store, keys, left, (own) =>
+          own.clear(keys, options, (count) => (deleted += count)),
+        );
       } catch (error) {
         if (deleted === 0 || !(error instanceof KvsError)) throw error;
         const { code, message, hint, exitCode, retryable, cause } = error;

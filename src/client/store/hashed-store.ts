@@ -112,11 +112,14 @@ export class HashedStore implements Store {
       return this.ask(OperationKind.Add, this.stored(key), toDecimal(amount), parts, sumIn);
     }
     return alone(this, key, options, (store, left) => {
-    return readAndWrite(store, key, left, this.connection.timeoutMs, async (before, write) => {
-      const value = checkedSum(before.found ? before.value : null, amount);
-      const version = await write(toDecimal(value), before.found ? undefined : ttlMs || undefined);
-      return { value, version, ttlMs: before.found ? before.ttlMs : ttlMs || this.space.ttlMs };
-    });
+      return readAndWrite(store, key, left, this.connection.timeoutMs, async (before, write) => {
+        const value = checkedSum(before.found ? before.value : null, amount);
+        const version = await write(
+          toDecimal(value),
+          before.found ? undefined : ttlMs || undefined,
+        );
+        return { value, version, ttlMs: before.found ? before.ttlMs : ttlMs || this.space.ttlMs };
+      });
     });
   }
 
@@ -211,22 +214,22 @@ export class HashedStore implements Store {
     let kept: CallPlace | undefined;
     const keep = (place: CallPlace): void => void (kept = place);
     try {
-    for (let attempt = 1; ; attempt += 1) {
-      const parts = {
-        writes,
-        context,
-        timeoutMs: Math.max(1, Math.ceil(deadlineMs - clock.now())),
-      };
-      const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);
-      try {
-        const numbered = (result: Result): T => read(result, operation.clientSequence);
-        const order = this.isOrdered && attempt === 1 && keep;
-        return await connection.send(operation, signal, numbered, order);
-      } catch (error) {
-        if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
-          throw error;
+      for (let attempt = 1; ; attempt += 1) {
+        const parts = {
+          writes,
+          context,
+          timeoutMs: Math.max(1, Math.ceil(deadlineMs - clock.now())),
+        };
+        const operation = factory.make(OperationKind.SetR, writes[0]!.key, null, parts);
+        try {
+          const numbered = (result: Result): T => read(result, operation.clientSequence);
+          const order = this.isOrdered && attempt === 1 && keep;
+          return await connection.send(operation, signal, numbered, order);
+        } catch (error) {
+          if (!hasCode(error, 'CONFLICT') || !(await backOff(attempt, deadlineMs, signal)))
+            throw error;
+        }
       }
-    }
     } finally {
       if (kept !== undefined) connection.router.order.end(kept);
     }
