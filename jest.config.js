@@ -7,6 +7,7 @@ const FEATURES = [
   'test/e2e/causal.test.ts',
   'test/e2e/cluster.test.ts',
   'test/e2e/command-line.test.ts',
+  'test/e2e/embedded.test.ts',
   'test/e2e/faults/damage.test.ts',
   'test/e2e/faults/slow.test.ts',
   'test/e2e/inside.test.ts',

@@ -2,8 +2,8 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as pause } from 'node:timers/promises';
 
+import { clock, sleep } from '../runtime/clock.js';
 import { BIN } from './programs.js';
 
 /** Polling interval. It grows with the waiting time, so that long waits cost little. */
@@ -106,10 +106,10 @@ export class Daemon {
     const { child } = this;
     if (child === null) return null;
     if (this.alive) {
-      const timer = setTimeout(() => child.kill('SIGKILL'), STOP_MS);
+      const timer = clock.setTimeout(() => child.kill('SIGKILL'), STOP_MS);
       child.kill('SIGTERM');
       await once(child, 'exit');
-      clearTimeout(timer);
+      clock.clear(timer);
     }
     return child.exitCode;
   }
@@ -141,13 +141,13 @@ export async function waitFor(
   condition: () => boolean | Promise<boolean>,
   leastMs: number = POLL_MS.least,
 ): Promise<void> {
-  const start = performance.now();
+  const start = clock.now();
   while (!(await condition())) {
-    const waitedMs = performance.now() - start;
+    const waitedMs = clock.now() - start;
     if (waitedMs > deadlineMs) {
       throw new Error(`waited ${deadlineMs / 1000} s in vain for ${what}`);
     }
-    await pause(Math.min(POLL_MS.most, Math.max(leastMs, waitedMs * POLL_SHARE)));
+    await sleep(Math.min(POLL_MS.most, Math.max(leastMs, waitedMs * POLL_SHARE)));
   }
 }
 

@@ -22,7 +22,7 @@ export class Janitor {
     this.shell = shell;
     // A system without a shell still runs the processes.
     this.ended = new Promise((resolve) => shell.on('exit', resolve).on('error', resolve));
-    shell.stdin.on('error', () => undefined);
+    shell.stdin?.on('error', () => undefined);
   }
 
   /** Replaces the list. Call it after each exit, too, because process ids are reused. */
@@ -30,9 +30,9 @@ export class Janitor {
     this.shell.stdin?.write(`${pids.join(' ')}\n`);
   }
 
-  /** Makes the shell act now, and resolves when it has ended. */
+  /** Ends the shell without any cleanup. */
   async close(): Promise<void> {
-    this.shell.stdin?.end();
+    this.shell.kill('SIGKILL');
     await this.ended;
   }
 }

@@ -20,7 +20,7 @@ export interface StoreOrder {
 
 /** A message from the thread. After a failure the thread ends. */
 export type StoreReport =
-  | { readonly address: string; readonly sockets: string }
+  | { readonly address: string }
   | {
       readonly failure: { readonly code: string; readonly message: string; readonly hint: string };
     };
@@ -29,6 +29,7 @@ export type StoreReport =
 const MOST_TMPDIR_BYTES = 56;
 /** The defaults of `kvs-server`. */
 const SERVER_OPTIONS = { weight: 1, scrubIntervalMs: 10_000, minFreeBytes: 256 * 2 ** 20 };
+const HINT = 'remove the cause, then open the directory again';
 
 const port = parentPort!;
 const { dataDir, memoryBytes, logLevel } = workerData as StoreOrder;
@@ -37,7 +38,10 @@ let sockets = '';
 /** Ends this thread, not the process. Node.js then closes its files, which releases the locks. */
 function end(error?: unknown): never {
   if (error !== undefined) {
-    const { code = 'INTERNAL', message = String(error), hint = '' } = Object(error);
+    const { code: given, syscall, message = String(error), hint = HINT } = Object(error);
+    // Codes of Node.js and LevelDB are no part of the interface.
+    const isOwn = typeof given === 'string' && !syscall && !/^(?:ERR|LEVEL)_/.test(given);
+    const code = isOwn ? given : 'FAILED';
     port.postMessage({ failure: { code, message, hint } } satisfies StoreReport);
   }
   if (sockets !== '') rmSync(sockets, { recursive: true, force: true });
@@ -75,4 +79,4 @@ const place = { dataDir, addresses, http: '', zone: '', machine: '' };
 const store = await startStandalone({ ...SERVER_OPTIONS, ...place, memoryBytes, log }).catch(end);
 void store.failed.then(end);
 port.once('message', () => store.stop().then(() => end(), end));
-port.postMessage({ address: store.listen, sockets } satisfies StoreReport);
+port.postMessage({ address: store.listen } satisfies StoreReport);

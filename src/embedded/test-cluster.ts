@@ -2,80 +2,182 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-import { Code } from '../core/common/codes.js';
+import { check, fields, optional, whole } from '../client/arguments.js';
+import type { Bytes, ClusterStatus, ConnectOptions, KvsClient } from '../client/index.js';
+import { connect } from '../client/index.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import { Daemon } from './daemon.js';
+import { Daemon, waitFor } from './daemon.js';
+import { emptyAll } from './empty.js';
 import { Janitor } from './janitor.js';
-
-const MOST_SERVERS = 16;
-const FREE_PORT = '127.0.0.1:0';
-/** Tests need neither large caches nor a reserve on the disk. */
-const SERVER_OPTIONS = ['--memory', '64MiB', '--min-free', '16MiB'];
 
 export interface TestClusterOptions {
   /** Number of servers, from 1 to 16. Default: 1. Each record has a copy on up to three. */
-  readonly servers?: number;
+  readonly servers?: number | undefined;
 }
 
 /**
- * A cluster of real processes on free loopback ports, for tests. Servers are numbered from 0.
- * Methods reject with `INVALID` for another number, and with `CLOSED` after `close`.
+ * A cluster of real processes on free loopback ports. Servers are numbered from 0. Methods fail
+ * with `INVALID` for another number, and with `CLOSED` after `close`.
  */
-export class TestCluster {
+export interface TestCluster extends AsyncDisposable {
+  /** `kvs://127.0.0.1:PORT`, for `connect` and `KVS_URL`. */
+  readonly url: string;
+  /** Returns a new client. Closing the cluster closes it, too. */
+  connect(options?: ConnectOptions): Promise<KvsClient>;
+  /**
+   * Brings back killed and paused servers, deletes the keys of all namespaces, and ends all leases
+   * and locks. The namespaces stay, so clients and their handles continue to work.
+   */
+  reset(): Promise<void>;
+  /** Returns the number of the server that takes the writes of a key. */
+  primaryOf(key: Bytes, options?: { readonly namespace?: string | undefined }): Promise<number>;
+  /** Ends a server with SIGKILL, as a crash does. */
+  kill(server: number): Promise<void>;
+  /** Freezes a server with SIGSTOP. Its connections stay open and silent. */
+  pause(server: number): Promise<void>;
+  /** Continues a paused server. Unless another one is away, waits until all copies are in sync. */
+  resume(server: number): Promise<void>;
+  /** Starts a server again with its data, after killing it if it runs. Waits like `resume`. */
+  restart(server: number): Promise<void>;
+  /** Ends all processes and removes their data. Closing again is allowed. */
+  close(): Promise<void>;
+}
+
+const OPTIONS = fields<TestClusterOptions>({ servers: optional(whole(1, 16)) });
+const FREE_PORT = '127.0.0.1:0';
+/** Tests need neither large caches nor a reserve on the disk. */
+const SERVER_OPTIONS = ['--memory', '64MiB', '--min-free', '16MiB'];
+/** Limit of each wait. It is long, because test machines are often overloaded. */
+const PATIENCE_MS = 60_000;
+const POLL_MS = 10;
+
+/**
+ * Starts a cluster for tests, and resolves when all its servers are in sync. It runs on real time,
+ * also under fake timers. If this process dies, the processes and files are removed all the same.
+ *
+ * @example
+ * await using cluster = await testCluster({ servers: 3 });
+ * const kvs = await cluster.connect();
+ * await cluster.kill(await cluster.primaryOf('key'));
+ */
+export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
+  check('options', options, OPTIONS);
+  const cluster = new ProcessCluster();
+  try {
+    await cluster.start(options.servers ?? 1);
+    return cluster;
+  } catch (error) {
+    await cluster.close();
+    throw error;
+  }
+}
+
+class ProcessCluster implements TestCluster {
+  url = '';
   private readonly directory = mkdtempSync(join(tmpdir(), 'kvs-test-'));
   private readonly janitor = new Janitor(this.directory);
   /** All processes. The first is the view leader, which may also be the only server. */
   private readonly daemons: Daemon[] = [];
-  private readonly members: Daemon[] = [];
+  private readonly servers: Daemon[] = [];
+  private readonly paused = new Set<Daemon>();
+  private readonly clients = new Set<KvsClient>();
   private closing: Promise<void> | null = null;
 
-  private constructor() {}
-
-  /** @internal */
-  static async start(servers: number): Promise<TestCluster> {
-    const cluster = new TestCluster();
-    try {
-      await cluster.found(servers);
-      return cluster;
-    } catch (error) {
-      await cluster.close();
-      throw error;
-    }
+  async start(count: number): Promise<void> {
+    const copies = Math.min(3, count);
+    // Writes continue while one server is away, and a resumed server has no probation.
+    const rules = [`--replicas=${copies}`, `--min-in-sync=${copies - 1}`, '--slow-after=off'];
+    const first =
+      count === 1
+        ? this.addServer(['--dev', '--listen', FREE_PORT])
+        : this.add('leader', 'kvs-viewleader', ['--listen', FREE_PORT, '--http', FREE_PORT, ...rules]);
+    await first.ready(PATIENCE_MS);
+    this.url = `kvs://${first.listen}`;
+    if (count === 1) return;
+    while (this.servers.length < count) this.addServer(['--leader', first.listen]);
+    await Promise.all(this.servers.map((server) => server.ready(PATIENCE_MS)));
+    await this.settle();
   }
 
-  /** `kvs://127.0.0.1:PORT`, for `connect` and `KVS_URL`. */
-  get url(): string {
-    return `kvs://${this.address}`;
+  async connect(options?: ConnectOptions): Promise<KvsClient> {
+    this.assertOpen();
+    const client = await connect(this.url, options);
+    this.clients.add(client);
+    client.on('close', () => this.clients.delete(client));
+    if (this.closing !== null) await client.close();
+    return client;
   }
 
-  /** Ends all processes and removes their data. May be called again. */
+  async reset(): Promise<void> {
+    this.assertOpen();
+    const away = this.servers.filter((server) => this.isAway(server));
+    await Promise.all(away.map((server) => this.bringBack(server)));
+    if (away.length > 0) await this.settle();
+    await this.withClient(emptyAll);
+  }
+
+  async primaryOf(key: Bytes, options: { namespace?: string | undefined } = {}): Promise<number> {
+    this.assertOpen();
+    if (this.servers.length === 1) return 0;
+    const { primary } = await this.withClient(({ admin }) => admin.locate(key, options));
+    return this.servers.findIndex(({ lastPorts }) => lastPorts?.listen === primary);
+  }
+
+  async kill(number: number): Promise<void> {
+    const server = this.server(number);
+    this.paused.delete(server);
+    await server.kill();
+  }
+
+  async pause(number: number): Promise<void> {
+    const server = this.server(number);
+    server.signal('SIGSTOP');
+    this.paused.add(server);
+  }
+
+  async resume(number: number): Promise<void> {
+    const server = this.server(number);
+    if (server.alive) await this.bringBack(server);
+    await this.settle();
+  }
+
+  async restart(number: number): Promise<void> {
+    await this.kill(number);
+    await this.bringBack(this.server(number));
+    await this.settle();
+  }
+
   close(): Promise<void> {
     return (this.closing ??= this.end());
   }
 
-  private get address(): string {
-    return this.daemons[0]!.lastPorts!.listen;
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
-  private async found(servers: number): Promise<void> {
-    const { members } = this;
-    if (servers === 1) {
-      members.push(this.add('server-0', ['--dev', '--listen', FREE_PORT, ...SERVER_OPTIONS]));
-      await members[0]!.ready();
-      return;
-    }
-    // Writes continue while one server is away, and a resumed server has no probation.
-    const copies = Math.min(3, servers);
-    const rules = ['--replicas', `${copies}`, '--min-in-sync', `${copies - 1}`, '--slow-after=off'];
-    const ports = ['--listen', FREE_PORT, '--http', FREE_PORT];
-    await this.add('leader', [...ports, ...rules], 'kvs-viewleader').ready();
-    for (let n = 0; n < servers; n += 1) {
-      members.push(this.add(`server-${n}`, ['--leader', this.address, ...SERVER_OPTIONS]));
-    }
-    await Promise.all(members.map((server) => server.ready()));
+  private assertOpen(): void {
+    if (this.closing === null) return;
+    throw KvsError.ofProcess('CLOSED', 'the test cluster is closed', 'start a new one');
   }
 
-  private add(name: string, options: string[], program: Daemon['program'] = 'kvs-server'): Daemon {
+  private server(number: number): Daemon {
+    this.assertOpen();
+    check('server', number, whole(0, this.servers.length - 1));
+    return this.servers[number]!;
+  }
+
+  private isAway(server: Daemon): boolean {
+    return !server.alive || this.paused.has(server);
+  }
+
+  private addServer(options: readonly string[]): Daemon {
+    const name = `server-${this.servers.length}`;
+    const server = this.add(name, 'kvs-server', [...options, ...SERVER_OPTIONS]);
+    this.servers.push(server);
+    return server;
+  }
+
+  private add(name: string, program: Daemon['program'], options: readonly string[]): Daemon {
     const daemon = new Daemon(name, program, join(this.directory, name), options, false, [], []);
     this.daemons.push(daemon);
     daemon.onChange = () => {
@@ -85,15 +187,47 @@ export class TestCluster {
     return daemon;
   }
 
+  private async bringBack(server: Daemon): Promise<void> {
+    this.paused.delete(server);
+    if (server.alive) server.signal('SIGCONT');
+    // The view leader keeps its port, because that is in the URL.
+    else server.spawn(server === this.daemons[0] ? ['--listen', server.lastPorts!.listen] : []);
+    await server.ready(PATIENCE_MS);
+  }
+
+  /** Waits until all copies are in sync, or a server is away. */
+  private async settle(): Promise<void> {
+    const { servers } = this;
+    const isOver = (): boolean => servers.some((server) => this.isAway(server));
+    if (servers.length === 1 || isOver()) return;
+    await this.withClient(({ admin }) => {
+      const isSettled = async (): Promise<boolean> => isOver() || isInSync(await admin.status(), servers);
+      return waitFor('the servers to be in sync', PATIENCE_MS, isSettled, POLL_MS);
+    });
+  }
+
+  /** Runs `work` with a new client, which has the newest view and no broken connections. */
+  private async withClient<T>(work: (client: KvsClient) => Promise<T>): Promise<T> {
+    const client = await this.connect({ timeoutMs: PATIENCE_MS });
+    try {
+      return await work(client);
+    } finally {
+      await client.close({ timeoutMs: 0 });
+    }
+  }
+
   private async end(): Promise<void> {
+    await Promise.all(Array.from(this.clients, (client) => client.close({ timeoutMs: 0 })));
     await Promise.all(this.daemons.map((daemon) => daemon.kill()));
     rmSync(this.directory, { recursive: true, force: true });
     await this.janitor.close();
   }
 }
 
-/** Starts a cluster for tests. */
-export async function testCluster({ servers = 1 }: TestClusterOptions = {}): Promise<TestCluster> {
-  if (servers > MOST_SERVERS) throw KvsError.ofCode(Code.Invalid, 'there are too many servers');
-  return TestCluster.start(servers);
+function isInSync(status: ClusterStatus, servers: readonly Daemon[]): boolean {
+  const { underReplicated, unavailable, rebalance } = status;
+  // A restarted server is ready before it has registered its new port.
+  const isUp = ({ ports }: Daemon): boolean =>
+    status.servers.some(({ state, address }) => state === 'up' && address === ports?.listen);
+  return servers.every(isUp) && underReplicated + unavailable === 0 && rebalance === null;
 }
