@@ -30,6 +30,8 @@ export class Connection {
   private isClosing = false;
   private isEnded = false;
   private isUnref = false;
+  /** Why the store has ended for good: see `fail`. */
+  private failure: KvsError | null = null;
   /** Number of calls and requests that `close` waits for. */
   private pending = 0;
   private whenIdle: (() => void) | null = null;
@@ -59,7 +61,7 @@ export class Connection {
 
   /** Throws `CLOSED` once `close` was called. */
   assertOpen(): void {
-    if (this.isClosing) throw closedError();
+    if (this.isClosing) throw this.explained(closedError());
   }
 
   /** Runs a public call: `close` waits for it, it is traced, and its error gets a stack. */
@@ -69,7 +71,7 @@ export class Connection {
     try {
       return await (CALLS.hasSubscribers ? CALLS.tracePromise(work, trace()) : work());
     } catch (error) {
-      throw withCaller(error);
+      throw withCaller(error instanceof KvsError ? this.explained(error) : error);
     } finally {
       this.leave();
     }
@@ -86,7 +88,7 @@ export class Connection {
     order: boolean | ResultReceiver['onConflict'] = true,
   ): Promise<T> {
     return new Promise((resolve) => {
-      if (this.isEnded) throw closedError();
+      if (this.isEnded) throw this.explained(closedError());
       const request = new Request(this, operation, signal, read, resolve);
       const problem = objection(operation, NO_VIEW);
       if (problem !== null) request.done(refused(problem.code, problem.detail));
@@ -132,6 +134,21 @@ export class Connection {
     const timer = timeoutMs === undefined ? null : clock.setTimeout(end, timeoutMs);
     await this.ended.promise.finally(onAbort(signal, end));
     clock.clear(timer);
+  }
+
+  /** Ends the connection to an embedded store that has failed. All calls report that failure. */
+  fail(failure: KvsError): void {
+    this.failure = failure;
+    this.isClosing = true;
+    this.reachability.stop();
+    this.end();
+  }
+
+  /** Returns the error of a call, with the code and the text of the store's failure, if any. */
+  explained(error: KvsError): KvsError {
+    if (this.failure === null) return error;
+    const { code, message, hint, exitCode } = this.failure;
+    return new KvsError(code, message, hint, exitCode, false, error.outcome, this.failure);
   }
 
   private async shutDown(): Promise<void> {
@@ -190,8 +207,8 @@ class Request<T> implements ResultReceiver {
     const { signal } = this;
     const isUnknown = result.code === Code.OutcomeUnknown;
     if (signal?.aborted === true) return failing(() => abortedError(signal, isUnknown));
-    if (isUnknown || result.code === Code.Unavailable) this.connection.events.check();
-    return failing(() => KvsError.ofResult(result));
+    if (isUnknown || result.code === Code.Unavailable) this.connection.reachability.check();
+    return failing(() => this.connection.explained(KvsError.ofResult(result)));
   }
 }
 

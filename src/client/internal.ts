@@ -2,6 +2,7 @@ import type { BucketId } from '../core/common/ids.js';
 import type { RestorePart } from '../core/common/ordered.js';
 import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
+import type { KvsError } from '../runtime/kvs-error.js';
 import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
 import type { Bytes, CallOptions } from './api/calls.js';
 import type { CausalKeys } from './api/causal.js';
@@ -112,6 +113,8 @@ export interface Internals {
    * that has transactions of its own.
    */
   restore(part: RestorePart): Promise<boolean>;
+  /** Ends the client, whose calls then fail with the code and the text of `failure`. */
+  fail(failure: KvsError): void;
 }
 
 /** A fake client of a test has its `Internals` under this symbol. */
@@ -134,6 +137,7 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
   };
   return {
     detailed,
+    fail: (failure) => stores.connection.fail(failure),
     space: async () => (await store()).space,
     view: () => views.current(),
     watchView: (onView) => views.watch(onView),

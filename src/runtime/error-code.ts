@@ -87,12 +87,17 @@ export type AdminErrorCode =
 /** Reasons why a server or a view leader cannot start or continue. */
 export type ProcessErrorCode =
   | 'ADDRESS_IN_USE'
+  | 'EXHAUSTED'
+  | 'FAILED'
   | 'FOREIGN_CLUSTER'
   | 'INSECURE'
+  | 'IN_USE'
   | 'MOVE_REFUSED'
   | 'NOTHING_TO_RECOVER'
   | 'NOT_A_DATA_DIRECTORY'
+  | 'NOT_STANDALONE'
   | 'NO_ACCESS'
+  | 'UNSUPPORTED'
   | 'VIEW_LOST'
   | 'VIEW_MOVED'
   | 'VIEW_STORE_UNAVAILABLE';
