@@ -110,7 +110,8 @@ export function main(argv: string[]): Promise<number> {
     )
     .addHelpText(
       'after',
-      '\nExamples:\n  $ kvs-server --dev\n  $ kvs-server --leader 127.0.0.1:7400 --data-dir /var/lib/kvs',
+      '\nExamples:\n  $ kvs-server --dev\n' +
+        '  $ kvs-server --leader 127.0.0.1:7400 --data-dir /var/lib/kvs',
     );
   addLocationOptions(program);
   return runDaemon<Settings | DevSettings>(program, argv, {

@@ -16,7 +16,8 @@ export async function emptyAll(kvs: KvsClient): Promise<void> {
 async function deleteEach(space: CausalNamespace): Promise<void> {
   const keys = [];
   for await (const { key } of space.scan({}, { keysOnly: true })) keys.push(key);
-  while (keys.length > 0) await Promise.all(keys.splice(0, DELETES).map((key) => space.delete(key)));
+  while (keys.length > 0)
+    await Promise.all(keys.splice(0, DELETES).map((key) => space.delete(key)));
 }
 
 async function revokeLeases(space: OrderedNamespace): Promise<void> {

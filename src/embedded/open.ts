@@ -3,7 +3,16 @@ import { Worker } from 'node:worker_threads';
 
 import type { CallOptions, KvsClient } from '../client/index.js';
 import { connect } from '../client/index.js';
-import { CALL, check, checkCount, fields, NAME, oneOf, optional, whole } from '../client/arguments.js';
+import {
+  CALL,
+  check,
+  checkCount,
+  fields,
+  NAME,
+  oneOf,
+  optional,
+  whole,
+} from '../client/arguments.js';
 import { internals } from '../client/internal.js';
 import { deferred } from '../runtime/deferred.js';
 import { KvsError } from '../runtime/kvs-error.js';
@@ -13,7 +22,7 @@ import type { StoreOrder, StoreReport } from './store-thread.js';
 export interface OpenOptions {
   /** A new or empty directory, or one that `open` or `kvs-server --dev` has made. */
   readonly dataDir: string;
-  /** The default `timeoutMs` of calls: 1 to 60 000. Default: 5000. */
+  /** The default `timeoutMs` of calls: 1 to 60 000. Default: 30 000. */
   readonly timeoutMs?: number | undefined;
   /** Memory for caches: 64 MiB to 8 GiB. Default: 128 MiB. */
   readonly memoryBytes?: number | undefined;
@@ -21,6 +30,8 @@ export interface OpenOptions {
   readonly logLevel?: 'silent' | 'error' | 'warn' | 'info' | 'debug' | undefined;
 }
 
+/** Longer than that of `connect`, because time in which the application blocks its loop counts. */
+const TIMEOUT_MS = 30_000;
 const MEMORY_BYTES = { least: 2 ** 26, usual: 2 ** 27, most: 2 ** 33 } as const;
 const OPTIONS = fields<OpenOptions>({
   dataDir: NAME,
@@ -44,7 +55,8 @@ const OPTIONS = fields<OpenOptions>({
 export async function open(options: OpenOptions): Promise<KvsClient> {
   checkCount(arguments.length, 1);
   check('options', options, OPTIONS);
-  const { dataDir, timeoutMs, memoryBytes = MEMORY_BYTES.usual, logLevel = 'silent' } = options;
+  const { dataDir, timeoutMs = TIMEOUT_MS } = options;
+  const { memoryBytes = MEMORY_BYTES.usual, logLevel = 'silent' } = options;
   const thread = startThread({ dataDir: resolve(dataDir), memoryBytes, logLevel });
   let kvs: KvsClient;
   try {
@@ -94,7 +106,12 @@ function startThread(workerData: StoreOrder): Thread {
   });
   worker.on('error', (error) => {
     const why = `the thread of the store in ${workerData.dataDir} has crashed: ${error.message}`;
-    failure ??= KvsError.ofProcess('FAILED', why, 'acknowledged writes are kept; open it again', error);
+    failure ??= KvsError.ofProcess(
+      'FAILED',
+      why,
+      'acknowledged writes are kept; open it again',
+      error,
+    );
   });
   worker.on('exit', () => ended.resolve(failure));
   return {

@@ -90,7 +90,13 @@ class ProcessCluster implements TestCluster {
     const first =
       count === 1
         ? this.addServer(['--dev', '--listen', FREE_PORT])
-        : this.add('leader', 'kvs-viewleader', ['--listen', FREE_PORT, '--http', FREE_PORT, ...rules]);
+        : this.add('leader', 'kvs-viewleader', [
+            '--listen',
+            FREE_PORT,
+            '--http',
+            FREE_PORT,
+            ...rules,
+          ]);
     await first.ready(PATIENCE_MS);
     this.url = `kvs://${first.listen}`;
     if (count === 1) return;
@@ -201,7 +207,8 @@ class ProcessCluster implements TestCluster {
     const isOver = (): boolean => servers.some((server) => this.isAway(server));
     if (servers.length === 1 || isOver()) return;
     await this.withClient(({ admin }) => {
-      const isSettled = async (): Promise<boolean> => isOver() || isInSync(await admin.status(), servers);
+      const isSettled = async (): Promise<boolean> =>
+        isOver() || isInSync(await admin.status(), servers);
       return waitFor('the servers to be in sync', PATIENCE_MS, isSettled, POLL_MS);
     });
   }

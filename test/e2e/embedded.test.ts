@@ -1,7 +1,15 @@
 // `kvs-server --dev` and `open`, and the way from their directory to a cluster.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, readdirSync, readFileSync, renameSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 import process from 'node:process';
 
@@ -11,6 +19,7 @@ import { connect, type KvsClient } from '../../src/client/index.js';
 import { Daemon, environment, waitFor } from '../../src/embedded/daemon.js';
 import { open } from '../../src/embedded/index.js';
 import { BIN } from '../../src/embedded/programs.js';
+import { programPath } from '../../src/tools/harness/spawned.js';
 import { afterTest, temporaryDirectory } from './support.js';
 
 jest.setTimeout(120_000);
@@ -85,7 +94,10 @@ test('--dev prints its URL, serves everything without warnings, and leaves nothi
 
   const address = dev.url.replace('kvs://', '');
   const second = await start(program('kvs-server', '--dev', '--listen', address), { TMPDIR }).ended;
-  expect(second).toMatchObject({ code: 1, stderr: expect.stringMatching(/ADDRESS_IN_USE.*--listen/) });
+  expect(second).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(/ADDRESS_IN_USE.*--listen/),
+  });
 
   dev.child.kill('SIGINT');
   expect(await dev.ended).toEqual({
@@ -105,7 +117,8 @@ test('an open directory is private, and is refused to this process and to others
 
   const { servers, viewLeaders } = await kvs.admin.status();
   const sockets = [...servers, ...viewLeaders].map(({ address }) => address.replace('unix:', ''));
-  for (const path of [...sockets.map(dirname), dataDir]) expect(statSync(path).mode & 0o077).toBe(0);
+  for (const path of [...sockets.map(dirname), dataDir])
+    expect(statSync(path).mode & 0o077).toBe(0);
 
   symlinkSync(dataDir, join(root, 'link'));
   const refusal = { name: 'KvsError', code: 'IN_USE' };
@@ -129,7 +142,10 @@ test('open refuses wrong options and a directory of something else', async () =>
 test('acknowledged writes survive SIGKILL, a blocked event loop harms nothing, and close lets the process exit', async () => {
   const dataDir = temporaryDirectory();
   const env = { TMPDIR: temporaryDirectory() };
-  const writer = start(application(dataDir, `for (;;) console.log((await kvs.add('n')).value);`), env);
+  const writer = start(
+    application(dataDir, `for (;;) console.log((await kvs.add('n')).value);`),
+    env,
+  );
   await writer.says(/^200$/m);
   writer.child.kill('SIGKILL');
   const acknowledged = Number((await writer.ended).stdout.trim().split('\n').at(-1));
@@ -148,15 +164,15 @@ test('acknowledged writes survive SIGKILL, a blocked event loop harms nothing, a
   expect(readdirSync(env.TMPDIR)).toEqual([]);
 });
 
-test('a failure of the disk reaches the caller, and the application continues', async () => {
+const withPrlimit = programPath('prlimit') === null ? test.skip : test;
+
+withPrlimit('a failure of the disk reaches the caller, and the application continues', async () => {
   const dataDir = temporaryDirectory();
   const code = `await kvs.set('kept', 'yes');
     (await import('node:child_process')).execSync('prlimit --fsize=1 --pid ' + process.pid);
     const calls = [() => kvs.set('a', 'b'), () => kvs.get('kept'), () => kvs.admin.status()];
     for (const call of calls) await call().catch((error) => console.log(error.code, error.outcome));
     await kvs.close();`;
-  // Only Linux can lower the limit of a running process.
-  if (process.platform !== 'linux') return;
   expect(await start(application(dataDir, code)).ended).toEqual({
     code: 0,
     stdout: 'FAILED unknown\nFAILED not-done\nFAILED not-done\n',

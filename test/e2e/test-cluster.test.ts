@@ -89,7 +89,9 @@ test('a killed test process leaves neither a paused server nor a directory', asy
 function runs(pid: number): boolean {
   try {
     process.kill(pid, 0);
-    return process.platform !== 'linux' || !readFileSync(`/proc/${pid}/stat`, 'utf8').includes(') Z ');
+    return (
+      process.platform !== 'linux' || !readFileSync(`/proc/${pid}/stat`, 'utf8').includes(') Z ')
+    );
   } catch {
     return false;
   }
