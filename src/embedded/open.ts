@@ -65,10 +65,11 @@ export async function open(options: OpenOptions): Promise<KvsClient> {
     throw (await thread.stop()) ?? error;
   }
   let hasFailed = false;
-  void thread.ended.then((failure) => {
+  const onEnded = (failure: KvsError | null): void => {
     hasFailed = failure !== null;
     if (failure !== null) internals(kvs).fail(failure);
-  });
+  };
+  void thread.ended.then(onEnded);
   const closeClient = kvs.close.bind(kvs);
   const close = async (given?: CallOptions): Promise<void> => {
     await closeClient(given);
@@ -119,7 +120,7 @@ function startThread(workerData: StoreOrder): Thread {
     ended: ended.promise,
     stop: () => {
       worker.ref();
-      worker.postMessage('stop');
+      worker.postMessage('stop', []);
       return ended.promise;
     },
   };
