@@ -140,7 +140,7 @@ export class Connection {
   fail(failure: KvsError): void {
     this.failure = failure;
     this.isClosing = true;
-    this.reachability.stop();
+    this.events.stop();
     this.end();
   }
 
@@ -207,7 +207,7 @@ class Request<T> implements ResultReceiver {
     const { signal } = this;
     const isUnknown = result.code === Code.OutcomeUnknown;
     if (signal?.aborted === true) return failing(() => abortedError(signal, isUnknown));
-    if (isUnknown || result.code === Code.Unavailable) this.connection.reachability.check();
+    if (isUnknown || result.code === Code.Unavailable) this.connection.events.check();
     return failing(() => this.connection.explained(KvsError.ofResult(result)));
   }
 }
