@@ -11,6 +11,7 @@ const FEATURES = [
   'test/e2e/faults/damage.test.ts',
   'test/e2e/faults/slow.test.ts',
   'test/e2e/inside.test.ts',
+  'test/e2e/library.test.ts',
   'test/e2e/ordered.test.ts',
   'test/e2e/reverse-scan.test.ts',
   'test/e2e/security.test.ts',

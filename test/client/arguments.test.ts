@@ -76,7 +76,7 @@ const NO_OBJECT = [null, 'k', 5, true, [], new Map(), Promise.resolve({}), () =>
 /** Objects that need more than the fields that are not optional. */
 const OBJECTS: Readonly<Record<string, object>> = {
   ConnectOptions: { timeoutMs: 1 },
-  'Write<V>': { key: 'k', value: 'v' },
+  'Write<V, unknown>': { key: 'k', value: 'v' },
   'Write<V, WithLease>': { key: 'k', value: 'v' },
   'Condition<V>': { key: 'k', exists: true },
   'Range | { readonly all: true; }': { prefix: 'k' },
@@ -212,6 +212,11 @@ function isWithoutKind(options: unknown): boolean {
   );
 }
 
+function lacksOne(path: string, writes: unknown): boolean {
+  const [, field] = /^\[1\]\.(value|delete)$/.exec(path) ?? [];
+  return field !== undefined && (writes as Record<string, unknown>[])[1]?.[field] === undefined;
+}
+
 describe('wrong arguments are refused first: see `check` in src/client/arguments.ts', () => {
   test.each(methods)('%s', async (_, method) => {
     const on = await subjects();
@@ -227,6 +232,8 @@ describe('wrong arguments are refused first: see `check` in src/client/arguments
         // These types include undefined, and text is the URL in the other form of `connect`.
         if (value === undefined && (name === 'url' || method.name === 'scan')) continue;
         if (method.name === 'connect' && index === 0 && value === 'k') continue;
+        // A write has a value or `delete`, which a test below checks.
+        if (method.name === 'setr' && lacksOne(path, value)) continue;
         // Without the options, the kind is not checked.
         if (method.name === 'namespace' && name === 'options' && isWithoutKind(value)) continue;
         const failure = await failureOf(method, on, rights.with(index, value));
