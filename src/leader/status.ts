@@ -6,7 +6,9 @@ import type { LeaderList } from './roles.js';
 export function statusToWire(status: LeaderStatus, roles: LeaderList): GetStatusResponse {
   return {
     ...status,
-    members: status.members.map((row) => ({ ...row, member: memberToWire(row.member) })),
+    members: status.members.map((row) => {
+      return { ...row, member: memberToWire(row.member), disk: row.disk ?? undefined };
+    }),
     viewChange: { ...status.viewChange },
     warnings: [...status.warnings],
     leaders: roles.leaders,

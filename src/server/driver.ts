@@ -431,6 +431,7 @@ export class Driver implements Outbox {
     this.run((now) => {
       this.machine.readWall(Date.now(), now);
       this.load.tick(now);
+      this.machine.disk = this.storage.use;
       this.machine.isBusy = this.load.isBusy;
       this.machine.isWorking = this.load.isWorking;
       this.machine.tick(now, this);

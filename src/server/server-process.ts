@@ -354,6 +354,9 @@ export class ServerProcess {
     const epoch = gauge('kvs_epoch', 'Number of the view held');
     const open = gauge('kvs_operations_outstanding', 'Operations not answered yet');
     const log = gauge('kvs_log_bytes_since_checkpoint', 'Log bytes that a restart replays');
+    const dataBytes = gauge('kvs_disk_data_bytes', 'Disk space of the records and their history');
+    const logBytes = gauge('kvs_disk_log_bytes', 'Disk space of the write-ahead log');
+    const freeBytes = gauge('kvs_disk_free_bytes', 'Free space on the disk of the data directory');
     const damages = gauge('kvs_damages', 'Times that a bucket was found damaged here');
     const differences = gauge('kvs_differences', 'Times that a replica differed from us');
     const uptime = gauge('kvs_uptime_seconds', 'Seconds since the process started');
@@ -371,6 +374,10 @@ export class ServerProcess {
       epoch.set(this.driver?.machine.view.epoch ?? 0);
       open.set(this.driver?.outstanding ?? 0);
       log.set(this.storage.bytesSinceCheckpoint);
+      const { use } = this.storage;
+      dataBytes.set(use?.dataBytes ?? Number.NaN);
+      logBytes.set(use?.logBytes ?? Number.NaN);
+      freeBytes.set(use?.freeBytes ?? Number.NaN);
       damages.set(this.damages);
       differences.set(this.differences);
       uptime.set(monotonicMs() / 1000);

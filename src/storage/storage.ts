@@ -2,7 +2,7 @@ import { join } from 'node:path';
 
 import type { Entry } from '../core/protocol/entry.js';
 import type { BucketId, LogId, Sequence } from '../core/common/ids.js';
-import type { ReplicaMeta } from '../core/protocol/messages.js';
+import type { DiskUse, ReplicaMeta } from '../core/protocol/messages.js';
 import type { LogRecord } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
@@ -14,6 +14,7 @@ import type { EngineSettings } from './engine/engine.js';
 import type { LogFiles } from './log/files.js';
 import { DEFAULT_LOG_SETTINGS, Log } from './log/log.js';
 import type { LogSettings } from './log/log.js';
+import { Reclaimer } from './reclaimer.js';
 import { StorageError } from './storage-error.js';
 
 export interface StorageSettings {
@@ -43,8 +44,11 @@ export interface StoragePorts {
 const CHECKPOINT_BYTES = 20 * 1024 * 1024;
 const CHECKPOINT_SHARE = 4;
 
-/** The engine is compacted again after this number of bytes was deleted. */
-const COMPACT_BYTES = 16 * 1024 * 1024;
+/** Large values count this part, because replaying them takes less time for each byte. */
+const LARGE_SHARE = 1 / 4;
+
+/** Directory of the log. */
+const LOG = 'log';
 
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
@@ -67,7 +71,7 @@ export async function openStorage(
     const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal });
     opened.push(store);
     const replayFrom = store.saved.loadReplayFrom();
-    const log = await Log.open(join(path, 'log'), settings.log, { ...ports, onFatal }, replayFrom);
+    const log = await Log.open(join(path, LOG), settings.log, { ...ports, onFatal }, replayFrom);
     opened.push(log);
     checkSpan(path, log, replayFrom, store.saved.loadLogEnd());
     store.follow(() => log.flushedEnd);
@@ -121,11 +125,11 @@ export class Storage {
   private checkpointedEnd: number;
   /** `Engine.layeredBytes` at the last checkpoint. */
   private checkpointedRows = 0;
+  /** `Engine.layeredLargeBytes` at the last checkpoint. */
+  private checkpointedLarge = 0;
   private lastCheckpointBytes = 0;
   private saves = false;
-  private isCompacting = false;
-  /** `Engine.recordBytes` at the last compaction. */
-  private compactedBytes = Infinity;
+  private readonly reclaimer: Reclaimer;
 
   constructor(
     private readonly directory: DataDirectory,
@@ -139,6 +143,13 @@ export class Storage {
     this.replayFrom = store.saved.loadReplayFrom();
     this.checkpointedEnd = this.replayFrom;
     for (const [bucket, meta] of metas) this.applied.set(bucket, meta.sequence);
+    this.reclaimer = new Reclaimer(store, join(directory.path, LOG));
+    this.reclaimer.start();
+  }
+
+  /** The space of the data directory, measured every few seconds; null at first. */
+  get use(): DiskUse | null {
+    return this.reclaimer.use;
   }
 
   get identity(): DirectoryIdentity {
@@ -170,8 +181,8 @@ export class Storage {
   }
 
   /**
-   * True if the disk is short of space. Checkpoints then free what can be spared: the log keeps
-   * nothing for the catch-up of other servers, and the engine compacts deleted and replaced rows.
+   * True if the disk is short of space. Checkpoints then keep no log for the catch-up of other
+   * servers, and the engine keeps less garbage.
    */
   get isShort(): boolean {
     return this.saves;
@@ -179,7 +190,7 @@ export class Storage {
 
   set isShort(isShort: boolean) {
     this.saves = isShort;
-    this.compactedBytes = Infinity;
+    this.reclaimer.save(isShort);
     this.log.save(isShort);
   }
 
@@ -217,7 +228,9 @@ export class Storage {
   get checkpointDue(): boolean {
     const { bytesSinceCheckpoint } = this;
     const rows = this.store.layeredBytes - this.checkpointedRows;
-    if (bytesSinceCheckpoint + rows < CHECKPOINT_BYTES) return false;
+    // These bytes are in the log, too.
+    const large = 2 * (this.store.layeredLargeBytes - this.checkpointedLarge);
+    if (bytesSinceCheckpoint + rows - (1 - LARGE_SHARE) * large < CHECKPOINT_BYTES) return false;
     return bytesSinceCheckpoint > this.lastCheckpointBytes * CHECKPOINT_SHARE;
   }
 
@@ -241,30 +254,23 @@ export class Storage {
     const replayFrom = index.replayFrom(end, this.replayFrom, this.applied, epoch);
     this.checkpointedEnd = end;
     this.checkpointedRows = this.store.layeredBytes;
+    this.checkpointedLarge = this.store.layeredLargeBytes;
     // The engine must never be ahead of the log, because a crash could then bring back effects
     // without their entries.
     await new Promise<void>((resolve) => this.log.whenDurable(resolve));
     this.lastCheckpointBytes = await this.store.checkpoint(metas, view, replayFrom, end);
     this.replayFrom = replayFrom;
     await this.log.truncateBefore(replayFrom);
-    if (this.isShort) void this.compact();
-  }
-
-  /** Compacts the engine once, and again when enough was deleted. */
-  private async compact(): Promise<void> {
-    const { recordBytes } = this.store;
-    if (this.isCompacting || recordBytes > this.compactedBytes - COMPACT_BYTES) return;
-    this.isCompacting = true;
-    this.compactedBytes = recordBytes;
-    const isWhole = await this.store.compact(() => !this.isShort);
-    if (!isWhole) this.compactedBytes = Infinity;
-    this.isCompacting = false;
   }
 
   /** Writes everything to the disk and lets other processes open the directory. */
   async close(): Promise<void> {
+    // A compaction may wait for rows, which are then written without pauses.
+    const stopped = this.reclaimer.stop();
     try {
       await this.log.close();
+      await this.store.settled().catch(() => undefined);
+      await stopped;
       await this.store.close();
     } finally {
       await this.directory.close();

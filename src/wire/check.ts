@@ -64,7 +64,7 @@ function describedSize({ least, most, isOptional }: Size): string {
 
 function inBytes(bytes: number): string {
   const mebibytes = bytes / 2 ** 20;
-  return Number.isInteger(mebibytes) ? `${mebibytes} MiB` : `${bytes} bytes`;
+  return Number.isInteger(2 * mebibytes) ? `${mebibytes} MiB` : `${bytes} bytes`;
 }
 
 function numeral(value: number): string {

@@ -31,6 +31,7 @@ export function leaderMessageToWire(message: LeaderMessage): HeartbeatRequest {
         busy: message.isBusy,
         usages: message.usages.map((one) => ({ ...one })),
         lateMs: message.lateMs,
+        disk: message.disk ?? undefined,
       },
     },
   };
@@ -61,5 +62,6 @@ export function leaderMessageFromWire(request: HeartbeatRequest): LeaderMessage 
     isBusy: value.busy,
     usages: value.usages,
     lateMs: value.lateMs,
+    disk: value.disk ?? null,
   });
 }

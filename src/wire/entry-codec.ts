@@ -25,7 +25,7 @@ const OVERHEAD_BYTES = 160;
 const ENTRY_BYTES = 58;
 const EMPTY_VALUE = new Uint8Array(0);
 
-const writer = new ProtobufWriter();
+const writer = new ProtobufWriter(true);
 
 /** Returns the encoded entries. They are encoded once for each run. */
 export function encodedRun(run: EntryRun): Uint8Array {

@@ -5,6 +5,8 @@ import { SHORT } from './binary.js';
 const NO_MEMORY: Buffer = Buffer.alloc(0);
 /** Returned memory, shared by all writers of the process. */
 const spares: Buffer[] = [];
+/** Like `spares`, for large messages only, so that a small one never holds much memory. */
+const largeSpares: Buffer[] = [];
 
 /**
  * Writes protobuf by hand, for the few messages that every operation needs. Produces the same bytes
@@ -17,12 +19,18 @@ export class ProtobufWriter {
   /** Bytes written so far. */
   at = 0;
 
+  /** `isForServers`: it may reuse large buffers, which a client could hold by not reading. */
+  constructor(private readonly isForServers = false) {}
+
   /** Returns a copy of the written bytes and resets the writer. */
   take(): Buffer {
     const copy = Buffer.allocUnsafe(this.at);
     this.buffer.copy(copy, 0, 0, this.at);
     this.at = 0;
-    if (this.buffer.length > KEEP_BYTES) this.buffer = NO_MEMORY;
+    if (this.buffer.length > SMALL_BYTES) {
+      keep(this.buffer);
+      this.buffer = NO_MEMORY;
+    }
     return copy;
   }
 
@@ -41,8 +49,7 @@ export class ProtobufWriter {
 
   /** Takes back the memory that `handOver` returned, for reuse. */
   takeBack(written: Buffer): void {
-    const memory = Buffer.from(written.buffer, HEADROOM);
-    if (memory.length <= KEEP_BYTES && spares.length < SPARES) spares.push(memory);
+    keep(Buffer.from(written.buffer, HEADROOM));
   }
 
   /** Ensures room for `size` more bytes. Call it before any method below. */
@@ -52,8 +59,12 @@ export class ProtobufWriter {
       this.buffer = spares.pop() ?? memoryOf(START_BYTES);
       if (size <= this.buffer.length) return;
     }
-    const larger = memoryOf(Math.max(this.buffer.length * 2, this.at + size));
+    const wanted = Math.max(this.buffer.length * 2, this.at + size);
+    const isLarge = this.isForServers && wanted > SMALL_BYTES && wanted <= LARGE_BYTES;
+    const larger = isLarge ? (largeSpares.pop() ?? memoryOf(LARGE_BYTES)) : memoryOf(wanted);
     this.buffer.copy(larger, 0, 0, this.at);
+    // The next large message begins with small memory again.
+    if (isLarge) keep(this.buffer);
     this.buffer = larger;
   }
 
@@ -187,10 +198,16 @@ export class ProtobufWriter {
 /** Free bytes before the written ones, where the sender may put a frame head. */
 export const HEADROOM = 16;
 const START_BYTES = 16 * 1024;
-/** Larger buffers are not reused. */
-const KEEP_BYTES = 256 * 1024;
+const SMALL_BYTES = 256 * 1024;
+/** Holds a full frame and one more value. Larger buffers are not reused. */
+const LARGE_BYTES = 3 * 1024 * 1024;
 /** Most spare buffers of the process. */
-const SPARES = 64;
+const SPARES = { small: 64, large: 4 } as const;
+
+function keep(memory: Buffer): void {
+  if (memory.length <= SMALL_BYTES && spares.length < SPARES.small) spares.push(memory);
+  if (memory.length === LARGE_BYTES && largeSpares.length < SPARES.large) largeSpares.push(memory);
+}
 
 function memoryOf(size: number): Buffer {
   return Buffer.allocUnsafeSlow(HEADROOM + size).subarray(HEADROOM);

@@ -55,7 +55,16 @@ const view: View = {
 };
 
 const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
-const held = { buckets: 2, primaries: 2, records: 1500, bytes: 4096, isSilent: false, ...work };
+const disk = { dataBytes: 8192, logBytes: 5 * 2 ** 20, freeBytes: 2 ** 34 };
+const held = {
+  disk,
+  buckets: 2,
+  primaries: 2,
+  records: 1500,
+  bytes: 4096,
+  isSilent: false,
+  ...work,
+};
 const status: GetStatusResponse = {
   leaders: [],
   store: undefined,
@@ -210,8 +219,8 @@ describe('members', () => {
   test('are a table for people', async () => {
     const { stdout } = await kvsClient(['members'], { status });
     expect(stdout.split('\n').slice(0, 2)).toEqual([
-      'SERVER  ID    ADDRESS      STATE     ZONE  MACHINE  WEIGHT  BUCKETS  PRIMARIES  RECORDS  SIZE',
-      '     1  id-1  127.0.0.1:1  up                            1        2          2     1500  4.0 KiB',
+      'SERVER  ID    ADDRESS      STATE     ZONE  MACHINE  WEIGHT  BUCKETS  PRIMARIES  RECORDS  SIZE     DATA     LOG      FREE',
+      '     1  id-1  127.0.0.1:1  up                            1        2          2     1500  4.0 KiB  8.0 KiB  5.0 MiB  16.0 GiB',
     ]);
   });
 
@@ -238,6 +247,9 @@ describe('members', () => {
         primaries: 2,
         records: null,
         bytes: null,
+        disk_data_bytes: null,
+        disk_log_bytes: null,
+        disk_free_bytes: null,
         last_known_view: true,
       },
       expect.objectContaining({ id: 'id-2', state: 'down', buckets: 1, primaries: 0 }),

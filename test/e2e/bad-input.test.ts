@@ -79,8 +79,8 @@ describe('clients', () => {
     expect(await refused(['get', ''], /INVALID.*empty/)).toBe(2);
     expect(await refused(['set', '', 'v'], /INVALID.*empty/)).toBe(2);
     expect(await refused(['set', 'k'.repeat(4097), 'v'], /TOO_LARGE.*4097.*4 KiB/)).toBe(1);
-    const large = 'v'.repeat(1024 * 1024 + 1);
-    expect(await refused(['set', 'k', '-'], /TOO_LARGE.*1048577.*1 MiB/, large)).toBe(1);
+    const large = 'v'.repeat(1.5 * 1024 * 1024 + 1);
+    expect(await refused(['set', 'k', '-'], /TOO_LARGE.*1572865.*1\.5 MiB/, large)).toBe(1);
     expect(await refused(['set', 'k'], /USAGE.*missing/)).toBe(2);
     expect(await refused(['frob'], /USAGE.*unknown command/)).toBe(2);
     const wrongAddress = ['--leader', '127.0.0.1:1', '--timeout', '1s', 'get', 'k'];

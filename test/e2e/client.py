@@ -50,8 +50,8 @@ def main():
         assert status == grpc.StatusCode.INVALID_ARGUMENT and "empty" in details
         status, _, details = refused(kvs.Set, kv_pb2.SetRequest(key=b"k" * 4097, value=b"v"))
         assert status == grpc.StatusCode.INVALID_ARGUMENT and "4 KiB" in details
-        status, _, details = refused(kvs.Set, kv_pb2.SetRequest(key=b"k", value=b"v" * (2**20 + 1)))
-        assert status == grpc.StatusCode.INVALID_ARGUMENT and "1 MiB" in details
+        status, _, details = refused(kvs.Set, kv_pb2.SetRequest(key=b"k", value=b"v" * (3 * 2**19 + 1)))
+        assert status == grpc.StatusCode.INVALID_ARGUMENT and "1.5 MiB" in details
 
         # So does a retry of an add.
         numbered = kv_pb2.AddRequest(key=b"n", amount=-5, client=os.urandom(16), client_sequence=1)

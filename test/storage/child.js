@@ -47,7 +47,10 @@ const COPIED = 4;
 
 async function changeEngine() {
   const { DEFAULT_ENGINE_SETTINGS, Engine } = await import(new URL('engine/engine.js', built));
-  const engine = await Engine.open(path, DEFAULT_ENGINE_SETTINGS, { onFatal: fatal });
+  const settings = { ...DEFAULT_ENGINE_SETTINGS, valueFileBytes: 256 * 1024 };
+  const engine = await Engine.open(path, settings, { onFatal: fatal });
+  // Garbage collection is under way at many of the kills.
+  await engine.values.collect();
   let state = Number(seed);
   const random = (below) => {
     state = (Math.imul(state, 1103515245) + 12345) >>> 0;

@@ -166,11 +166,11 @@ describe('storage', () => {
         return storage.checkpoint(new Map([[1, { ...meta(sequence), dedup }]]), view(1));
       };
       // Each its own row, then one row again and again.
-      expect(await writesUntilDue(String)).toBe(11);
+      expect(await writesUntilDue(String)).toBe(42);
       await save('c');
-      expect(await writesUntilDue(() => 'hot')).toBe(20);
-      await save('c'.repeat(6e6));
-      expect(await writesUntilDue(String)).toBe(24);
+      expect(await writesUntilDue(() => 'hot')).toBe(22);
+      await save('c'.repeat(12e6));
+      expect(await writesUntilDue(String)).toBe(48);
       await storage.close();
     },
   );

@@ -74,6 +74,7 @@ describe('to the view leader', () => {
           copies: some(heldCopy),
           heard: some(small),
           isFull: fc.boolean(),
+          disk: fc.option(fc.record({ dataBytes: whole, logBytes: whole, freeBytes: whole })),
         })
         .map((fields): message.LeaderMessage => message.Heartbeat.of(fields)),
       fc

@@ -89,7 +89,7 @@ export function addBenchCommand(program: Command, session: Session): void {
 function parseValueSize(text: string): number {
   const bytes = parseSize(text);
   if (bytes >= 1 && bytes <= LIMITS.valueBytes) return bytes;
-  throw new InvalidArgumentError('A value has from 1 byte to 1MiB.');
+  throw new InvalidArgumentError('A value has from 1 byte to 1.5MiB.');
 }
 
 async function bench(session: Session, options: BenchOptions): Promise<void> {

@@ -10,7 +10,7 @@ import { murmur3 } from '../../core/common/hash.js';
 import { poolsOf } from '../../core/view/key-location.js';
 import { sha1 } from '../../core/common/sha1.js';
 import { type Member, MemberState, type View } from '../../core/view/view.js';
-import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
+import type { GetStatusResponse, MemberStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { addChangeCommand } from './view-change.js';
 import { leaderProblemIn, showStatus, silentIn, stateName } from './status.js';
 import { bytesField, plural, size, table } from '../output.js';
@@ -26,7 +26,12 @@ export function addClusterCommands(program: Command, session: Session): void {
   program
     .command('members')
     .description('list the servers and what each of them holds')
-    .addHelpText('after', '\nExample:\n  $ kvs-client members -o json')
+    .addHelpText(
+      'after',
+      '\nSIZE counts keys and values. DATA and LOG are the space that the server takes on its\n' +
+        'disk, and FREE is the space that is left there.\n' +
+        '\nExample:\n  $ kvs-client members -o json',
+    )
     .action(() => showMembers(session));
   const view = program
     .command('view')
@@ -54,14 +59,34 @@ interface MemberRow {
   readonly weight: number;
   readonly buckets: number;
   readonly primaries: number;
-  /** Null without an answer of the view leader, which gathers these numbers. */
+}
+
+/** What a server holds. Null without an answer of the view leader, which gathers these numbers. */
+interface Held {
   readonly records: number | null;
+  /** Size of the keys and values. */
   readonly bytes: number | null;
+  readonly disk_data_bytes: number | null;
+  readonly disk_log_bytes: number | null;
+  readonly disk_free_bytes: number | null;
+}
+
+const MEMBER_HEAD = 'SERVER ID ADDRESS STATE ZONE MACHINE WEIGHT BUCKETS PRIMARIES'.split(' ');
+const HELD_HEAD = ['RECORDS', 'SIZE', 'DATA', 'LOG', 'FREE'];
+
+function heldBy(status?: MemberStatus): Held {
+  return {
+    records: status?.records ?? null,
+    bytes: status?.bytes ?? null,
+    disk_data_bytes: status?.disk?.dataBytes ?? null,
+    disk_log_bytes: status?.disk?.logBytes ?? null,
+    disk_free_bytes: status?.disk?.freeBytes ?? null,
+  };
 }
 
 async function showMembers(session: Session): Promise<void> {
   const { output } = session;
-  let rows: MemberRow[] = [];
+  let rows: (readonly [MemberRow, Held])[] = [];
   let isLastKnown = false;
   try {
     rows = membersOfStatus(await session.surroundings.status(session.target));
@@ -70,21 +95,22 @@ async function showMembers(session: Session): Promise<void> {
     isLastKnown = true;
     await session.withClient(async (client) => {
       const view = await internals(client).view();
-      rows = membersOfView(view, await lastKnown(session, view, problem));
+      const silent = await lastKnown(session, view, problem);
+      rows = membersOfView(view, silent).map((row) => [row, heldBy()]);
     });
   }
   if (output.json) {
-    for (const row of rows) await output.result({ ...row, ...markOf(isLastKnown) }, '');
+    for (const [row, held] of rows) {
+      await output.result({ ...row, ...held, ...markOf(isLastKnown) }, '');
+    }
     return;
   }
-  const head = 'SERVER ID ADDRESS STATE ZONE MACHINE WEIGHT BUCKETS PRIMARIES RECORDS SIZE'.split(
-    ' ',
-  );
-  const cells = rows.map(({ bytes, ...row }) => [
-    ...Object.values(row).map((cell) => (cell === null ? '-' : String(cell))),
-    bytes === null ? '-' : size(bytes),
+  const cells = rows.map(([row, { records, ...sizes }]) => [
+    ...Object.values(row).map(String),
+    String(records ?? '-'),
+    ...Object.values(sizes).map((bytes) => (bytes === null ? '-' : size(bytes))),
   ]);
-  await output.result({}, table(head, cells));
+  await output.result({}, table([...MEMBER_HEAD, ...HELD_HEAD], cells));
 }
 
 /** Notes that the view leader does not confirm the view. Returns the result of `silentIn`. */
@@ -97,18 +123,16 @@ function markOf(isLastKnown: boolean): { readonly last_known_view?: true } {
   return isLastKnown ? { last_known_view: true } : {};
 }
 
-function membersOfStatus(answer: GetStatusResponse): MemberRow[] {
-  return answer.members.flatMap(({ member, isUnreachable, isSilent, ...status }) => {
+function membersOfStatus(answer: GetStatusResponse): (readonly [MemberRow, Held])[] {
+  return answer.members.flatMap((status) => {
+    const { member, isUnreachable, isSilent, buckets, primaries } = status;
     if (member === undefined) return [];
     const { ordinal: server, id, address, zone, machine, weight } = member;
-    const { buckets, primaries, records, bytes } = status;
     const present = isSilent ? 'silent' : stateOf(member, buckets);
     const state = isUnreachable ? 'unreachable' : present;
+    const row = { server, id, address, state, zone, machine, weight, buckets, primaries };
     // Only servers that are up report what they hold.
-    const held =
-      member.state === MemberState.Up ? { records, bytes } : { records: null, bytes: null };
-    const counts = { buckets, primaries, ...held };
-    return [{ server, id, address, state, zone, machine, weight, ...counts }];
+    return [[row, heldBy(member.state === MemberState.Up ? status : undefined)] as const];
   });
 }
 
@@ -118,7 +142,7 @@ function membersOfView(view: View, silent: ReadonlySet<Ordinal> | null = new Set
     const { ordinal, id, address, zone, machine, weight } = member;
     const held = view.rows.filter(({ replicas }) => replicas.includes(ordinal));
     const primaries = held.filter(({ replicas }) => replicas[0] === ordinal).length;
-    const counts = { buckets: held.length, primaries, records: null, bytes: null };
+    const counts = { buckets: held.length, primaries };
     const inView = stateOf(member, held.length);
     const isUnknown = silent === null && member.state === MemberState.Up;
     const state = isUnknown ? 'unknown' : silent?.has(ordinal) === true ? 'silent' : inView;
@@ -170,7 +194,7 @@ function viewFields(view: View, rows = membersOfView(view)): Record<string, unkn
     buckets: view.parameters.bucketCount,
     logs: view.logs.size,
     replicas: view.parameters.replicaCount,
-    members: rows.map(({ records: _records, bytes: _bytes, ...row }) => row),
+    members: rows,
   };
 }
 
@@ -198,11 +222,8 @@ function viewScreen(view: View, rows: readonly MemberRow[]): string {
       ),
     '',
   ];
-  const head = 'SERVER ID ADDRESS STATE ZONE MACHINE WEIGHT BUCKETS PRIMARIES'.split(' ');
-  const cells = rows.map(({ records: _records, bytes: _bytes, ...row }) =>
-    Object.values(row).map(String),
-  );
-  return lines.join('\n') + table(head, cells);
+  const cells = rows.map((row) => Object.values(row).map(String));
+  return lines.join('\n') + table(MEMBER_HEAD, cells);
 }
 
 async function showLocation(session: Session, key: Bytes): Promise<void> {

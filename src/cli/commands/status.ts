@@ -127,7 +127,14 @@ function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse
   const { bucketCount, replicaCount } = parameters;
   const isGone = (server: Ordinal): boolean => silent.has(server) || !isUp(view, server);
   const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
-  const unknown = { ...work, records: 0, bytes: 0, primaryRecords: 0, silentMs: 0 };
+  const unknown = {
+    ...work,
+    records: 0,
+    bytes: 0,
+    disk: undefined,
+    primaryRecords: 0,
+    silentMs: 0,
+  };
   return {
     clusterId,
     epoch,

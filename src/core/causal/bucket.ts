@@ -265,10 +265,11 @@ export class CausalBucket {
     if (held === null || replaces(record, held)) store.put(causalHalf(this.id), toStored(record));
   }
 
-  /** Returns what the key holds: a lost record if that is damaged. */
+  /** Returns what the key holds, perhaps without its value: a lost record if that is damaged. */
   private held(key: Key, store: StateStore): CausalRecord | null {
     try {
-      return this.get(key, store);
+      const stored = store.peek(causalHalf(this.id), key, true);
+      return stored === undefined ? null : fromStored(stored);
     } catch (error) {
       if (!(error instanceof DamagedBucket)) throw error;
       this.damage = error;

@@ -34,7 +34,11 @@ export class SharedWalks {
   private waiting: Walk[] = [];
   private isReading = false;
 
-  constructor(private readonly host: Pick<ServerContext, 'view' | 'outbox' | 'expect'>) {}
+  constructor(
+    private readonly host: Pick<ServerContext, 'view' | 'outbox' | 'expect'>,
+    /** See `PageRequest`. */
+    private readonly isHead = false,
+  ) {}
 
   get isIdle(): boolean {
     return !this.isReading && this.waiting.length === 0;
@@ -86,7 +90,13 @@ export class SharedWalks {
         else this.finish(pass);
       }
     });
-    this.host.outbox.scan(token, { buckets: pass.buckets, start, end, ...WALK_PAGE });
+    this.host.outbox.scan(token, {
+      buckets: pass.buckets,
+      start,
+      end,
+      isHead: this.isHead,
+      ...WALK_PAGE,
+    });
   }
 
   /** Gives each walk its records of a page. Returns the walks that continue. */

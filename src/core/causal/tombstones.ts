@@ -67,7 +67,7 @@ export class Tombstones {
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly callbacks: Callbacks,
   ) {
-    this.walks = new SharedWalks(host);
+    this.walks = new SharedWalks(host, true);
   }
 
   /** Sweeps the bucket soon, because the process began or a namespace was deleted. */

@@ -4,7 +4,7 @@ export const MOST_BUCKETS = 2 ** 15 - 1;
 /** Limits that every entrance enforces and names in its refusal (U3). */
 export const LIMITS = {
   keyBytes: 4 * 1024,
-  valueBytes: 1024 * 1024,
+  valueBytes: 1.5 * 1024 * 1024,
   setrWrites: 256,
   setrBytes: 3 * 1024 * 1024,
   getrKeys: 256,

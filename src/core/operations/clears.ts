@@ -5,6 +5,7 @@ import { rangeOfOperation, SCAN_BYTES } from '../records/scan-pages.js';
 import type { Primary } from '../replication/primary.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Expiry } from './expiry.js';
+import { logsPrevious } from './replaced-values.js';
 
 /** The first keys of a range that existed after a request arrived. */
 interface Found {
@@ -33,7 +34,7 @@ interface ClearCallbacks {
   held(key: Key): boolean;
   /** Parks the operation if the key is locked or `held`. Returns true if so. */
   awaitsKey(request: number, operation: Operation, key: Key): boolean;
-  newest(key: Key): StoredRecord | undefined;
+  newest(key: Key, isHead: boolean): StoredRecord | undefined;
   logClear(request: number, operation: Operation, step: ClearStep): void;
 }
 
@@ -78,7 +79,8 @@ export class Clears {
       host.route(request, operation);
     });
     const size = { records: LIMITS.clearedKeys, bytes: SCAN_BYTES };
-    host.outbox.scan(token, { buckets, ...rangeOfOperation(operation), ...size });
+    const isHead = !logsPrevious(operation.key, host.view);
+    host.outbox.scan(token, { buckets, ...rangeOfOperation(operation), ...size, isHead });
   }
 
   /** Deletes the keys up to the first one that must wait. */
@@ -91,6 +93,7 @@ export class Clears {
       return;
     }
     const keys: Key[] = [];
+    const isHead = !logsPrevious(operation.key, this.host.view);
     let count = 0;
     let bytes = 0;
     let last = '';
@@ -99,10 +102,10 @@ export class Clears {
       const isFull = keys.length === LIMITS.clearedKeys || bytes >= SCAN_BYTES;
       if (isFull || serving.participant.locks.holder(key) !== undefined || serving.held(key)) break;
       last = key;
-      const record = serving.newest(key);
+      const record = serving.newest(key, isHead);
       if (record === undefined) continue;
       keys.push(key);
-      bytes += key.length + record.value.length;
+      bytes += key.length + (isHead ? 0 : record.value.length);
       if (!serving.expiry.isDue(record)) count += 1;
     }
     const isDone = !found.hasMore && last === (found.keys.at(-1) ?? '');

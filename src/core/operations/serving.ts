@@ -321,11 +321,13 @@ export class Serving {
     return count;
   }
 
-  /** Returns the record that all logged entries leave, whether they are committed or not. */
-  newest(key: Key): StoredRecord | undefined {
+  /** Returns the record that all logged entries leave, committed or not. `isHead`: see `headOf`. */
+  newest(key: Key, isHead = false): StoredRecord | undefined {
     const { state } = this.primary;
     const prepared = this.preparedOf(key);
-    if (prepared === undefined) return state.recordOf(key, this.host.store);
+    const { store } = this.host;
+    if (prepared === undefined)
+      return isHead ? state.headOf(key, store) : state.recordOf(key, store);
     return prepared.exists ? writtenIn(state.prepared.get(prepared.sequence)!, key) : undefined;
   }
 
@@ -438,7 +440,7 @@ export class Serving {
     const { host } = this;
     if (kind === OperationKind.Add) {
       host.guarded(() => {
-        const record = this.primary.state.recordOf(key, host.store);
+        const record = this.primary.state.headOf(key, host.store);
         // 0 would mean that the key stays.
         result.ttlMs = record === undefined ? 1 : this.expiry.ttlOf(record);
       });
@@ -542,7 +544,7 @@ export class Serving {
   current(key: Key): Current {
     const prepared = this.preparedOf(key);
     if (prepared !== undefined) return prepared;
-    const record = this.primary.state.recordOf(key, this.host.store);
+    const record = this.primary.state.headOf(key, this.host.store);
     return { exists: record !== undefined, version: record?.version ?? 0, sequence: 0 };
   }
 
@@ -551,7 +553,7 @@ export class Serving {
     const { host, primary } = this;
     for (const key of keys) {
       if (!this.expiry.mayBeDue(key) || this.preparedOf(key) !== undefined) continue;
-      const record = primary.state.recordOf(key, host.store);
+      const record = primary.state.headOf(key, host.store);
       if (record !== undefined && this.expiry.isDue(record)) this.endNow(record);
     }
   }
@@ -560,7 +562,7 @@ export class Serving {
   sweep(): boolean {
     return this.expiry.sweep((record) => {
       const { key, version } = record;
-      const newest = this.primary.state.recordOf(key, this.host.store);
+      const newest = this.primary.state.headOf(key, this.host.store);
       if (this.preparedOf(key) !== undefined || newest?.version !== version) return true;
       if (this.participant.locks.holder(key) !== undefined || this.held(key)) return false;
       this.endNow(record);

@@ -135,10 +135,15 @@ export function toStored(record: CausalRecord): StoredRecord {
   return { key, value: bytes, version: clock };
 }
 
+/** Returns the size of a stored value without the client's bytes. */
+export function headerBytesOf(bytes: Uint8Array): number {
+  return HEADER_BYTES + ((bytes[37]! << 8) | bytes[38]!) * SEEN_BYTES;
+}
+
 export function fromStored({ key, value: bytes }: StoredRecord): CausalRecord {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const past = new Map<Ordinal, number>();
-  const start = HEADER_BYTES + view.getUint16(37) * SEEN_BYTES;
+  const start = headerBytesOf(bytes);
   for (let at = HEADER_BYTES; at < start; at += SEEN_BYTES) {
     past.set(view.getUint32(at), view.getFloat64(at + 4));
   }

@@ -386,6 +386,16 @@ export interface HeldCopy {
   readonly exact: boolean;
 }
 
+/** The space of a server's data directory. */
+export interface DiskUse {
+  /** The records with their history, and garbage that is not collected yet. */
+  readonly dataBytes: number;
+  /** The write-ahead log, including the part that is kept for watches and for other servers. */
+  readonly logBytes: number;
+  /** Free space of the file system. */
+  readonly freeBytes: number;
+}
+
 /** Server to view leader, every heartbeat interval. */
 export class Heartbeat {
   readonly type = 'heartbeat';
@@ -423,6 +433,8 @@ export class Heartbeat {
   readonly usages: readonly Usage[] = [];
   /** Time by which its own CPU or disk delayed this heartbeat, ms. */
   readonly lateMs: number = 0;
+  /** Null until it is measured. */
+  readonly disk: DiskUse | null = null;
 
   private constructor(ordinal: Ordinal, incarnation: number, epoch: Epoch) {
     this.ordinal = ordinal;

@@ -89,6 +89,8 @@ export interface PageRequest extends KeyRange {
   /** Buckets that are read in one key order: either strong ones, or causal halves. */
   readonly buckets: readonly BucketId[];
   readonly isReverse?: boolean;
+  /** True if only the heads of the values are needed (`headOfValue`). The rest may be missing. */
+  readonly isHead?: boolean;
   /** Most records of the page. */
   readonly records: number;
   /** The page ends with the record that reaches this size of keys and values, at the latest. */
@@ -203,8 +205,11 @@ export const PREFETCHED = 256;
 export interface StateStore {
   /** Returns the record, which later writes do not change. Throws DamagedBucket. */
   get(bucket: BucketId, key: Key): StoredRecord | undefined;
-  /** Like `get`, but the value is only valid until the next write to the store. */
-  peek(bucket: BucketId, key: Key): StoredRecord | undefined;
+  /**
+   * Like `get`, but the value is only valid until the next write to the store. `isHead`: see
+   * `PageRequest`.
+   */
+  peek(bucket: BucketId, key: Key, isHead?: boolean): StoredRecord | undefined;
   /**
    * Copies the record. Returns the version that it replaces; 0: there was none, or a damaged one.
    */

@@ -54,6 +54,8 @@ export function restOf({ start, end }: KeyRange, key: Key, isReverse = false): K
 /** What a scan still has to read. */
 export interface ScanStep extends KeyRange {
   readonly isReverse: boolean;
+  /** See `PageRequest`. */
+  readonly isHead: boolean;
   /** Most records that are read at once. */
   readonly records: number;
   readonly bytes: number;
@@ -63,10 +65,18 @@ export interface ScanStep extends KeyRange {
 
 /** Returns the first step of a scan. In reverse, a key up to the prefix stands for the end. */
 export function firstStep(operation: Operation, now: number): ScanStep {
-  const { key, prefix, limit, timeoutMs, isReverse } = operation;
+  const { key, prefix, limit, timeoutMs, isReverse, keysOnly: isHead } = operation;
   const all = keysWith(prefix, isNamed(key));
   const { start, end } = isReverse && key <= prefix ? all : restOf(all, key, isReverse);
-  return { start, end, isReverse, records: limit, bytes: SCAN_BYTES, untilMs: now + timeoutMs };
+  return {
+    start,
+    end,
+    isReverse,
+    isHead,
+    records: limit,
+    bytes: SCAN_BYTES,
+    untilMs: now + timeoutMs,
+  };
 }
 
 /** Returns the step after a page without any record for the client. It reads a full page. */
@@ -88,8 +98,8 @@ export function scanned(
 }
 
 /**
- * Reads the records of some buckets in a range, a page at a time, in key order. `page` returns
- * false to stop. `done` gets true if the end was reached.
+ * Reads the records of some buckets in a range, a page at a time, in key order, with only the heads
+ * of their values. `page` returns false to stop. `done` gets true if the end was reached.
  */
 export function walk(
   host: Pick<ServerContext, 'outbox' | 'expect'>,
@@ -108,7 +118,13 @@ export function walk(
     if (goesOn && more) walk(host, buckets, restOf(range, records.at(-1)!.key), page, done);
     else done(goesOn);
   });
-  host.outbox.scan(token, { buckets, start: range.start, end: range.end, ...WALK_PAGE });
+  host.outbox.scan(token, {
+    buckets,
+    start: range.start,
+    end: range.end,
+    isHead: true,
+    ...WALK_PAGE,
+  });
 }
 
 /** One step of a count. With `more`, the only record has the last key that was read. */

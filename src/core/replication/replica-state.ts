@@ -139,6 +139,11 @@ export class ReplicaState {
     return store.get(this.bucketOf(key), key);
   }
 
+  /** Returns a record for its version and expiry time. It is only valid until the next write. */
+  headOf(key: Key, store: StateStore): StoredRecord | undefined {
+    return store.peek(this.bucketOf(key), key, true);
+  }
+
   /** Returns the records and bytes of all buckets of this log. */
   counts(store: StateStore): RecordCounts {
     const sum = { records: 0, bytes: 0 };

@@ -2,7 +2,12 @@ import { causalHalf } from '../protocol/causal-record.js';
 import { causalCounts } from '../replication/follower-progress.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
-import { type BucketCount, Heartbeat, type TransferCount } from '../protocol/messages.js';
+import {
+  type BucketCount,
+  type DiskUse,
+  Heartbeat,
+  type TransferCount,
+} from '../protocol/messages.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
@@ -67,7 +72,7 @@ export class HeartbeatSender {
   }
 
   /** Sends the heartbeat. Call when everything logged before it is durable. */
-  onDurable(replicas: Replicas): void {
+  onDurable(replicas: Replicas, disk: DiskUse | null): void {
     const { host } = this;
     const { primaries } = replicas;
     this.waiting = false;
@@ -112,6 +117,7 @@ export class HeartbeatSender {
         heard: host.lease.heardSince(host.now - UNHEARD_LEASES * view.parameters.leaseMs),
         isFull: host.room.isFull(self),
         isBusy: host.isBusy,
+        disk,
         usages: this.nearlyFull(primaries),
         lateMs: Math.round(Math.min(MOST_LATE_MS, Math.max(0, host.now - this.dueMs))),
       }),

@@ -88,7 +88,7 @@ export class LogReplay {
     };
     this.guarded = {
       get: (bucket, key) => store.get(bucket, key),
-      peek: (bucket, key) => store.peek(bucket, key),
+      peek: (bucket, key, isHead) => store.peek(bucket, key, isHead),
       put: (bucket, record) => (isVoid(bucket) ? 0 : store.put(bucket, record)),
       append: (bucket, record) => {
         if (!isVoid(bucket)) store.append(bucket, record);

@@ -3,6 +3,7 @@ import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
 import type { Difference, DigestReport } from '../protocol/messages.js';
+import { causalHalf } from '../protocol/causal-record.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import { ChangePhase, isUp, learnersOf } from '../view/view.js';
 
@@ -135,10 +136,11 @@ export class Scrub {
     const { store, view } = this.host;
     let [records, bytes] = [0, 0];
     for (const bucket of view.rows.keys()) {
-      const counts = store.counts(bucket);
       const isChecked = group.includes(bucket);
-      records += counts.records * (isChecked ? 1 : SKIP_COST);
-      if (isChecked) bytes += counts.bytes;
+      for (const counts of [store.counts(bucket), store.counts(causalHalf(bucket))]) {
+        records += counts.records * (isChecked ? 1 : SKIP_COST);
+        if (isChecked) bytes += counts.bytes;
+      }
     }
     return Math.max(1, records / PER_INTERVAL.records, bytes / PER_INTERVAL.bytes);
   }
@@ -165,6 +167,13 @@ export class Scrub {
       }
     });
     host.outbox.digest(token, group);
+    // Causal records may differ between replicas, so only their checksums are verified.
+    const halves = this.groupOf(bucket, state).map(causalHalf);
+    if (halves.every((half) => host.store.counts(half).records === 0)) return;
+    host.outbox.digest(
+      host.expect(() => undefined),
+      halves,
+    );
   }
 
   onReport(from: Ordinal, { bucket, sequence, digest }: DigestReport): void {

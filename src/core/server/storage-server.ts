@@ -19,6 +19,7 @@ import {
   type PeerMessage,
   Prepare,
   PrepareAck,
+  type DiskUse,
   RefusedBecause,
   type SnapshotChunk,
 } from '../protocol/messages.js';
@@ -89,6 +90,8 @@ export class StorageServer implements ReplicationContext {
   isWorking = false;
   /** Set it to true while too much waits to be written to the state store. */
   isDiskBehind = false;
+  /** Set it to report the space of the data directory. */
+  disk: DiskUse | null = null;
   /** Set it to report shares of resources outside of this machine, such as those of ports. */
   outerUsages: () => readonly Usage[] = () => [];
   view: View;
@@ -196,7 +199,7 @@ export class StorageServer implements ReplicationContext {
   durable(message: PeerMessage | SelfMessage, now: number, outbox: Outbox): void {
     this.enter(now, outbox);
     if (message.type === 'adopt') this.adopt(message.view);
-    else if (message.type === 'beat') this.reporter.onDurable(this.replicas);
+    else if (message.type === 'beat') this.reporter.onDurable(this.replicas, this.disk);
     else if (message.type === 'causalDurable') this.causal.onDurable(message.number);
     else if (message.type === 'causalDropped') this.causal.onDropped(message.bucket);
     else if (message.type === 'gaveUp') this.replicas.onGaveUp(message.log);

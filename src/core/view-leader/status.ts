@@ -3,7 +3,7 @@ import type { FailureDomains } from '../view/failure-domains.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
-import type { BucketCount, Heartbeat, TransferCount } from '../protocol/messages.js';
+import type { BucketCount, DiskUse, Heartbeat, TransferCount } from '../protocol/messages.js';
 import { poolsOf, replicasWanted } from '../view/key-location.js';
 import { logOf, rowOf } from '../view/log-layout.js';
 import { tidied } from '../view/replica-set-changes.js';
@@ -38,6 +38,8 @@ export interface MemberStatus {
   readonly primaries: number;
   readonly records: number;
   readonly bytes: number;
+  /** Null until the server has reported it. */
+  readonly disk: DiskUse | null;
   readonly primaryRecords: number;
   readonly silentMs: number;
   /** It sends heartbeats and cannot be reached. */
@@ -342,6 +344,7 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
       primaries: view.rows.filter(({ replicas }) => replicas[0] === ordinal).length,
       records: report?.records ?? 0,
       bytes: report?.bytes ?? 0,
+      disk: report?.disk ?? null,
       primaryRecords: recordsLedBy(ordinal, view, inputs) ?? report?.primaryRecords ?? 0,
       silentMs: Math.round(silentMs(ordinal)),
       isUnreachable: isUnreachable(ordinal),

@@ -239,7 +239,8 @@ export function keyObjection(stored: string): { code: Code; detail: string } | n
 /** Why a value is refused, or null. */
 export function valueObjection(value: Uint8Array | null): { code: Code; detail: string } | null {
   if (value === null || value.length <= LIMITS.valueBytes) return null;
-  return tooLarge(`the value has ${value.length} bytes; the limit is ${LIMITS.valueBytes} (1 MiB)`);
+  const limit = `${LIMITS.valueBytes} (${LIMITS.valueBytes / 2 ** 20} MiB)`;
+  return tooLarge(`the value has ${value.length} bytes; the limit is ${limit}`);
 }
 
 /** Why the version that a condition names is refused, or null. */

@@ -6,7 +6,7 @@ import type { View } from '../../core/view/view.js';
 import { encodeView } from '../../wire/convert-view.js';
 import { ByteWriter, readNumber } from '../codec/bytes.js';
 import { decodeMeta, decodeStoredView, encodeMeta } from '../codec/record-codec.js';
-import type { Database } from './open.js';
+import type { DatabaseBatch, Database } from './open.js';
 import {
   ALL_METAS,
   BORN_KEY,
@@ -27,7 +27,15 @@ const METAS_AT_ONCE = 256;
  * engine and the server's log belong together.
  */
 export class Checkpoint {
+  /** Size of each state in the engine, once it was loaded or written. */
+  private readonly sizes = new Map<PlaceId | 'view', number>();
+
   constructor(private readonly database: Database) {}
+
+  /** Size of the states and the view in the engine. */
+  get bytes(): number {
+    return Array.from(this.sizes.values()).reduce((sum, size) => sum + size, 0);
+  }
 
   /** Puts a new checkpoint into a batch, and returns it with its size. */
   async prepare(
@@ -35,31 +43,36 @@ export class Checkpoint {
     view: View | null,
     replayFrom: number,
     logEnd: number,
-  ): Promise<{ readonly batch: ReturnType<Database['batch']>; readonly bytes: number }> {
+  ): Promise<{ readonly batch: DatabaseBatch; readonly bytes: number }> {
     const batch = this.database.batch();
     let bytes = 0;
-    const put = (key: Buffer, row: Buffer): void => {
+    const put = (key: Buffer, row: Buffer): number => {
       batch.put(key, row);
       bytes += row.length;
+      return row.length;
     };
     let rows = 0;
     for (const [place, meta] of metas) {
       const key = metaKey(place);
-      if (meta === null) batch.del(key);
-      else put(key, encodeBytes(key, encodeMeta(meta)));
+      if (meta === null) {
+        batch.del(key);
+        this.sizes.delete(place);
+      } else this.sizes.set(place, put(key, encodeBytes(key, encodeMeta(meta))));
       if (++rows % METAS_AT_ONCE === 0) await new Promise(setImmediate);
     }
     const state = new ByteWriter();
     state.number(replayFrom);
     state.number(logEnd);
     put(REPLAY_KEY, encodeBytes(REPLAY_KEY, state.written()));
-    if (view !== null) put(VIEW_KEY, encodeBytes(VIEW_KEY, encodeView(view)));
+    if (view !== null)
+      this.sizes.set('view', put(VIEW_KEY, encodeBytes(VIEW_KEY, encodeView(view))));
     return { batch, bytes };
   }
 
   async loadMetas(): Promise<Map<PlaceId, ReplicaMeta>> {
     const metas = new Map<PlaceId, ReplicaMeta>();
     for await (const [key, row] of this.database.iterator(ALL_METAS)) {
+      this.sizes.set(placeOf(key), row.length);
       metas.set(placeOf(key), decodeMeta(decodeBytes(key, row)));
     }
     return metas;
@@ -68,6 +81,7 @@ export class Checkpoint {
   loadView(): View | null {
     const row = this.database.getSync(VIEW_KEY);
     if (row === undefined) return null;
+    this.sizes.set('view', row.length);
     return decodeStoredView(decodeBytes(VIEW_KEY, row));
   }
 

@@ -2,14 +2,20 @@ import type { Buffer } from 'node:buffer';
 
 import type { BucketId } from '../../core/common/ids.js';
 import type { Database } from './open.js';
+import { RowBatch } from './row-batch.js';
 import { ALL_RECORDS, ALL_VOID, bucketOf, type CountsRow, editionOf } from './rows.js';
+import type { ValueFiles } from './value-files.js';
 
 /** Rows that are read in one turn of the event loop. A step ends when it has as many to delete. */
 const ROWS_AT_ONCE = 256;
+/** The iterator stops reading ahead when it has this many bytes. */
+const BYTES_AT_ONCE = 256 * 1024;
 /** Most rows that one step reads. */
 const STEP_ROWS = 4096;
 /** Pause between two steps, ms. */
 const PAUSE_MS = 100;
+/** After this number of steps the pause is shorter, so that much space is back within minutes. */
+const LATER = { steps: 300, pauseMs: 20 } as const;
 /** Pause while a bucket takes space twice, because it came back, ms. */
 const SHORT_PAUSE_MS = 5;
 
@@ -26,6 +32,7 @@ export class ClearedBuckets {
   private marks: readonly Buffer[] = [];
   /** The last row that the pass has read. */
   private after = ALL_RECORDS.gte;
+  private steps = 0;
   private isAwake = false;
   private timer: NodeJS.Timeout | null = null;
   /** End of the last step. */
@@ -34,11 +41,15 @@ export class ClearedBuckets {
 
   constructor(
     private readonly database: Database,
+    private readonly values: ValueFiles,
     private readonly countsOf: (bucket: BucketId) => CountsRow | undefined,
     private readonly onFailure: (error: unknown) => void,
-    /** Called when the last void row of a bucket is durably deleted. */
-    private readonly onEmptied: (bucket: BucketId) => void = () => undefined,
   ) {}
+
+  /** True while void rows are being deleted. */
+  get isBusy(): boolean {
+    return this.marks.length > 0;
+  }
 
   /** Looks for marks. Call at the start, and when `countsOf` has the edition after a new one. */
   wake(): void {
@@ -57,6 +68,7 @@ export class ClearedBuckets {
     if (this.timer !== null || this.stopped) return;
     if (!this.isAwake && this.marks.length === 0) return;
     const isBack = this.marks.some((mark) => (this.countsOf(bucketOf(mark))?.records ?? 0) > 0);
+    const pauseMs = this.steps < LATER.steps ? PAUSE_MS : LATER.pauseMs;
     const step = async (): Promise<void> => {
       await (this.marks.length === 0 ? this.begin() : this.deleteSome());
       this.timer = null;
@@ -64,7 +76,7 @@ export class ClearedBuckets {
     };
     this.timer = setTimeout(
       () => void (this.last = step().catch(this.onFailure)),
-      isBack ? SHORT_PAUSE_MS : PAUSE_MS,
+      isBack ? SHORT_PAUSE_MS : pauseMs,
     ).unref();
   }
 
@@ -74,6 +86,7 @@ export class ClearedBuckets {
     // A mark is written before `countsOf` changes, and `wake` follows.
     this.marks = marks.filter((mark) => this.isVoid(mark));
     this.after = ALL_RECORDS.gte;
+    this.steps = 0;
   }
 
   private isVoid(rowKey: Buffer): boolean {
@@ -81,21 +94,24 @@ export class ClearedBuckets {
   }
 
   private async deleteSome(): Promise<void> {
-    const batch = this.database.batch();
-    const rows = this.database.keys({ gt: this.after, lt: ALL_RECORDS.lt });
+    const batch = new RowBatch(this.database, this.values);
+    const rows = this.database.iterator({
+      gt: this.after,
+      lt: ALL_RECORDS.lt,
+      highWaterMarkBytes: BYTES_AT_ONCE,
+    });
     let isLast = false;
     for (let read = 0; !isLast && read < STEP_ROWS && batch.length < ROWS_AT_ONCE;) {
       const some = await rows.nextv(ROWS_AT_ONCE);
-      for (const row of some) if (this.isVoid(row)) batch.del(row);
-      this.after = some.at(-1) ?? this.after;
+      for (const [key, row] of some) if (this.isVoid(key)) batch.remove(key, row);
+      this.after = some.at(-1)?.[0] ?? this.after;
       read += some.length;
       isLast = some.length === 0;
     }
     await rows.close();
-    if (isLast) for (const mark of this.marks) batch.del(mark);
-    await batch.write({ sync: true });
-    if (!isLast) return;
-    for (const mark of this.marks) this.onEmptied(bucketOf(mark));
-    this.marks = [];
+    if (isLast) for (const mark of this.marks) batch.put(mark, null, 0, 0);
+    await batch.write();
+    this.steps += 1;
+    if (isLast) this.marks = [];
   }
 }

@@ -21,14 +21,15 @@ import {
   markClosed,
   markOpen,
   type StoredCounts,
+  tableBytesOf,
 } from './open.js';
-import { BUCKETS, recordBytes, recordKey, recordVersion } from './rows.js';
+import { BUCKETS, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
 import { digestsOf, Merge, pageOf, type ScanPage } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { Counts, NO_COUNTS, StoredRows } from './stored-rows.js';
-import { BlockFiles } from './block-files.js';
+import { ValueFiles } from './value-files.js';
 import { Checkpoint } from './checkpoint.js';
 import { Snapshots, type State } from './snapshots.js';
 import { remedyFor, StorageError, toError } from '../storage-error.js';
@@ -38,11 +39,14 @@ export interface EngineSettings {
   readonly memoryBytes: number;
   /** Memory for rows before they go into a table file, in bytes; up to twice as much is used. */
   readonly writeBufferBytes: number;
+  /** A value file is complete when its values have this size before compression. */
+  readonly valueFileBytes: number;
 }
 
 export const DEFAULT_ENGINE_SETTINGS: EngineSettings = {
   memoryBytes: 64 * 1024 * 1024,
   writeBufferBytes: 16 * 1024 * 1024,
+  valueFileBytes: 8 * 1024 * 1024,
 };
 
 export interface EnginePorts {
@@ -69,6 +73,19 @@ const TABLE_BYTES = 4 * 1024 * 1024;
  * cache; the kernel drops mapped pages when it needs memory.
  */
 const OPEN_FILES = 1034;
+
+/** Space that a row takes in a table, beyond the key and the value of its record. */
+const ROW_BYTES = 32;
+
+/** The space that an engine takes on the disk. */
+export interface EngineSpace {
+  /** Size of LevelDB's files. */
+  readonly tableBytes: number;
+  /** Size that these would have without garbage and without compression. */
+  readonly neededBytes: number;
+  /** Size of the value files. */
+  readonly valueBytes: number;
+}
 
 interface Waiter {
   /** Number of the layer that must be written. */
@@ -106,6 +123,8 @@ export class Engine implements StateStore {
   private layersTaken = 0;
   /** Total `cost` of these layers. */
   private bytesTaken = 0;
+  /** Total `largeBytes` of these layers. */
+  private largeTaken = 0;
   private waiting: Waiter[] = [];
   /** Counts by bucket. */
   private readonly current = Array.from({ length: BUCKETS }, (): Counts | undefined => undefined);
@@ -120,14 +139,15 @@ export class Engine implements StateStore {
 
   private constructor(
     private readonly database: Database,
-    private readonly blocks: BlockFiles,
+    readonly values: ValueFiles,
     counts: StoredCounts,
     private readonly memory: RowMemory,
     private readonly ports: EnginePorts,
   ) {
     this.saved = new Checkpoint(database);
-    this.snapshots = new Snapshots(database, blocks);
-    this.stored = new StoredRows(database, blocks, memory, counts, (error) =>
+    values.onFailure = (error) => this.fail(error);
+    this.snapshots = new Snapshots(database, values);
+    this.stored = new StoredRows(database, values, memory, counts, (error) =>
       this.fail(toError(error)),
     );
     for (const [bucket, { records, bytes }] of counts) {
@@ -152,11 +172,13 @@ export class Engine implements StateStore {
       writeBufferSize: settings.writeBufferBytes,
     });
     const counts = await markOpen(database, directory);
-    const blocks = await BlockFiles.open(database).catch(async (error: unknown) => {
-      await database.close();
-      throw error;
-    });
-    return new Engine(database, blocks, counts, new RowMemory(settings.memoryBytes), ports);
+    const values = await ValueFiles.open(database, settings.valueFileBytes).catch(
+      async (error: unknown) => {
+        await database.close();
+        throw error;
+      },
+    );
+    return new Engine(database, values, counts, new RowMemory(settings.memoryBytes), ports);
   }
 
   /** Approximate memory of the rows that are not in the engine yet. */
@@ -172,19 +194,26 @@ export class Engine implements StateStore {
     return this.bytesTaken + this.active.cost;
   }
 
+  /** The part of `layeredBytes` that rows with large values have. */
+  get layeredLargeBytes(): number {
+    return this.largeTaken + this.active.largeBytes;
+  }
+
   get(bucket: BucketId, key: Key): StoredRecord | undefined {
     const record = this.peek(bucket, key);
     return record === undefined ? undefined : { ...record, value: Buffer.from(record.value) };
   }
 
   /** Throws DamagedBucket. */
-  peek(bucket: BucketId, key: Key): StoredRecord | undefined {
+  peek(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
     const { memory } = this;
     const place = memory.find(bucket, key);
     if (place !== NOWHERE) return memory.peek(place, key);
     const rowKey = recordKey(bucket, this.stored.edition(bucket), key);
     const row = this.storedRow(bucket, rowKey);
-    const record = row === undefined ? undefined : this.blocks.decode(rowKey, row);
+    const record = row === undefined ? undefined : this.values.decode(rowKey, row, isHead);
+    // A head must not be taken for the whole value.
+    if (isHead && row !== undefined && linkIn(rowKey, row) !== null) return record;
     const { value = null, version = 0 } = record ?? {};
     memory.add(bucket, key, value, version, record === undefined ? null : sizeOf([record]));
     return record;
@@ -319,7 +348,7 @@ export class Engine implements StateStore {
   /** Like `scan`, but reads a kept snapshot. Resolves to null if it is no longer kept. */
   async scanKept(request: KeptPageRequest): Promise<ScanPage | null> {
     const kept = this.snapshots.read(request);
-    return kept && pageOf(new Merge(this.database, this.blocks, kept, request), request);
+    return kept && pageOf(new Merge(this.database, this.values, kept, request), request);
   }
 
   /** Computes a digest of the records of each bucket as of the call. Rejects with DamagedBucket. */
@@ -329,8 +358,8 @@ export class Engine implements StateStore {
   }
 
   private merge(request: PageRequest, mostDeletes?: number): Merge {
-    const source = { ...this.stateOf(request, mostDeletes), release: this.blocks.hold() };
-    return new Merge(this.database, this.blocks, source, request);
+    const source = { ...this.stateOf(request, mostDeletes), release: this.values.hold() };
+    return new Merge(this.database, this.values, source, request);
   }
 
   /** Finds the buckets that have valid rows, and copies the writes that these rows may lack. */
@@ -391,13 +420,26 @@ export class Engine implements StateStore {
     return this.current.reduce((sum, counts) => sum + (counts?.bytes ?? 0), 0);
   }
 
+  /** True while a compaction would leave garbage: rows that snapshots need, or void ones. */
+  get keepsGarbage(): boolean {
+    return !this.snapshots.isEmpty || this.stored.hasVoidRows;
+  }
+
+  async space(): Promise<EngineSpace> {
+    const tableBytes = await tableBytesOf(this.database);
+    const { records, bytes } = this.stored.total;
+    const { bytes: valueBytes, savedBytes } = this.values.use;
+    const neededBytes = bytes - savedBytes + records * ROW_BYTES + this.saved.bytes;
+    return { tableBytes, neededBytes, valueBytes };
+  }
+
   /**
    * Frees the space of deleted and replaced records until `isDone`. Returns false if the engine had
    * too little space to work in.
    */
   async compact(isDone: () => boolean): Promise<boolean> {
     try {
-      await this.settled();
+      await this.settled(false);
       return await compactRows(this.database, isDone);
     } catch {
       // The engine was closed meanwhile, or it is broken, which the next write reports.
@@ -411,10 +453,12 @@ export class Engine implements StateStore {
     try {
       await this.settled();
       await this.stored.stop();
+      await this.values.stop();
       await flushRows(this.database);
       await markClosed(this.database);
     } finally {
-      await this.blocks.stop();
+      await this.stored.stop();
+      await this.values.close();
       await this.database.close();
     }
   }
@@ -465,6 +509,7 @@ export class Engine implements StateStore {
         this.memory.beginLayer();
         this.layersTaken++;
         this.bytesTaken += this.draining.cost;
+        this.largeTaken += this.draining.largeBytes;
         await this.stored.drain(this.draining, () => this.isBehind);
         this.draining = new Layer();
         this.memory.release();

@@ -3,6 +3,7 @@ import type { StoredRecord } from '../../core/common/operation.js';
 import type { PageRequest } from '../../core/protocol/outbox.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { RowMemory } from './row-memory.js';
+import { LARGE_BYTES } from './value-entries.js';
 
 interface OrderedRow {
   readonly key: Key;
@@ -72,6 +73,8 @@ export class Layer {
   bytes = 0;
   /** The part of `bytes` that rows took to grow by appends. */
   appendedBytes = 0;
+  /** The part of `bytes` that rows with large values have. */
+  largeBytes = 0;
   /** Orders by the buckets that were read together. */
   private readonly orders = new Map<string, RowOrder>();
 
@@ -90,6 +93,7 @@ export class Layer {
   add(bucket: BucketId, place: RowPlace, bytes: number): void {
     this.bucket(bucket).rows.push(place);
     this.bytes += bytes;
+    if (bytes >= LARGE_BYTES) this.largeBytes += bytes;
   }
 
   clear(bucket: BucketId): void {
@@ -156,7 +160,7 @@ export interface NewerRecords {
 export function recordsOf(
   layers: readonly Layer[],
   memory: RowMemory,
-  { buckets, start, end, isReverse = false, records, bytes }: PageRequest,
+  { buckets, start, end, isReverse = false, records, bytes, isHead }: PageRequest,
   mostDeletes = Infinity,
 ): NewerRecords {
   const lists = layers.flatMap((layer) => layer.ordered(buckets, memory));
@@ -175,7 +179,7 @@ export function recordsOf(
     const place = memory.placeNow(first.place);
     // Both layers may list a row.
     if (place === NOWHERE || key === writes.at(-1)?.key) continue;
-    const record = memory.record(place, key) ?? null;
+    const record = memory.record(place, key, isHead) ?? null;
     writes.push({ key, bucket, record });
     const isLast =
       record === null ? ++deletes >= mostDeletes : count >= records || (count > 0 && size >= bytes);

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { readFile, statfs } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 
 import type { ClassicLevel } from 'classic-level';
 
@@ -8,6 +8,7 @@ import {
   ALL_COUNTS,
   ALL_RECORDS,
   ALL_WITNESSES,
+  FIRST_KEY,
   LAST_KEY,
   OPEN_KEY,
   bucketOf,
@@ -17,6 +18,7 @@ import {
   recordBytes,
 } from './rows.js';
 import type { CountsRow } from './rows.js';
+import { bytesIn, freeBytesAt } from '../disk-space.js';
 import { isDamage, remedyFor, StorageError, toError } from '../storage-error.js';
 
 /** Largest size of a new table. Every compaction of any range merges all new tables. */
@@ -26,6 +28,7 @@ const NEW_TABLES = 'leveldb.num-files-at-level0';
 const TABLES_AT_ONCE = 8;
 
 export type Database = ClassicLevel<Buffer, Buffer>;
+export type DatabaseBatch = ReturnType<Database['batch']>;
 
 /** Counts of the rows in the engine by bucket. */
 export type StoredCounts = ReadonlyMap<BucketId, CountsRow>;
@@ -102,21 +105,31 @@ export async function flushRows(database: Database): Promise<void> {
  * Rewrites one range of records after the other until `isDone`, which frees the space of
  * deleted and replaced rows. Returns false if the engine had too little free space to do so.
  */
-export async function compactRows(
-  database: Pick<Database, 'compactRange' | 'getProperty' | 'location'>,
-  isDone: () => boolean,
-): Promise<boolean> {
-  const starts = tableStarts(database).filter((_, at) => (at + 1) % TABLES_AT_ONCE === 0);
-  let start = ALL_RECORDS.gte;
-  for (const end of [...starts, ALL_RECORDS.lt]) {
-    if (isDone()) return true;
-    const { bavail, bsize } = await statfs(database.location);
+export async function compactRows(database: Database, isDone: () => boolean): Promise<boolean> {
+  const hasRoom = async (): Promise<boolean> => {
     const tables = Number(database.getProperty(NEW_TABLES)) + 2;
-    if (bavail * bsize < tables * NEW_TABLE_BYTES) return false;
+    return (await freeBytesAt(database.location)) >= tables * NEW_TABLE_BYTES;
+  };
+  if (!(await hasRoom())) return false;
+  await flushRows(database);
+  // The engine rewrites a table of its lowest level only to merge another one into it.
+  const ends = [FIRST_KEY, LAST_KEY].map((key) => ({ type: 'del', key }) as const);
+  await database.batch(ends, { sync: true });
+  const starts = tableStarts(database).filter((_, at) => (at + 1) % TABLES_AT_ONCE === 0);
+  let start: Buffer = FIRST_KEY;
+  for (const end of [...starts, LAST_KEY]) {
+    if (isDone()) return true;
+    if (!(await hasRoom())) return false;
     await database.compactRange(start, end);
     start = end;
   }
   return true;
+}
+
+/** Returns the size of the engine's tables and write-ahead files. */
+export async function tableBytesOf(database: Database): Promise<number> {
+  const tables = await database.approximateSize(FIRST_KEY, Buffer.concat([LAST_KEY, LAST_KEY]));
+  return tables + (await bytesIn(database.location, '.log'));
 }
 
 /**

@@ -1,59 +1,57 @@
 import type { Buffer } from 'node:buffer';
 
-import type { BucketId, Key, Version } from '../../core/common/ids.js';
-import { BLOCK_BYTES, isBlock } from '../../core/records/history-block.js';
-import { placedPart } from '../../core/view/namespace.js';
-import { ByteWriter } from '../codec/bytes.js';
-import type { BlockFiles } from './block-files.js';
-import type { Database } from './open.js';
-import {
-  type CountsRow,
-  countsRow,
-  encodeLink,
-  encodeRecord,
-  keyOf,
-  linkIn,
-  witnessKey,
-} from './rows.js';
+import type { BucketId, Version } from '../../core/common/ids.js';
+import type { DatabaseBatch, Database } from './open.js';
+import { type CountsRow, countsRow, encodeRecord, linkIn, witnessKey } from './rows.js';
+import { LARGE_BYTES, NewEntries } from './value-entries.js';
+import type { ValueChanges, ValueFiles } from './value-files.js';
 
-/** The blocks of one namespace. They get a file of their own, as each has its time of history. */
-interface Gathered {
-  readonly number: number;
-  readonly rowKeys: Buffer[];
-  readonly out: ByteWriter;
-}
+/** Size of the rows of one batch. The engine copies them twice before they are on the disk. */
+const ROW_BYTES = 1024 * 1024;
+/** Size of its large values: half a file, so that garbage collection keeps up with the writes. */
+const VALUE_BYTES = 4 * 1024 * 1024;
+/** Most links that it replaces, because they are read in one turn of the event loop. */
+const REPLACED = 1024;
 
-/** Memory of the last file, for the next one. */
-let spare: ByteWriter | null = null;
-
-/** Changes of records that become durable in one step. Complete blocks go into `BlockFiles`. */
-export class RowBatch {
-  private readonly batch: ReturnType<Database['batch']>;
-  private readonly gathered = new Map<Key, Gathered>();
-  /** Files that lose links. */
-  private readonly left = new Set<number>();
+/** Changes of records that become durable in one step. Large values go into `ValueFiles`. */
+export class RowBatch implements ValueChanges {
+  readonly batch: DatabaseBatch;
+  readonly added = new NewEntries();
+  readonly replaced: Buffer[] = [];
+  private rowBytes = 0;
 
   constructor(
-    private readonly database: Database,
-    private readonly blocks: BlockFiles,
+    database: Database,
+    private readonly values: ValueFiles,
   ) {
     this.batch = database.batch();
   }
 
+  /** Number of changed rows, without those of large values. */
+  get length(): number {
+    return this.batch.length;
+  }
+
+  get isFull(): boolean {
+    const { rowBytes, added, replaced } = this;
+    return rowBytes >= ROW_BYTES || added.valueBytes >= VALUE_BYTES || replaced.length >= REPLACED;
+  }
+
   /** `value`: null deletes the record. `stored`: size of the record that the engine has, or 0. */
   put(rowKey: Buffer, value: Uint8Array | null, version: Version, stored: number): void {
-    if (isCompleteBlock(rowKey, stored)) {
-      const row = this.database.getSync(rowKey);
-      const link = row === undefined ? null : linkIn(rowKey, row);
-      if (link !== null) this.left.add(link.file);
+    this.rowBytes += rowKey.length;
+    if (stored >= LARGE_BYTES) this.replaced.push(rowKey);
+    if (value === null) this.batch.del(rowKey);
+    else if (value.length >= LARGE_BYTES) this.added.add(rowKey, value, version);
+    else {
+      this.batch.put(rowKey, encodeRecord(rowKey, value, version));
+      this.rowBytes += value.length;
     }
-    if (value === null) {
-      this.batch.del(rowKey);
-      return;
-    }
-    const row = encodeRecord(rowKey, value, version);
-    const isApart = isCompleteBlock(rowKey, value.length);
-    this.batch.put(rowKey, isApart ? this.gather(rowKey, row, version) : row);
+  }
+
+  /** Deletes a row of the engine. */
+  remove(rowKey: Buffer, row: Buffer): void {
+    this.put(rowKey, null, 0, linkIn(rowKey, row)?.valueBytes ?? 0);
   }
 
   putCounts(bucket: BucketId, counts: CountsRow, isFirst: boolean): void {
@@ -62,32 +60,7 @@ export class RowBatch {
     if (isFirst) this.batch.put(witnessKey(bucket), key);
   }
 
-  async write(): Promise<void> {
-    const files = Array.from(this.gathered.values(), (one) => {
-      return { ...one, bytes: one.out.written() };
-    });
-    await this.blocks.write(files, () => this.batch.write({ sync: true }));
-    spare = files[0]?.out ?? spare;
-    this.blocks.recheck(this.left);
+  write(): Promise<void> {
+    return this.values.write(this);
   }
-
-  /** Adds a row to the file of its namespace. Returns the link to it. */
-  private gather(rowKey: Buffer, row: Buffer, version: Version): Buffer {
-    const prefix = placedPart(keyOf(rowKey));
-    let file = this.gathered.get(prefix);
-    if (file === undefined) {
-      file = { number: this.blocks.nextNumber(), rowKeys: [], out: spare ?? new ByteWriter() };
-      spare = null;
-      file.out.at = 0;
-      this.gathered.set(prefix, file);
-    }
-    const offset = file.out.skip(row.length);
-    row.copy(file.out.buffer, offset);
-    file.rowKeys.push(rowKey);
-    return encodeLink(rowKey, { file: file.number, offset, length: row.length }, version);
-  }
-}
-
-function isCompleteBlock(rowKey: Buffer, bytes: number): boolean {
-  return bytes >= BLOCK_BYTES && isBlock(keyOf(rowKey));
 }

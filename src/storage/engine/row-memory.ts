@@ -4,6 +4,7 @@ import { randomInt } from 'node:crypto';
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { BLOCK_BYTES } from '../../core/records/history-block.js';
+import { headOfValue } from '../../core/records/value-head.js';
 import { PREFETCHED } from '../../core/protocol/outbox.js';
 import { KeyHash } from './key-hash.js';
 import { NOWHERE, type RowPlace, PlaceTable } from './place-table.js';
@@ -295,10 +296,13 @@ export class RowMemory {
     return this.keyBytes(place).toString('latin1');
   }
 
-  /** Returns a copy of the record; undefined if the key has none. */
-  record(place: RowPlace, key: Key): StoredRecord | undefined {
+  /** Returns a copy of the record; undefined if the key has none. `isHead`: see `headOfValue`. */
+  record(place: RowPlace, key: Key, isHead = false): StoredRecord | undefined {
     const record = this.peek(place, key);
-    return record === undefined ? undefined : { ...record, value: Buffer.from(record.value) };
+    if (record === undefined) return undefined;
+    const { value } = record;
+    const bucket = this.wordAt(place, OWNER) >>> 16;
+    return { ...record, value: Buffer.from(isHead ? headOfValue(bucket, value) : value) };
   }
 
   /** Like `record`, but the value is only valid until the row changes. */

@@ -22,6 +22,7 @@ import { damageOf, StorageError } from '../storage-error.js';
 /** First byte of a row's key. */
 const COUNTS = 'c';
 const WITNESS = 'k';
+const FILE = 'f';
 const META = 'm';
 const VOID = 'x';
 /** The sections of strong and of causal records, which are never read together. */
@@ -33,9 +34,13 @@ export const VIEW_KEY = Buffer.from('v');
 export const BORN_KEY = Buffer.from('b');
 /** Position that the log must reach, as it has there that an emptied bucket was dropped. */
 export const LOG_END_KEY = Buffer.from('l');
+/** The highest number that a link to a value file has had. */
+export const LAST_FILE_KEY = Buffer.from('n');
 export const REPLAY_KEY = Buffer.from('p');
 /** Present while the engine is open; see `engine/open.ts`. */
 export const OPEN_KEY = Buffer.from('o');
+/** Sorts before all rows. */
+export const FIRST_KEY = Buffer.from('a');
 /** Sorts after all rows. */
 export const LAST_KEY = Buffer.from('z');
 
@@ -93,6 +98,17 @@ export function voidKey(bucket: BucketId, edition: number): Buffer {
   return Buffer.concat([Buffer.from(VOID), tail]);
 }
 
+/** Returns the key of the row that has the use of a value file. */
+export function fileKey(file: number): Buffer {
+  const key = Buffer.alloc(7, FILE);
+  key.writeUIntBE(file, 1, 6);
+  return key;
+}
+
+export function fileOf(rowKey: Buffer): number {
+  return rowKey.readUIntBE(1, 6);
+}
+
 export function metaKey(place: PlaceId): Buffer {
   const key = Buffer.allocUnsafe(5);
   key[0] = META.charCodeAt(0);
@@ -118,6 +134,7 @@ export function rowRange(bucket: BucketId, { start, end }: KeyRange): RowRange {
 /** Ranges of row keys: all rows of one kind. */
 export const ALL_COUNTS = rangeOf(COUNTS);
 export const ALL_WITNESSES = rangeOf(WITNESS);
+export const ALL_FILES = rangeOf(FILE);
 export const ALL_METAS = rangeOf(META);
 export const ALL_VOID = rangeOf(VOID);
 export const ALL_RECORDS: RowRange = { gte: Buffer.of(STRONG), lt: Buffer.of(CAUSAL + 1) };
@@ -153,8 +170,8 @@ export function keyOf(rowKey: Buffer): Key {
 
 /** Returns the size of a record's key and value from its row; needs no valid checksum. */
 export function recordBytes(rowKey: Buffer, rowValue: Buffer): number {
-  const { length } = linkIn(rowKey, rowValue) ?? rowValue;
-  return keyOf(rowKey).length + length - RECORD_VALUE_HEADER;
+  const link = linkIn(rowKey, rowValue);
+  return keyOf(rowKey).length + (link?.valueBytes ?? rowValue.length - RECORD_VALUE_HEADER);
 }
 
 /** Returns the version of the record; 0 if the row is damaged. */
@@ -174,36 +191,61 @@ export function encodeRecord(rowKey: Buffer, value: Uint8Array, version: Version
   return sealed(rowKey, row);
 }
 
-/** Place of a row in `BlockFiles`. */
+/** What the engine has of a record whose value is in `ValueFiles`. */
 export interface Link {
+  readonly version: Version;
   readonly file: number;
+  /** Place, size and checksum of the entry in that file. */
   readonly offset: number;
   readonly length: number;
+  readonly checksum: number;
+  /** Size of the value before compression. */
+  readonly valueBytes: number;
+  /** See `headOfValue`. */
+  readonly head: Buffer;
 }
 
-const LINK_BYTES = 28;
+const LINK_BYTES = 34;
 
-/** Returns the row that stands for one in a file. The sign of its version marks it as a link. */
-export function encodeLink(rowKey: Buffer, link: Link, version: Version): Buffer {
-  const row = Buffer.allocUnsafe(LINK_BYTES);
-  row.writeDoubleBE(-version, 4);
-  row.writeDoubleBE(link.file, 12);
-  row.writeUInt32BE(link.offset, 20);
-  row.writeUInt32BE(link.length, 24);
+/** Returns the size that a link has instead of the value. */
+export function linkRowBytes({ head }: Link): number {
+  return LINK_BYTES - RECORD_VALUE_HEADER + head.length;
+}
+
+/** Returns the row of a link. The sign of its version marks it as one. */
+export function encodeLink(rowKey: Buffer, link: Link): Buffer {
+  const row = Buffer.allocUnsafe(LINK_BYTES + link.head.length);
+  row.writeDoubleBE(-link.version, 4);
+  row.writeUIntBE(link.file, 12, 6);
+  row.writeUInt32BE(link.offset, 18);
+  row.writeUInt32BE(link.length, 22);
+  row.writeUInt32BE(link.checksum, 26);
+  row.writeUInt32BE(link.valueBytes, 30);
+  row.set(link.head, LINK_BYTES);
   return sealed(rowKey, row);
 }
 
 /** Returns null if the row of a record is no link, or damaged. */
 export function linkIn(rowKey: Buffer, row: Buffer): Link | null {
-  if (row.length !== LINK_BYTES || row[4]! < 0x80 || !isIntact(rowKey, row)) return null;
-  return { file: readNumber(row, 12), offset: row.readUInt32BE(20), length: row.readUInt32BE(24) };
+  if (row.length < LINK_BYTES || row[4]! < 0x80 || !isIntact(rowKey, row)) return null;
+  return {
+    version: Math.abs(readNumber(row, 4)),
+    file: row.readUIntBE(12, 6),
+    offset: row.readUInt32BE(18),
+    length: row.readUInt32BE(22),
+    checksum: row.readUInt32BE(26),
+    valueBytes: row.readUInt32BE(30),
+    head: row.subarray(LINK_BYTES),
+  };
+}
+
+export function damagedRecord(rowKey: Buffer): DamagedBucket {
+  return new DamagedBucket(bucketOf(rowKey), damageOf(describe(rowKey)), keyOf(rowKey));
 }
 
 /** Throws DamagedBucket. */
 export function decodeRecord(rowKey: Buffer, row: Buffer): StoredRecord {
-  if (!isIntact(rowKey, row)) {
-    throw new DamagedBucket(bucketOf(rowKey), damageOf(describe(rowKey)), keyOf(rowKey));
-  }
+  if (!isIntact(rowKey, row)) throw damagedRecord(rowKey);
   return {
     key: keyOf(rowKey),
     value: row.subarray(RECORD_VALUE_HEADER),
@@ -232,6 +274,17 @@ export function encodeBytes(rowKey: Buffer, bytes: Uint8Array): Buffer {
 export function decodeBytes(rowKey: Buffer, row: Buffer): Buffer {
   verify(rowKey, row);
   return row.subarray(4);
+}
+
+export function encodeNumbers(rowKey: Buffer, numbers: readonly number[]): Buffer {
+  const row = Buffer.allocUnsafe(4 + 8 * numbers.length);
+  for (const [at, number] of numbers.entries()) row.writeDoubleBE(number, 4 + 8 * at);
+  return sealed(rowKey, row);
+}
+
+export function decodeNumbers(rowKey: Buffer, row: Buffer): number[] {
+  const bytes = decodeBytes(rowKey, row);
+  return Array.from({ length: bytes.length / 8 }, (_, at) => readNumber(bytes, 8 * at));
 }
 
 function sealed(rowKey: Buffer, row: Buffer): Buffer {

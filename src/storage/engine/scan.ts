@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import type { BucketId } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import { DamagedBucket, type PageRequest } from '../../core/protocol/outbox.js';
-import type { BlockFiles } from './block-files.js';
+import type { ValueFiles } from './value-files.js';
 import type { NewerRecords } from './layer.js';
 import type { Database } from './open.js';
 import { Pace } from './pace.js';
@@ -47,16 +47,18 @@ export class Merge {
   private seen = 1;
   private own = 1;
   private readonly isReverse: boolean;
+  private readonly isHead: boolean;
 
   constructor(
     database: Database,
-    private readonly blocks: BlockFiles,
+    private readonly values: ValueFiles,
     private readonly source: Source,
-    request: Pick<PageRequest, 'start' | 'end' | 'isReverse'>,
+    request: Pick<PageRequest, 'start' | 'end' | 'isReverse' | 'isHead'>,
   ) {
     const { editions, snapshot } = source;
     const [bucket] = editions.keys();
     this.isReverse = request.isReverse ?? false;
+    this.isHead = request.isHead ?? false;
     const options = { reverse: this.isReverse, highWaterMarkBytes: BYTES_AT_ONCE, snapshot };
     this.iterator =
       bucket === undefined ? null : database.iterator({ ...rowRange(bucket, request), ...options });
@@ -81,7 +83,7 @@ export class Merge {
         if (!isReplaced && (write === undefined || key < write.key !== this.isReverse)) {
           this.nextRow += 1;
           this.bucket = bucketOf(row[0]);
-          return this.blocks.decode(row[0], row[1]);
+          return this.values.decode(row[0], row[1], this.isHead);
         }
         if (isReplaced) this.nextRow += 1;
       }
@@ -169,7 +171,8 @@ export async function digestsOf(
   }
   return Array.from(sums, ([bucket, { hash, found }]) => {
     if (found === expected.get(bucket)) return hash.digest('hex');
-    const what = `bucket ${bucket} holds ${found} records where ${expected.get(bucket)} were written`;
+    const written = expected.get(bucket);
+    const what = `bucket ${bucket} holds ${found} records where ${written} were written`;
     throw new DamagedBucket(bucket, what);
   });
 }

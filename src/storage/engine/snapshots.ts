@@ -1,6 +1,6 @@
 import { sizeOf } from '../../core/common/operation.js';
 import type { KeptPageRequest } from '../../core/protocol/outbox.js';
-import type { BlockFiles } from './block-files.js';
+import type { ValueFiles } from './value-files.js';
 import type { Database } from './open.js';
 import type { Source } from './scan.js';
 
@@ -66,8 +66,12 @@ export class Snapshots {
 
   constructor(
     private readonly database: Database,
-    private readonly blocks: BlockFiles,
+    private readonly values: ValueFiles,
   ) {}
+
+  get isEmpty(): boolean {
+    return this.kept.size === 0;
+  }
 
   has(number: number): boolean {
     return this.kept.has(number);
@@ -81,7 +85,7 @@ export class Snapshots {
     const onIdle = (): void => this.release(number);
     this.kept.set(
       number,
-      new Snapshot(state, this.database.snapshot(), this.blocks.hold(), onIdle),
+      new Snapshot(state, this.database.snapshot(), this.values.hold(), onIdle),
     );
   }
 

@@ -13,7 +13,8 @@ import {
   recordKeyOf,
   voidKey,
 } from './rows.js';
-import type { BlockFiles } from './block-files.js';
+import { LARGE_BYTES } from './value-entries.js';
+import type { ValueFiles } from './value-files.js';
 import { RowBatch } from './row-batch.js';
 import type { Layer } from './layer.js';
 import { ClearedBuckets } from './cleared-buckets.js';
@@ -21,8 +22,6 @@ import { Pace } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { RowMemory } from './row-memory.js';
 
-/** Size of one batch. The engine copies it twice before it is on the disk. */
-const BATCH_BYTES = 1024 * 1024;
 /** Rows that are encoded before the clock is read again. */
 const ROWS_AT_ONCE = 64;
 export const NO_COUNTS: RecordCounts = { records: 0, bytes: 0 };
@@ -66,7 +65,7 @@ export class StoredRows {
 
   constructor(
     private readonly database: Database,
-    private readonly blocks: BlockFiles,
+    private readonly values: ValueFiles,
     private readonly memory: RowMemory,
     counts: StoredCounts,
     onFailure: (error: unknown) => void,
@@ -74,14 +73,25 @@ export class StoredRows {
     for (const [bucket, { edition, records, bytes }] of counts) {
       this.counts.set(bucket, new RowCounts(edition, records, bytes));
     }
-    this.voided = new ClearedBuckets(
-      database,
-      (bucket) => this.counts.get(bucket),
-      onFailure,
-      (bucket) => blocks.onEmptied(bucket),
-    );
+    const countsOf = (bucket: BucketId): CountsRow | undefined => this.counts.get(bucket);
+    this.voided = new ClearedBuckets(database, values, countsOf, onFailure);
     // The last process may have ended before all void rows were deleted.
     this.voided.wake();
+  }
+
+  /** Returns the counts of all buckets together. */
+  get total(): RecordCounts {
+    const sum = new Counts();
+    for (const { records, bytes } of this.counts.values()) {
+      sum.records += records;
+      sum.bytes += bytes;
+    }
+    return sum;
+  }
+
+  /** True while rows of cleared buckets are being deleted. */
+  get hasVoidRows(): boolean {
+    return this.voided.isBusy;
   }
 
   /** True if the bucket may have records. */
@@ -108,20 +118,18 @@ export class StoredRows {
   async drain(layer: Layer, isAwaited: () => boolean): Promise<void> {
     const pace = new Pace(isAwaited);
     await this.voidRows(layer);
-    let batch = new RowBatch(this.database, this.blocks);
-    let bytes = 0;
+    let batch = new RowBatch(this.database, this.values);
     let rows = 0;
     for (const [bucket, { rows: places }] of layer.buckets) {
       if (places.length === 0) continue;
       const counts = this.countsOf(bucket);
       for (const place of places) {
-        bytes += this.put(batch, bucket, counts, place);
-        if (++rows % ROWS_AT_ONCE === 0 && pace.isOver) await pace.rest();
-        if (bytes < BATCH_BYTES) continue;
+        const isLarge = this.put(batch, bucket, counts, place) >= LARGE_BYTES;
+        if ((isLarge || ++rows % ROWS_AT_ONCE === 0) && pace.isOver) await pace.rest();
+        if (!batch.isFull) continue;
         this.putCounts(batch, bucket);
         await batch.write();
-        batch = new RowBatch(this.database, this.blocks);
-        bytes = 0;
+        batch = new RowBatch(this.database, this.values);
       }
       this.putCounts(batch, bucket);
     }
@@ -144,7 +152,7 @@ export class StoredRows {
 
   private async write(parts: readonly [BucketId, readonly StoredRecord[]][]): Promise<void> {
     if (parts.length === 0) return;
-    const batch = new RowBatch(this.database, this.blocks);
+    const batch = new RowBatch(this.database, this.values);
     for (const [bucket, records] of parts) {
       const counts = this.countsOf(bucket);
       for (const record of records) {

@@ -72,6 +72,8 @@ export class Log {
   private poolUntilMs = 0;
   /** Number of groups that were ever taken to be written. */
   private groupsTaken = 0;
+  /** Entries and other records in the group that is being gathered. */
+  private writes = 0;
   private readonly room: Preallocation;
   /** Resolves when the log before `indexedFrom` is indexed: see `readOlder`. */
   private older: Promise<void> | null = null;
@@ -140,6 +142,7 @@ export class Log {
       const { first, last } = record.run;
       this.index.noteEntries(record.log, first, last, this.end);
     } else this.index.note(headOf(record), this.end);
+    this.writes += writesIn(record);
     this.end += out.at - at;
     this.schedule();
   }
@@ -297,7 +300,8 @@ export class Log {
     this.groupsTaken += 1;
     const groupEnd = this.end;
     const group = this.writing.written();
-    const { room } = this;
+    const { room, writes } = this;
+    this.writes = 0;
     let offset = SEGMENT_HEADER_BYTES + this.last.end - this.last.base;
     try {
       if (offset + group.length > room.touched) await room.take();
@@ -310,7 +314,7 @@ export class Log {
       this.fail(toError(error));
       return;
     }
-    this.finish(groupEnd);
+    this.finish(groupEnd, writes);
   }
 
   /**
@@ -328,14 +332,14 @@ export class Log {
     return true;
   }
 
-  private finish(groupEnd: number): void {
+  private finish(groupEnd: number, writes: number): void {
     const bytes = groupEnd - this.last.end;
     this.last.end = groupEnd;
     this.durableEnd = groupEnd;
     this.writing.at = 0;
     this.notify();
     this.busy = false;
-    if (!this.failed) this.room.onWritten(bytes);
+    if (!this.failed) this.room.onWritten(bytes, writes);
     if (this.gathering.at > 0) this.schedule();
     else this.wakeIdle();
   }
@@ -367,4 +371,10 @@ export class Log {
       remedyFor(cause);
     this.ports.onFatal(new StorageError('FAILED', message, { cause }));
   }
+}
+
+function writesIn(record: LogRecord): number {
+  if (record.type === 'entries') return record.run.length;
+  if (record.type !== 'causal') return 1;
+  return Math.max(1, record.change.records.length + record.change.gone.length);
 }

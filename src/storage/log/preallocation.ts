@@ -11,12 +11,18 @@ const ZEROS = Buffer.alloc(1024 * 1024);
 const AHEAD_BYTES = 4 * ZEROS.length;
 /** The log is at rest if nothing was written for this time. */
 const REST_MS = 100;
+/** Writes are large from this mean size on. Zeros would cost them more than the metadata does. */
+const LARGE_WRITE_BYTES = 2048;
+/** Large writes stop the zeros when they outweigh small ones by this, and count up to twice it. */
+const LARGE_LEAD_BYTES = 1024 * 1024;
+/** A group counts at least as a page of the disk. */
+const PAGE_BYTES = 4096;
 
 /**
  * Space ahead of the records that is filled with zeros in advance, because a flush into written
  * blocks needs no change of the file's metadata. Zeros take as much disk time as records, so most
  * are written while the log is at rest. Their number is the growth of the log, at most a segment,
- * so that a server that writes little keeps its files small.
+ * so that a server that writes little keeps its files small. Large writes get no zeros.
  */
 export class Preallocation {
   /** Size of the written part of the last segment, records and zeros, in bytes. */
@@ -28,8 +34,10 @@ export class Preallocation {
   private isTaken = false;
   private resting: NodeJS.Timeout | null = null;
   private writtenMs = 0;
-  /** Growth of the log since it was opened, in bytes. */
+  /** Growth of the log by small writes since it was opened, in bytes. */
   private grown = 0;
+  /** Recent bytes of large writes, less those of small ones. */
+  private largeLead = 0;
   private closed = false;
   /** True if the disk is short of space, so no zeros are written. */
   private saves = false;
@@ -62,9 +70,14 @@ export class Preallocation {
     return this.segment;
   }
 
-  /** Called after `bytes` of records were written. */
-  onWritten(bytes: number): void {
-    this.grown += bytes;
+  /** Called after a group of `bytes` with this number of entries and other records was written. */
+  onWritten(bytes: number, writes: number): void {
+    if (bytes >= writes * LARGE_WRITE_BYTES) {
+      this.largeLead = Math.min(this.largeLead + bytes, 2 * LARGE_LEAD_BYTES);
+    } else {
+      this.largeLead = Math.max(this.largeLead - Math.max(bytes, PAGE_BYTES), 0);
+      this.grown += bytes;
+    }
     this.writtenMs = performance.now();
     this.touched = Math.max(this.touched, this.endOffset);
     this.isTaken = false;
@@ -108,6 +121,7 @@ export class Preallocation {
   private get isShort(): boolean {
     if (this.closed || this.isTaken) return false;
     if (this.saves) return this.draft !== null;
+    if (this.largeLead >= LARGE_LEAD_BYTES) return false;
     const ahead = this.touched - this.endOffset;
     const isAtRest = performance.now() - this.writtenMs >= REST_MS;
     if (!isAtRest) return ahead <= AHEAD_BYTES && this.touched < this.segment.capacity;

@@ -21,6 +21,8 @@ const THINK_MS = 10;
 /** Time after which a key is replaced by others, so that each history stays short. */
 const KEY_LIFE_MS = 4000;
 const KEYS = 4;
+/** Values that servers store in value files. */
+const LARGE = { share: 0.1, bytes: 3000 } as const;
 const ACCOUNTS = 6;
 const LISTS = 3;
 /** Initial balance of every account. */
@@ -189,7 +191,9 @@ export class Workload {
 
   private unique(text: string | number): string {
     this.made += 1;
-    return `${text}:${this.made}`;
+    const isLarge = Math.random() < LARGE.share;
+    const padding = isLarge ? `:${randomBytes(LARGE.bytes / 2).toString('hex')}` : '';
+    return `${text}:${this.made}${padding}`;
   }
 
   private perform(client: number, wish: Wish): Promise<Call> {

@@ -10,6 +10,7 @@ import {
   type RecordsByBucket,
   type StateStore,
 } from '../../core/protocol/outbox.js';
+import { headOfValue } from '../../core/records/value-head.js';
 import type { Prng } from '../checkers/prng.js';
 
 /** Longer digests do not fit into a report. */
@@ -87,10 +88,10 @@ export class SimulatedStore implements StateStore {
   }
 
   /** The next write wipes the value, so that every use after it is noticed. */
-  peek(bucket: BucketId, key: Key): StoredRecord | undefined {
+  peek(bucket: BucketId, key: Key, isHead = false): StoredRecord | undefined {
     const record = this.get(bucket, key);
     if (record === undefined) return undefined;
-    const value = new Uint8Array(record.value);
+    const value = new Uint8Array(isHead ? headOfValue(bucket, record.value) : record.value);
     this.peeked.push(value);
     return { ...record, value };
   }
@@ -164,7 +165,10 @@ export class SimulatedStore implements StateStore {
       return near.map((key) => ({ bucket, key }));
     });
     found.sort((left, right) => inOrder(left.key, right.key) * (isReverse ? -1 : 1));
-    const records = found.slice(0, limit).map(({ bucket, key }) => this.get(bucket, key)!);
+    const records = found.slice(0, limit).map(({ bucket, key }) => {
+      const record = this.get(bucket, key)!;
+      return request.isHead ? { ...record, value: headOfValue(bucket, record.value) } : record;
+    });
     return { records, more: found.length > limit };
   }
 

@@ -40,7 +40,7 @@ export class PeerLink {
   private patient: ClientCall | null = null;
   /** Null while there is no connection. */
   private outflow: Outflow | null = null;
-  private readonly out = new ProtobufWriter();
+  private readonly out = new ProtobufWriter(true);
   private gathered: PeerMessage[] = [];
   private closed = false;
   private failures = 0;

@@ -717,6 +717,12 @@ export const FIELDS = {
     busy: [22, 'bool'],
     lateMs: [29, 'uint32'],
     usages: [30, 'Usage', 'repeated'],
+    disk: [31, 'DiskUse'],
+  },
+  DiskUse: {
+    dataBytes: [1, 'uint64'],
+    logBytes: [2, 'uint64'],
+    freeBytes: [3, 'uint64'],
   },
   Usage: {
     resource: [1, 'string'],
@@ -833,6 +839,7 @@ export const FIELDS = {
     recordsGot: [12, 'uint64'],
     isUnreachable: [25, 'bool'],
     isSilent: [40, 'bool'],
+    disk: [41, 'DiskUse'],
   },
   ViewChangeStatus: {
     phase: [1, 'string'],

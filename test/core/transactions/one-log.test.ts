@@ -7,7 +7,6 @@ import {
   readdressed,
 } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { LIMITS } from '../../../src/core/common/limits.js';
 import { Cluster, entriesIn, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 
@@ -152,7 +151,7 @@ describe('a setr within one bucket', () => {
       largest = Math.max(largest, bytes);
       return false;
     };
-    const value = 'x'.repeat(LIMITS.valueBytes);
+    const value = 'x'.repeat(2 ** 20);
     const commits = Array.from({ length: 12 }, (_, at) =>
       cluster.submit(1, cluster.setr([write(`a${at}`, value), write(`b${at}`, value)])),
     );
@@ -160,6 +159,6 @@ describe('a setr within one bucket', () => {
     const codes = commits.map((request) => cluster.results.get(request)?.code);
     expect(new Set(codes)).toEqual(new Set([Code.Ok]));
     // Each of them is more than a message should have.
-    expect(largest).toBe(2 * LIMITS.valueBytes);
+    expect(largest).toBe(2 * value.length);
   });
 });

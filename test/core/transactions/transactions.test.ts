@@ -5,7 +5,6 @@ import type { VoteRequest } from '../../../src/core/protocol/messages.js';
 import { ConditionKind, readdressed } from '../../../src/core/common/operation.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { LIMITS } from '../../../src/core/common/limits.js';
 import { entriesIn, text } from '../cluster.js';
 import { LOG, rowOf, viewOf, withBuckets } from '../views.js';
 import { resolving, two, write } from './two-logs.js';
@@ -184,7 +183,7 @@ describe('setr', () => {
     const [ours, theirs] = [0, 1].map((bucket) =>
       names.filter((name) => bucketOf(name, view) === bucket),
     );
-    const large = (key: string) => ({ ...write(key), value: new Uint8Array(LIMITS.valueBytes) });
+    const large = (key: string) => ({ ...write(key), value: new Uint8Array(2 ** 20) });
     const commit = (number: number) => {
       const pair = theirs!.slice(2 * number, 2 * number + 2).map(large);
       return cluster.submit(1, cluster.setr([write(ours![number]!), ...pair]));

@@ -15,9 +15,12 @@ import {
   voidKey,
 } from '../../../src/storage/engine/rows.js';
 import { ClearedBuckets } from '../../../src/storage/engine/cleared-buckets.js';
+import { ValueFiles } from '../../../src/storage/engine/value-files.js';
 import { temporaryDirectory } from '../support.js';
 
-async function withRows(use: (database: Database) => Promise<void>): Promise<void> {
+async function withRows(
+  use: (database: Database, values: ValueFiles) => Promise<void>,
+): Promise<void> {
   const database: Database = new ClassicLevel(await temporaryDirectory(), {
     keyEncoding: 'buffer',
     valueEncoding: 'buffer',
@@ -30,7 +33,7 @@ async function withRows(use: (database: Database) => Promise<void>): Promise<voi
     await batch.write();
   }
   try {
-    await use(database);
+    await use(database, await ValueFiles.open(database, 1));
   } finally {
     await database.close();
   }
@@ -47,16 +50,16 @@ async function left(database: Database): Promise<number[]> {
 
 /** Clears buckets as `StoredRows` does. */
 class Clearing {
-  readonly emptied: number[] = [];
   readonly rows: ClearedBuckets;
   private readonly counts = new Map<number, CountsRow>();
 
   constructor(
     private readonly database: Database,
+    values: ValueFiles,
     onFailure: (error: unknown) => void = unexpected,
   ) {
     const countsOf = (bucket: number): CountsRow | undefined => this.counts.get(bucket);
-    this.rows = new ClearedBuckets(database, countsOf, onFailure, (one) => this.emptied.push(one));
+    this.rows = new ClearedBuckets(database, values, countsOf, onFailure);
   }
 
   async clear(bucket: number): Promise<void> {
@@ -68,23 +71,24 @@ class Clearing {
 
 describe('void rows', () => {
   test('go with their marks; rows of other buckets and of the next edition stay', async () => {
-    await withRows(async (database) => {
-      const clearing = new Clearing(database);
+    await withRows(async (database, values) => {
+      const clearing = new Clearing(database, values);
       await clearing.clear(1);
       await database.put(recordKey(1, 1, 'key-1'), Buffer.from('new'));
       await waitFor('the pass to begin', 20_000, async () => (await left(database))[0]! < 600);
       // The pass has left rows of this bucket behind.
       await clearing.clear(2);
-      await waitFor('both buckets to be empty', 20_000, () => clearing.emptied.length === 2);
+      await waitFor('both buckets to be empty', 20_000, async () => {
+        return (await database.keys(ALL_VOID).all()).length === 0;
+      });
       expect(await left(database)).toEqual([1, 0, 600]);
-      expect(await database.keys(ALL_VOID).all()).toEqual([]);
       await clearing.rows.stop();
     });
   });
 
   test('stay when it stops, and so does their mark', async () => {
-    await withRows(async (database) => {
-      const clearing = new Clearing(database);
+    await withRows(async (database, values) => {
+      const clearing = new Clearing(database, values);
       await clearing.clear(1);
       await clearing.rows.stop();
       expect(await left(database)).toEqual([600, 600, 600]);
@@ -93,9 +97,9 @@ describe('void rows', () => {
   });
 
   test('a failure is reported', async () => {
-    await withRows(async (database) => {
+    await withRows(async (database, values) => {
       const failures: unknown[] = [];
-      const clearing = new Clearing(database, (error) => failures.push(error));
+      const clearing = new Clearing(database, values, (error) => failures.push(error));
       await clearing.clear(1);
       await database.close();
       await waitFor('the failure', 20_000, () => failures.length > 0);

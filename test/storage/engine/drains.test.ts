@@ -5,7 +5,7 @@ import * as fc from 'fast-check';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { Layer } from '../../../src/storage/engine/layer.js';
-import type { BlockFiles } from '../../../src/storage/engine/block-files.js';
+import type { ValueFiles } from '../../../src/storage/engine/value-files.js';
 import type { Database } from '../../../src/storage/engine/open.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { keyOf } from '../../../src/storage/engine/rows.js';
@@ -163,11 +163,8 @@ test('the rows of one bucket are encoded in several turns of the event loop', as
   setImmediate(nextTurn);
   const batch = { put: note, del: note, write: () => Promise.resolve() };
   const database = { batch: () => batch, keys: () => ({ all: () => [] }) } as unknown as Database;
-  const blocks = {
-    write: () => Promise.resolve(),
-    recheck: () => undefined,
-  } as unknown as BlockFiles;
-  const stored = new StoredRows(database, blocks, memory, new Map(), noFatal as () => void);
+  const values = { write: () => Promise.resolve() } as unknown as ValueFiles;
+  const stored = new StoredRows(database, values, memory, new Map(), noFatal as () => void);
   await stored.drain(layer, () => true);
   await stored.stop();
   done = true;

@@ -220,7 +220,7 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     for (let round = 1; round <= 4; round++) {
       const child = new Child('engine', directory, String(round));
-      await child.printed(200 * round);
+      await child.printed(80 * round);
       await child.kill();
       const engine = await open(directory);
       expect(await expectExactCounts(engine, [0, 1, 2, 3])).toBeGreaterThan(0);

@@ -28,9 +28,9 @@ afterEach(async () => {
 });
 
 /** Records of so many bytes were written; time for all that this gives rise to. */
-async function write(bytes: number): Promise<void> {
+async function write(bytes: number, each = 200): Promise<void> {
   segment.end += bytes;
-  room.onWritten(bytes);
+  room.onWritten(bytes, Math.ceil(bytes / each));
   await pass(0);
 }
 
@@ -51,6 +51,15 @@ describe('the preallocated space ahead of the records', () => {
     await pass(HOUR_MS);
     expect(ahead()).toBeGreaterThanOrEqual(6 * MEBIBYTE);
     expect(ahead()).toBeLessThan(8 * MEBIBYTE);
+  });
+
+  test('is not written for large values, and again when small ones follow', async () => {
+    await write(6 * MEBIBYTE, 4096);
+    await write(100);
+    await pass(HOUR_MS);
+    expect(files.zeros).toBe(0);
+    await write(2 * MEBIBYTE);
+    expect(files.zeros).toBeGreaterThan(0);
   });
 
   test('continues in the next segment, which takes it over', async () => {

@@ -407,6 +407,17 @@ export interface Heartbeat {
   lateMs: number;
   /** Shares of the server's resources that users have nearly used up. */
   usages: Usage[];
+  disk: DiskUse | undefined;
+}
+
+/** The space of a server's data directory, measured every few seconds. */
+export interface DiskUse {
+  /** The records with their history, and garbage that is not collected yet. */
+  dataBytes: number;
+  /** The write-ahead log, including the part that is kept for watches and for other servers. */
+  logBytes: number;
+  /** Free space of the file system. */
+  freeBytes: number;
 }
 
 /** The part of its share of a resource that a user holds. */
@@ -595,6 +606,8 @@ export interface MemberStatus {
   isUnreachable: boolean;
   /** The server is up in the view, but has sent no heartbeat for --down-after. */
   isSilent: boolean;
+  /** Absent until the server has reported it. */
+  disk: DiskUse | undefined;
 }
 
 export interface ViewChangeStatus {
@@ -4185,6 +4198,7 @@ function createBaseHeartbeat(): Heartbeat {
     busy: false,
     lateMs: 0,
     usages: [],
+    disk: undefined,
   };
 }
 
@@ -4269,6 +4283,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     for (const v of message.usages) {
       Usage.encode(v!, writer.uint32(242).fork()).join();
+    }
+    if (message.disk !== undefined) {
+      DiskUse.encode(message.disk, writer.uint32(250).fork()).join();
     }
     return writer;
   },
@@ -4496,6 +4513,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.usages.push(Usage.decode(reader, reader.uint32()));
             continue;
           }
+          case 31: {
+            if (tag !== 250) {
+              break;
+            }
+
+            message.disk = DiskUse.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4533,6 +4558,86 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.busy = object.busy ?? false;
     message.lateMs = object.lateMs ?? 0;
     message.usages = object.usages?.map((e) => Usage.fromPartial(e)) || [];
+    message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
+    return message;
+  },
+};
+
+function createBaseDiskUse(): DiskUse {
+  return { dataBytes: 0, logBytes: 0, freeBytes: 0 };
+}
+
+export const DiskUse: MessageFns<DiskUse> = {
+  encode(message: DiskUse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.dataBytes !== 0) {
+      writer.uint32(8).uint64(message.dataBytes);
+    }
+    if (message.logBytes !== 0) {
+      writer.uint32(16).uint64(message.logBytes);
+    }
+    if (message.freeBytes !== 0) {
+      writer.uint32(24).uint64(message.freeBytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DiskUse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDiskUse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.dataBytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.logBytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.freeBytes = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<DiskUse>): DiskUse {
+    return DiskUse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<DiskUse>): DiskUse {
+    const message = createBaseDiskUse();
+    message.dataBytes = object.dataBytes ?? 0;
+    message.logBytes = object.logBytes ?? 0;
+    message.freeBytes = object.freeBytes ?? 0;
     return message;
   },
 };
@@ -6137,6 +6242,7 @@ function createBaseMemberStatus(): MemberStatus {
     recordsGot: 0,
     isUnreachable: false,
     isSilent: false,
+    disk: undefined,
   };
 }
 
@@ -6183,6 +6289,9 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     }
     if (message.isSilent !== false) {
       writer.uint32(320).bool(message.isSilent);
+    }
+    if (message.disk !== undefined) {
+      DiskUse.encode(message.disk, writer.uint32(330).fork()).join();
     }
     return writer;
   },
@@ -6312,6 +6421,14 @@ export const MemberStatus: MessageFns<MemberStatus> = {
             message.isSilent = reader.bool();
             continue;
           }
+          case 41: {
+            if (tag !== 330) {
+              break;
+            }
+
+            message.disk = DiskUse.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6345,6 +6462,7 @@ export const MemberStatus: MessageFns<MemberStatus> = {
     message.recordsGot = object.recordsGot ?? 0;
     message.isUnreachable = object.isUnreachable ?? false;
     message.isSilent = object.isSilent ?? false;
+    message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
     return message;
   },
 };

@@ -1,0 +1,374 @@
+import type { Buffer } from 'node:buffer';
+import { join } from 'node:path';
+
+import type { StoredRecord } from '../../core/common/operation.js';
+import { freeBytesAt } from '../disk-space.js';
+import { toError } from '../storage-error.js';
+import type { DatabaseBatch, Database } from './open.js';
+import {
+  ALL_FILES,
+  damagedRecord,
+  decodeNumbers,
+  decodeRecord,
+  encodeLink,
+  encodeNumbers,
+  fileKey,
+  fileOf,
+  keyOf,
+  LAST_FILE_KEY,
+  type Link,
+  linkIn,
+  linkRowBytes,
+} from './rows.js';
+import { ValueDirectory } from './value-directory.js';
+import { entriesIn, isIntactEntry, NewEntries, valueIn } from './value-entries.js';
+
+/**
+ * Garbage that stays, as a part of the live bytes. A smaller part costs more copies: with 0.8 and
+ * overwrites in random order, 0.35 bytes are copied for each written one.
+ */
+const GARBAGE = { usual: 0.8, whenShort: 1 / 16 } as const;
+/** Further garbage that stays, as a part of a complete file. */
+const SLACK = 1 / 8;
+/** Garbage collection leaves this free space to the log and the engine. */
+const RESERVE_BYTES = 32 * 1024 * 1024;
+/** While readers keep this number of unlinked files, no further file of theirs is copied. */
+const MOST_UNLINKED = 4;
+
+/** What the engine's row of a file has. A file without live entries has no row. */
+interface FileUse {
+  /** Size of all entries. */
+  bytes: number;
+  /** Size of the entries that links name. */
+  liveBytes: number;
+  /** Size of their values before compression, less that of the links. */
+  savedBytes: number;
+}
+
+/** Changes of rows that become durable in one step. */
+export interface ValueChanges {
+  readonly batch: DatabaseBatch;
+  /** Values that get links in the batch. */
+  readonly added: NewEntries;
+  /** Keys of the rows that the batch replaces or deletes, and that may be links. */
+  readonly replaced: readonly Buffer[];
+}
+
+/**
+ * Files with large values and blocks of history, beside the engine, which has only links to them.
+ * The engine would write each of them four times (key-value separation: Lu et al., "WiscKey", FAST
+ * 2016). Garbage collection copies the live entries of the emptiest file, and removes that file.
+ *
+ * These rules keep every value through a crash at any step (docs/decisions/0028):
+ * 1. An entry is durable before a link to it is written, and never changes. No file is written
+ *    again after a restart or a failure, and no number that a link had is used for another file.
+ * 2. A batch that changes links has the new `FileUse` of their files.
+ * 3. Batches and collections run one at a time, so a copy never replaces a newer write.
+ * 4. A file is removed when the engine durably has no link to it, and all readers have ended that
+ *    may have seen one.
+ */
+export class ValueFiles {
+  /** True if the disk is short of space, so that less garbage stays. */
+  isShort = false;
+  /** Called when a batch has failed, which may be one of garbage collection. */
+  onFailure: (error: Error) => void = () => undefined;
+  private readonly files = new Map<number, FileUse>();
+  private lastNumber = 0;
+  /** The file that gets new entries, with the size of its values before compression. */
+  private growing: { readonly number: number; valueBytes: number } | null = null;
+  /** Files without a row at the start. A crash leaves such files, but so does a lost row. */
+  private readonly unknown = new Set<number>();
+  /** Files whose live entries cannot all be copied, because they are damaged. */
+  private readonly damaged = new Set<number>();
+  /** Files without links, each with the last reader that may need it. */
+  private readonly unlinked = new Map<number, { lastReader: number; bytes: number }>();
+  /** Readers that have not ended, in ascending order, each with the last file that it may need. */
+  private readonly readers = new Map<number, number>();
+  private lastReader = 0;
+  /** End of the last batch or collection. */
+  private last: Promise<unknown> = Promise.resolve();
+  /** Null while garbage collection has nothing to do. */
+  private collecting: Promise<void> | null = null;
+  private state: 'opened' | 'collects' | 'stopped' = 'opened';
+
+  private constructor(
+    private readonly database: Database,
+    private readonly directory: ValueDirectory,
+    /** See `EngineSettings.valueFileBytes`. */
+    private readonly fileBytes: number,
+  ) {}
+
+  /** Opens the files of an engine. Throws StorageError. */
+  static async open(database: Database, fileBytes: number): Promise<ValueFiles> {
+    const directory = new ValueDirectory(join(database.location, 'values'));
+    const values = new ValueFiles(database, directory, fileBytes);
+    for (const [key, row] of await database.iterator(ALL_FILES).all()) {
+      const [bytes = 0, liveBytes = 0, savedBytes = 0] = decodeNumbers(key, row);
+      values.files.set(fileOf(key), { bytes, liveBytes, savedBytes });
+    }
+    const last = database.getSync(LAST_FILE_KEY);
+    if (last !== undefined) values.lastNumber = decodeNumbers(LAST_FILE_KEY, last)[0]!;
+    for (const number of await directory.open()) {
+      if (!values.files.has(number)) values.unknown.add(number);
+      values.lastNumber = Math.max(values.lastNumber, number);
+    }
+    return values;
+  }
+
+  /** Returns the sums over all files, including those that only readers keep. */
+  get use(): Readonly<FileUse> {
+    const sum = { bytes: 0, liveBytes: 0, savedBytes: 0 };
+    for (const { bytes } of this.unlinked.values()) sum.bytes += bytes;
+    for (const { bytes, liveBytes, savedBytes } of this.files.values()) {
+      sum.bytes += bytes;
+      sum.liveBytes += liveBytes;
+      sum.savedBytes += savedBytes;
+    }
+    return sum;
+  }
+
+  /**
+   * Returns the record that a row of the engine has or links to. `isHead`: a large value is cut
+   * after its head, and its file is not read. Throws DamagedBucket.
+   */
+  readonly decode = (rowKey: Buffer, row: Buffer, isHead = false): StoredRecord => {
+    const link = linkIn(rowKey, row);
+    if (link === null) return decodeRecord(rowKey, row);
+    const key = keyOf(rowKey);
+    if (isHead) return { key, value: link.head, version: link.version };
+    const entry = this.directory.read(link);
+    if (!isIntactEntry(entry, link)) throw damagedRecord(rowKey);
+    return { key, value: valueIn(entry, link), version: link.version };
+  };
+
+  /** Keeps the files that the engine links to now, until the returned function is called. */
+  hold(): () => void {
+    const reader = ++this.lastReader;
+    this.readers.set(reader, this.lastNumber);
+    return () => {
+      this.readers.delete(reader);
+      if (this.unlinked.size > 0) this.collectSoon();
+    };
+  }
+
+  /** Writes the values, and then the batch with the links to them, both durably. */
+  async write({ batch, added, replaced }: ValueChanges): Promise<void> {
+    await this.inTurn(async () => {
+      const changed = new Map<number, FileUse>();
+      const seen = new Set<string>();
+      for (const rowKey of replaced) {
+        const row = this.database.getSync(rowKey);
+        const link = row === undefined ? null : linkIn(rowKey, row);
+        // A link that was subtracted twice would let a file with live entries seem empty.
+        if (link === null || seen.size === seen.add(`${link.file}/${link.offset}`).size) continue;
+        this.count(changed, link, -1);
+      }
+      await this.append(batch, added, changed);
+      await this.commit(batch, changed);
+    });
+    if (added.links.length + replaced.length > 0) this.collectSoon();
+  }
+
+  /**
+   * Removes garbage now, and from now on after each write. Call it only when the engine is known to
+   * belong to the log, because files of a missing engine seem to be garbage.
+   */
+  async collect(): Promise<void> {
+    if (this.state === 'opened') this.state = 'collects';
+    // Reads then notice a file that was removed from outside.
+    this.directory.closeReads();
+    this.collectSoon();
+    await this.collecting;
+  }
+
+  /** Ends garbage collection. The next start continues with it. */
+  async stop(): Promise<void> {
+    this.state = 'stopped';
+    await this.collecting;
+  }
+
+  async close(): Promise<void> {
+    await this.stop();
+    await this.last;
+    await this.directory.close();
+  }
+
+  private inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const turn = this.last.then(work);
+    this.last = turn.catch(() => undefined);
+    return turn;
+  }
+
+  /** Adds a link to the use that its file has after a batch, or subtracts it. */
+  private count(changed: Map<number, FileUse>, link: Link, sign: 1 | -1): void {
+    const before = this.files.get(link.file);
+    if (before === undefined) return;
+    const use = changed.get(link.file) ?? { ...before };
+    changed.set(link.file, use);
+    if (sign > 0) use.bytes += link.length;
+    use.liveBytes += sign * link.length;
+    use.savedBytes += sign * (link.valueBytes - linkRowBytes(link));
+  }
+
+  /** Writes entries durably, and puts the links to them into the batch. */
+  private async append(
+    batch: DatabaseBatch,
+    added: NewEntries,
+    changed: Map<number, FileUse>,
+  ): Promise<void> {
+    if (added.links.length === 0) return;
+    let { growing } = this;
+    // After a failure the end of the file is unknown.
+    this.growing = null;
+    if (growing === null || growing.valueBytes >= this.fileBytes) {
+      growing = { number: ++this.lastNumber, valueBytes: 0 };
+      this.files.set(growing.number, { bytes: 0, liveBytes: 0, savedBytes: 0 });
+      await this.directory.create(growing.number);
+      batch.put(LAST_FILE_KEY, encodeNumbers(LAST_FILE_KEY, [growing.number]));
+    }
+    const start = this.files.get(growing.number)!.bytes;
+    await this.directory.append(added.bytes, start);
+    added.release();
+    growing.valueBytes += added.valueBytes;
+    this.growing = growing;
+    for (const [rowKey, entry] of added.links) {
+      const link = { ...entry, file: growing.number, offset: start + entry.offset };
+      batch.put(rowKey, encodeLink(rowKey, link));
+      this.count(changed, link, 1);
+    }
+  }
+
+  /** Writes the batch durably, with the use of the files. */
+  private async commit(batch: DatabaseBatch, changed: ReadonlyMap<number, FileUse>): Promise<void> {
+    for (const [number, { bytes, liveBytes, savedBytes }] of changed) {
+      const key = fileKey(number);
+      if (liveBytes === 0) batch.del(key);
+      else batch.put(key, encodeNumbers(key, [bytes, liveBytes, savedBytes]));
+    }
+    try {
+      await batch.write({ sync: true });
+    } catch (error) {
+      // The batch may be on the disk nevertheless, so the use of the files is unknown.
+      this.state = 'stopped';
+      this.onFailure(toError(error));
+      throw error;
+    }
+    for (const [number, use] of changed) {
+      this.files.set(number, use);
+      if (use.liveBytes === 0) this.retire(number);
+    }
+    // An open file would keep its space after its removal.
+    if (this.growing === null) await this.directory.seal();
+  }
+
+  /** Call when the engine durably has no link to the file. */
+  private retire(number: number): void {
+    const { bytes = 0 } = this.files.get(number) ?? {};
+    this.files.delete(number);
+    this.unknown.delete(number);
+    this.damaged.delete(number);
+    if (this.growing?.number === number) this.growing = null;
+    this.unlinked.set(number, { lastReader: this.lastReader, bytes });
+  }
+
+  private collectSoon(): void {
+    if (this.state === 'collects') this.collecting ??= this.collectAll();
+  }
+
+  private async collectAll(): Promise<void> {
+    try {
+      // Each turn handles one file, so that writes wait for at most one.
+      do await this.removeUnlinked();
+      while (await this.inTurn(() => this.collectOne()));
+    } catch {
+      // A failure only wastes space until the next attempt. The next write reports a broken disk.
+    }
+    this.collecting = null;
+  }
+
+  private async removeUnlinked(): Promise<void> {
+    for (const [number, { lastReader }] of this.unlinked) {
+      if (this.state !== 'collects' || this.isHeld(number, lastReader)) continue;
+      await this.directory.remove(number);
+      this.unlinked.delete(number);
+    }
+  }
+
+  /** Returns false if there was nothing to do. */
+  private async collectOne(): Promise<boolean> {
+    if (this.state !== 'collects') return false;
+    const [number = this.emptiest()] = this.unknown;
+    if (number !== undefined && (await this.hasRoomFor(number))) {
+      await this.evacuate(number);
+      return true;
+    }
+    return Array.from(this.unlinked).some(([one, { lastReader }]) => !this.isHeld(one, lastReader));
+  }
+
+  private async hasRoomFor(number: number): Promise<boolean> {
+    const { liveBytes = 0 } = this.files.get(number) ?? {};
+    return liveBytes === 0 || liveBytes + RESERVE_BYTES <= (await freeBytesAt(this.directory.path));
+  }
+
+  /** Returns the file with the largest part of garbage, if all files together have too much. */
+  private emptiest(): number | undefined {
+    const mostRatio = 1 + (this.isShort ? GARBAGE.whenShort : GARBAGE.usual);
+    const sparesHeld = this.unlinked.size >= MOST_UNLINKED;
+    const lastHeld = sparesHeld ? (Array.from(this.readers.values()).at(-1) ?? 0) : 0;
+    let excessBytes = 0;
+    let emptiest: number | undefined;
+    let highestRatio = mostRatio;
+    for (const [number, { bytes, liveBytes }] of this.files) {
+      // An append has failed.
+      if (liveBytes === 0) return number;
+      if (number <= lastHeld || this.damaged.has(number)) continue;
+      excessBytes += bytes - mostRatio * liveBytes;
+      if (bytes / liveBytes > highestRatio) [emptiest, highestRatio] = [number, bytes / liveBytes];
+    }
+    return excessBytes > SLACK * this.fileBytes ? emptiest : undefined;
+  }
+
+  /** Copies the live entries of a file to another one, and changes their links. */
+  private async evacuate(number: number): Promise<void> {
+    if (this.growing?.number === number) this.growing = null;
+    const use = this.files.get(number);
+    const content = (await this.directory.readAll(number)).subarray(0, use?.bytes);
+    const entries = entriesIn(content);
+    const rows = await this.database.getMany(entries.map(({ rowKey }) => rowKey));
+    const added = new NewEntries();
+    const changed = new Map<number, FileUse>();
+    for (const [at, entry] of entries.entries()) {
+      const row = rows[at];
+      const link = row === undefined ? null : linkIn(entry.rowKey, row);
+      if (link?.file !== number || link.offset !== entry.offset) continue;
+      if (!isIntactEntry(entry.bytes, link)) continue;
+      added.copy(entry, link);
+      this.count(changed, link, -1);
+    }
+    const left = changed.get(number) ?? use;
+    if (left !== undefined && left.liveBytes !== 0) {
+      // If every entry was found, the rest was counted for links that are damaged or lost.
+      const { offset = 0, bytes: last } = entries.at(-1) ?? {};
+      const isWhole = offset + (last?.length ?? 0) === left.bytes;
+      if (isWhole && entries.every(({ bytes }) => isIntactEntry(bytes))) {
+        changed.set(number, { ...left, liveBytes: 0 });
+      } else this.damaged.add(number);
+    }
+    const batch = this.database.batch();
+    try {
+      await this.append(batch, added, changed);
+      await this.commit(batch, changed);
+    } finally {
+      await batch.close();
+    }
+    if (left === undefined || (left.liveBytes === 0 && this.files.has(number))) this.retire(number);
+  }
+
+  /** True if a reader up to `lastReader` is open that began after the file was made. */
+  private isHeld(file: number, lastReader: number): boolean {
+    for (const [reader, lastFile] of this.readers) {
+      if (lastFile >= file) return reader <= lastReader;
+    }
+    return false;
+  }
+}

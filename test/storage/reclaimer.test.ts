@@ -1,0 +1,84 @@
+// The space of deleted records comes back without further writes.
+import { randomBytes } from 'node:crypto';
+import { readdirSync, statSync } from 'node:fs';
+import { rename } from 'node:fs/promises';
+import { join } from 'node:path';
+
+import { expect, test } from '@jest/globals';
+
+import type { Engine } from '../../src/storage/engine/engine.js';
+import { DEFAULT_STORAGE_SETTINGS, openStorage, type Storage } from '../../src/storage/storage.js';
+import { waitFor } from '../../src/tools/harness/local-cluster.js';
+import { logged, meta, noFatal, temporaryDirectory, view } from './support.js';
+
+const KEYS = Array.from({ length: 6000 }, (_, at) => `key ${at}`);
+
+function open(path: string): Promise<Storage> {
+  return openStorage(path, DEFAULT_STORAGE_SETTINGS, { onFatal: noFatal });
+}
+
+/** Writes 6 MB of small values, and as much of large ones. */
+async function fill(store: Engine): Promise<void> {
+  for (const [at, key] of KEYS.entries()) {
+    store.put(1, { key, value: randomBytes(at % 20 === 0 ? 20_000 : 1000), version: 1 });
+  }
+  await store.settled();
+}
+
+function engineBytes(path: string): number {
+  const names = readdirSync(join(path, 'engine'), { recursive: true, encoding: 'utf8' });
+  const files = names.map((name) =>
+    statSync(join(path, 'engine', name), { throwIfNoEntry: false }),
+  );
+  return files.reduce((sum, file) => sum + (file?.size ?? 0), 0);
+}
+
+test.each([
+  ['deletes', false, (store: Engine) => KEYS.forEach((key) => store.remove(1, key))],
+  ['deletes and a restart', true, (store: Engine) => KEYS.forEach((key) => store.remove(1, key))],
+  ['a move and a restart', true, (store: Engine) => store.clear(1)],
+])('less than 5 %% of the peak stays after %s', async (_, restarts, empty) => {
+  const path = await temporaryDirectory();
+  let storage = await open(path);
+  await fill(storage.store);
+  const peak = engineBytes(path);
+  empty(storage.store);
+  await storage.store.settled();
+  if (restarts) {
+    await storage.close();
+    storage = await open(path);
+  }
+  await waitFor('the space', 50_000, () => engineBytes(path) < 0.05 * peak);
+  await storage.close();
+});
+
+test('the measured use is that of the files, and data without garbage is not compacted', async () => {
+  const path = await temporaryDirectory();
+  let storage = await open(path);
+  await fill(storage.store);
+  await storage.close();
+  storage = await open(path);
+  await waitFor('the measurement', 20_000, () => storage.use !== null);
+  expect(storage.use!.dataBytes / engineBytes(path)).toBeCloseTo(1, 1);
+  expect(Math.min(storage.use!.logBytes, storage.use!.freeBytes)).toBeGreaterThan(0);
+  const { tableBytes, neededBytes } = await storage.store.space();
+  expect(neededBytes / tableBytes).toBeCloseTo(1, 1);
+  await storage.close();
+});
+
+test('a refused start keeps the value files of an engine whose tables are missing', async () => {
+  const [path, aside] = [await temporaryDirectory(), await temporaryDirectory()];
+  const storage = await open(path);
+  await fill(storage.store);
+  storage.append({ type: 'installed', log: 1, meta: meta(9) });
+  storage.append(logged(1, 10));
+  await storage.checkpoint(new Map([[1, meta(10)]]), view(1));
+  await storage.close();
+  const [engine, values] = [join(path, 'engine'), join(path, 'engine', 'values')];
+  const names = readdirSync(values);
+  for (const name of readdirSync(engine)) {
+    if (name !== 'values') await rename(join(engine, name), join(aside, name));
+  }
+  await expect(open(path)).rejects.toMatchObject({ code: 'DAMAGED' });
+  expect(readdirSync(values)).toEqual(names);
+});
