@@ -1,6 +1,7 @@
 import { detect } from 'chardet';
 import { parse } from 'csv-parse/sync';
 
+import { LIMITS } from '../../core/common/limits.js';
 import { badFile } from '../exit-code.js';
 
 /** `export`: what `kvs-client export -o json` prints. */
@@ -23,6 +24,8 @@ export interface FileKind {
 
 /** Number of bytes that are examined. */
 export const HEAD_BYTES = 256 * 1024;
+/** More are examined if the first line needs them. JSON may take six bytes for each of a value. */
+export const FIRST_LINE_BYTES = HEAD_BYTES + 6 * LIMITS.valueBytes;
 const SAMPLE_ROWS = 100;
 
 /** Formats that are mistaken for text tables: their beginning, name, and what to do. */

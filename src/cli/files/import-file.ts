@@ -4,7 +4,14 @@ import { Readable } from 'node:stream';
 import { parse } from 'csv-parse';
 
 import { badFile, CommandError, Exit } from '../exit-code.js';
-import { type FileKind, type Format, HEAD_BYTES, kindOf, linesIn } from './file-kind.js';
+import {
+  type FileKind,
+  FIRST_LINE_BYTES,
+  type Format,
+  HEAD_BYTES,
+  kindOf,
+  linesIn,
+} from './file-kind.js';
 
 /** One record of a file, or why it is invalid. `line` is where it ends, counted from 1. */
 export type Row =
@@ -40,11 +47,13 @@ export async function openRows(
   const chunks = source[Symbol.asyncIterator]();
   const head: Buffer[] = [];
   let bytes = 0;
-  while (bytes < HEAD_BYTES) {
+  let hasLine = false;
+  while (bytes < (hasLine ? HEAD_BYTES : FIRST_LINE_BYTES)) {
     const next = await chunks.next();
     if (next.done === true) break;
     head.push(next.value);
     bytes += next.value.length;
+    hasLine ||= next.value.includes('\n');
   }
   const kind = kindOf(Buffer.concat(head), format);
   const text = asUtf8(withRest(head, chunks), kind.encoding);
