@@ -1,4 +1,12 @@
+import { rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import process from 'node:process';
+
+// The directory for what all workers of this run share: see test/support/packages.ts.
+const shared = join(tmpdir(), `kvs-test-run-${process.pid}-${Date.now()}`);
+process.env.KVS_TEST_RUN = shared;
+process.once('exit', () => rmSync(shared, { recursive: true, force: true }));
 
 /** The files of test/e2e that `make test` runs: each feature once with real processes. */
 const FEATURES = [
@@ -35,6 +43,8 @@ const LONG = [
   'test/core/watches/watchers.test.ts',
   'test/storage/engine/value-files.test.ts',
   'test/storage/reclaimer.test.ts',
+  'test/packages/packages.test.ts',
+  'test/storage/engine/block-files.test.ts',
   'test/storage/storage-error.test.ts',
   'test/tools/harness/temporary-clusters.test.ts',
   'test/tools/sim/links.test.ts',

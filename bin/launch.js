@@ -10,7 +10,9 @@ import process from 'node:process';
 export async function launch(program, entry) {
   // Profiles name the modules, and preloaded tests change them: both need them as they were built.
   const looksInside = process.execArgv.some((option) => /^--(cpu-prof|import)/.test(option));
-  const directory = looksInside ? 'cli' : 'programs';
+  // The package has only the bundled programs.
+  const hasModules = looksInside && existsSync(new URL('../dist/cli', import.meta.url));
+  const directory = hasModules ? 'cli' : 'programs';
   const url = new URL(`../dist/${directory}/${entry}`, import.meta.url);
   if (!existsSync(url)) {
     process.stderr.write(`${program}: not built yet; run: make build\n`);

@@ -8,6 +8,7 @@ import { wholeNumber } from '../../cli/options.js';
 import { exitOnInterrupt } from '../harness/temporary-clusters.js';
 import { threeDigits } from './figures.js';
 import { ROOT } from './machine.js';
+import { measurePackages } from './packages.js';
 import { save, tableOf, writePage } from './page.js';
 import { measure, type Sample, type Settings } from './runner.js';
 import type { Scenario } from './scenario.js';
@@ -79,6 +80,11 @@ program
   .command('page')
   .description('measure nothing; write docs/benchmarks.md from the saved results')
   .action(() => writePage(DOCS));
+program
+  .command('packages')
+  .description('import time and size of the client beside ioredis, and the start of testCluster()')
+  .option('--rounds <n>', 'turns of each side; the table shows medians', wholeNumber(1, 1000), 9)
+  .action(async ({ rounds }: { rounds: number }) => say(await measurePackages(rounds)));
 program
   .command('weather')
   .description('a steady load while one machine is slow or gone, beside etcd; writes a table')

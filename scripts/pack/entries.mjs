@@ -1,0 +1,93 @@
+// Builds one entry of a package: an ES module, a CommonJS module, and the declarations of each.
+import { readFileSync, writeFileSync } from 'node:fs';
+import { isBuiltin } from 'node:module';
+import { join, resolve } from 'node:path';
+
+import { build } from 'esbuild';
+
+import { declarationsOf } from './declarations.mjs';
+
+const FORMATS = [
+  { format: 'esm', code: '.js', types: '.d.ts' },
+  { format: 'cjs', code: '.cjs', types: '.d.cts' },
+];
+
+/** CommonJS has no `import.meta`. */
+const OWN_URL = {
+  define: { 'import.meta.url': 'ownUrl' },
+  banner: { js: `'use strict';\nconst ownUrl = require('node:url').pathToFileURL(__filename).href;` },
+};
+
+/** Text that is replaced in the files that match. */
+const CHANGES = [
+  // Unused clients of grpc-js are dropped, and their import with them.
+  [/wire\/gen\/.*\.js$/, /= (?=makeGenericClientConstructor\()/g, '= /* @__PURE__ */ '],
+  // jsdom has no global TextEncoder.
+  [
+    /@bufbuild\/protobuf\/.*text-encoding\.js$/,
+    /^([^]*)const globals = globalThis;/,
+    "import { TextDecoder, TextEncoder } from 'node:util';\n$1const globals = { TextDecoder, TextEncoder };",
+  ],
+];
+
+function pluginFor(library) {
+  const setup = (bundler) => {
+    bundler.onResolve({ filter: /^[^./]/ }, ({ path }) =>
+      path.startsWith('@bufbuild/') ? null : { path, external: true, sideEffects: false },
+    );
+    bundler.onResolve({ filter: /index\.js$/ }, ({ path, resolveDir }) =>
+      resolve(resolveDir, path) === library?.entry ? { path: library.from, external: true } : null,
+    );
+    for (const [filter, text, replacement] of CHANGES) {
+      bundler.onLoad({ filter }, ({ path }) => ({
+        contents: readFileSync(path, 'utf8').replace(text, replacement),
+      }));
+    }
+  };
+  return { name: 'kvs', setup };
+}
+
+/**
+ * Bundles the compiled module `source` into `root/path` with four extensions, and returns its
+ * conditions for `exports`. `library`: the compiled client, and a function that returns the name by
+ * which a module with the given extension imports it. `peers`: other packages that it may import.
+ */
+export async function writeEntry({ source, root, path, library, peers = [] }) {
+  const conditions = {};
+  for (const { format, code, types } of FORMATS) {
+    const client = library && { entry: library.entry, from: library.nameFor(code) };
+    const isLocating = format === 'cjs' && source.includes('/embedded/');
+    const { metafile } = await build({
+      entryPoints: [source],
+      outfile: join(root, path + code),
+      // The paths in comments then begin with `dist` or `node_modules`.
+      absWorkingDir: resolve(import.meta.dirname, '../..'),
+      bundle: true,
+      format,
+      platform: 'node',
+      target: 'node20',
+      plugins: [pluginFor(client)],
+      legalComments: 'none',
+      logLevel: 'warning',
+      metafile: true,
+      ...(isLocating && OWN_URL),
+    });
+    for (const { path: name } of Object.values(metafile.outputs)[0].imports) {
+      const isPeer = peers.some((peer) => `${name}/`.startsWith(`${peer}/`));
+      if (!isBuiltin(name) && name !== client?.from && !isPeer) {
+        throw new Error(`${source} imports ${name}, which its package does not depend on`);
+      }
+    }
+    const declared = client && { ...client, entry: declarationsBeside(client.entry) };
+    writeFileSync(join(root, path + types), declarationsOf(declarationsBeside(source), declared));
+    conditions[format === 'esm' ? 'import' : 'require'] = {
+      types: `./${path}${types}`,
+      default: `./${path}${code}`,
+    };
+  }
+  return conditions;
+}
+
+function declarationsBeside(module) {
+  return module.replace(/\.js$/, '.d.ts');
+}

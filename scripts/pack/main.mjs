@@ -1,0 +1,104 @@
+// Writes the tarballs of @kvsdb/client and @kvsdb/server from dist, and prints their paths
+// (docs/decisions/0024-two-packages.md).
+//
+//   node scripts/pack/main.mjs [DIRECTORY]    default: the current directory
+import { execFileSync } from 'node:child_process';
+import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { basename, join, resolve } from 'node:path';
+import process from 'node:process';
+
+import { writeEntry } from './entries.mjs';
+
+const ROOT = resolve(import.meta.dirname, '../..');
+const read = (path) => readFileSync(join(ROOT, path), 'utf8');
+const CLIENT = join(ROOT, 'dist/client/index.js');
+const { version, license, engines, bin, dependencies } = JSON.parse(read('package.json'));
+
+/** Copies the files that both packages have, and completes the manifest in `packages/NAME`. */
+function finish(name, root, entries, more) {
+  const own = JSON.parse(read(`packages/${name}/manifest.json`));
+  const subpaths = Object.keys(entries).filter((path) => path !== '.');
+  const { types, default: main } = entries['.'].require;
+  const manifest = {
+    name: own.name,
+    version,
+    ...own,
+    license,
+    type: 'module',
+    engines,
+    main,
+    types,
+    exports: { ...entries, './package.json': './package.json' },
+    // For `moduleResolution: node10`, which does not read `exports`.
+    typesVersions: {
+      '*': Object.fromEntries(subpaths.map((path) => [path.slice(2), [entries[path].require.types]])),
+    },
+    ...more,
+  };
+  manifest.peerDependenciesMeta = Object.fromEntries(
+    Object.keys(manifest.peerDependencies).map((peer) => [peer, { optional: true }]),
+  );
+  writeFileSync(join(root, 'package.json'), `${JSON.stringify(manifest, null, 2)}\n`);
+  cpSync(join(ROOT, 'packages', name, 'README.md'), join(root, 'README.md'));
+  cpSync(join(ROOT, 'LICENSE'), join(root, 'LICENSE'));
+}
+
+/** Returns the notices of the only package whose code is bundled. */
+function notices() {
+  const headOf = (name) => {
+    const source = read(`node_modules/@bufbuild/protobuf/dist/esm/wire/${name}`);
+    return /^(?:\/\/.*\n)+/.exec(source)[0].replace(/^\/\/ ?/gm, '');
+  };
+  const what = 'This package contains parts of @bufbuild/protobuf, under these terms.\n';
+  return [what, headOf('binary-encoding.js'), headOf('varint.js')].join('\n');
+}
+
+async function writeClient(root) {
+  const { peerDependencies } = JSON.parse(read('packages/client/manifest.json'));
+  const entries = { '.': await writeEntry({ source: CLIENT, root, path: 'dist/index' }) };
+  const adapters = join(ROOT, 'src/client/adapters');
+  for (const file of existsSync(adapters) ? readdirSync(adapters) : []) {
+    if (!file.endsWith('.ts')) continue;
+    const name = basename(file, '.ts');
+    entries[`./${name}`] = await writeEntry({
+      source: join(ROOT, `dist/client/adapters/${name}.js`),
+      root,
+      path: `dist/${name}`,
+      library: { entry: CLIENT, nameFor: (extension) => `./index${extension}` },
+      peers: Object.keys(peerDependencies),
+    });
+  }
+  writeFileSync(join(root, 'NOTICE'), notices());
+  finish('client', root, entries, { sideEffects: false });
+}
+
+async function writeServer(root) {
+  const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
+  // The entries keep their place in dist, from which they find the programs.
+  const entry = (path) => writeEntry({ source: join(ROOT, `${path}.js`), root, path, library });
+  const entries = {
+    '.': await entry('dist/embedded/index'),
+    './testing': await entry('dist/embedded/testing'),
+  };
+  for (const path of ['bin', 'dist/programs', 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
+    cpSync(join(ROOT, path), join(root, path), { recursive: true });
+  }
+  const peerDependencies = { '@kvsdb/client': version };
+  finish('server', root, entries, { bin, dependencies, peerDependencies });
+}
+
+const destination = resolve(process.argv[2] ?? '.');
+const staged = mkdtempSync(join(tmpdir(), 'kvs-pack-'));
+try {
+  await writeClient(join(staged, 'client'));
+  await writeServer(join(staged, 'server'));
+  const options = ['--silent', '--ignore-scripts', '--pack-destination', destination];
+  const names = execFileSync('npm', ['pack', ...options, './client', './server'], {
+    cwd: staged,
+    encoding: 'utf8',
+  });
+  for (const name of names.trim().split('\n')) process.stdout.write(`${join(destination, name)}\n`);
+} finally {
+  rmSync(staged, { recursive: true, force: true });
+}
