@@ -15,6 +15,7 @@ const STATEMENT = new RegExp(
 /** A comment, a first line, and the lines that are indented further or close a bracket. */
 const MEMBER = new RegExp(String.raw`^( {4}${COMMENT})?( {4}[\w#[].*\n(?: {4}[ }\])>].*\n)*)`, 'gm');
 const LIST = /^(import|export) (?:type )?(?:(\w+),? )?(?:\{([^}]*)\})?(?: ?from ['"](.+)['"])?;/;
+const STAR = /^export (type )?\* from ['"](\..+)['"];/;
 const DECLARATION =
   /^(export (?:default )?)?(?:declare )?(?:abstract )?(?:class|interface|type|const|function|enum|namespace) ([\w$]+)/;
 /** Comments and strings, which stay as they are; `import("…").Name`; a name that is no member. */
@@ -43,6 +44,12 @@ function parse(path) {
       file.declared.set(declared, [...all, comment + withoutHiddenMembers(bare)]);
       const as = isExported?.includes('default') ? 'default' : declared;
       if (isExported && !comment.includes('@internal')) file.exported.set(as, { name: declared });
+    } else if (STAR.test(code)) {
+      const [, type, source] = STAR.exec(code);
+      const other = located(source, path);
+      for (const name of parse(other).exported.keys()) {
+        file.exported.set(name, { from: other, name, isType: type !== undefined });
+      }
     } else if (/^export default [\w$]+;/.test(code)) {
       file.exported.set('default', { name: code.match(/[\w$]+(?=;)/)[0] });
     } else if (kind !== undefined) {
@@ -95,8 +102,9 @@ export function declarationsOf(entry, library) {
   const include = (found, wanted) => {
     const { from, name } = elsewhere.get(keyOf(found)) ?? found;
     if (names.has(keyOf(found))) return names.get(keyOf(found));
-    let unique = name === 'default' ? wanted : name;
-    while ([...names.values()].includes(unique)) unique += '_';
+    const taken = new Set(['default', ...names.values()]);
+    let unique = taken.has(name) ? wanted : name;
+    while (taken.has(unique)) unique += '_';
     names.set(keyOf(found), unique);
     if (!from.endsWith('.d.ts')) {
       imports.push(`import { ${aliased(name, unique)} } from '${from}';\n`);

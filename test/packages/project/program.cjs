@@ -1,0 +1,1 @@
+require('./scenario.cjs')(require('@kvsdb/client')).then(console.log);
