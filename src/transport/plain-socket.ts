@@ -22,8 +22,9 @@ export function connectPlain(host: string, port: number): Socket {
     if (free.length < roomBytes) free = Buffer.allocUnsafeSlow(ROOMS * roomBytes);
     return free;
   };
-  const callback = (bytes: number): boolean => {
-    const chunk = free.subarray(0, bytes);
+  const callback = (bytes: number, filled: Uint8Array): boolean => {
+    // Bun reads into a buffer of its own.
+    const chunk = filled.subarray(0, bytes);
     free = free.subarray(bytes);
     roomBytes = Math.min(ROOM_BYTES.most, Math.max(ROOM_BYTES.least, 2 * bytes));
     socket.emit('data', chunk);
