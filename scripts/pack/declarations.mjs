@@ -13,7 +13,10 @@ const STATEMENT = new RegExp(
   'gm',
 );
 /** A comment, a first line, and the lines that are indented further or close a bracket. */
-const MEMBER = new RegExp(String.raw`^( {4}${COMMENT})?( {4}[\w#[].*\n(?: {4}[ }\])>].*\n)*)`, 'gm');
+const MEMBER = new RegExp(
+  String.raw`^( {4}${COMMENT})?( {4}[\w#[].*\n(?: {4}[ }\])>].*\n)*)`,
+  'gm',
+);
 const LIST = /^(import|export) (?:type )?(?:(\w+),? )?(?:\{([^}]*)\})?(?: ?from ['"](.+)['"])?;/;
 const STAR = /^export (type )?\* from ['"](\..+)['"];/;
 const DECLARATION =
@@ -24,7 +27,8 @@ const TOKEN =
 
 function withoutHiddenMembers(code) {
   return code.replace(MEMBER, (whole, comment = '', member) => {
-    if (!comment.includes('@internal') && !/^ {4}(?:private |protected |#)/.test(member)) return whole;
+    if (!comment.includes('@internal') && !/^ {4}(?:private |protected |#)/.test(member))
+      return whole;
     // A class without one could be constructed without arguments.
     return /^ {4}(?:\w+ )?constructor\(/.test(member) ? '    protected constructor();\n' : '';
   });
@@ -37,8 +41,9 @@ function parse(path) {
     const [, isExported, declared] = DECLARATION.exec(code) ?? [];
     const [, kind, main, list = '', from] = LIST.exec(code) ?? [];
     if (declared !== undefined) {
-      const bare = code.replace(/^export (?:default )?(?=(class|function|abstract)?)/, (_, needs) =>
-        needs === undefined ? '' : 'declare ',
+      const bare = code.replace(
+        /^export (?:default )?(?=(class|function|abstract)?)/,
+        (_, needs) => (needs === undefined ? '' : 'declare '),
       );
       const all = file.declared.get(declared) ?? [];
       file.declared.set(declared, [...all, comment + withoutHiddenMembers(bare)]);
@@ -119,7 +124,11 @@ export function declarationsOf(entry, library) {
     };
     for (const code of file.declared.get(name)) {
       const renamed = code.replace(TOKEN, rename);
-      statements.push(renamed.replace(`declare function ${name}(`, `declare function ${unique}(`).replace(`declare const ${name}:`, `declare const ${unique}:`));
+      statements.push(
+        renamed
+          .replace(`declare function ${name}(`, `declare function ${unique}(`)
+          .replace(`declare const ${name}:`, `declare const ${unique}:`),
+      );
     }
     return unique;
   };

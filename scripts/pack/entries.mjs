@@ -15,7 +15,9 @@ const FORMATS = [
 /** CommonJS has no `import.meta`. */
 const OWN_URL = {
   define: { 'import.meta.url': 'ownUrl' },
-  banner: { js: `'use strict';\nconst ownUrl = require('node:url').pathToFileURL(__filename).href;` },
+  banner: {
+    js: `'use strict';\nconst ownUrl = require('node:url').pathToFileURL(__filename).href;`,
+  },
 };
 
 /** Text that is replaced in the files that match. */

@@ -3,7 +3,15 @@
 //
 //   node scripts/pack/main.mjs [DIRECTORY]    default: the current directory
 import { execFileSync } from 'node:child_process';
-import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
@@ -32,7 +40,9 @@ function finish(name, root, entries, more) {
     exports: { ...entries, './package.json': './package.json' },
     // For `moduleResolution: node10`, which does not read `exports`.
     typesVersions: {
-      '*': Object.fromEntries(subpaths.map((path) => [path.slice(2), [entries[path].require.types]])),
+      '*': Object.fromEntries(
+        subpaths.map((path) => [path.slice(2), [entries[path].require.types]]),
+      ),
     },
     ...more,
   };

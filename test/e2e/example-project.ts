@@ -1,10 +1,11 @@
-// Programs that use this package as its users do.
+// Programs that use the packages as their users do.
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
 import { fileURLToPath } from 'node:url';
 
+import { unpack } from '../support/packages.js';
 import { temporaryDirectory } from './support.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
@@ -15,15 +16,10 @@ export function examplesIn(page: string): string[] {
   return Array.from(text.matchAll(/^```(?:ts|js)\n(.*?)^```$/gms), ([, code = '']) => code);
 }
 
-/** A directory with a program, in which this package is installed. */
+/** A directory with a program, in which both packages are installed. */
 export function projectWith(source: string, program: string): string {
   const directory = temporaryDirectory();
-  mkdirSync(join(directory, 'node_modules', '@types'), { recursive: true });
-  symlinkSync(root, join(directory, 'node_modules', 'kvs'));
-  symlinkSync(
-    join(root, 'node_modules', '@types', 'node'),
-    join(directory, 'node_modules', '@types', 'node'),
-  );
+  unpack(directory, ['client', 'server']);
   writeFileSync(join(directory, source), program);
   return directory;
 }

@@ -1,4 +1,4 @@
-// What a program gets that installs this package: the library, with types, as ES module and CommonJS.
+// What a program gets that installs the client: types, an ES module and CommonJS.
 import { execFileSync } from 'node:child_process';
 import process from 'node:process';
 
@@ -10,7 +10,7 @@ import { startCluster } from './support.js';
 jest.setTimeout(120_000);
 
 const PROGRAM = `
-import { connect, type KvsClient, KvsError, DELETE } from 'kvs';
+import { connect, type KvsClient, KvsError, DELETE } from '@kvsdb/client';
 export async function count(name: string): Promise<number> {
   const kvs: KvsClient = await connect({ addresses: '127.0.0.1:7400' });
   const read = await kvs.get(name);

@@ -1,7 +1,15 @@
 // The packed files in a new project, with the tools and runtimes that applications use. The programs
 // in project/ throw if something is wrong.
 import { execFile } from 'node:child_process';
-import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -64,7 +72,8 @@ function run(cwd: string, program: string, ...args: string[]): Promise<string> {
   });
 }
 
-const node = (cwd: string, ...args: string[]): Promise<string> => run(cwd, process.execPath, ...args);
+const node = (cwd: string, ...args: string[]): Promise<string> =>
+  run(cwd, process.execPath, ...args);
 const tool = (name: string, ...args: string[]): Promise<string> =>
   run(project, join(project, 'node_modules/.bin', name), ...args);
 
@@ -81,7 +90,9 @@ describe('the client', () => {
 
   test('declares no type of the core or of the generated code', () => {
     const declared = readFileSync(file('dist/index.d.ts'), 'utf8');
-    expect(declared).not.toMatch(/\b(?:MessageFns|ViewSource|OperationKind|BucketId|declare class)\b/);
+    expect(declared).not.toMatch(
+      /\b(?:MessageFns|ViewSource|OperationKind|BucketId|declare class)\b/,
+    );
   });
 
   test('has a subpath for each adapter, which has no client of its own', () => {
@@ -104,7 +115,14 @@ describe('the client', () => {
   ])('%s runs where it has no packages, after esbuild made it %s', async (source, format, name) => {
     const options = ['--bundle', '--platform=node', '--minify', '--log-level=error'];
     const bundle = join(directory, name);
-    await run(bare, own('esbuild'), source, ...options, `--format=${format}`, `--outfile=${bundle}`);
+    await run(
+      bare,
+      own('esbuild'),
+      source,
+      ...options,
+      `--format=${format}`,
+      `--outfile=${bundle}`,
+    );
     expect(await node(directory, bundle)).toBe('ok');
   });
 });

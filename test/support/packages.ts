@@ -1,6 +1,15 @@
 // The packages as users get them. `make build` must have run.
 import { execFileSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync, symlinkSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  symlinkSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 import process from 'node:process';
 import { fileURLToPath } from 'node:url';
@@ -34,7 +43,10 @@ export function tarballs(): Record<PackageName, string> {
  * its packages and both tarballs there with one `npm install`, which needs the registry.
  */
 export function installProject(template: string, directory: string): void {
-  cpSync(template, directory, { recursive: true, filter: (path) => !path.endsWith('node_modules') });
+  cpSync(template, directory, {
+    recursive: true,
+    filter: (path) => !path.endsWith('node_modules'),
+  });
   const options = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund'];
   execFileSync('npm', ['install', ...options, ...Object.values(tarballs())], {
     cwd: directory,

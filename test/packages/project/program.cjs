@@ -1,1 +1,1 @@
-require('./scenario.cjs')(require('@kvsdb/client')).then(console.log);
+void require('./scenario.cjs')(require('@kvsdb/client')).then(console.log);
