@@ -53,6 +53,7 @@ function parse(path) {
       const [, type, source] = STAR.exec(code);
       const other = located(source, path);
       for (const name of parse(other).exported.keys()) {
+        if (file.exported.has(name)) continue;
         file.exported.set(name, { from: other, name, isType: type !== undefined });
       }
     } else if (/^export default [\w$]+;/.test(code)) {
@@ -94,7 +95,6 @@ export function declarationsOf(entry, library) {
     const other = fileAt(from);
     return follow(other, other.exported.get(name) ?? { name });
   };
-  const keyOf = ({ from, name }) => `${from} ${name}`;
   const elsewhere = new Map();
   for (const [name, link] of library === undefined ? [] : fileAt(library.entry).exported) {
     elsewhere.set(keyOf(follow(fileAt(library.entry), link)), { from: library.from, name });
@@ -138,6 +138,10 @@ export function declarationsOf(entry, library) {
   });
   const head = '/// <reference types="node" />\n';
   return [head, ...imports, ...statements, 'export {\n', ...exports, '};\n'].join('');
+}
+
+function keyOf({ from, name }) {
+  return `${from} ${name}`;
 }
 
 function aliased(name, as) {

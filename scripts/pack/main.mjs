@@ -54,12 +54,14 @@ function finish(name, root, entries, more) {
   cpSync(join(ROOT, 'LICENSE'), join(root, 'LICENSE'));
 }
 
+/** Returns the comment at the top of a file of @bufbuild/protobuf. */
+function headOf(name) {
+  const source = read(`node_modules/@bufbuild/protobuf/dist/esm/wire/${name}`);
+  return /^(?:\/\/.*\n)+/.exec(source)[0].replace(/^\/\/ ?/gm, '');
+}
+
 /** Returns the notices of the only package whose code is bundled. */
 function notices() {
-  const headOf = (name) => {
-    const source = read(`node_modules/@bufbuild/protobuf/dist/esm/wire/${name}`);
-    return /^(?:\/\/.*\n)+/.exec(source)[0].replace(/^\/\/ ?/gm, '');
-  };
   const what = 'This package contains parts of @bufbuild/protobuf, under these terms.\n';
   return [what, headOf('binary-encoding.js'), headOf('varint.js')].join('\n');
 }

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import process from 'node:process';
 
 import { size, table } from '../../cli/output.js';
-import { Daemon } from '../../embedded/daemon.js';
+import { Daemon } from '../harness/local-cluster.js';
 import { quantile, threeDigits } from './figures.js';
 import { ROOT } from './machine.js';
 
