@@ -91,7 +91,7 @@ export interface Sum {
 
 /**
  * The keys of a namespace, with values of type `V`. Reads and writes are linearizable. A key has 1
- * byte to 4 KiB, and a value at most 1 MiB (`TOO_LARGE`).
+ * byte to 4 KiB, and a value at most 1.5 MiB (`TOO_LARGE`).
  *
  * A handle costs nothing and needs no closing. It is bound to the namespace that has its name at
  * its first call. Once that one is deleted, calls fail with `WRONG_NAMESPACE`. Every call rejects
