@@ -40,7 +40,8 @@ export class SimulatedLog {
   /** For faults: added to each flush, ms. */
   extraMs = 0;
   private records: LogRecord[] = [];
-  private durableEnd = 0;
+  /** Position after the last durable record. */
+  durableEnd = 0;
   private waiters: Waiter[] = [];
   private flushing = false;
   /** Number of crashes. Flushes that began before a crash are ignored after it. */

@@ -28,8 +28,12 @@ function whenOthersHoldAll(world: World, host: Host, lie: () => void, lost = 0):
   world.suspect = host;
   world.watch.forget(ordinal);
   lie();
+  let fetchedEnd = Infinity;
   const untilSound = (): void => {
-    if (host.isVerified) world.suspect = null;
+    const { log } = host.disk;
+    // The disk is sound again when the entries that the check has fetched are durable.
+    fetchedEnd = host.isVerified ? Math.min(fetchedEnd, log.end) : Infinity;
+    if (log.durableEnd >= fetchedEnd) world.suspect = null;
     else world.clock.after(AGAIN_MS, untilSound);
   };
   world.clock.after(AGAIN_MS, untilSound);
