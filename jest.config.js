@@ -44,7 +44,6 @@ const LONG = [
   'test/storage/engine/value-files.test.ts',
   'test/storage/reclaimer.test.ts',
   'test/packages/packages.test.ts',
-  'test/storage/engine/block-files.test.ts',
   'test/storage/storage-error.test.ts',
   'test/tools/harness/temporary-clusters.test.ts',
   'test/tools/sim/links.test.ts',
