@@ -70,10 +70,11 @@ check: $(INSTALLED) ## Format, lint, types, generated code up to date
 	$(BIN)/tsc -b
 	$(BIN)/buf lint
 	node scripts/generate.mjs --check
+	node scripts/api.mjs --check
 
 .PHONY: fix
-fix: $(INSTALLED) ## Format, and repair what lint can repair
-	$(BIN)/oxlint --fix; left=$$?; $(BIN)/prettier --write --log-level warn . && exit $$left
+fix: $(INSTALLED) ## Format, repair what lint can repair, and write docs/api.md
+	$(BIN)/oxlint --fix; left=$$?; $(BIN)/prettier --write --log-level warn . && node scripts/api.mjs && exit $$left
 
 .PHONY: proto
 proto: $(INSTALLED) ## Generate src/wire/gen from proto

@@ -440,6 +440,34 @@ describe('documents', () => {
     expect(documents.filter((path) => !linked.has(path))).toEqual([]);
   });
 
+  test('every link leads to a file, and to a heading if it names one', () => {
+    const headingsOf = (page: string): string[] =>
+      Array.from(read(page).matchAll(/^#+ (.*)/gm), ([, title = '']) =>
+        title
+          .toLowerCase()
+          .replace(/[^\w -]/g, '')
+          .replaceAll(' ', '-'),
+      );
+    // scripts/api.mjs derives the links within its page from the headings.
+    const pages = projectFiles().filter((path) => path.endsWith('.md') && path !== 'docs/api.md');
+    const broken = pages.flatMap((page) =>
+      Array.from(read(page).matchAll(/\]\((?![a-z]+:)([^)#\s]*)(?:#([^)\s]+))?\)/g))
+        .filter(([, path = '', heading]) => {
+          const target = path === '' ? page : join(dirname(page), path);
+          if (!existsSync(join(root, target))) return true;
+          return heading !== undefined && !headingsOf(target).includes(heading);
+        })
+        .map(([link]) => `${page}: ${link}`),
+    );
+    expect(broken).toEqual([]);
+  });
+
+  test('the README fits on two screens, and the changelog on one', () => {
+    expect(read('README.md').split('\n').length).toBeLessThanOrEqual(100);
+    expect(read('README.md').length).toBeLessThanOrEqual(5600);
+    expect(read('CHANGELOG.md').split('\n').length).toBeLessThanOrEqual(60);
+  });
+
   test('every source file, test and folder that a page names exists', () => {
     // A path from the root, or a source file in backticks, which may omit `src/` or `src/core/`.
     const path = /\b(?:src|test)\/[\w./-]*[\w/]|(?<=`)[\w-]+\/[\w/-]+\.ts(?=`)/g;

@@ -19,6 +19,7 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { STORE_THREAD } from './programs.js';
 import type { StoreOrder, StoreReport } from './store-thread.js';
 
+/** The options of `open`. */
 export interface OpenOptions {
   /** A new or empty directory, or one that `open` or `kvs-server --dev` has made. */
   readonly dataDir: string;

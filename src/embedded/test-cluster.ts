@@ -10,6 +10,7 @@ import { Daemon, waitFor } from './daemon.js';
 import { emptyAll } from './empty.js';
 import { Janitor } from './janitor.js';
 
+/** The options of `testCluster`. */
 export interface TestClusterOptions {
   /** Number of servers, from 1 to 16. Default: 1. Each record has a copy on up to three. */
   readonly servers?: number | undefined;

@@ -54,52 +54,96 @@ export type CallErrorCode =
 
 /** Refusals of administrative commands. The message has the details. */
 export type AdminErrorCode =
+  /** The user `root` is always an administrator. */
   | 'ALWAYS_ADMIN'
+  /** The request names things that exclude each other, such as `admin` and a prefix. */
   | 'AMBIGUOUS'
+  /** The token would have expired already. */
   | 'BAD_EXPIRY'
+  /** The kind of namespace is unknown, or does not take one of the settings. */
   | 'BAD_MODE'
+  /** The name cannot be that of a namespace or a user, or `default` was to be deleted. */
   | 'BAD_NAME'
+  /** The prefix of a permission is too long. */
   | 'BAD_PREFIX'
+  /** The number of copies is out of range. */
   | 'BAD_REPLICAS'
+  /** The time to live exceeds 10 years. */
   | 'BAD_TTL'
+  /** The server has the only in-sync copy of a bucket. */
   | 'DATA_LOSS'
+  /** The namespace exists with other settings. */
   | 'EXISTS'
+  /** The only shard cannot be removed. */
   | 'LAST_SHARD'
+  /** The namespace, user, permission or token does not exist. */
   | 'NOT_FOUND'
+  /** The view leader is a standby. */
   | 'NOT_LEADER'
+  /** The placement policy `shards` does not allow the command. */
   | 'NOT_WITH_SHARDS'
+  /** The view leader still lacks reports of servers. Try again in a few seconds. */
   | 'NOT_YET_KNOWN'
+  /** The permission allows neither reading nor writing. */
   | 'NO_RIGHT'
+  /** No server is up that could take the data. */
   | 'NO_SERVERS'
+  /** The command needs the placement policy `shards`. */
   | 'NO_SHARDS'
+  /** The cluster has given up the server and its data. */
   | 'SERVER_IS_GIVEN_UP'
+  /** The server stayed down, and its data is copied elsewhere. */
   | 'SERVER_IS_REPLACED'
+  /** The server is up: drain it and stop it first. */
   | 'SERVER_IS_UP'
+  /** A new server has registered before the view leader admits any. It tries again. */
   | 'TOO_EARLY'
+  /** The cluster has too few servers for the change. */
   | 'TOO_FEW_SERVERS'
+  /** The limit of namespaces, users, permissions or tokens is reached. */
   | 'TOO_MANY'
+  /** A namespace with its own number of copies would exceed the limit of buckets. */
   | 'TOO_MANY_BUCKETS'
+  /** The limit of servers is reached. */
   | 'TOO_MANY_SERVERS'
+  /** No server has this id. */
   | 'UNKNOWN_SERVER'
+  /** No shard has this number. */
   | 'UNKNOWN_SHARD'
+  /** The view is too large for further namespaces, permissions or tokens. */
   | 'VIEW_STORE_FULL';
 
 /** Reasons why a server or a view leader cannot start or continue. */
 export type ProcessErrorCode =
+  /** Another process listens on the address. */
   | 'ADDRESS_IN_USE'
+  /** The data directory has reached the limit of times that it can be opened. */
   | 'EXHAUSTED'
+  /** The disk or the process has failed. The message has the cause. */
   | 'FAILED'
+  /** The data directory or the view store belongs to another cluster. */
   | 'FOREIGN_CLUSTER'
+  /** Other machines could reach a port that has no certificates. */
   | 'INSECURE'
+  /** This or another process has the data directory open. */
   | 'IN_USE'
+  /** The view was not moved to another view store. */
   | 'MOVE_REFUSED'
+  /** `--recover` was given, but the view store has a view. */
   | 'NOTHING_TO_RECOVER'
+  /** The directory holds other things. */
   | 'NOT_A_DATA_DIRECTORY'
+  /** The store has grown into a cluster, or a part of its directory is missing. */
   | 'NOT_STANDALONE'
+  /** A directory or a file cannot be read or written. */
   | 'NO_ACCESS'
+  /** A server cannot run on this platform, which is Windows. */
   | 'UNSUPPORTED'
+  /** The view leader has lost the view of a cluster whose servers still exist. */
   | 'VIEW_LOST'
+  /** The view has moved to another view store. */
   | 'VIEW_MOVED'
+  /** The view store does not answer. */
   | 'VIEW_STORE_UNAVAILABLE';
 
 /** Whether a failed call can have had an effect. */

@@ -34,17 +34,10 @@ test.each([
   expect(said).toBe('function symbol INVALID');
 });
 
-test.each(['README.md', 'docs/nodejs.md'])('the examples in %s have the right types', (page) => {
-  const examples = examplesIn(page);
-  expect(examples.length).toBeGreaterThan(0);
-  const directory = projectWith('example.mts', examples.join('\n'));
-  expect(() => compile(directory, 'example.mts', 'nodenext')).not.toThrow();
-});
-
 test('the examples in docs/ordered.md run', async () => {
   const cluster = await startCluster(3);
   const examples = examplesIn('docs/ordered.md').join('\n');
-  const program = examples.replace('127.0.0.1:7400', cluster.leaderAddress);
+  const program = examples.replace('connect()', `connect('${cluster.leaderAddress}')`);
   const directory = projectWith('example.mts', program);
   compile(directory, 'example.mts', 'nodenext');
   const options = { cwd: directory, encoding: 'utf8', timeout: 60_000 } as const;

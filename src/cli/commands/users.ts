@@ -25,7 +25,7 @@ interface ScopeOptions {
 }
 
 const SCOPES =
-  '\nA scope is NAMESPACE or NAMESPACE/PREFIX; for keys without a namespace /PREFIX,' +
+  '\nA scope is NAMESPACE or NAMESPACE/PREFIX; in the namespace default /PREFIX,' +
   '\nor / with --all-keys.';
 
 /** Options that name permissions. `verb`: what the command does with them. */
@@ -234,7 +234,7 @@ function permissionsOf(options: ScopeOptions): Permission[] {
 function parseScope(scope: string, allKeys: boolean): Permission {
   const [namespace = '', ...rest] = scope.split('/');
   const prefix = rest.join('/');
-  const forAll = 'for all keys without a namespace write / and add --all-keys';
+  const forAll = 'for all keys of the namespace default write / and add --all-keys';
   if (scope === '') throw CommandError.usage('a scope is empty', forAll);
   if (rest.length === 0 || prefix !== '' || allKeys) return { namespace, prefix };
   const hint = namespace === '' ? forAll : `for all its keys write ${namespace} without the /`;

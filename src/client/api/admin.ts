@@ -5,12 +5,19 @@ import type { Bytes, CallOptions, NamespaceKind } from './calls.js';
  * leader (`UNAVAILABLE`). A refusal changes nothing.
  */
 export interface Admin {
+  /** Creates, deletes and lists namespaces. */
   readonly namespaces: NamespaceAdmin;
+  /** Drains, removes and chooses servers. */
   readonly servers: ServerAdmin;
+  /** Grants and revokes permissions. */
   readonly users: UserAdmin;
+  /** Creates and revokes bearer tokens. */
   readonly tokens: TokenAdmin;
+  /** Changes the shards of a cluster with that placement policy. */
   readonly shards: ShardAdmin;
+  /** Previews and steers moves of data. */
   readonly rebalance: RebalanceAdmin;
+  /** Reads and changes the settings of the cluster. */
   readonly settings: SettingsAdmin;
   /** Returns the view leader's report on the cluster. */
   status(options?: CallOptions): Promise<ClusterStatus>;
@@ -24,6 +31,7 @@ export interface Applied {
   readonly epoch: number;
 }
 
+/** The options of a command that can be previewed. */
 export interface DryRunOptions extends CallOptions {
   /** Changes nothing, and only reports what would happen. */
   readonly dryRun?: boolean | undefined;
@@ -35,6 +43,7 @@ export interface Planned extends Applied {
   readonly preview?: Preview | undefined;
 }
 
+/** The commands of `admin.namespaces`. */
 export interface NamespaceAdmin {
   /**
    * Creates a namespace. Its name has 1 to 63 of `a-z`, `0-9`, `.`, `_` and `-`. Creating it again
@@ -55,6 +64,7 @@ export interface History {
   readonly bytes?: number | undefined;
 }
 
+/** The options of `NamespaceAdmin.create`. */
 export interface NamespaceOptions extends CallOptions {
   /** Default: `hashed`. */
   readonly kind?: NamespaceKind | undefined;
@@ -70,11 +80,15 @@ export interface NamespaceOptions extends CallOptions {
 
 /** A namespace with its settings: see `NamespaceOptions`. */
 export interface NamespaceInfo {
+  /** The name to pass to `KvsClient.namespace`. */
   readonly name: string;
+  /** It never changes. */
   readonly kind: NamespaceKind;
+  /** Time to live in ms of values that are written without one; 0: none. */
   readonly ttlMs: number;
   /** The number of copies that is in effect. */
   readonly replicas: number;
+  /** The limits of the history, if the namespace is ordered. */
   readonly history?: { readonly ms: number; readonly bytes: number };
   /** True if a watch can have the option `previous`. */
   readonly previous: boolean;
@@ -93,21 +107,25 @@ export interface ServerAdmin {
   choose(ids: readonly string[], options?: DryRunOptions): Promise<Chosen>;
 }
 
+/** The options of `ServerAdmin.drain`. */
 export interface DrainOptions extends CallOptions {
   /** Ends the drain, so that the server receives data again. */
   readonly undo?: boolean | undefined;
 }
 
+/** The result of `ServerAdmin.drain`. */
 export interface Drained extends Applied {
   /** Number of buckets that the server holds now. */
   readonly buckets: number;
 }
 
+/** The options of `ServerAdmin.remove`. */
 export interface RemoveOptions extends DryRunOptions {
   /** Such buckets return to the most complete copy on a live server, or become empty. */
   readonly acceptDataLoss?: boolean | undefined;
 }
 
+/** The result of `ServerAdmin.remove`. */
 export interface Removed extends Planned {
   /** Number of buckets that had a copy on the server. */
   readonly buckets: number;
@@ -121,6 +139,7 @@ export interface Removed extends Planned {
   }[];
 }
 
+/** The result of `ServerAdmin.choose`. */
 export interface Chosen extends Planned {
   /** Number of copies of buckets to place. */
   readonly replicas: number;
@@ -144,6 +163,7 @@ export interface Permission {
   readonly namespace?: string;
   /** Beginning of the keys, at most 256 bytes. Default: all keys. */
   readonly prefix?: Bytes;
+  /** Allows reads, scans and watches. */
   readonly read?: boolean;
   /** Does not include `read`. */
   readonly write?: boolean;
@@ -151,9 +171,13 @@ export interface Permission {
   readonly admin?: boolean;
 }
 
+/** A user with its permissions and tokens. */
 export interface User {
+  /** The name in its certificate, or the name that its tokens were created for. */
   readonly name: string;
+  /** True if the user may do everything. */
   readonly admin: boolean;
+  /** Its rights to keys: see `Permission`. */
   readonly grants: readonly {
     readonly namespace: string;
     readonly prefix: Buffer;
@@ -164,6 +188,7 @@ export interface User {
   readonly tokens: readonly { readonly id: string; readonly expiresMs: number }[];
 }
 
+/** The commands of `admin.tokens`. */
 export interface TokenAdmin {
   /**
    * Creates a bearer token for a user, which may have 8 (`TOO_MANY`). The cluster stores only its
@@ -174,11 +199,13 @@ export interface TokenAdmin {
   revoke(user: string, options?: RevokeTokenOptions): Promise<Applied>;
 }
 
+/** The options of `TokenAdmin.create`. */
 export interface TokenOptions extends CallOptions {
   /** Time in ms until the token expires. Default: never. An explicit `undefined` is refused. */
   readonly ttlMs?: number;
 }
 
+/** The options of `TokenAdmin.revoke`. */
 export interface RevokeTokenOptions extends CallOptions {
   /** The token as `users.list` names it. Default: all. An explicit `undefined` is refused. */
   readonly id?: string;
@@ -196,14 +223,17 @@ export interface ShardAdmin {
   remove(shard: number, options?: CallOptions): Promise<Applied>;
 }
 
+/** A group of servers that all hold the same keys. */
 export interface Shard {
   /** Its number, from 1 on. */
   readonly shard: number;
+  /** Its servers: see `ServerStatus`. */
   readonly members: readonly Pick<ServerStatus, 'id' | 'address' | 'state' | 'records'>[];
   /** Number of keys. */
   readonly records: number;
 }
 
+/** The commands of `admin.rebalance`. */
 export interface RebalanceAdmin {
   /** Pauses, resumes or cancels the move of data, or changes its rate. */
   steer(steering: Steering, options?: CallOptions): Promise<Steered>;
@@ -213,6 +243,7 @@ export interface RebalanceAdmin {
 
 /** Absent fields stay as they are. */
 export interface Steering {
+  /** True pauses the move, and false resumes it. */
   readonly paused?: boolean | undefined;
   /** Bytes per second that one server may send; 0: as fast as clients allow. */
   readonly rateBytes?: number | undefined;
@@ -220,11 +251,15 @@ export interface Steering {
   readonly cancel?: boolean | undefined;
 }
 
+/** The result of `RebalanceAdmin.steer`. */
 export interface Steered extends Applied {
+  /** True if moves are paused now. */
   readonly paused: boolean;
+  /** Bytes per second that one server may send; 0: as fast as clients allow. */
   readonly rateBytes: number;
 }
 
+/** The change that `RebalanceAdmin.preview` examines. */
 export interface PreviewedServers {
   /** Number of servers that would join. */
   readonly added?: number | undefined;
@@ -234,6 +269,7 @@ export interface PreviewedServers {
 
 /** Servers are named by the `ordinal` of their status. New ones have higher numbers. */
 export interface Preview {
+  /** What one server would send to another. `replicas` counts copies of buckets. */
   readonly moves: readonly {
     readonly from: number;
     readonly to: number;
@@ -241,6 +277,7 @@ export interface Preview {
     readonly records: number;
     readonly bytes: number;
   }[];
+  /** The copies of buckets that each server has, and would have afterwards. */
   readonly loads: readonly {
     readonly server: number;
     readonly replicasBefore: number;
@@ -254,6 +291,7 @@ export interface Preview {
   readonly seconds: number;
 }
 
+/** The commands of `admin.settings`. */
 export interface SettingsAdmin {
   /** Returns the settings of the cluster. */
   get(options?: CallOptions): Promise<Settings>;
@@ -264,6 +302,7 @@ export interface SettingsAdmin {
   ): Promise<SettingsChanged>;
 }
 
+/** The settings that can be changed while the cluster runs. */
 export interface Settings {
   /** Number of copies of each key, 1 to 16. */
   readonly replicas: number;
@@ -275,16 +314,21 @@ export interface Settings {
   readonly slowAfterMs: number;
 }
 
+/** The result of `SettingsAdmin.change`. */
 export interface SettingsChanged extends Planned {
   /** The effects for people, one sentence each. */
   readonly effects: readonly string[];
 }
 
+/** The result of `Admin.status`. */
 export interface ClusterStatus {
+  /** The identity that the cluster got when it was founded. */
   readonly clusterId: string;
   /** Number of the present configuration. */
   readonly epoch: number;
+  /** All servers, including those that are down. */
   readonly servers: readonly ServerStatus[];
+  /** The active view leader and its standbys. */
   readonly viewLeaders: readonly {
     readonly id: string;
     readonly address: string;
@@ -306,6 +350,7 @@ export interface ClusterStatus {
   readonly warnings: readonly string[];
 }
 
+/** A server as the view leader sees it. */
 export interface ServerStatus {
   /** The identity in the server's data directory. */
   readonly id: string;
@@ -313,7 +358,9 @@ export interface ServerStatus {
   readonly ordinal: number;
   /** `HOST:PORT`. */
   readonly address: string;
+  /** The server's `--zone`. */
   readonly zone: string;
+  /** The server's `--machine`. */
   readonly machine: string;
   /** `replaced`: it stayed down, and its data is copied elsewhere. */
   readonly state: 'up' | 'down' | 'replaced';
@@ -329,11 +376,13 @@ export interface ServerStatus {
   readonly bytes: number;
 }
 
+/** The options of `Admin.locate`. */
 export interface LocateOptions extends CallOptions {
   /** Default: that of the client. */
   readonly namespace?: string | undefined;
 }
 
+/** The result of `Admin.locate`. */
 export interface Location {
   /** The share of the key space that has the key. */
   readonly bucket: number;

@@ -22,6 +22,7 @@ export interface TlsOptions {
   readonly user?: string | undefined;
 }
 
+/** The options of `connect`. */
 export interface ConnectOptions {
   /**
    * `HOST[:PORT]` of view leaders, as a list or separated by commas; the default port is 7400. With

@@ -25,13 +25,16 @@ export interface Origin {
 
 /** A key with its value. */
 export interface Entry<V = Buffer> {
+  /** The key, without the prefix of the handle. */
   readonly key: Key<V>;
+  /** A Buffer, or the decoded value in a `text` or `json` handle. */
   readonly value: V;
   /**
    * Grows with each write of the key, and is never 0. Pass it as `ifVersion`. In an ordered
    * namespace it is the revision that wrote the value.
    */
   readonly version: number;
+  /** Where the key was read. */
   readonly origin: Origin;
 }
 
@@ -43,14 +46,17 @@ export type KeyEntry<V = Buffer> = Omit<Entry<V>, 'value'>;
  * compared as bytes. Default: all keys of the handle.
  */
 export interface Range {
+  /** The beginning of the keys. It excludes the other fields. */
   readonly prefix?: Bytes | undefined;
   /** Default: from the first key on. */
   readonly start?: Bytes | undefined;
   /** Default, or if empty: up to the last key. */
   readonly end?: Bytes | undefined;
+  /** Exactly this key. It excludes the other fields. */
   readonly key?: Bytes;
 }
 
+/** The options of `Namespace.scan`. */
 export interface ScanOptions extends CallOptions {
   /** Most entries. Default: unlimited. */
   readonly limit?: number | undefined;
@@ -75,6 +81,7 @@ export interface Scan<T> extends AsyncIterableIterator<T> {
   toArray(): Promise<T[]>;
 }
 
+/** The options of `Namespace.watch`. */
 export interface WatchOptions extends CallOptions {
   /** Continues after the element with this `token`. Default: begins now. */
   readonly from?: string | undefined;
@@ -99,6 +106,7 @@ export type Change<V = Buffer> = {
 
 /** Changes that were committed together on one group of servers. */
 export interface WatchEvent<V = Buffer> {
+  /** Empty if the element only reports progress, or the end of a snapshot. */
   readonly changes: readonly Change<V>[];
   /** A watch that continues `from` here misses nothing. '' until a snapshot is complete. */
   readonly token: string;

@@ -18,6 +18,7 @@ export interface Lock extends AsyncDisposable {
   release(options?: CallOptions): Promise<void>;
 }
 
+/** The options of `Namespace.lock` and `Namespace.withLock`. */
 export interface LockOptions<Value = unknown> extends CallOptions {
   /** Time in ms after which the lock of a process that has died ends. Default: 10 000. */
   readonly ttlMs?: number | undefined;

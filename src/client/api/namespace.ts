@@ -14,6 +14,7 @@ import type { Holder, Lock, LockOptions } from './locks.js';
 /** Return this from the function of an `update` to delete the key. */
 export const DELETE = Symbol.for('kvs.delete') as symbol & { readonly description: 'kvs.delete' };
 
+/** The options of `Namespace.get`. */
 export interface GetOptions extends CallOptions {
   /** Every replica confirms the primary first, so no clock is trusted. Costs a round trip. */
   readonly confirm?: boolean | undefined;
@@ -40,20 +41,25 @@ export interface Conditions {
   readonly ifVersion?: number;
 }
 
+/** The time to live of a value that is written. */
 export interface Expiry {
   /** Time in whole ms after which the key is deleted. Default: that of the namespace, or never. */
   readonly ttlMs?: number | undefined;
 }
 
+/** The options of `Namespace.set`. */
 export interface SetOptions extends WriteOptions, Conditions, Expiry {}
 
+/** The options of `Namespace.delete`. */
 export interface DeleteOptions extends WriteOptions, Conditions {}
 
+/** The options of `Namespace.update`. */
 export interface UpdateOptions extends WriteOptions {
   /** A new time to live in ms. Default: an existing key keeps its end, or its lease. */
   readonly ttlMs?: number | undefined;
 }
 
+/** The options of `Namespace.add`. */
 export interface AddOptions extends WriteOptions {
   /** Time to live in ms if the call creates the key. An existing key keeps its end. */
   readonly ttlIfNewMs?: number | undefined;
@@ -65,11 +71,13 @@ export type Write<V = Buffer, More = unknown> = Conditions & { readonly key: Byt
     | { readonly delete: true; readonly value?: undefined }
   );
 
+/** The result of `Namespace.set` and `Namespace.setr`. */
 export interface Written {
   /** The version that the written keys have now. */
   readonly version: number;
 }
 
+/** The result of `Namespace.delete`. */
 export interface Deleted {
   /** True if the key existed. */
   readonly deleted: boolean;
@@ -77,13 +85,17 @@ export interface Deleted {
   readonly version: number;
 }
 
+/** The result of `Namespace.clear`. */
 export interface Cleared {
   /** Number of keys that were deleted. */
   readonly deleted: number;
 }
 
+/** The result of `Namespace.add`. */
 export interface Sum {
+  /** The value after the addition. */
   readonly value: number;
+  /** The version that the key has now. */
   readonly version: number;
   /** Time in ms until the key expires; 0: never. */
   readonly ttlMs: number;

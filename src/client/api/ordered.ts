@@ -18,6 +18,7 @@ import type {
   Written,
 } from './namespace.js';
 
+/** An option of reads in an ordered namespace. */
 export interface AtRevision {
   /**
    * Reads the keys as this revision left them. Fails with `COMPACTED` if the history does not go
@@ -26,11 +27,13 @@ export interface AtRevision {
   readonly at?: number | undefined;
 }
 
+/** An option of watches in an ordered namespace. */
 export interface AfterRevision {
   /** Begins after this revision. Unlike a token, it cannot detect a replaced namespace. */
   readonly after?: number | undefined;
 }
 
+/** An option of writes in an ordered namespace. */
 export interface WithLease {
   /**
    * Deletes the key when this lease ends: a `Lease` or its `id`; 0: none. Fails with `LEASE_ENDED`
@@ -41,6 +44,7 @@ export interface WithLease {
 
 /** A time to live for keys, which is renewed in the background while the client is open. */
 export interface Lease extends AsyncDisposable {
+  /** Names the lease within its namespace, also for other processes. */
   readonly id: number;
   /** Time in ms from the last renewal to the end. */
   readonly ttlMs: number;
@@ -56,7 +60,9 @@ export interface Lease extends AsyncDisposable {
 
 /** A lease as its server sees it. */
 export interface LeaseInfo {
+  /** Names the lease within its namespace. */
   readonly id: number;
+  /** Time in ms from the last renewal to the end. */
   readonly ttlMs: number;
   /** Time in ms after which the lease ends if it is not renewed. */
   readonly remainingMs: number;
@@ -66,8 +72,11 @@ export interface LeaseInfo {
 
 /** What a field must be greater than, less than, or different from. All given ones must hold. */
 export interface Bounds<T> {
+  /** The field is greater than this. */
   readonly greater?: T;
+  /** The field is less than this. */
   readonly less?: T;
+  /** The field differs from this. */
   readonly not?: T;
 }
 
@@ -80,6 +89,7 @@ export interface Condition<V = Buffer> extends Range {
   readonly exists?: boolean;
   /** The value is compared byte by byte. A `json` handle only compares for equality. */
   readonly value?: Input<V> | ([V] extends [Buffer | string] ? Bounds<Input<V>> : never);
+  /** The revision that last wrote the key. */
   readonly version?: number | Bounds<number>;
   /** The revision that created the key. */
   readonly created?: number | Bounds<number>;
@@ -121,6 +131,7 @@ export interface TransactionEntry<V = Buffer> extends Entry<V> {
   readonly lease: number;
 }
 
+/** The result of `OrderedNamespace.transact`. */
 export interface TransactionResult<V = Buffer> {
   /** True if all conditions held, so `do` ran. */
   readonly succeeded: boolean;

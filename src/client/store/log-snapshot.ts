@@ -13,7 +13,7 @@ type Ask = (
   parts: { readonly bucket: BucketId; readonly snapshot: number; readonly limit: number },
 ) => Promise<Result>;
 
-/** A record of a strong namespace or without a namespace. */
+/** A record of a strong namespace. */
 export interface SnapshotRecord {
   /** Number of the namespace; 0 if there is none. */
   readonly namespace: number;
@@ -81,7 +81,7 @@ export class LogSnapshot {
         ttlMs,
       }));
     const last = result.more ? result.records.at(-1)?.key : undefined;
-    // A scan reads either the records without a namespace, or the others.
+    // A scan reads either the records of `default`, or the others.
     const next = last ?? (isNamed(after) ? null : RESERVED);
     return { records, next, isDamaged: result.count > 0 };
   }

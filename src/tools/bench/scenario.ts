@@ -27,7 +27,7 @@ export interface Side {
   readonly records?: number;
   /** Number of kvs servers. Default 3. */
   readonly servers?: number;
-  /** Default: keys without a namespace. */
+  /** Default: the namespace `default`. */
   readonly namespace?: 'ordered' | 'causal';
   readonly hasTls?: boolean;
   /** True if the clients have `callOrder: false`. */
