@@ -260,7 +260,7 @@ longTest(
           // Each round has connections of its own.
           const client = await connect(patient);
           for (let at = 0; at < 50; at += 1) await client.set(`key${at}`, String(done));
-          client.close();
+          await client.close();
           done += 1;
         } catch (error) {
           failures.push(error);
@@ -281,9 +281,9 @@ longTest(
     const fresh = temporaryDirectory();
     await createClient('root', fresh, { caDir: certsDir });
     const accepts = async (address: string): Promise<boolean> => {
-      const options = { leader: address, certsDir: fresh, user: 'root', timeoutMs: 1000 };
+      const options = { addresses: address, tls: { directory: fresh }, timeoutMs: 1000 };
       const client = await connect(options).catch(() => null);
-      client?.close();
+      await client?.close();
       return client !== null;
     };
     for (const { listen } of cluster.daemons) {

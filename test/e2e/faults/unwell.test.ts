@@ -45,7 +45,7 @@ async function errorOf(options: ConnectOptions, operation: 'get' | 'set' = 'set'
       await (operation === 'set' ? client.set('k', 'v') : client.get('k'));
       return '';
     } finally {
-      client.close();
+      await client.close();
     }
   } catch (error) {
     const { code, message, hint } = error as { code: string; message: string; hint: string };
