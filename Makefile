@@ -56,7 +56,7 @@ chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=
 	set -e; for name in $(or $(CHAOS),pause stall kill disk gone deaf peers setr move watch lock cut fuzz); do node dist/tools/chaos/main.js $$name; done
 
 .PHONY: bench
-bench: build ## Measure real clusters (BENCH=peers, failover, weather, …; BENCH=help lists all; ARGS: options)
+bench: build ## Measure real clusters (BENCH=peers, values, failover, weather, …; BENCH=help lists all; ARGS: options)
 	node dist/tools/bench/main.js $(or $(BENCH),failover) $(ARGS)
 
 .PHONY: bench-peers

@@ -357,7 +357,7 @@ describe('kvs-client bench', () => {
       [['--workload', 'a', '--mix', 'x'], '--mix names a line of a file'],
       [['--workload', 'data/production-cache-workloads.csv'], 'which mix is meant'],
       [['--workload', 'data/navaids.csv', '--mix', 'x'], 'holds no mixes'],
-      [['--value-size', '2MiB'], 'A value has from 1 byte to 1MiB'],
+      [['--value-size', '2MiB'], 'A value has from 1 byte to 1.5MiB'],
     ] as const;
     for (const [args, what] of refusals) {
       const told = await kvsClient(['bench', ...args]);

@@ -37,6 +37,7 @@ export class Workload {
   private readonly random: Random;
   private readonly distribution: Distribution;
   private readonly kinds: readonly (readonly [RequestKind, number])[];
+  private readonly ttls: readonly (readonly [number, number])[] | undefined;
   private readonly values: readonly Buffer[];
   private readonly keys: readonly string[];
   private readonly prefix: string;
@@ -58,6 +59,7 @@ export class Workload {
     this.digits = Math.max(String(records).length, mix.keyBytes - prefix.length);
     this.distribution = distributionOf(mix.skew, records, this.random);
     this.kinds = thresholds(mix.shares);
+    this.ttls = mix.ttls && thresholds(mix.ttls);
     // Small values have no bytes in common, so that an engine finds nothing to compress.
     const step = Math.min(mix.valueBytes, Math.ceil(SLAB_BYTES / VALUES));
     const slab = randomBytes(mix.valueBytes + VALUES * step);
@@ -77,7 +79,7 @@ export class Workload {
     let next = 0;
     const loader = async (): Promise<void> => {
       while (next < this.records) {
-        await store.set(this.keyOf(next++), this.value());
+        await this.write(store, this.keyOf(next++));
         onProgress?.(next);
       }
     };
@@ -86,9 +88,7 @@ export class Workload {
   }
 
   draw(): RequestKind {
-    const part = this.random();
-    for (const [kind, upTo] of this.kinds) if (part < upTo) return kind;
-    return this.kinds[0]![0];
+    return this.oneOf(this.kinds);
   }
 
   /** Not async, because another promise would add to the measured cost of an operation. */
@@ -97,7 +97,7 @@ export class Workload {
       case RequestKind.Read:
         return store.get(this.nextKey());
       case RequestKind.Update:
-        return store.set(this.nextKey(), this.value());
+        return this.write(store, this.nextKey());
       case RequestKind.Delete:
         return store.delete(this.nextKey());
       case RequestKind.Insert:
@@ -120,6 +120,18 @@ export class Workload {
     const keys = new Set<string>();
     while (keys.size < count) keys.add(this.nextKey());
     return store.setr(Array.from(keys, (key) => ({ key, value: this.value() })));
+  }
+
+  private write(store: WorkloadStore, key: string): Promise<unknown> {
+    if (this.ttls === undefined) return store.set(key, this.value());
+    return store.set(key, this.value(), { ttlMs: this.oneOf(this.ttls) });
+  }
+
+  /** Draws from a result of `thresholds`. */
+  private oneOf<T>(choices: readonly (readonly [T, number])[]): T {
+    const part = this.random();
+    for (const [choice, upTo] of choices) if (part < upTo) return choice;
+    return choices[0]![0];
   }
 
   private nextKey(): string {
@@ -172,10 +184,10 @@ export class Workload {
   }
 }
 
-function thresholds(shares: Mix['shares']): [RequestKind, number][] {
+function thresholds<T>(shares: readonly (readonly [T, number])[]): [T, number][] {
   let upTo = 0;
-  return shares.map(([kind, share]) => {
+  return shares.map(([choice, share]) => {
     upTo += share;
-    return [kind, upTo];
+    return [choice, upTo];
   });
 }

@@ -64,6 +64,12 @@ export function threeDigits(value: number): string {
   return value >= 100 ? count(Math.round(value)) : String(Number(value.toPrecision(3)));
 }
 
+/** Formats the median of the ratios of the rounds, with their range. */
+export function ratiosText(ratios: readonly number[]): string {
+  const [least, median, most] = [0, 0.5, 1].map((share) => threeDigits(quantile(ratios, share)));
+  return `**${median}×**${ratios.length > 1 ? ` (${least}–${most})` : ''}`;
+}
+
 /** Unit of CPU times in `/proc`. */
 const TICK_MS = 10;
 /** Positions of user time in `/proc/PID/stat` after the name. System time follows each. */

@@ -9,12 +9,12 @@ import { unary, UNARY_KEY } from './h2load.js';
 import { connectWith } from './library.js';
 import type { Target, Task } from './load-process.js';
 import { ROOT } from './machine.js';
-import type { Side, Surroundings, System } from './scenario.js';
+import type { DiskSystem, Side, Surroundings } from './scenario.js';
 
-const LOAD_PROCESS = new URL('load-process.js', import.meta.url);
+export const LOAD_PROCESS = new URL('load-process.js', import.meta.url);
 const HISTORY = { ms: 3_600_000, bytes: 2 ** 30 };
 
-export interface KvsSystem extends System {
+export interface KvsSystem extends DiskSystem {
   readonly cluster: LocalCluster;
   /** A client in this process. */
   readonly client: KvsClient;
@@ -47,6 +47,10 @@ export async function startKvs(side: Side, surroundings: Surroundings): Promise<
     versions: [],
     serves: () => true,
     fill: (mix, records) => processAt(0).ask({ type: 'fill', target, mix, records }),
+    pids: () => pids,
+    directories: cluster.servers.map((server) => join(server.directory, 'data')),
+    overwrite: (load) => processAt(0).ask({ type: 'overwrite', target, ...load }),
+    clear: async () => void (await client.clear({ all: true })),
     async load(turn) {
       if (turn.isUnary === true) {
         const { primary: address } = await client.admin.locate(UNARY_KEY);

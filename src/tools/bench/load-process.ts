@@ -1,7 +1,7 @@
 // The load generator of `kvs-client bench` in a process of its own, with its own CPU time.
 import process from 'node:process';
 
-import type { Mix } from '../../cli/workload/mix.js';
+import { type Mix, RequestKind } from '../../cli/workload/mix.js';
 import { run } from '../../cli/workload/run.js';
 import { type WorkloadStore, Workload } from '../../cli/workload/workload.js';
 import type { ConnectOptions } from '../../client/index.js';
@@ -9,19 +9,30 @@ import { serveTasks } from '../harness/client-process.js';
 import { cpuMs, type Report } from './figures.js';
 import { connectWith } from './library.js';
 import type { Side, Turn } from './scenario.js';
+import { valkeyStore } from './valkey-client/store.js';
 
 /** The cluster under load. It is the same in all tasks of a process. */
-export interface Target {
+export type Target = (KvsTarget | { readonly valkeyPort: number }) & {
+  /** Process ids of the daemons. */
+  readonly servers: readonly number[];
+};
+
+interface KvsTarget {
   readonly checkout: string;
   readonly options: ConnectOptions;
   /** The kind of the namespace, which is its name, too. */
   readonly namespace: Side['namespace'];
-  /** Process ids of the daemons. */
-  readonly servers: readonly number[];
+}
+
+interface Records {
+  readonly target: Target;
+  readonly mix: Mix;
+  readonly records: number;
 }
 
 export type Task =
-  | { readonly type: 'fill'; readonly target: Target; readonly mix: Mix; readonly records: number }
+  | ({ readonly type: 'fill' } & Records)
+  | ({ readonly type: 'overwrite'; readonly inFlight: number } & Records)
   /** `index`: the number of this process among those of the turn. */
   | { readonly type: 'load'; readonly target: Target; readonly turn: Turn; readonly index: number };
 
@@ -32,7 +43,9 @@ async function storesOf(target: Target, clients: number): Promise<WorkloadStore[
   return stores.slice(0, clients);
 }
 
-async function open({ checkout, options, namespace }: Target): Promise<WorkloadStore> {
+async function open(target: Target): Promise<WorkloadStore> {
+  if ('valkeyPort' in target) return valkeyStore(target.valkeyPort);
+  const { checkout, options, namespace } = target;
   const client = await connectWith(checkout, options);
   if (namespace === undefined) return client;
   if (namespace === 'ordered') return client.namespace(namespace);
@@ -64,6 +77,12 @@ async function load(target: Target, turn: Turn, index: number): Promise<Report> 
 serveTasks(async (task: Task) => {
   if (task.type === 'load') return load(task.target, task.turn, task.index);
   const [store] = await storesOf(task.target, 1);
-  await new Workload(task).load(store!);
+  const workload = new Workload(task);
+  let left = task.records;
+  const overwrite = async (): Promise<void> => {
+    while (left-- > 0) await workload.begin(RequestKind.Update, store!);
+  };
+  if (task.type === 'fill') await workload.load(store!);
+  else await Promise.all(Array.from({ length: task.inFlight }, overwrite));
   return null;
 });

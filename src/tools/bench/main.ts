@@ -13,6 +13,8 @@ import { save, tableOf, writePage } from './page.js';
 import { measure, type Sample, type Settings } from './runner.js';
 import type { Scenario } from './scenario.js';
 import { SCENARIOS } from './scenarios.js';
+import { measureValues, type ValuesOptions } from './values/measure.js';
+import { PARTS, partsOf } from './values/rows.js';
 import { ROW_NAMES } from './weather/goals.js';
 import { measureWeather, rowsOf } from './weather/measure.js';
 import type { WeatherOptions } from './weather/trial.js';
@@ -76,6 +78,18 @@ for (const [name, { title }] of Object.entries(SCENARIOS)) {
     .addOption(saving.conflicts(['records', 'only', 'before']))
     .action((options: Options) => runScenario(name, options));
 }
+program
+  .command('values')
+  .description('large values, disk space, scans and cache workloads, beside etcd and Valkey')
+  .option('--only <parts>', 'separated by commas', partsOf, PARTS)
+  .option('--rounds <n>', 'turns of each side; the table shows medians', wholeNumber(1, 1000), 3)
+  .option('--seconds <n>', 'of a turn of scans or of a cache workload', Number, 1.5)
+  .option('--warm-up <seconds>', 'of each new cluster', Number, 8)
+  .option('--records <n>', 'use at most this number of records', wholeNumber(100, 2 ** 31))
+  .addOption(new Option('--save', 'replace these rows in docs/benchmarks.md').conflicts('records'))
+  .action(async (options: ValuesOptions) => {
+    if (!(await measureValues(options, DOCS, say))) process.exitCode = 1;
+  });
 program
   .command('page')
   .description('measure nothing; write docs/benchmarks.md from the saved results')

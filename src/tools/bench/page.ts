@@ -3,9 +3,10 @@ import { dirname, join } from 'node:path';
 
 import { count, plural } from '../../cli/output.js';
 import { KEY_BYTES, VALUE_BYTES } from '../../cli/workload/mix.js';
-import { type Figure, FIGURES, quantile, threeDigits } from './figures.js';
+import { type Figure, FIGURES, quantile, ratiosText, threeDigits } from './figures.js';
 import { EVENT_RATE, type Measured, RECORDS, type Sample } from './runner.js';
 import { SCENARIOS } from './scenarios.js';
+import { valuesSection } from './values/page.js';
 import { withWeather } from './weather/page.js';
 
 /** The last saved measurement of each scenario. */
@@ -49,6 +50,7 @@ export function pageOf(docs: string): string {
     const parts = [`## ${title}`, notes, events && EVENTS, tableOf(samples), source];
     return [parts.filter((part) => part !== undefined).join('\n\n')];
   });
+  sections.push(valuesSection(docs));
   const others = Object.entries(SCENARIOS)
     .filter(([name]) => results[name] === undefined)
     .map(([name, { title }]) => `- ${title}: \`make bench BENCH=${name}\`\n`);
@@ -94,8 +96,7 @@ function figureText(turns: readonly Sample[], name: Figure): string {
 /** Compares the throughputs round by round. */
 function ratioText(over: readonly Sample[], under: readonly Sample[]): string {
   const ratios = over.map(({ figures }, at) => figures.perSecond! / under[at]!.figures.perSecond!);
-  const [least, median, most] = [0, 0.5, 1].map((share) => threeDigits(quantile(ratios, share)));
-  return `**${median}×**${ratios.length > 1 ? ` (${least}–${most})` : ''}`;
+  return ratiosText(ratios);
 }
 
 function rounded(_: string, value: unknown): unknown {

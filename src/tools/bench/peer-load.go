@@ -36,7 +36,7 @@ const (
 )
 
 var (
-	work        = flag.String("work", "put", "put, get, txn (puts in a transaction), load (every key once) or setwait (Redis)")
+	work        = flag.String("work", "put", "put, get, scan, txn (puts in a transaction), setwait (Redis); without a report: load (every key once), overwrite (as many random keys, then a compaction), clear")
 	endpoints   = flag.String("endpoints", "127.0.0.1:2379", "HOST:PORT, separated by commas")
 	concurrency = flag.Int("concurrency", 64, "operations, or transactions, in flight")
 	connections = flag.Int("connections", 8, "connections; of Redis one for each in flight")
@@ -112,19 +112,14 @@ func slabOfValues() []string {
 func etcdOperations(cut []string) []operation {
 	var clients []*clientv3.Client
 	for at := 0; at < *connections && at < *concurrency; at++ {
-		config := clientv3.Config{Endpoints: strings.Split(*endpoints, ","), DialTimeout: 5 * time.Second}
-		client, err := clientv3.New(config)
-		if err != nil {
-			fail(err)
-		}
-		clients = append(clients, client)
+		clients = append(clients, connectEtcd())
 	}
 	ctx := context.Background()
 	all := make([]operation, *concurrency)
 	for at := range all {
 		client := clients[at%len(clients)]
 		switch *work {
-		case "put":
+		case "put", "overwrite":
 			all[at] = func(random *rand.Rand) error {
 				_, err := client.Put(ctx, key(random.Intn(*keys)), cut[random.Intn(values)])
 				return err
@@ -132,6 +127,13 @@ func etcdOperations(cut []string) []operation {
 		case "get":
 			all[at] = func(random *rand.Rand) error {
 				_, err := client.Get(ctx, key(random.Intn(*keys)))
+				return err
+			}
+		case "scan":
+			all[at] = func(random *rand.Rand) error {
+				// As in workload.ts: the keys that differ only in the last two digits.
+				one := key(random.Intn(*keys))
+				_, err := client.Get(ctx, one[:len(one)-2], clientv3.WithPrefix(), clientv3.WithLimit(100))
 				return err
 			}
 		case "txn":
@@ -154,19 +156,63 @@ func etcdOperations(cut []string) []operation {
 	return all
 }
 
-func load(cut []string) {
+func connectEtcd() *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(*endpoints, ","), DialTimeout: 5 * time.Second})
 	if err != nil {
 		fail(err)
 	}
-	for at := 0; at < *keys; at += *batch {
+	return client
+}
+
+// Calls step with each number below times, from concurrent callers.
+func repeat(times int, step func(caller, number int) error) {
+	var next int64
+	var group sync.WaitGroup
+	for caller := 0; caller < *concurrency; caller++ {
+		group.Add(1)
+		go func(caller int) {
+			defer group.Done()
+			for number := atomic.AddInt64(&next, 1); number <= int64(times); number = atomic.AddInt64(&next, 1) {
+				if err := step(caller, int(number-1)); err != nil {
+					fail(err)
+				}
+			}
+		}(caller)
+	}
+	group.Wait()
+}
+
+func load(cut []string) {
+	client := connectEtcd()
+	repeat((*keys+*batch-1) / *batch, func(_, part int) error {
 		var puts []clientv3.Op
-		for number := at; number < at+*batch && number < *keys; number++ {
+		for number := part * *batch; number < (part+1)**batch && number < *keys; number++ {
 			puts = append(puts, clientv3.OpPut(key(number), cut[number%values]))
 		}
-		if _, err := client.Txn(context.Background()).Then(puts...).Commit(); err != nil {
-			fail(err)
-		}
+		_, err := client.Txn(context.Background()).Then(puts...).Commit()
+		return err
+	})
+}
+
+func overwrite(cut []string) {
+	all := etcdOperations(cut)
+	randoms := make([]*rand.Rand, len(all))
+	for at := range randoms {
+		randoms[at] = rand.New(rand.NewSource(time.Now().UnixNano() + int64(at)))
+	}
+	repeat(*keys, func(caller, _ int) error { return all[caller](randoms[caller]) })
+	deleteAndCompact("none")
+}
+
+// Deletes the keys with a prefix, and returns when the history is removed from the database.
+func deleteAndCompact(prefix string) {
+	client, ctx := connectEtcd(), context.Background()
+	answer, err := client.Delete(ctx, prefix, clientv3.WithPrefix())
+	if err == nil {
+		_, err = client.Compact(ctx, answer.Header.Revision, clientv3.WithCompactPhysical())
+	}
+	if err != nil {
+		fail(err)
 	}
 }
 
@@ -255,15 +301,22 @@ func run(all []operation) report {
 func main() {
 	flag.Parse()
 	cut := slabOfValues()
-	if *work == "load" {
+	switch *work {
+	case "load":
 		load(cut)
-		return
+	case "overwrite":
+		overwrite(cut)
+	case "clear":
+		deleteAndCompact("key")
+	case "setwait":
+		printReport(run(redisOperations(cut)))
+	default:
+		printReport(run(etcdOperations(cut)))
 	}
-	operations := redisOperations
-	if *work != "setwait" {
-		operations = etcdOperations
-	}
-	line, err := json.Marshal(run(operations(cut)))
+}
+
+func printReport(counts report) {
+	line, err := json.Marshal(counts)
 	if err != nil {
 		fail(err)
 	}

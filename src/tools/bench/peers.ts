@@ -4,16 +4,19 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 
 import { RequestKind } from '../../cli/workload/mix.js';
+import { ClientProcess } from '../harness/client-process.js';
 import { EtcdCluster } from '../harness/etcd-cluster.js';
 import { waitFor } from '../harness/local-cluster.js';
 import { freePorts, output, programPath, Spawned } from '../harness/spawned.js';
 import type { Report } from './figures.js';
 import { unary } from './h2load.js';
+import { LOAD_PROCESS } from './kvs.js';
+import type { Task } from './load-process.js';
 import { etcdVersion, ROOT, versionOf } from './machine.js';
-import type { Load, Surroundings, System, Turn } from './scenario.js';
+import type { DiskSystem, Load, Surroundings, System, Turn } from './scenario.js';
+import { installValkeyClient, REPLICAS } from './valkey-client/store.js';
 
 const START_MS = 20_000;
-const REDIS_REPLICAS = 2;
 const PEER_LOAD = join(ROOT, '.cache/peer-load');
 /** Debian's directory for the sources of Go packages, among them etcd's client. */
 const GOPATH = '/usr/share/gocode';
@@ -22,23 +25,39 @@ const ETCD_WORK = new Map<RequestKind | null, string>([
   [RequestKind.Read, 'get'],
   [RequestKind.Update, 'put'],
   [RequestKind.Transaction, 'txn'],
+  [RequestKind.Scan, 'scan'],
 ]);
 /** Bounds of a transaction that fills etcd, within its default limits. */
-const FILL = { puts: 64, bytes: 2 ** 20 } as const;
+const FILL = { puts: 128, bytes: 2 ** 20, inFlight: 8 } as const;
+
+export interface EtcdSystem extends DiskSystem {
+  readonly cluster: EtcdCluster;
+}
 
 /** Starts three members with default settings. */
-export async function startEtcd({ directory, defer }: Surroundings): Promise<System> {
+export async function startEtcd({ directory, defer }: Surroundings): Promise<EtcdSystem> {
   const versions = [`etcd ${etcdVersion()}`, await buildPeerLoad()];
   const etcd = await EtcdCluster.start({ directory });
   defer(() => etcd.stop());
+  const write = async (flags: Flags): Promise<void> => {
+    await peerLoad({ ...flags, endpoints: (await etcd.leader()).address });
+  };
   return {
+    cluster: etcd,
     versions,
+    pids: () => etcd.pids,
+    directories: etcd.members.map((_, index) => join(directory, `etcd-${index}`)),
     serves: (load) => ETCD_WORK.has(kindOf(load)),
-    async fill({ valueBytes }, keys) {
-      const { address: endpoints } = await etcd.leader();
+    fill({ valueBytes }, keys) {
       const batch = Math.min(FILL.puts, Math.ceil(FILL.bytes / valueBytes / 2));
-      await peerLoad({ work: 'load', endpoints, keys, batch, 'value-bytes': valueBytes });
+      const concurrency = FILL.inFlight;
+      return write({ work: 'load', keys, batch, concurrency, 'value-bytes': valueBytes });
     },
+    overwrite({ mix: { valueBytes }, records: keys, inFlight: concurrency }) {
+      const flags = { keys, concurrency, connections: 2, 'value-bytes': valueBytes };
+      return write({ work: 'overwrite', ...flags });
+    },
+    clear: () => write({ work: 'clear' }),
     async load(turn) {
       const [{ address }, servers] = [await etcd.leader(), etcd.pids];
       if (turn.isUnary !== true)
@@ -48,15 +67,45 @@ export async function startEtcd({ directory, defer }: Surroundings): Promise<Sys
   };
 }
 
-/** Starts a master and two replicas of Redis, or else of Valkey, that flush each write. */
-export async function startRedis({ directory, defer }: Surroundings): Promise<System> {
+/** Starts Redis, or else Valkey, for the client in Go. */
+export async function startRedis(surroundings: Surroundings): Promise<System> {
   const isValkey = programPath('redis-server') === null && programPath('valkey-server') !== null;
   const program = isValkey ? 'valkey-server' : 'redis-server';
   const versions = [
     `${isValkey ? 'Valkey' : 'Redis'} ${versionOf(program)}`,
     await buildPeerLoad(),
   ];
-  const ports = await freePorts(1 + REDIS_REPLICAS);
+  const { master, pids } = await startReplicated(program, surroundings);
+  return {
+    versions,
+    // Its reads are not linearizable, and it needs no records for writes.
+    serves: (load) => kindOf(load) === RequestKind.Update && load.isUnary !== true,
+    fill: () => Promise.resolve(),
+    load: (turn) => loadPeer('setwait', `127.0.0.1:${master}`, pids, turn),
+  };
+}
+
+/** Starts Valkey, for its client in Node.js. It serves mixes of reads and updates. */
+export async function startValkey(surroundings: Surroundings): Promise<System> {
+  const versions = [`Valkey ${versionOf('valkey-server')}`, await installValkeyClient()];
+  const { master, pids } = await startReplicated('valkey-server', surroundings);
+  const target = { valkeyPort: master, servers: pids };
+  const client = new ClientProcess<Task>(LOAD_PROCESS);
+  surroundings.defer(() => client.kill());
+  return {
+    versions,
+    serves: () => true,
+    fill: (mix, records) => client.ask({ type: 'fill', target, mix, records }),
+    load: async (turn) => [await client.ask<Report>({ type: 'load', target, turn, index: 0 })],
+  };
+}
+
+/** Starts a master and two replicas that flush each write. `master`: its port. */
+async function startReplicated(
+  program: string,
+  { directory, defer }: Surroundings,
+): Promise<{ master: number; pids: number[] }> {
+  const ports = await freePorts(1 + REPLICAS);
   const master = ports[0]!;
   const pids = ports.map((port) => {
     const dir = join(directory, String(port));
@@ -80,15 +129,9 @@ export async function startRedis({ directory, defer }: Surroundings): Promise<Sy
   });
   await waitFor('the replicas of Redis', START_MS, async () => {
     const answer = await askRedis(master, 'INFO replication');
-    return answer.match(/state=online/g)?.length === REDIS_REPLICAS;
+    return answer.match(/state=online/g)?.length === REPLICAS;
   });
-  return {
-    versions,
-    // Its reads are not linearizable, and it needs no records for writes.
-    serves: (load) => kindOf(load) === RequestKind.Update && load.isUnary !== true,
-    fill: () => Promise.resolve(),
-    load: (turn) => loadPeer('setwait', `127.0.0.1:${master}`, pids, turn),
-  };
+  return { master, pids };
 }
 
 /** Returns null if the mix has several kinds, or a skew, which peer-load.go does not offer. */
@@ -127,7 +170,9 @@ function loadPeer(
   return Promise.all(Array.from({ length: processes }, report));
 }
 
-function peerLoad(flags: Readonly<Record<string, string | number>>): Promise<string> {
+type Flags = Readonly<Record<string, string | number>>;
+
+function peerLoad(flags: Flags): Promise<string> {
   return output(
     PEER_LOAD,
     Object.entries(flags).map(([name, value]) => `-${name}=${value}`),

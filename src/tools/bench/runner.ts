@@ -6,7 +6,7 @@ import { withClusters } from '../harness/temporary-clusters.js';
 import { type Figures, figuresOf, quantile } from './figures.js';
 import { type KvsSystem, startKvs } from './kvs.js';
 import { occasionOf, versionOf } from './machine.js';
-import { startEtcd, startRedis } from './peers.js';
+import { startEtcd, startRedis, startValkey } from './peers.js';
 import type { ClusterEvent, Load, Scenario, Side, Surroundings, System } from './scenario.js';
 import { SteadyLoad } from './steady-load.js';
 
@@ -15,7 +15,7 @@ export const RECORDS = 10_000;
 export const EVENT_RATE = 1000;
 /** Many client processes need more warm-up, at a high rate, because each compiles its own code. */
 const MANY_PROCESSES = { inFlight: 1024, warmUps: 3 } as const;
-const PEERS = { etcd: startEtcd, redis: startRedis } as const;
+const PEERS = { etcd: startEtcd, redis: startRedis, valkey: startValkey } as const;
 
 export interface Settings {
   readonly rounds: number;
@@ -69,24 +69,32 @@ export function measure(
     samples.push(sample);
     onSample(sample, error);
   };
-  return withClusters(async (create, parent) => {
-    const cleanups: (() => unknown)[] = [];
-    const defer: Surroundings['defer'] = (cleanup) => void cleanups.unshift(cleanup);
+  return withSurroundings(async (surroundings) => {
     const all: Started[] = [];
+    for (const side of sides) {
+      const around = {
+        ...surroundings,
+        directory: join(surroundings.directory, `side-${all.length}`),
+      };
+      mkdirSync(around.directory);
+      const system = await (side.peer ? PEERS[side.peer](around) : startKvs(side, around));
+      all.push({ side, system });
+    }
+    const peers = new Set(all.flatMap(({ system }) => system.versions));
+    const occasion = occasionOf([...peers, ...versions]);
+    await measureLoads(all, loads, settings, keep);
+    const ofKvs = all.filter((one): one is Started<KvsSystem> => one.side.peer === undefined);
+    if (events.length > 0) await measureEvents(ofKvs, events, settings, keep);
+    return { occasion, rounds: settings.rounds, seconds: settings.seconds, samples };
+  });
+}
+
+/** Runs `work`, then stops the systems that it has started and removes their data. */
+export function withSurroundings<T>(work: (surroundings: Surroundings) => Promise<T>): Promise<T> {
+  return withClusters(async (create, directory) => {
+    const cleanups: (() => unknown)[] = [];
     try {
-      for (const side of sides) {
-        const directory = join(parent, `side-${all.length}`);
-        mkdirSync(directory);
-        const around = { create, directory, defer };
-        const system = await (side.peer ? PEERS[side.peer](around) : startKvs(side, around));
-        all.push({ side, system });
-      }
-      const peers = new Set(all.flatMap(({ system }) => system.versions));
-      const occasion = occasionOf([...peers, ...versions]);
-      await measureLoads(all, loads, settings, keep);
-      const ofKvs = all.filter((one): one is Started<KvsSystem> => one.side.peer === undefined);
-      if (events.length > 0) await measureEvents(ofKvs, events, settings, keep);
-      return { occasion, rounds: settings.rounds, seconds: settings.seconds, samples };
+      return await work({ create, directory, defer: (cleanup) => void cleanups.unshift(cleanup) });
     } finally {
       for (const cleanup of cleanups) await cleanup();
     }
@@ -113,7 +121,8 @@ export async function measureLoads(
         await system.fill(load.mix, recordsOf(side, settings));
         valueSizes.set(side, load.mix.valueBytes);
       }
-      if (side.peer !== undefined || warmUp === 0) continue;
+      const runsJavaScript = side.peer === undefined || side.peer === 'valkey';
+      if (!runsJavaScript || warmUp === 0) continue;
       const turn = { ...turnOf(side), seconds: warmUp, leadSeconds: 0 };
       if (load.processes !== undefined) {
         const { inFlight, warmUps } = MANY_PROCESSES;
@@ -189,7 +198,7 @@ async function during(
 }
 
 /** Yields each round with each side. The order alternates, so that no side is always the first. */
-function* inTurns<T>(sides: readonly T[], rounds: number): Generator<[number, T]> {
+export function* inTurns<T>(sides: readonly T[], rounds: number): Generator<[number, T]> {
   for (let round = 1; round <= rounds; round += 1) {
     for (const side of round % 2 === 1 ? sides : sides.toReversed()) yield [round, side];
   }

@@ -21,8 +21,8 @@ export interface Scenario {
 /** A cluster that is measured. */
 export interface Side {
   readonly name: string;
-  /** Default: kvs. */
-  readonly peer?: 'etcd' | 'redis';
+  /** Default: kvs. The client of `valkey` runs in Node.js, those of the other peers in Go. */
+  readonly peer?: 'etcd' | 'redis' | 'valkey';
   /** Number of records. Default 10,000. */
   readonly records?: number;
   /** Number of kvs servers. Default 3. */
@@ -77,6 +77,18 @@ export interface System {
   fill(mix: Mix, records: number): Promise<void>;
   /** Returns the report of each client process. */
   load(turn: Turn): Promise<Report[]>;
+}
+
+/** A system whose use of the disk can be measured. */
+export interface DiskSystem extends System {
+  /** Returns the process ids of all daemons. */
+  pids(): number[];
+  /** The data directory of each replica. */
+  readonly directories: readonly string[];
+  /** Writes `records` times, each time to a random record. Drops the history, if there is any. */
+  overwrite(load: Load & { readonly records: number }): Promise<void>;
+  /** Deletes all records, and their history. */
+  clear(): Promise<void>;
 }
 
 /** Where the systems of a scenario run. */

@@ -1,4 +1,4 @@
-// Everything that `make bench` measures, except `weather`. To measure more, add a row.
+// Everything that `make bench` measures, except `values` and `weather`. To measure more, add a row.
 import { count } from '../../cli/output.js';
 import { RequestKind, type Mix, READS, UPDATES, YCSB } from '../../cli/workload/mix.js';
 import { ADD_SERVER, DRAIN_SERVER, KILL_PRIMARY, RESTART_SERVER } from './events.js';
@@ -6,9 +6,13 @@ import type { Load, Scenario } from './scenario.js';
 
 const UNIFORM = { by: 'zipf', exponent: 0 } as const;
 const READ: Mix = { ...READS, about: 'reads', skew: UNIFORM };
-const WRITE: Mix = { ...UPDATES, about: 'writes', skew: UNIFORM };
+export const WRITE: Mix = { ...UPDATES, about: 'writes', skew: UNIFORM };
 const MIXED: Mix = { ...YCSB[0]!, about: 'half reads, half writes', skew: UNIFORM };
-const SCAN: Mix = { ...READ, about: 'scans of 100 records', shares: [[RequestKind.Scan, 1]] };
+export const SCAN: Mix = {
+  ...READ,
+  about: 'scans of 100 records',
+  shares: [[RequestKind.Scan, 1]],
+};
 
 const ADD: Mix = { ...WRITE, about: 'adds', shares: [[RequestKind.Add, 1]] };
 

@@ -1,0 +1,43 @@
+// What the processes of a system use, as the operating system reports it.
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+
+import { cpuMs } from '../figures.js';
+import type { DiskSystem } from '../scenario.js';
+
+/** The directories of the write-ahead logs of kvs and etcd. */
+const LOGS = new Set(['log', 'wal']);
+const BLOCK_BYTES = 512;
+/** A system is idle if it uses at most `cpuMs` in `forMs`. */
+const IDLE = { cpuMs: 30, forMs: 250, deadlineMs: 30_000 } as const;
+
+/** Returns the CPU time of all processes so far, and the bytes that each has sent to the disk. */
+export function usedBy(system: DiskSystem): { cpuMs: number; writtenBytes: number[] } {
+  const writtenBytes = system.pids().map((pid) => {
+    return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))![1]);
+  });
+  return { cpuMs: cpuMs(system.pids()), writtenBytes };
+}
+
+/** Returns the space that the fullest replica takes, without its write-ahead log. */
+export function diskBytes(system: DiskSystem): number {
+  return Math.max(...system.directories.map(bytesAt));
+}
+
+function bytesAt(path: string): number {
+  // The server may have removed the file meanwhile.
+  const found = statSync(path, { throwIfNoEntry: false });
+  if (found?.isDirectory() !== true) return (found?.blocks ?? 0) * BLOCK_BYTES;
+  const names = readdirSync(path).filter((name) => !LOGS.has(name));
+  return names.reduce((sum, name) => sum + bytesAt(join(path, name)), 0);
+}
+
+/** Resolves when the background work of a system has ended, or after 30 s. */
+export async function untilIdle(system: DiskSystem): Promise<void> {
+  for (let waitedMs = 0; waitedMs < IDLE.deadlineMs; waitedMs += IDLE.forMs) {
+    const before = cpuMs(system.pids());
+    await pause(IDLE.forMs);
+    if (cpuMs(system.pids()) - before <= IDLE.cpuMs) return;
+  }
+}
