@@ -8,6 +8,9 @@ const shared = join(tmpdir(), `kvs-test-run-${process.pid}-${Date.now()}`);
 process.env.KVS_TEST_RUN = shared;
 process.once('exit', () => rmSync(shared, { recursive: true, force: true }));
 
+// It would lead the commands of tests to the developer's own store.
+delete process.env.KVS_URL;
+
 /** The files of test/e2e that `make test` runs: each feature once with real processes. */
 const FEATURES = [
   'test/e2e/audit.test.ts',
@@ -18,6 +21,7 @@ const FEATURES = [
   'test/e2e/embedded.test.ts',
   'test/e2e/faults/damage.test.ts',
   'test/e2e/faults/slow.test.ts',
+  'test/e2e/grpc.test.ts',
   'test/e2e/inside.test.ts',
   'test/e2e/library.test.ts',
   'test/e2e/ordered.test.ts',

@@ -20,7 +20,7 @@ const mayImport: Record<string, readonly string[]> = {
   transport: ['wire', 'runtime', 'core'],
   client: ['transport', 'wire', 'runtime', 'core'],
   leader: ['transport', 'viewstore', 'wire', 'runtime', 'core'],
-  server: ['transport', 'storage', 'wire', 'runtime', 'core'],
+  server: ['client', 'transport', 'storage', 'wire', 'runtime', 'core'],
   embedded: ['client', 'leader', 'server', 'transport', 'storage', 'wire', 'runtime', 'core'],
   harness: ['embedded', 'client', 'transport', 'wire', 'runtime', 'core'],
   cli: [
@@ -158,6 +158,11 @@ describe('imports', () => {
         .map((target) => `${path} imports ${target}`);
     });
     expect(upward).toEqual([]);
+  });
+
+  test('a server uses the library only in its gateway', () => {
+    const others = src.filter(({ path }) => /^src\/server\/(?!gateway\/)/.test(path));
+    expect(matches(others, /from '\.\.\/client\/.*/, 'text')).toEqual([]);
   });
 
   test('point downwards between the rooms of the core, too', () => {

@@ -24,6 +24,7 @@ import { addShellCommand } from './commands/shell.js';
 import { addDataCommands } from './commands/data.js';
 import { addUserCommands } from './commands/users.js';
 import { CommandError, Exit, type Failure, failureOf } from './exit-code.js';
+import { ALIASES } from './habits.js';
 import {
   applyConfig,
   makeProgram,
@@ -35,7 +36,8 @@ import {
 } from './options.js';
 import { Output } from './output.js';
 import { runProgram } from './run-program.js';
-import { misplacedFlag, refuseChangedProgram, refuseIgnoredOptions } from './usage.js';
+import { unknownName } from './unknown-names.js';
+import { childOf, misplacedFlag, refuseChangedProgram, refuseIgnoredOptions } from './usage.js';
 import { Session, type Surroundings, connectOptionsOf, type Target } from './session.js';
 
 /** After Ctrl-C a command has this time to report what it has done. */
@@ -96,7 +98,8 @@ export async function run(
     if (surroundings.interrupted.aborted && !session.endsItself) return Exit.Interrupted;
     const isUsage = error instanceof CommanderError;
     const failure = isUsage
-      ? (usageFailure(withoutArguments(error), helpOf(program, argv)) ??
+      ? (unknownName(program, error) ??
+ usageFailure(withoutArguments(error), helpOf(program, argv)) ??
         misplacedFlag(program, argv, error))
       : failureOf(error);
     if (failure === null) surroundings.stdout.write(text);
@@ -127,6 +130,7 @@ export function addCommands(program: Command, surroundings: Surroundings): Sessi
   addCallCommand(program, session);
   addBenchCommand(program, session);
   addShellCommand(program, session, run);
+  for (const command of program.commands) command.aliases(ALIASES[command.name()] ?? []);
   return session;
 }
 
@@ -140,7 +144,8 @@ function makeClientProgram(surroundings: Surroundings): Command {
     .addOption(
       setting(
         '--leader <host[:port],…>',
-        'addresses of view leaders or servers, or one name for all; default 127.0.0.1:7400',
+        'addresses of view leaders or servers, one name for all, or kvs://HOST:PORT/NAMESPACE; ' +
+ 'default: KVS_URL, KVS_LEADER or 127.0.0.1:7400',
       ),
     )
     .addOption(
@@ -155,7 +160,7 @@ function makeClientProgram(surroundings: Surroundings): Command {
     .addOption(
       setting('--token-file <file>', 'file with a token, which replaces the certificate of a user'),
     )
-    .addOption(setting('--namespace <name>', 'namespace of the keys; default: none'))
+    .addOption(setting('-n, --namespace <name>', 'namespace of the keys; default: that of the URL, or default'))
     .addOption(
       setting('--key-format <format>', 'format of keys in arguments and in the output')
         .choices(['text', 'hex', 'base64'])
@@ -206,9 +211,9 @@ function helpOf(program: Command, argv: readonly string[]): string {
   const names = [program.name()];
   let command = program;
   for (const argument of argv) {
-    const next = command.commands.find((one) => one.name() === argument);
+    const next = childOf(command, argument);
     if (next === undefined) continue;
-    names.push(argument);
+    names.push(next.name());
     command = next;
   }
   return names.join(' ');

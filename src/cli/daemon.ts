@@ -18,6 +18,7 @@ import {
   wholeNumber,
 } from './options.js';
 import { notifyManager } from './systemd.js';
+import { unknownName } from './unknown-names.js';
 
 /** After the work is done, a leaked handle keeps the process alive for at most this time. */
 const LINGER_MS = 1000;
@@ -256,7 +257,7 @@ async function ready(running: Running, options: CommonOptions): Promise<void> {
 /** Prints the error as one line on stderr. Returns the exit code. */
 function told(program: Command, error: unknown): number {
   const isUsage = error instanceof CommanderError;
-  const failure = isUsage ? usageFailure(error, program.name()) : failureOf(error);
+  const failure = isUsage ? (unknownName(program, error) ?? usageFailure(error, program.name())) : failureOf(error);
   if (failure === null) return Exit.Done;
   const json = program.opts<CommonOptions>().logFormat === 'json';
   process.stderr.write(json ? failureJson(failure) : failureLine(program.name(), failure));

@@ -77,7 +77,7 @@ function jsonOf({ kind, revision, changes }: Exported): string {
       ...(lease > 0 && { lease: String(lease) }),
     };
   });
-  return `${JSON.stringify({ kind, revision: String(revision), changes: fields })}\n`;
+  return `${JSON.stringify({ kind, version: String(revision), changes: fields })}\n`;
 }
 
 function textOf(session: Session, { revision, changes }: Exported): string {

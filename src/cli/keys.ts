@@ -25,8 +25,3 @@ export function refuseUnlessOrdered(isOrdered: boolean, option: string, value: u
   const hint = 'name one with --namespace; `kvs-client namespace list` shows them';
   throw CommandError.usage(`${option} goes with an ordered namespace`, hint);
 }
-
-/** Returns the version as JSON. Ordered namespaces also have it as `revision`. */
-export function versionFields(version: number, isOrdered: boolean): Record<string, string> {
-  return { version: String(version), ...(isOrdered && { revision: String(version) }) };
-}

@@ -102,29 +102,25 @@ export function makeProgram(name: string, description: string): Command {
 export function usageFailure(error: CommanderError, program: string): Failure | null {
   if (error.exitCode === 0) return null;
   const [first = '', ...rest] = error.message.replace(/^error: |\.$/g, '').split('\n');
-  const hint = [...rest, `see ${program} --help`]
-    .join(' ')
-    .replace(/\(Did you mean ([^()]*)\?\)/, 'did you mean $1?');
+  const hint = [...rest, `see ${program} --help`].join(' ');
   // Without any argument, Commander has printed only the help.
   return CommandError.usage(first === '(outputHelp)' ? 'a command is missing' : first, hint);
 }
 
-const AFTER_DASHES =
-  'write -- before a command to run, and before keys and values that begin with "-";';
+/** Returns the similar names that Commander has found, as a question. */
+export function suggestionIn({ message }: CommanderError): string | undefined {
+  const [, names] = /\n\(Did you mean ([^()\n]*)\?\)$/.exec(message) ?? [];
+  return names && `did you mean ${names}?`;
+}
 
 /** Removes quoted arguments from the error, because one of them may be a secret value. */
 export function withoutArguments(error: CommanderError): CommanderError {
-  const { exitCode, code } = error;
-  const [suggestion = ''] = /\n\(Did you mean [^()\n]*\)$/.exec(error.message) ?? [];
-  const message =
-    code === 'commander.unknownOption'
-      ? `an argument that begins with "-" is not an option${suggestion}\n${AFTER_DASHES}`
-      : error.message
-          .replace(/^(error: unknown command) '.*'/s, '$1')
-          .replace(/ (?:argument|value) '.*'( from env '\w+')? is invalid/s, '$1 is invalid')
-          .replace(/command-argument is invalid for (argument '[^']*')/, '$1 is invalid')
-          .replace(/^error: too many arguments.*/s, '$&\nquote values that contain spaces;');
-  return new CommanderError(exitCode, code, message);
+  const message = error.message
+    .replace(/^(error: unknown (?:command|option)) '.*'/s, '$1')
+    .replace(/ (?:argument|value) '.*'( from env '\w+')? is invalid/s, '$1 is invalid')
+    .replace(/command-argument is invalid for (argument '[^']*')/, '$1 is invalid')
+    .replace(/^error: too many arguments.*/s, '$&\nquote values that contain spaces;');
+  return new CommanderError(error.exitCode, error.code, message);
 }
 
 /** Node.js decodes all bytes that are not UTF-8 as this character. */

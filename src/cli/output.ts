@@ -127,3 +127,8 @@ export function durationText(ms: number): string {
 export function plural(number: number, word: string): string {
   return `${count(number)} ${word}${number === 1 ? '' : 's'}`;
 }
+
+/** Rounds to seconds from 10 s on, because `29m59s999ms` is hard to read. */
+export function secondsText(ms: number): string {
+  return durationText(ms < 10_000 ? ms : Math.round(ms / 1000) * 1000);
+}

@@ -6,6 +6,7 @@ import { InvalidArgumentError, Option, type OptionValues } from 'commander';
 
 import { WEIGHTS } from '../core/view-leader/registration.js';
 import type { ServerOptions } from '../server/server-process.js';
+import { parseUrl } from '../transport/address.js';
 import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
 import { DEV_ADDRESS, type DevSettings, devSettings, startDev } from './dev.js';
 import { CommandError } from './exit-code.js';
@@ -28,7 +29,7 @@ type Settings = Omit<ServerOptions, 'log'>;
 export function main(argv: string[]): Promise<number> {
   const program = daemonProgram('kvs-server', 'A storage server of kvs.')
     .addOption(
-      setting('--leader <host[:port],…>', 'addresses of the view leader; required without --dev'),
+      setting('--leader <host[:port],…>', 'addresses or URL of the view leader; default: KVS_URL; required without --dev'),
     )
     .addOption(
       new Option(
@@ -116,7 +117,7 @@ export function main(argv: string[]): Promise<number> {
   addLocationOptions(program);
   return runDaemon<Settings | DevSettings>(program, argv, {
     settings: (options) => {
-      const { leader, listen, advertise, http, dataDir, scrubInterval } = options;
+      const { listen, advertise, http, dataDir, scrubInterval } = options;
       const { weight: share, memory: memoryBytes = usualMemoryBytes() } = options;
       const common = {
         http,
@@ -128,9 +129,14 @@ export function main(argv: string[]): Promise<number> {
         ...limitOptions(options),
       };
       if (options['dev'] === true) return { ...common, ...devSettings(program) };
-      if (leader === undefined) {
+      const named = options['leader'] ?? (process.env['KVS_URL'] || undefined);
+      if (named === undefined) {
         const hint = 'give --leader HOST[:PORT], or --dev for a store without a cluster';
         throw CommandError.usage('the view leader is not named', hint);
+      }
+      const { addresses: leader, isSecure } = parseUrl(named, 'the URL of the view leader');
+      if (isSecure && options['certsDir'] === undefined) {
+        throw CommandError.usage('kvss:// needs the certificate of a server', 'give --certs-dir');
       }
       const reachable = {
         ...(listen !== undefined && { listen }),

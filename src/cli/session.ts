@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs';
+import process from 'node:process';
 import type { Readable } from 'node:stream';
 
 import type { Command } from 'commander';
@@ -6,6 +7,7 @@ import type { Command } from 'commander';
 import type { Bytes, KvsClient, ConnectOptions } from '../client/index.js';
 import type { Trial } from '../client/trial.js';
 import { type DetailedNamespace, internals } from '../client/internal.js';
+import { type ClusterUrl, parseUrl } from '../transport/address.js';
 import type { ClientIdentity } from '../transport/security/credentials.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { GetStatusResponse, ListLeadersResponse } from '../wire/gen/kvs/v1/leader.js';
@@ -15,6 +17,8 @@ import { Output, printable, type Terminal } from './output.js';
 import type { ProgramOptions } from './run-program.js';
 
 const DEFAULT_LEADER = '127.0.0.1:7400';
+/** Sources of the values of options. A later one overrides an earlier one. */
+const SOURCES = ['config', 'env', 'shell', 'cli'];
 
 /** The environment of a run of `kvs-client`, which tests replace. */
 export interface Surroundings {
@@ -37,7 +41,7 @@ export interface Surroundings {
 }
 
 /** The global options that say how to connect. */
-export interface Target extends Pick<ClientIdentity, 'certsDir' | 'user' | 'token'> {
+export interface Target extends Pick<ClientIdentity, 'certsDir' | 'tls' | 'user' | 'token'> {
   readonly leader?: string;
   readonly server?: string;
   readonly timeoutMs?: number;
@@ -46,7 +50,7 @@ export interface Target extends Pick<ClientIdentity, 'certsDir' | 'user' | 'toke
 /** Returns the options with which the library connects to a target. */
 export function connectOptionsOf(target: Target): ConnectOptions {
   const { leader, server, certsDir: directory, user, token, timeoutMs } = target;
-  const tls = (directory ?? user) === undefined ? undefined : { directory, user };
+  const tls = (directory ?? user) === undefined ? target.tls : { directory, user };
   return { addresses: leader || undefined, gateways: server || undefined, tls, token, timeoutMs };
 }
 
@@ -83,12 +87,13 @@ export class Session {
 
   /** Addresses, identity and timeout for the client. */
   get target(): Target {
-    const { leader, server, timeout, certsDir, user, tokenFile } =
-      this.program.opts<GlobalOptions>();
+    const { server, timeout, certsDir, user, tokenFile } = this.program.opts<GlobalOptions>();
+    const { addresses: leader, isSecure = false } = this.url ?? {};
     // A token replaces a user that is only a default.
     const hasUser = tokenFile === undefined || this.program.getOptionValueSource('user') === 'cli';
     return {
       ...(certsDir !== undefined && certsDir !== '' && { certsDir }),
+      ...(isSecure && { tls: {} }),
       ...(user !== undefined && hasUser && { user }),
       ...(tokenFile !== undefined && { token: readFileSync(tokenFile, 'utf8').trim() }),
       ...(leader !== undefined && { leader }),
@@ -98,9 +103,27 @@ export class Session {
     };
   }
 
-  /** The namespace of the keys; undefined if there is none. */
+  /** The namespace of the keys, by `--namespace` or the URL; undefined if neither names one. */
   get namespace(): string | undefined {
-    return this.program.opts<GlobalOptions>().namespace;
+    const { namespace } = this.program.opts<GlobalOptions>();
+    const { url } = this;
+    const isOfUrl = url !== undefined && url.rank > this.rankOf('namespace');
+    return (isOfUrl ? url.namespace : undefined) ?? namespace ?? url?.namespace;
+  }
+
+  /** What `--leader` or a variable names. `KVS_URL` comes before `KVS_LEADER`, as in the library. */
+  private get url(): (ClusterUrl & { readonly rank: number }) | undefined {
+    const { leader } = this.program.opts<GlobalOptions>();
+    const [rank, ofVariables] = [this.rankOf('leader'), SOURCES.indexOf('env')];
+    const variable = process.env['KVS_URL'] ?? '';
+    if (variable !== '' && rank <= ofVariables) {
+      return { ...parseUrl(variable, 'KVS_URL'), rank: ofVariables };
+    }
+    return leader === undefined ? undefined : { ...parseUrl(leader, '--leader'), rank };
+  }
+
+  private rankOf(option: string): number {
+    return SOURCES.indexOf(this.program.getOptionValueSource(option) ?? '');
   }
 
   /** Parses a key of the command line. */

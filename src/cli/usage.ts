@@ -4,16 +4,21 @@ import { CommandError } from './exit-code.js';
 
 /** Rules for all commands of `kvs-client`: no argument or option is ignored. */
 
-const WITH_KEYS = 'get set del add setr getr scan ttl expire import export watch txn locate';
+const WITH_KEYS = 'get set del add setr getr scan count clear ttl expire import export watch txn';
 /** Global options that only some commands use → these commands. */
 const USED_BY: ReadonlyMap<string, readonly string[]> = new Map([
-  ['namespace', `${WITH_KEYS} compact elect lock lease bench call shell`.split(' ')],
-  ['keyFormat', `${WITH_KEYS} shell`.split(' ')],
+  ['namespace', `${WITH_KEYS} locate compact elect lock lease bench call shell`.split(' ')],
+  ['keyFormat', `${WITH_KEYS} locate shell`.split(' ')],
 ]);
 
+/** Returns the subcommand that has this name or alias. */
+export function childOf({ commands }: Command, word = ''): Command | undefined {
+  return commands.find((one) => one.name() === word || one.aliases().includes(word));
+}
+
 /** Returns the program and the commands down to the one that the parsed arguments name. */
-function pathOf(command: Command): Command[] {
-  const next = command.commands.find((one) => one.name() === command.args[0]);
+export function pathOf(command: Command): Command[] {
+  const next = childOf(command, command.args[0]);
   return next === undefined ? [command] : [command, ...pathOf(next)];
 }
 
@@ -54,7 +59,7 @@ export function misplacedFlag(
 ): CommandError | null {
   const hint = 'write -- before keys and values that begin with "-"; nothing was done';
   if (ending.code === 'commander.version') {
-    const hasCommand = program.commands.some((command) => argv.includes(command.name()));
+    const hasCommand = argv.some((word) => childOf(program, word) !== undefined);
     return hasCommand ? CommandError.usage('--version goes without a command', hint) : null;
   }
   const command = pathOf(program).at(-1) ?? program;

@@ -3,6 +3,7 @@ import process from 'node:process';
 import { Code } from '../core/common/codes.js';
 import { DEFAULT_NAMESPACE } from '../core/view/namespace.js';
 import { KvsError } from '../runtime/kvs-error.js';
+import { parseUrl } from '../transport/address.js';
 import { type Credentials, credentialsOf } from '../transport/security/credentials.js';
 import type { ConnectOptions, KvsClient, TlsOptions } from './api/client.js';
 import {
@@ -27,7 +28,6 @@ import { ViewSource } from './view-source.js';
 
 const DEFAULT_ADDRESS = '127.0.0.1:7400';
 const TIMEOUT_MS = 5000;
-const URL_FORM = /^kvs(s?):\/\/([^/?#@]+)(?:\/([^/?#]*))?$/i;
 
 const ADDRESSES: ArgumentCheck = optional((value) => {
   if (!Array.isArray(value)) return NAME(value);
@@ -112,18 +112,10 @@ function withUrl(given: string | undefined, options: ConnectOptions): ConnectOpt
     (process.env['KVS_URL'] || process.env['KVS_LEADER'] || DEFAULT_ADDRESS)
   ).trim();
   if (!url.includes('://')) return { ...options, addresses: url };
-  const [, secure, hosts, name] = URL_FORM.exec(url) ?? [];
-  if (hosts === undefined) {
-    const source = given === undefined ? 'KVS_URL' : 'the URL';
-    const why = `${source} is not like kvs://HOST:PORT/NAMESPACE`;
-    throw invalid(
-      why,
-      'begin it with kvs:// or kvss://; pass a token and other settings as options',
-    );
-  }
-  if (secure && tls === false) throw invalid('options.tls is false beside kvss://', 'name one');
-  const namespace = options.namespace ?? (name || undefined);
-  return { ...options, addresses: hosts, namespace, tls: tls ?? Boolean(secure) };
+  const { isSecure, ...named } = parseUrl(url, given === undefined ? 'KVS_URL' : 'the URL');
+  if (isSecure && tls === false) throw invalid('options.tls is false beside kvss://', 'name one');
+  const namespace = options.namespace ?? named.namespace;
+  return { ...options, addresses: named.addresses, namespace, tls: tls ?? isSecure };
 }
 
 function credentialsIn({ tls = false, token }: ConnectOptions): Credentials {

@@ -78,3 +78,27 @@ export function endpointOf(
 export function parseAddresses(text: string, defaultPort: number | null): string[] {
   return text.split(',').map((part) => formatAddress(...parseAddress(part, defaultPort)));
 }
+
+/** The parts of `kvs://HOST[:PORT],…[/NAMESPACE]`, or with TLS of `kvss://…`. */
+export interface ClusterUrl {
+  /** `HOST[:PORT],…` */
+  readonly addresses: string;
+  readonly isSecure: boolean;
+  readonly namespace: string | undefined;
+}
+
+const URL_FORM = /^kvs(s?):\/\/([^/?#@]+)(?:\/([^/?#]*))?$/i;
+
+/**
+ * Parses a URL, or addresses alone. The error names the `source` and not the text, which may have a
+ * password.
+ */
+export function parseUrl(text: string, source: string): ClusterUrl {
+  if (!text.includes('://')) return { addresses: text, isSecure: false, namespace: undefined };
+  const [, secure, addresses, name] = URL_FORM.exec(text.trim()) ?? [];
+  if (addresses === undefined) {
+    const hint = 'begin it with kvs:// or kvss://; pass a token and other settings as options';
+    throw KvsError.ofCode(Code.Invalid, `${source} is not like kvs://HOST:PORT/NAMESPACE`, hint);
+  }
+  return { addresses, isSecure: secure !== '', namespace: name || undefined };
+}

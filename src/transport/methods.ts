@@ -7,7 +7,6 @@ import type { MethodDefinition, sendUnaryData, ServiceDefinition } from '@grpc/g
 import {
   DeleteResponse,
   GetResponse,
-  type KeyValueServiceServer,
   KeyValueServiceService,
   SetResponse,
 } from '../wire/gen/kvs/v1/kv.js';
@@ -74,15 +73,6 @@ export const KEY_VALUE_METHODS = {
   exchange: EXCHANGE,
 };
 export const PEER_METHODS = { ...PeerServiceService, send: SEND };
-
-/** Handlers of `KEY_VALUE_METHODS`. */
-export type KeyValueHandlers = {
-  [
-    Method in Exclude<keyof typeof KeyValueServiceService, 'exchange'>
-  ]: KeyValueServiceServer[Method];
-} & {
-  exchange: (call: FrameCall) => void;
-};
 
 /** Handlers of `PEER_METHODS`. */
 export type PeerHandlers = {

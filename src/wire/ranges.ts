@@ -92,6 +92,7 @@ const NAMED_OR_NONE: Choice = { kind: 'choice', isOptional: true };
 
 /** Includes the four bytes that precede the key in a namespace. */
 const KEY = size(0, LIMITS.keyBytes + 4, Code.TooLarge);
+const PLAIN_KEY = size(0, LIMITS.keyBytes, Code.TooLarge);
 const VALUE = size(0, LIMITS.valueBytes, Code.TooLarge);
 /** Rows of ordered namespaces: each zero byte of a key is two, and some rows have many keys. */
 const ROW_NAME = size(0, 2 * LIMITS.keyBytes + 32);
@@ -230,6 +231,7 @@ const VIEW = {
 
 const CONDITIONAL = { condition: NAMED_OR_NONE, ifVersion: NUMBER } as const;
 const NUMBERED = { client: CLIENT, clientSequence: NUMBER } as const;
+const IN_SESSION = { namespace: NAME, session: TEXT } as const;
 
 const OPERATIONS = {
   Write: { key: KEY, value: VALUE, ...CONDITIONAL, ttlMs: whole(0, KEPT_TTL) },
@@ -281,12 +283,19 @@ const OPERATIONS = {
   LeaseRenewal: { leases: many(LIMITS.renewedLeases, LEASE, Code.TooLarge) },
   OrderedRequest: { revoke: NUMBER, compact: NUMBER, leases: NUMBER, timeToLive: NUMBER },
   ExchangeRequest: { client: CLIENT, resolvedBelow: NUMBER, operations: many(LIMITS.frameCount) },
-  GetRequest: { key: KEY },
-  SetRequest: { key: KEY, value: VALUE, ...CONDITIONAL, ...NUMBERED },
-  DeleteRequest: { key: KEY, ...CONDITIONAL, ...NUMBERED },
-  AddRequest: { key: KEY, amount: SIGNED, ...NUMBERED },
-  SetRRequest: { writes: WRITES, ...NUMBERED },
-  GetRRequest: { keys: KEYS },
+  GetRequest: { key: KEY, ...IN_SESSION },
+  SetRequest: { key: KEY, value: VALUE, ...CONDITIONAL, ...NUMBERED, ...IN_SESSION, ttlMs: TTL },
+  DeleteRequest: { key: KEY, ...CONDITIONAL, ...NUMBERED, ...IN_SESSION },
+  AddRequest: { key: KEY, amount: SIGNED, ...NUMBERED, namespace: NAME, ttlIfNewMs: TTL },
+  SetRRequest: { writes: WRITES, ...NUMBERED, namespace: NAME },
+  GetRRequest: { keys: KEYS, namespace: NAME },
+  ExpireRequest: { namespace: NAME, key: KEY, ttlMs: TTL, ...NUMBERED },
+  Range: { prefix: PLAIN_KEY, start: PLAIN_KEY, end: PLAIN_KEY, key: PLAIN_KEY },
+  ClearRequest: { namespace: NAME },
+  CountRequest: { namespace: NAME },
+  // A cursor has a key in base64.
+  ScanRequest: { namespace: NAME, limit: SMALL, cursor: size(0, 2 * LIMITS.keyBytes) },
+  WatchRequest: { namespace: NAME, token: TEXT, progressMs: SMALL },
   GetServerViewRequest: {},
   KeyVersion: {
     key: size(0, LIMITS.keyBytes + 4, Code.TooLarge),

@@ -66,7 +66,7 @@ test.each([
   ['a wrong name of an option', ['set', 'a', 'b', '--tll', '5s'], 'did you mean --ttl?'],
   ['a value for an option', ['set', 'a', 'b', '--ttl', SECRET], '--ttl <duration>'],
   ['a value for an argument', ['expire', 'a', SECRET.slice(5)], ": argument 'duration' is invalid"],
-  ['a missing option', ['namespace', 'create', 'a'], 'see kvs-client namespace create --help'],
+  ['a missing argument', ['namespace', 'create'], 'see kvs-client namespace create --help'],
   ['a value for a command', [SECRET.slice(5)], 'unknown command'],
   ['an odd number of values', ['setr', 'a', 'my', 'MII2'], 'the last key has no value'],
   ['a value in a condition', ['setr', 'a', 'b', '--if', 'a=MII2'], 'KEY=VERSION'],

@@ -286,7 +286,7 @@ describe('add', () => {
     add: (...args: unknown[]) => {
       calls.push(args);
       return Promise.resolve({
-        value: -4,
+        value: -4, ttlMs: 0,
         version: 7,
         ttlMs: 0,
         epoch: 3,
@@ -300,7 +300,7 @@ describe('add', () => {
     expect(await kvsClient(['add', 'n'], { client })).toMatchObject({ code: 0, stdout: '-4\n' });
     const limited = ['add', 'n', '-5', '--ttl-if-new', '1m', '-o', 'json'];
     const { stdout } = await kvsClient(limited, { client });
-    expect(JSON.parse(stdout)).toEqual({ key: 'n', value: '-4', version: '7' });
+    expect(JSON.parse(stdout)).toEqual({ key: 'n', value: '-4', version: '7', ttl_ms: 0 });
     expect(calls).toEqual([
       ['n', 1, {}],
       ['n', -5, { ttlIfNewMs: 60_000 }],

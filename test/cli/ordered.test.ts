@@ -42,7 +42,7 @@ function linesOf({ stdout }: Told): unknown[] {
 }
 
 describe('keys', () => {
-  test('get has the fields of other namespaces, and the revision', async () => {
+  test('get has the fields of other namespaces', async () => {
     const asked: unknown[] = [];
     const get = (...call: unknown[]): Promise<unknown> => {
       asked.push(call);
@@ -50,7 +50,7 @@ describe('keys', () => {
     };
     const told = await inConfig(['get', 'port', '--at', '7', '-o', 'json'], { get });
     const place = { epoch: 3, bucket: 12, server: '127.0.0.1:1' };
-    const port = { key: 'port', value: '81', version: '2', revision: '2' };
+    const port = { key: 'port', value: '81', version: '2' };
     expect(linesOf(told)).toEqual([{ ...port, ...place }]);
     expect(asked).toEqual([['port', { at: 7 }]]);
   });
@@ -97,10 +97,10 @@ describe('watch', () => {
   test('after each line, --from with its token misses nothing', async () => {
     const told = await inConfig(['watch', '--snapshot', '-o', 'json'], { watch });
     expect(linesOf(told)).toEqual([
-      { kind: 'snapshot', type: 'set', key: 'port', value: '81', revision: '2', token: '' },
-      { kind: 'snapshot', type: 'set', key: 'host', value: 'h', revision: '3', token: '5' },
-      { kind: 'change', type: 'set', key: 'port', value: '81', revision: '6', token: '5' },
-      { kind: 'change', type: 'delete', key: 'host', revision: '6', token: '6' },
+      { kind: 'snapshot', type: 'set', key: 'port', value: '81', version: '2', token: '' },
+      { kind: 'snapshot', type: 'set', key: 'host', value: 'h', version: '3', token: '5' },
+      { kind: 'change', type: 'set', key: 'port', value: '81', version: '6', token: '5' },
+      { kind: 'change', type: 'delete', key: 'host', version: '6', token: '6' },
     ]);
   });
 
@@ -226,20 +226,20 @@ test.each([
 });
 
 describe('namespace create', () => {
-  test('--ordered keeps a history', async () => {
+  test('--kind ordered keeps a history', async () => {
     const asked: unknown[] = [];
     const createNamespace = (...call: unknown[]): Promise<unknown> => {
       asked.push(call);
       return Promise.resolve({ epoch: 3 });
     };
     const client = { admin: { namespaces: { create: createNamespace } } };
-    const create = ['namespace', 'create', 'config', '--mode', 'strong'];
-    const told = await kvsClient([...create, '--ordered', '--history', '2h'], { client });
-    expect(told.stdout).toBe('config: strong, ordered, history of 2h or 1.0 GiB\n');
+    const create = ['namespace', 'create', 'config'];
+    const told = await kvsClient([...create, '--kind', 'ordered', '--history', '2h'], { client });
+    expect(told.stdout).toBe('config: ordered, history of 2h or 1.0 GiB\n');
     const history = { ms: 7_200_000, bytes: 2 ** 30 };
     expect(asked).toEqual([['config', { kind: 'ordered', ttlMs: 0, replicas: 0, history }]]);
     expect((await kvsClient([...create, '--history', '2h'], { client })).code).toBe(2);
-    await kvsClient([...create, '--ordered', '--history-size', '64KiB'], { client });
+    await kvsClient([...create, '--kind', 'ordered', '--history-size', '64KiB'], { client });
     expect(asked[1]).toMatchObject(['config', { history: { ms: 3_600_000, bytes: 65_536 } }]);
     expect((await kvsClient([...create, '--history-size', '1MiB'], { client })).code).toBe(2);
   });

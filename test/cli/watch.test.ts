@@ -29,9 +29,9 @@ test('each line has a token with which nothing that follows is missed', async ()
   const told = await kvsClient(['watch', 'x/', '--snapshot', '-o', 'json'], { client });
   const lines = told.stdout.trimEnd().split('\n');
   expect(lines.map((line) => JSON.parse(line) as unknown)).toEqual([
-    { kind: 'snapshot', type: 'set', key: 'a', value: '1', revision: '2', token: 'start' },
-    { kind: 'change', type: 'delete', key: 'a', revision: '3', token: 'start' },
-    { kind: 'change', type: 'set', key: 'b', value_base64: '/w==', revision: '3', token: 'end' },
+    { kind: 'snapshot', type: 'set', key: 'a', value: '1', version: '2', token: 'start' },
+    { kind: 'change', type: 'delete', key: 'a', version: '3', token: 'start' },
+    { kind: 'change', type: 'set', key: 'b', value_base64: '/w==', version: '3', token: 'end' },
   ]);
   expect(asked).toMatchObject([[{ prefix: 'x/' }, { snapshot: true }]]);
 });

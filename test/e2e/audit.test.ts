@@ -36,8 +36,8 @@ test('changes and refusals are recorded once, without reads and values', async (
   expect(await run('set', 'k', 'hidden')).toBe(0);
   expect(await run('get', 'k')).toBe(0);
   expect(await run('set', 'k', 'hidden', '--if-absent')).toBe(4);
-  expect(await run('namespace', 'create', 'sessions', '--mode', 'causal')).toBe(0);
-  expect(await run('--user', 'alice', 'namespace', 'create', 'other', '--mode', 'causal')).toBe(7);
+  expect(await run('namespace', 'create', 'sessions', '--kind', 'causal')).toBe(0);
+  expect(await run('--user', 'alice', 'namespace', 'create', 'other', '--kind', 'causal')).toBe(7);
   const client = await connect({
     addresses: cluster.leaderAddress,
     tls: { directory: certsDir, user: 'alice' },
@@ -49,7 +49,7 @@ test('changes and refusals are recorded once, without reads and values', async (
   expect(await run('user', 'grant', 'alice', '--write', '/', '--all-keys')).toBe(0);
   await client.setr(keys.map((key) => ({ key, value: 'hidden' })));
   await client.delete(Buffer.of(0xfe));
-  expect(await run('namespace', 'create', 'config', '--mode', 'strong', '--ordered')).toBe(0);
+  expect(await run('namespace', 'create', 'config', '--kind', 'ordered')).toBe(0);
   expect(await run('user', 'grant', 'alice', '--read', 'config', '--write', 'config')).toBe(0);
   const config = client.namespace('config', { kind: 'ordered' });
   const lease = await config.lease(60_000);

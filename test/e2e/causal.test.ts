@@ -33,7 +33,7 @@ describe('a causal namespace', () => {
     };
     const session = ['--session', join(temporaryDirectory(), 'anna')];
     const carts = ['--namespace', 'carts'];
-    const made = await run('namespace', 'create', 'carts', '--mode', 'causal');
+    const made = await run('namespace', 'create', 'carts', '--kind', 'causal');
     expect(made).toEqual({ code: 0, out: 'carts: causal' });
     expect((await run('namespace', 'list')).out).toMatch(/carts +causal/);
     expect(await run(...carts, 'set', 'anna', 'apples', ...session)).toMatchObject({ code: 0 });

@@ -7,9 +7,9 @@ import { clientOf, startCluster } from './support.js';
 
 jest.setTimeout(120_000);
 
-const MODES = ['strong', 'causal'] as const;
+const KINDS = ['hashed', 'causal'] as const;
 
-describe.each(MODES)('a %s namespace', (mode) => {
+describe.each(KINDS)('a %s namespace', (kind) => {
   test('keeps its keys to itself, is counted and exported, and goes with its records', async () => {
     const cluster = await startCluster(3);
     const run = async (...args: string[]): Promise<{ code: number | null; out: string }> => {
@@ -17,7 +17,7 @@ describe.each(MODES)('a %s namespace', (mode) => {
       return { code, out: stdout.toString().trim() + stderr.trim() };
     };
     const place = ['--namespace', 'flags'];
-    const settings = ['--mode', mode, '--ttl', '1h', '-o', 'json'];
+    const settings = ['--kind', kind, '--ttl', '1h', '-o', 'json'];
     const created = await run('namespace', 'create', 'flags', ...settings);
     expect(JSON.parse(created.out)).toMatchObject({ ttl: 3600 });
     expect(await run('set', 'dark', 'outside')).toMatchObject({ code: 0 });
@@ -31,8 +31,7 @@ describe.each(MODES)('a %s namespace', (mode) => {
     expect(usual).toMatchObject({ name: 'default', records: 1 });
     expect(own).toEqual({
       name: 'flags',
-      mode,
-      ordered: false,
+      kind,
       ttl: 3600,
       ttl_ms: 3_600_000,
       replicas: 3,
@@ -53,7 +52,7 @@ describe.each(MODES)('a %s namespace', (mode) => {
     expect(await run(...place, 'get', 'key 2')).toMatchObject({ code: 2 });
     expect(await run('namespace', 'delete', 'flags')).toMatchObject({ code: 1 });
     // A new one of that name begins empty.
-    expect(await run('namespace', 'create', 'flags', '--mode', mode)).toMatchObject({ code: 0 });
+    expect(await run('namespace', 'create', 'flags', '--kind', kind)).toMatchObject({ code: 0 });
     expect(await run(...place, 'get', 'key 2')).toMatchObject({ code: 3 });
   });
 
@@ -61,7 +60,7 @@ describe.each(MODES)('a %s namespace', (mode) => {
     const cluster = await startCluster(3);
     const client = await clientOf(cluster);
     await client.admin.namespaces.create('brief', {
-      kind: mode === 'strong' ? 'hashed' : 'causal',
+      kind,
       ttlMs: 500,
     });
     const brief = client.namespace('brief');
@@ -118,13 +117,13 @@ test('a namespace has as many replicas as it asks for, and moves with its server
     return stdout.toString().trim() + stderr.trim();
   };
   const made = ['namespace', 'create'];
-  expect(await run(...made, 'all', '--mode', 'strong', '--replicas', '4')).toBe(
-    'all: strong, 4 replicas',
+  expect(await run(...made, 'all', '--replicas', '4')).toBe(
+    'all: hashed, 4 replicas',
   );
-  expect(await run(...made, 'two', '--mode', 'causal', '--replicas', '2')).toBe(
+  expect(await run(...made, 'two', '--kind', 'causal', '--replicas', '2')).toBe(
     'two: causal, 2 replicas',
   );
-  expect(await run(...made, 'no', '--mode', 'causal', '--replicas', '17')).toContain('1 to 16');
+  expect(await run(...made, 'no', '--kind', 'causal', '--replicas', '17')).toContain('1 to 16');
   const [all, two] = [client.namespace('all'), client.namespace('two')];
   for (let key = 0; key < 40; key += 1) {
     await all.set(`key ${key}`, `all ${key}`);

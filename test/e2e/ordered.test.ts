@@ -471,7 +471,7 @@ longTest('a reader may read and watch its keys, and a writer may write them', as
   // A client without the permission to create the namespace of locks learns who creates it.
   await expect((await as('reader')).lock('job')).rejects.toMatchObject({
     code: 'NOT_ALLOWED',
-    hint: expect.stringContaining('kvs-client namespace create locks --mode strong --ordered'),
+    hint: expect.stringContaining('kvs-client namespace create locks --kind ordered'),
   });
   const scope = { namespace: 'config', prefix: 'web/' };
   await root.admin.users.grant('reader', { ...scope, read: true });
@@ -551,9 +551,9 @@ longTest('a backup and an export have the history', async () => {
   const lines = String(stdout).trimEnd().split('\n');
   const a = { key: 'a', value: 'new', previous: 'old', created: '2', writes: '2' };
   expect(lines.map((line) => JSON.parse(line) as unknown)).toMatchObject([
-    { kind: 'change', revision: '3', changes: [a, {}, {}] },
-    { kind: 'change', revision: '4', changes: [{ type: 'delete', key: 'gone' }] },
-    { kind: 'unchanged', revision: '1', changes: [{ key: 'service', lease: String(lease.id) }] },
+    { kind: 'change', version: '3', changes: [a, {}, {}] },
+    { kind: 'change', version: '4', changes: [{ type: 'delete', key: 'gone' }] },
+    { kind: 'unchanged', version: '1', changes: [{ key: 'service', lease: String(lease.id) }] },
   ]);
   const file = join(temporaryDirectory(), 'all.kvs');
   expect(await cluster.client(['backup', file])).toMatchObject({ code: 0 });

@@ -121,7 +121,7 @@ longTest(
     const { listen } = cluster.servers[0]!;
     const { certsDir = '' } = cluster;
     const key = Buffer.from('k');
-    const anonymous = { client: Buffer.alloc(0), clientSequence: 0 };
+    const anonymous = { namespace: '', client: Buffer.alloc(0), clientSequence: 0 };
     const write = {
       key,
       value: key,
@@ -136,9 +136,9 @@ longTest(
       string,
       ['read' | 'write', (client: KeyValueServiceClient, done: Done) => unknown]
     > = {
-      get: ['read', (client, done) => client.get({ key, confirm: false }, done)],
-      confirmedGet: ['read', (client, done) => client.get({ key, confirm: true }, done)],
-      getR: ['read', (client, done) => client.getR({ keys: [key] }, done)],
+      get: ['read', (client, done) => client.get({ key, confirm: false, keysOnly: false, namespace: '' }, done)],
+      confirmedGet: ['read', (client, done) => client.get({ key, confirm: true, keysOnly: false, namespace: '' }, done)],
+      getR: ['read', (client, done) => client.getR({ keys: [key], namespace: '' }, done)],
       set: ['write', (client, done) => client.set({ ...write, ...anonymous }, done)],
       setR: ['write', (client, done) => client.setR({ writes: [write], ...anonymous }, done)],
       delete: ['write', (client, done) => client.delete({ ...write, ...anonymous }, done)],
@@ -172,8 +172,8 @@ longTest('no user can number the writes of another user', async () => {
     afterTest(() => client.close());
     // Both know the client id.
     const numbered = { client: Buffer.from('0123456789abcdef'), clientSequence: 1 };
-    const condition = { condition: 0, ifVersion: 0 };
-    const request = { key: Buffer.from(key), value: Buffer.from(value), ...condition, ...numbered };
+    const usual = { condition: 0, ifVersion: 0, namespace: '', ttlMs: 0 };
+    const request = { key: Buffer.from(key), value: Buffer.from(value), ...usual, ...numbered };
     return new Promise((resolve, reject) => {
       client.set(request, (error, answer) =>
         error === null ? resolve(answer.version) : reject(error),

@@ -83,7 +83,7 @@ function clientOf(address: string, options = {}): KeyValueServiceClient {
 
 function ask(client: KeyValueServiceClient, key: Buffer): Promise<GetResponse> {
   return new Promise((resolve, reject) => {
-    client.get({ key, confirm: false }, (error, value) =>
+    client.get({ key, confirm: false, keysOnly: false, namespace: '' }, (error, value) =>
       error === null ? resolve(value) : reject(error),
     );
   });
@@ -122,7 +122,7 @@ describe('a foreign client', () => {
     const client = clientOf(address);
     await ask(client, Buffer.from('k'));
     const soon = new Date(Date.now() + 60_000);
-    const request = { key: Buffer.from('k'), confirm: false };
+    const request = { key: Buffer.from('k'), confirm: false, keysOnly: false, namespace: '' };
     await new Promise((resolve) =>
       client.get(request, new Metadata(), { deadline: soon }, resolve),
     );

@@ -68,10 +68,11 @@ async function call(
       const names = found.methods.map((one) => one.name).join(', ');
       throw CommandError.usage(`${found.name} has no such method`, `accepted: ${names}`);
     }
-    if (!isDescribed && session.namespace !== undefined && found.name === 'KeyValueService') {
+    const hasNamespace = (session.namespace ?? 'default') !== 'default';
+    if (!isDescribed && hasNamespace && found.name === 'KeyValueService') {
       throw CommandError.usage(
         '`call` sends the request as it is, so its keys would not be in the namespace',
-        'leave out --namespace and KVS_NAMESPACE, or use commands such as `get`, `set` and `txn`',
+        'leave out --namespace and KVS_NAMESPACE, and name it in the field `namespace`',
       );
     }
     if (isDescribed) await describe(session, method);

@@ -4,15 +4,22 @@ import type { Bytes, Conditions, Write } from '../../client/index.js';
 import type { DetailedWrite } from '../../client/internal.js';
 import { withKeys } from './namespaces.js';
 import { CommandError, Exit, type Failure, failureOf } from '../exit-code.js';
-import { atRevision } from './keys.js';
-import { refuseUnlessOrdered, versionFields } from '../keys.js';
+import { atRevision, clear, keysOnlyOption, limitOption, scan } from './keys.js';
+import { refuseUnlessOrdered } from '../keys.js';
 import { gather, parseAmount, parseDuration, parseVersion, wholeNumber } from '../options.js';
-import { bytesField, plural, printable } from '../output.js';
+import { bytesField, plural, printable, secondsText } from '../output.js';
 import type { Session } from '../session.js';
 
 interface GetOptions extends InSession {
   readonly confirm?: boolean;
   readonly at?: number;
+  readonly prefix?: boolean;
+  readonly keysOnly?: boolean;
+  readonly limit?: number;
+}
+
+interface DelOptions extends Conditions, InSession {
+  readonly prefix?: boolean;
 }
 
 interface SetCommandOptions extends Conditions, InSession {
@@ -39,9 +46,19 @@ export function addDataCommands(program: Command, session: Session): void {
       ).conflicts('session'),
     )
     .addOption(atRevision().conflicts('session'))
+    .addOption(
+      new Option('--prefix', 'print all records whose key begins so, as scan does').conflicts([
+        'confirm',
+        'session',
+      ]),
+    )
+    .addOption(keysOnlyOption())
+    .addOption(limitOption())
     .addOption(sessionFile())
     .addHelpText('after', '\nExample:\n  $ kvs-client get greeting')
-    .action((key: string, options: GetOptions) => get(session, session.key(key), options));
+    .action((key: string, options: GetOptions) =>
+      options.prefix ? scan(session, key, options) : get(session, session.key(key), options),
+    );
   program
     .command('set')
     .description('write the value of a key')
@@ -74,12 +91,20 @@ export function addDataCommands(program: Command, session: Session): void {
     .command('del')
     .description('delete keys; a key that does not exist is not an error')
     .argument('<key...>')
+    .addOption(
+      new Option('--prefix', 'delete all keys that begin so, as clear does').conflicts([
+        'ifVersion',
+        'session',
+      ]),
+    )
     .addOption(ifVersion())
     .addOption(sessionFile())
     .addHelpText('after', '\nExample:\n  $ kvs-client del greeting farewell')
-    .action((keys: string[], options: Conditions & InSession) =>
-      del(session, keysFrom(session, keys), options),
-    );
+    .action((keys: string[], { prefix, ...options }: DelOptions) => {
+      if (prefix !== true) return del(session, keysFrom(session, keys), options);
+      if (keys.length === 1) return clear(session, keys[0]!, {});
+      throw CommandError.usage('--prefix goes with one key', 'run del for each prefix');
+    });
   program
     .command('add')
     .description('add a number to the value of a key, and print the sum')
@@ -91,7 +116,7 @@ export function addDataCommands(program: Command, session: Session): void {
         'if the key does not exist, let it expire after this time',
       ).argParser(parseDuration),
     )
-    .addHelpText('after', '\nExample:\n  $ kvs-client --namespace limits add alice --ttl-if-new 1m')
+    .addHelpText('after', '\nExample:\n  $ kvs-client add alice --ttl-if-new 1m')
     .action((key: string, amount: number, options: AddCommandOptions) =>
       addNumber(session, session.key(key), amount, options),
     );
@@ -150,6 +175,9 @@ async function get(
   key: Bytes,
   { session: file, ...options }: GetOptions,
 ): Promise<void> {
+  if ((options.keysOnly ?? options.limit) !== undefined) {
+    throw CommandError.usage('--keys-only and --limit go with --prefix', 'add it');
+  }
   await withKeys(session, file, async ({ keys, isOrdered }) => {
     refuseUnlessOrdered(isOrdered, '--at', options.at);
     const found = await keys.get(key, options);
@@ -162,9 +190,10 @@ async function get(
       await output.raw(found.value);
       return;
     }
-    const { value, version, origin } = found;
+    const { value, version, origin, ttlMs } = found;
     const content = { ...bytesField('key', key), ...bytesField('value', value) };
-    await output.result({ ...content, ...versionFields(version, isOrdered), ...origin }, '');
+    const left = ttlMs > 0 && { ttl_ms: ttlMs };
+    await output.result({ ...content, version: String(version), ...left, ...origin }, '');
   });
 }
 
@@ -183,16 +212,14 @@ async function set(
     });
     const was = written.previous === 0 ? '' : ` (was ${written.previous})`;
     await session.output.result(
-      { ...bytesField('key', key), ...writtenFields(written, isOrdered) },
+      { ...bytesField('key', key), ...writtenFields(written) },
       `OK version ${written.version}${was}`,
     );
   });
 }
 
-function writtenFields(written: DetailedWrite, isOrdered: boolean): Record<string, unknown> {
-  const { version, previous, origin } = written;
-  const versions = { version: String(version), previous: String(previous) };
-  return { ...versions, ...versionFields(version, isOrdered), ...origin };
+function writtenFields({ version, previous, origin }: DetailedWrite): Record<string, unknown> {
+  return { version: String(version), previous: String(previous), ...origin };
 }
 
 async function del(
@@ -206,12 +233,12 @@ async function del(
       'use setr --del KEY --if KEY=VERSION',
     );
   }
-  await withKeys(session, file, async ({ keys: place, isOrdered }) => {
+  await withKeys(session, file, async ({ keys: place }) => {
     const outcomes = await Promise.allSettled(keys.map((key) => place.delete(key, options)));
     const failures: Failure[] = [];
     for (const [index, outcome] of outcomes.entries()) {
       const key = keys[index] ?? '';
-      if (outcome.status === 'fulfilled') await tellDeleted(session, key, outcome.value, isOrdered);
+      if (outcome.status === 'fulfilled') await tellDeleted(session, key, outcome.value);
       else {
         const failure = failureOf(outcome.reason);
         const message =
@@ -228,10 +255,9 @@ async function tellDeleted(
   session: Session,
   key: Bytes,
   deleted: DetailedWrite & { readonly deleted: boolean },
-  isOrdered: boolean,
 ): Promise<void> {
   await session.output.result(
-    { ...bytesField('key', key), deleted: deleted.deleted, ...writtenFields(deleted, isOrdered) },
+    { ...bytesField('key', key), deleted: deleted.deleted, ...writtenFields(deleted) },
     `${session.keyText(key)} ${deleted.deleted ? 'deleted' : 'did not exist'}`,
   );
 }
@@ -251,11 +277,13 @@ async function addNumber(
 ): Promise<void> {
   await session.withKeys(async ({ keys: client }) => {
     const options = ttlIfNew === undefined ? {} : { ttlIfNewMs: ttlIfNew };
-    const { value, version } = await client.add(key, amount, options);
-    await session.output.result(
-      { ...bytesField('key', key), value: String(value), version: String(version) },
+    const { value, version, ttlMs } = await client.add(key, amount, options);
+    const { output } = session;
+    await output.result(
+      { ...bytesField('key', key), value: String(value), version: String(version), ttl_ms: ttlMs },
       String(value),
     );
+    if (ttlMs > 0 && !output.json) output.note(`the key expires in ${secondsText(ttlMs)}`);
   });
 }
 

@@ -8,7 +8,7 @@ import { badFile, Exit, type Failure, failureOf } from '../exit-code.js';
 import { exportHistory } from '../export-history.js';
 import type { Format } from '../files/file-kind.js';
 import { bytesField, count, plural, printable, size } from '../output.js';
-import { type Keys, keysIn, versionFields } from '../keys.js';
+import { type Keys, keysIn } from '../keys.js';
 import { Progress } from '../progress.js';
 import type { Row } from '../files/import-file.js';
 import type { Session } from '../session.js';
@@ -206,7 +206,7 @@ class Load {
 async function exportRecords(session: Session, prefix: Bytes): Promise<void> {
   const { output, surroundings } = session;
   const progress = new Progress(surroundings.stderr, 'export:');
-  await session.withKeys(async ({ inside, isOrdered }) => {
+  await session.withKeys(async ({ inside }) => {
     let records = 0;
     let chunk = '';
     const { namespace } = session;
@@ -217,7 +217,7 @@ async function exportRecords(session: Session, prefix: Bytes): Promise<void> {
         ? JSON.stringify({
             ...bytesField('key', key),
             ...bytesField('value', value),
-            ...versionFields(version, isOrdered),
+            version: String(version),
             ...(ttlMs > 0 && { ttl_ms: ttlMs }),
             ...(namespace !== undefined && { namespace }),
           })

@@ -7,8 +7,8 @@ import { completionScript, shellOf } from '../completion.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { rangeOf, type RangeOptions } from '../key-range.js';
 import { parseDuration, wholeNumber } from '../options.js';
-import { refuseUnlessOrdered, versionFields } from '../keys.js';
-import { bytesField, durationText, printable } from '../output.js';
+import { refuseUnlessOrdered } from '../keys.js';
+import { bytesField, durationText, plural, printable, secondsText } from '../output.js';
 import type { Session } from '../session.js';
 
 interface ScanCommandOptions extends RangeOptions {
@@ -19,45 +19,48 @@ interface ScanCommandOptions extends RangeOptions {
   readonly at?: number;
 }
 
-/** Most attempts to change the time to live of a value. */
-const ATTEMPTS = 10;
+interface ClearOptions extends RangeOptions {
+  readonly all?: boolean;
+}
 
-/** Adds `scan`, `ttl`, `expire` and `completion`. */
+/** Adds `scan`, `count`, `clear`, `ttl`, `expire` and `completion`. */
 export function addKeyCommands(program: Command, session: Session): void {
-  program
-    .command('scan')
+  withRange(program.command('scan'))
     .description('print records in the order of their keys')
-    .argument('[prefix]', 'only keys that begin with this text', '')
-    .addOption(new Option('--start <key>', 'only keys from this one on'))
-    .addOption(new Option('--end <key>', 'only keys before this one'))
-    .addOption(
-      new Option('--limit <number>', 'print at most this number of records').argParser(
-        wholeNumber(1, 2 ** 40),
-      ),
-    )
+    .addOption(limitOption())
     .addOption(
       new Option(
         '--cursor <cursor>',
         'continue where a scan with --limit stopped; in an ordered namespace at its revision',
       ),
     )
-    .addOption(new Option('--keys-only', 'print the keys without their values'))
+    .addOption(keysOnlyOption())
     .addOption(new Option('--reverse', 'begin with the last key'))
     .addOption(atRevision())
     .addHelpText('after', '\nExample:\n  $ kvs-client scan navaid/ --limit 10 --keys-only')
     .action((prefix: string, options: ScanCommandOptions) => scan(session, prefix, options));
+  withRange(program.command('count'))
+    .description('print the number of keys')
+    .addOption(atRevision())
+    .addHelpText('after', '\nExample:\n  $ kvs-client count navaid/')
+    .action((prefix: string, options: ScanCommandOptions) => count(session, prefix, options));
+  withRange(program.command('clear'))
+    .description('delete the keys of a range, however many they are; not as one transaction')
+    .addOption(new Option('--all', 'delete all keys of the namespace'))
+    .addHelpText('after', '\nExample:\n  $ kvs-client clear cache/')
+    .action((prefix: string, options: ClearOptions) => clear(session, prefix, options));
   program
     .command('ttl')
     .description('print the time after which the value of a key expires')
     .argument('<key>')
-    .addHelpText('after', '\nExample:\n  $ kvs-client --namespace leases ttl worker-7')
+    .addHelpText('after', '\nExample:\n  $ kvs-client ttl worker-7')
     .action((key: string) => ttl(session, session.key(key)));
   program
     .command('expire')
     .description('let the value of a key expire after a time')
     .argument('<key>')
-    .argument('<duration>', 'such as 30s or 1h', parseDuration)
-    .addHelpText('after', '\nExample:\n  $ kvs-client --namespace leases expire worker-7 30s')
+    .argument('<duration>', 'such as 30s or 1h, or never', (text) => (text === 'never' ? 0 : parseDuration(text)))
+    .addHelpText('after', '\nExample:\n  $ kvs-client expire worker-7 30s')
     .action((key: string, ttlMs: number) => expire(session, session.key(key), ttlMs));
   program
     .command('completion')
@@ -67,13 +70,29 @@ export function addKeyCommands(program: Command, session: Session): void {
     .action((shell: string) => session.output.write(completionScript(program, shellOf(shell))));
 }
 
+function withRange(command: Command): Command {
+  return command
+    .argument('[prefix]', 'only keys that begin with this text', '')
+    .addOption(new Option('--start <key>', 'only keys from this one on'))
+    .addOption(new Option('--end <key>', 'only keys before this one'));
+}
+
+export function limitOption(): Option {
+  const what = 'print at most this number of records';
+  return new Option('--limit <number>', what).argParser(wholeNumber(1, 2 ** 40));
+}
+
+export function keysOnlyOption(): Option {
+  return new Option('--keys-only', 'print the keys without their values');
+}
+
 /** The option of commands that read the history. */
 export function atRevision(): Option {
   const what = 'in an ordered namespace: as the transaction with this number left the keys';
   return new Option('--at <revision>', what).argParser(wholeNumber(1, Number.MAX_SAFE_INTEGER));
 }
 
-async function scan(session: Session, prefix: string, options: ScanCommandOptions): Promise<void> {
+export async function scan(session: Session, prefix: string, options: ScanCommandOptions): Promise<void> {
   const { output, surroundings } = session;
   const { limit, cursor = '', keysOnly = false, reverse = false, at } = options;
   if (cursor !== '' && !CURSOR.test(cursor)) {
@@ -103,7 +122,7 @@ async function scan(session: Session, prefix: string, options: ScanCommandOption
         {
           ...bytesField('key', key),
           ...told,
-          ...versionFields(version, isOrdered),
+          version: String(version),
           ...(ttlMs > 0 && { ttl_ms: ttlMs }),
         },
         keysOnly ? session.keyText(key) : `${session.keyText(key)} ${printable(value)} ${version}`,
@@ -116,7 +135,34 @@ async function scan(session: Session, prefix: string, options: ScanCommandOption
 
 async function tellCursor({ output }: Session, cursor: string): Promise<void> {
   if (output.json) await output.result({ cursor }, '');
-  else output.note(`there are more: add --cursor ${cursor}`);
+  else output.note(`there are more: continue with scan --cursor ${cursor}`);
+}
+
+async function count(session: Session, prefix: string, options: ScanCommandOptions): Promise<void> {
+  const { at } = options;
+  const range = rangeOf(session, prefix, options);
+  await session.withKeys(async ({ keys, isOrdered }) => {
+    refuseUnlessOrdered(isOrdered, '--at', at);
+    const number = await keys.count(range, at === undefined ? {} : { at });
+    await session.output.result({ count: number }, String(number));
+  });
+}
+
+export async function clear(session: Session, prefix: string, options: ClearOptions): Promise<void> {
+  const { all = false, start = '', end = '' } = options;
+  const range = rangeOf(session, prefix, options);
+  // An unset variable of a script must not delete all keys.
+  if (!all && prefix + start + end === '') {
+    const hint = 'name a prefix, or delete all keys of the namespace with `clear --all`';
+    throw CommandError.usage('no prefix is given, so nothing was deleted', hint);
+  }
+  if (all && prefix + start + end !== '') {
+    throw CommandError.usage('--all excludes a prefix, --start and --end', 'leave one of them out');
+  }
+  await session.withKeys(async ({ keys }) => {
+    const { deleted } = await keys.clear(all ? { all } : range);
+    await session.output.result({ deleted }, `${plural(deleted, 'key')} deleted`);
+  });
 }
 
 function notFound(): CommandError {
@@ -132,29 +178,11 @@ async function ttl(session: Session, key: Bytes): Promise<void> {
   });
 }
 
-/** Rounds to seconds from 10 s on, because `29m59s999ms` is hard to read. */
-function secondsText(ms: number): string {
-  return durationText(ms < 10_000 ? ms : Math.round(ms / 1000) * 1000);
-}
-
+/** `ttlMs`: 0 removes the time to live. */
 async function expire(session: Session, key: Bytes, ttlMs: number): Promise<void> {
-  await session.withKeys(async ({ keys: client }) => {
-    for (let attempt = 1; ; attempt += 1) {
-      const read = await client.get(key);
-      if (read === null) throw notFound();
-      try {
-        const { version } = await client.set(key, read.value, { ifVersion: read.version, ttlMs });
-        const told = { ...bytesField('key', key), version: String(version), ttl_ms: ttlMs };
-        await session.output.result(
-          told,
-          `OK version ${version}, expires in ${durationText(ttlMs)}`,
-        );
-        return;
-      } catch (error) {
-        // Another client has written the key meanwhile, so its new value is read.
-        const isLate = (error as { code?: string }).code === 'CONDITION_NOT_MET';
-        if (!isLate || attempt === ATTEMPTS) throw error;
-      }
-    }
+  await session.withKeys(async ({ keys }) => {
+    if (!(await keys.expire(key, ttlMs || null))) throw notFound();
+    const text = ttlMs === 0 ? 'OK, does not expire' : `OK, expires in ${durationText(ttlMs)}`;
+    await session.output.result({ ...bytesField('key', key), ttl_ms: ttlMs }, text);
   });
 }

@@ -2,7 +2,7 @@ import { open, readFile, rename } from 'node:fs/promises';
 
 import { type Command, Option } from 'commander';
 
-import { type KvsClient, type KvsError } from '../../client/index.js';
+import { type KvsClient, type KvsError, type NamespaceKind } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { liveNamespaces, Mode, type Namespace, USUAL_HISTORY } from '../../core/view/namespace.js';
@@ -13,11 +13,10 @@ import { durationText, plural, size, table } from '../output.js';
 import type { Session } from '../session.js';
 
 interface CreateOptions {
-  readonly mode: 'strong' | 'causal';
+  readonly kind: NamespaceKind;
   /** In ms. */
   readonly ttl?: number;
   readonly replicas?: number;
-  readonly ordered?: boolean;
   readonly previous?: boolean;
   /** In ms. */
   readonly history?: number;
@@ -34,11 +33,12 @@ export function addNamespaceCommands(program: Command, session: Session): void {
     .argument('<name>', "1 to 63 of a-z, 0-9, '.', '_' and '-'")
     .addOption(
       new Option(
-        '--mode <mode>',
-        'strong: reads see the latest write; causal: every replica accepts writes',
+        '--kind <kind>',
+        'hashed: keys are spread over all servers; ordered: with a history, transactions and ' +
+          'leases; causal: every replica accepts writes',
       )
-        .choices(['strong', 'causal'])
-        .makeOptionMandatory(),
+        .choices(['hashed', 'ordered', 'causal'])
+        .default('hashed'),
     )
     .addOption(
       new Option(
@@ -52,7 +52,6 @@ export function addNamespaceCommands(program: Command, session: Session): void {
         'number of copies of each value; default: as in the whole cluster',
       ).argParser(wholeNumber(1, LIMITS.replicas)),
     )
-    .option('--ordered', 'number all transactions, and keep their history for watches and locks')
     .addOption(
       new Option('--history <duration>', 'keep former values for this time; default: 1h').argParser(
         parseDuration,
@@ -64,9 +63,9 @@ export function addNamespaceCommands(program: Command, session: Session): void {
         'remove former values earlier if all values take more; default: 1GiB',
       ).argParser(parseSize),
     )
-    .option('--previous', 'without --ordered: log replaced values, for `watch --previous`')
-    .addHelpText('after', '\nExamples:\n  $ kvs-client namespace create carts --mode causal')
-    .addHelpText('after', '  $ kvs-client namespace create config --mode strong --ordered')
+    .option('--previous', 'in a hashed namespace: log replaced values, for `watch --previous`')
+    .addHelpText('after', '\nExamples:\n  $ kvs-client namespace create sessions')
+    .addHelpText('after', '  $ kvs-client namespace create config --kind ordered')
     .action((name: string, options: CreateOptions) => create(session, name, options));
   namespace
     .command('list')
@@ -81,23 +80,16 @@ export function addNamespaceCommands(program: Command, session: Session): void {
 }
 
 async function create(session: Session, name: string, options: CreateOptions): Promise<void> {
-  const {
-    ordered = false,
-    history: ms = USUAL_HISTORY.ms,
-    historySize: bytes = USUAL_HISTORY.bytes,
-  } = options;
+  const { kind, history: ms = USUAL_HISTORY.ms, historySize: bytes = USUAL_HISTORY.bytes } = options;
+  const ordered = kind === 'ordered';
   if (!ordered && (options.history ?? options.historySize) !== undefined) {
-    throw CommandError.usage('only ordered namespaces have a history', 'add --ordered');
-  }
-  if (ordered && options.mode === 'causal') {
-    const what = 'an ordered namespace needs the mode strong; nothing was changed';
-    throw new CommandError('BAD_MODE', what, 'write --mode strong', Exit.Refused);
+    throw CommandError.usage('only ordered namespaces have a history', 'add --kind ordered');
   }
   await session.withClient(async (client) => {
     const { ttl: ttlMs = 0, replicas = 0, previous } = options;
     const logged = previous && { previous };
     const { epoch } = await client.admin.namespaces.create(name, {
-      kind: ordered ? 'ordered' : options.mode === 'causal' ? 'causal' : 'hashed',
+      kind,
       ttlMs,
       replicas,
       ...logged,
@@ -105,11 +97,9 @@ async function create(session: Session, name: string, options: CreateOptions): P
     });
     const lives = ttlMs > 0 ? `, values live for ${durationText(ttlMs)}` : '';
     const copies = replicas > 0 ? `, ${plural(replicas, 'replica')}` : '';
-    const kept = ordered ? `, ordered, history of ${durationText(ms)} or ${size(bytes)}` : '';
-    const fields = { ordered, ...(ordered && { history_ms: ms, history_bytes: bytes }) };
-    const told = {
-      name,
-      mode: options.mode,
+    const kept = ordered ? `, history of ${durationText(ms)} or ${size(bytes)}` : '';
+    const fields = ordered && { history_ms: ms, history_bytes: bytes };
+    const told = { name, kind,
       ...ttlFields(ttlMs),
       replicas,
       ...fields,
@@ -117,7 +107,7 @@ async function create(session: Session, name: string, options: CreateOptions): P
       epoch,
     };
     const more = `${kept}${previous ? ', with previous values' : ''}${copies}${lives}`;
-    await session.output.result(told, `${name}: ${options.mode}${more}`);
+    await session.output.result(told, `${name}: ${kind}${more}`);
   });
 }
 
@@ -135,24 +125,23 @@ async function list(session: Session): Promise<void> {
     const rows: string[][] = [];
     for (const namespace of liveNamespaces(view)) {
       const told = await fieldsOf(client, namespace, view.parameters.replicaCount);
-      const { name, mode, ordered, history_ms: ms = 0, ttl_ms: ttlMs, replicas, records } = told;
+      const { name, kind, history_ms: ms = 0, ttl_ms: ttlMs, replicas, records } = told;
       if (output.json) await output.result(told, '');
       else {
         const lives = ttlMs > 0 ? durationText(ttlMs) : '-';
-        const history = ordered ? durationText(ms) : told.previous ? 'previous' : '-';
-        rows.push([name, mode, history, String(replicas), lives, String(records ?? '-')]);
+        const history = kind === 'ordered' ? durationText(ms) : told.previous ? 'previous' : '-';
+        rows.push([name, kind, history, String(replicas), lives, String(records ?? '-')]);
       }
     }
     if (!output.json) await output.result({}, table(HEAD, rows));
   });
 }
 
-const HEAD = ['NAME', 'MODE', 'HISTORY', 'REPLICAS', 'TTL', 'RECORDS'];
+const HEAD = ['NAME', 'KIND', 'HISTORY', 'REPLICAS', 'TTL', 'RECORDS'];
 
 type NamespaceFields = {
   readonly name: string;
-  readonly mode: 'strong' | 'causal';
-  readonly ordered: boolean;
+  readonly kind: NamespaceKind;
   /** Limits of the history of an ordered namespace. */
   readonly history_ms?: number;
   readonly history_bytes?: number;
@@ -172,8 +161,8 @@ async function fieldsOf(
   const records = await countOf(await keysIn(client, name));
   const kept = history && { history_ms: history.ms, history_bytes: history.bytes };
   const rest = { ...ttlFields(ttlMs), replicas: replicas || usual, records };
-  const told = { ordered: history !== undefined, ...kept, ...(previous && { previous }), ...rest };
-  return { name, mode: mode === Mode.Causal ? 'causal' : 'strong', ...told };
+  const kind = mode === Mode.Causal ? 'causal' : history === undefined ? 'hashed' : 'ordered';
+  return { name, kind, ...kept, ...(previous && { previous }), ...rest };
 }
 
 /** `ttl` is in seconds, as for leases; 0: values do not expire. */
@@ -206,7 +195,7 @@ export async function withKeys(
   }
   await session.withKeys(async (opened) => {
     if (opened.space.mode !== Mode.Causal) {
-      const what = `namespace ${namespace} is strong: it needs no session`;
+      const what = `namespace ${namespace} is not causal: it needs no session`;
       throw new CommandError('INVALID', what, 'leave out --session', Exit.Usage);
     }
     const causal = opened.keys.session(await tokenIn(file));

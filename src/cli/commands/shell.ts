@@ -6,6 +6,7 @@ const HELP = `
 Each line is a command without "kvs-client", with quotes as in a POSIX shell. Global options given
 here hold for all lines, and a line can replace them. Ctrl-C ends the running command; exit or
 Ctrl-D ends the shell. Tab completes commands, options, keys and namespaces.
+"use NAMESPACE" chooses the namespace of the following lines.
 
 Lines are kept, with the values in them, in $XDG_STATE_HOME/kvs/history (~/.local/state), which only
 you may read. A line that begins with a space is not kept.
@@ -33,15 +34,14 @@ export function addShellCommand(program: Command, session: Session, run: RunInSh
     .addHelpText('after', HELP)
     .action(async ({ history }: { history: boolean }) => {
       const { Shell } = await import('../shell/shell.js');
-      const inherited = givenOptions(program);
       const shell = new Shell(program, session, (argv, surroundings) =>
-        run(argv, surroundings, inherited),
+        run(argv, surroundings, givenOptions(program)),
       );
       session.exitCode = await shell.run(history);
     });
 }
 
-/** Returns the global options that flags or the file of `--config` have set. */
+/** Returns the global options that flags, `use` or the file of `--config` have set. */
 function givenOptions(program: Command): ReadonlyMap<string, unknown> {
   const names = program.options.map((option) => option.attributeName());
   const given = names.filter((name) => {

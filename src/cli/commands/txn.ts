@@ -79,11 +79,11 @@ async function transact(session: Session, lines: Lines): Promise<void> {
     else: stepsOf('failure', lines.else),
   };
   await session.withOrdered(async (space) => {
-    const { succeeded, version: revision, results } = await space.transact(transaction);
+    const { succeeded, version, results } = await space.transact(transaction);
     const steps = succeeded ? transaction.do : transaction.else;
     const texts = steps.flatMap((step, at) => textOf(session, step, results[at] ?? []));
     await session.output.result(
-      { succeeded, revision: String(revision), results: results.map((one) => one.map(fieldsOf)) },
+      { succeeded, version: String(version), results: results.map((one) => one.map(fieldsOf)) },
       [succeeded ? 'SUCCESS' : 'FAILURE', ...texts].join('\n'),
     );
     if (!succeeded && steps.every(isRead)) session.exitCode = Exit.NotMet;

@@ -39,7 +39,7 @@ interface WatchEvent {
   readonly value: Buffer | null;
   /** What the change replaced, with `--previous`. */
   readonly previous?: Buffer | undefined;
-  readonly revision: number;
+  readonly version: number;
   /** `--from` with this token misses nothing that follows; '': there is none yet. */
   readonly token: string;
   /** `--from` with this token repeats the change. */
@@ -71,7 +71,7 @@ export function addWatchCommand(program: Command, session: Session): void {
     .option('--snapshot', 'print the present keys first, and again if changes were missed')
     .option(
       '--previous',
-      'also print replaced values; needs a namespace that was created with --ordered or --previous',
+      'also print replaced values; needs a namespace that was created with --kind ordered or --previous',
     )
     .option(
       '--progress <duration>',
@@ -86,7 +86,7 @@ export function addWatchCommand(program: Command, session: Session): void {
     .option(
       '--exec <command>',
       'run this in a shell for each change: the value is its standard input, and KVS_WATCH_KEY, ' +
-        'KVS_WATCH_TYPE (set or delete), KVS_WATCH_REVISION and KVS_WATCH_TOKEN tell the rest',
+        'KVS_WATCH_TYPE (set or delete), KVS_WATCH_VERSION and KVS_WATCH_TOKEN tell the rest',
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config watch web/ --snapshot')
     .action((prefix: string, options: WatchOptions) => watch(session, prefix, options));
@@ -185,11 +185,11 @@ async function* eventsOf(
     for (const event of held) yield changes.length === 0 ? { ...event, token: after } : event;
     const kind = after === '' ? 'snapshot' : 'change';
     const events = changes.map((change, index): WatchEvent => {
-      const { key, previous, version: revision } = change;
+      const { key, previous, version } = change;
       // Before the last key, a watch has to continue before the transaction.
       const token = index === changes.length - 1 ? after : before;
       const value = 'deleted' in change ? null : change.value;
-      return { kind, key, value, previous: previous?.value, revision, token, before };
+      return { kind, key, value, previous: previous?.value, version, token, before };
     });
     held = after === '' ? events.splice(-1) : [];
     yield* events;
@@ -201,7 +201,7 @@ async function* eventsOf(
 }
 
 async function tellEvent(session: Session, event: WatchEvent): Promise<void> {
-  const { kind, key, value, previous, revision, token } = event;
+  const { kind, key, value, previous, version, token } = event;
   const content = {
     ...bytesField('key', key),
     ...(value && bytesField('value', value)),
@@ -210,19 +210,19 @@ async function tellEvent(session: Session, event: WatchEvent): Promise<void> {
   const type = value === null ? 'delete' : 'set';
   const text = value === null ? '(deleted)' : printable(value);
   await session.output.result(
-    { kind, type, ...content, revision: String(revision), token },
-    `${session.keyText(key)} ${text} ${revision}${previous ? ` was ${printable(previous)}` : ''}`,
+    { kind, type, ...content, version: String(version), token },
+    `${session.keyText(key)} ${text} ${version}${previous ? ` was ${printable(previous)}` : ''}`,
   );
 }
 
 async function runFor(session: Session, command: string, event: WatchEvent): Promise<void> {
-  const { key, value, revision, token, before } = event;
+  const { key, value, version, token, before } = event;
   const { runProgram, interrupted } = session.surroundings;
   const input = value ?? Buffer.alloc(0);
   const env = {
     KVS_WATCH_KEY: session.keyText(key),
     KVS_WATCH_TYPE: value === null ? 'delete' : 'set',
-    KVS_WATCH_REVISION: String(revision),
+    KVS_WATCH_VERSION: String(version),
     KVS_WATCH_TOKEN: token,
   };
   if (interrupted.aborted) return;

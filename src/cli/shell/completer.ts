@@ -3,6 +3,7 @@ import type { Argument, Command } from 'commander';
 import type { KvsClient } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { liveNamespaces } from '../../core/view/namespace.js';
+import { childOf } from '../usage.js';
 import { escaped, lastWordOf, wordsOf } from './words.js';
 
 /** Most keys that are offered. */
@@ -23,6 +24,7 @@ export async function complete(
   program: Command,
   line: string,
   client: () => Promise<KvsClient>,
+  namespace?: string,
 ): Promise<Completions> {
   const word = lastWordOf(line);
   let before: string[];
@@ -32,7 +34,7 @@ export async function complete(
     // The cursor is inside quotes.
     return [[], word];
   }
-  const place = placeOf(program, before);
+  const place = placeOf(program, before[0] === 'use' ? ['--namespace'] : before, namespace);
   const fixed = fixedWords(program, place, word).filter((one) => one.startsWith(word));
   const found = fixed.length > 0 ? fixed : await namesFor(place, word, client);
   const hits = Array.from(new Set(found)).filter((one) => one.startsWith(word));
@@ -47,11 +49,11 @@ interface Place {
   readonly namespace: string | undefined;
 }
 
-function placeOf(program: Command, words: readonly string[]): Place {
+function placeOf(program: Command, words: readonly string[], usual: string | undefined): Place {
   let command = program;
   let option: string | undefined;
   let count = 0;
-  let namespace = program.opts<{ namespace?: string }>().namespace;
+  let namespace = usual;
   for (const word of words) {
     if (option !== undefined) {
       if (option === 'namespace') namespace = word;
@@ -65,7 +67,7 @@ function placeOf(program: Command, words: readonly string[]): Place {
       if (known.required) option = known.name();
       continue;
     }
-    const next = command.commands.find((one) => one.name() === word);
+    const next = childOf(command, word);
     if (next === undefined) count += 1;
     else command = next;
   }
@@ -82,7 +84,7 @@ function fixedWords(program: Command, { command, option }: Place, word: string):
   }
   if (word.startsWith('-')) return [...options.flatMap(({ long }) => long ?? []), '--help'];
   const names = command.commands.map((one) => one.name());
-  return command === program ? [...names, 'help', 'exit'] : names;
+  return command === program ? [...names, 'help', 'use', 'exit'] : names;
 }
 
 async function namesFor(

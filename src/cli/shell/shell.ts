@@ -4,8 +4,9 @@ import type { Readable } from 'node:stream';
 import type { Command } from 'commander';
 
 import type { Session, Surroundings } from '../session.js';
-import { Exit, failureOf } from '../exit-code.js';
+import { CommandError, Exit, failureOf } from '../exit-code.js';
 import { linesOf } from '../files/import-file.js';
+import { keysIn } from '../keys.js';
 import { complete, type Completions } from './completer.js';
 import { History, HISTORY_LINES, historyFile } from './history.js';
 import { LineSurroundings, SharedConnection } from './line-surroundings.js';
@@ -15,6 +16,7 @@ import { wordsOf } from './words.js';
 interface Lines extends AsyncIterable<string> {
   close(): void;
   prompt(): void;
+  setPrompt(text: string): void;
 }
 
 /** Runs one command line; resolves to its exit code. */
@@ -46,12 +48,12 @@ export class Shell {
     interrupted.addEventListener('abort', close);
     let first: number = Exit.Done;
     try {
-      if (this.isInteractive) lines.prompt();
+      this.prompt(lines);
       for await (const line of lines) {
         if (/^\s*(?:exit|quit)\s*$/.test(line) || interrupted.aborted) break;
         const code = await this.take(line);
         if (first === Exit.Done) first = code;
-        if (this.isInteractive) lines.prompt();
+        this.prompt(lines);
       }
     } finally {
       interrupted.removeEventListener('abort', close);
@@ -59,6 +61,24 @@ export class Shell {
       this.connection.close();
     }
     return this.isInteractive ? Exit.Done : first;
+  }
+
+  private prompt(lines: Lines): void {
+    const { namespace } = this.session;
+    lines.setPrompt(namespace === undefined ? 'kvs> ' : `kvs:${namespace}> `);
+    lines.prompt();
+  }
+
+  /**
+   * Chooses the namespace of the following lines. It does so also if that does not exist, because
+   * otherwise the rest of a script would write to the former one.
+   */
+  private async use([name, ...rest]: readonly string[]): Promise<void> {
+    if (name === undefined || rest.length > 0) {
+      throw CommandError.usage('`use` takes the name of one namespace', 'see `namespace list`');
+    }
+    this.program.setOptionValueWithSource('namespace', name, 'cli');
+    await keysIn(await this.connection.connect(this.session.target), name);
   }
 
   private openHistory(): History | null {
@@ -85,6 +105,7 @@ export class Shell {
       return {
         close: () => void stdin.destroy(),
         prompt: () => undefined,
+        setPrompt: () => undefined,
         [Symbol.asyncIterator]: () => textsOf(stdin),
       };
     }
@@ -93,7 +114,6 @@ export class Shell {
       // Only results go to standard output.
       output: stderr,
       terminal: stderr.isTTY === true,
-      prompt: 'kvs> ',
       history: this.history?.lines ?? [],
       historySize: HISTORY_LINES,
       removeHistoryDuplicates: true,
@@ -108,7 +128,7 @@ export class Shell {
   private complete(line: string): Completions | Promise<Completions> {
     // Another connection would end that of the running command.
     if (this.running !== null) return [[], line];
-    return complete(this.program, line, () => this.connection.connect(this.session.target));
+    return complete(this.program, line, () => this.connection.connect(this.session.target), this.session.namespace);
   }
 
   /** Ctrl-C ends the running command, or clears the line. */
@@ -129,13 +149,17 @@ export class Shell {
     let words: string[];
     try {
       words = wordsOf(line);
+      // Examples in the help begin with the name of the program.
+      if (words[0] === this.program.name()) words.shift();
+      if (words[0]?.toLowerCase() === 'use') {
+        await this.use(words.slice(1));
+        return Exit.Done;
+      }
     } catch (error) {
       const failure = failureOf(error);
       this.session.output.fail(failure);
       return failure.exitCode;
     }
-    // Examples in the help begin with the name of the program.
-    if (words[0] === this.program.name()) words.shift();
     const running = new LineSurroundings(this.session.surroundings, this.connection);
     this.running = running;
     const code = await this.runLine(words, running.surroundings);

@@ -30,7 +30,7 @@ export async function lockStoreOf(
     const found = await open().catch(() => null);
     if (found !== null || error.code === 'EXISTS') return found ?? open();
     const why = `locks are in the namespace ${LOCK_SPACE}, which does not exist`;
-    const command = `kvs-client namespace create ${LOCK_SPACE} --mode strong --ordered`;
+    const command = `kvs-client namespace create ${LOCK_SPACE} --kind ordered`;
     const hint = `ask an administrator to run \`${command}\``;
     throw new KvsError(error.code, why, hint, error.exitCode, false, 'not-done', error);
   }

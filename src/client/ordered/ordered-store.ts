@@ -34,6 +34,7 @@ import { NONE } from '../arguments.js';
 import { clearOrdered } from '../store/clear.js';
 import type { Connection } from '../connection.js';
 import { OperationFactory } from '../store/operation-factory.js';
+import type { StoreConnection } from '../store/store-connection.js';
 import { checkedSum } from '../store/retries.js';
 import { ScanPosition } from '../scan/position.js';
 import { untilAnswered } from '../signals.js';
@@ -77,7 +78,7 @@ const NO_ANSWER = answerAt(0);
 const FIRST_KEY = { revision: 0, limit: 1, isReverse: false, keysOnly: false, countOnly: false };
 
 /** The store of an ordered namespace (promises O1, W1, L1). */
-export class OrderedStore implements Store {
+export class OrderedStore<Through extends StoreConnection = Connection> implements Store {
   readonly kind = 'ordered';
   readonly scope: WatchTokens;
   private readonly factory: OperationFactory;
@@ -89,7 +90,7 @@ export class OrderedStore implements Store {
   };
 
   constructor(
-    readonly connection: Connection,
+    readonly connection: Through,
     readonly space: Namespace,
     private readonly isOrdered = true,
   ) {

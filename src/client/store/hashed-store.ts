@@ -20,7 +20,7 @@ import type { Sum } from '../api/namespace.js';
 import { BucketReads } from './bucket-reads.js';
 import type { CallPlace } from '../call-order.js';
 import { clearHashed, clearListed } from './clear.js';
-import type { Connection } from '../connection.js';
+import type { StoreConnection } from './store-connection.js';
 import { conditionOf, OperationFactory, type OperationParts } from './operation-factory.js';
 import { backOff, checkedSum, hasCode, readAndWrite } from './retries.js';
 import { HashedPages } from '../scan/hashed-pages.js';
@@ -49,7 +49,7 @@ export class HashedStore implements Store {
   private readonly factory: OperationFactory;
 
   constructor(
-    readonly connection: Connection,
+    readonly connection: StoreConnection,
     readonly space: Namespace,
     private readonly isOrdered = true,
   ) {
@@ -231,7 +231,7 @@ export class HashedStore implements Store {
         }
       }
     } finally {
-      if (kept !== undefined) connection.router.order.end(kept);
+      if (kept !== undefined) connection.router.order?.end(kept);
     }
   }
 

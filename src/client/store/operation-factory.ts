@@ -13,7 +13,7 @@ import type { OrderedRequest } from '../../core/common/ordered.js';
 import { type Context, NO_CONTEXT } from '../../core/common/session-context.js';
 import type { CallOptions } from '../api/calls.js';
 import type { Conditions, Expiry } from '../api/namespace.js';
-import type { Connection } from '../connection.js';
+import type { StoreConnection } from './store-connection.js';
 
 /** Fields that only some kinds of operations have. */
 export interface OperationParts extends CallOptions, Conditions, Expiry {
@@ -36,7 +36,7 @@ export class OperationFactory {
   private context = NO_CONTEXT;
 
   constructor(
-    private readonly connection: Connection,
+    private readonly connection: StoreConnection,
     /** False for the namespace `default`. */
     private readonly isNamed: boolean,
   ) {}

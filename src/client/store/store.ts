@@ -12,7 +12,7 @@ import type { CallOptions, NamespaceKind } from '../api/calls.js';
 import type { Origin, ScanOptions, WatchOptions } from '../api/entries.js';
 import type { Conditions, Expiry, GetOptions, Sum } from '../api/namespace.js';
 import type { AfterRevision, AtRevision } from '../api/ordered.js';
-import type { Connection } from '../connection.js';
+import type { StoreConnection } from './store-connection.js';
 import type { ScanPosition } from '../scan/position.js';
 import type { TokenScope } from '../token-scope.js';
 
@@ -23,7 +23,7 @@ import type { TokenScope } from '../token-scope.js';
  * take a single promise, because a second one would cost a fifth of the whole call.
  */
 export interface Store {
-  readonly connection: Connection;
+  readonly connection: StoreConnection;
   readonly space: Namespace;
   readonly kind: NamespaceKind;
   /** What locks, cursors and tokens of the namespace are bound to (I1). */

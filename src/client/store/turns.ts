@@ -50,8 +50,8 @@ async function inTurn<Options extends CallOptions, T>(
   work: Work<Options, T>,
 ): Promise<T> {
   const { connection } = store;
-  if (!connection.keepsOrder) return work(store, options, () => undefined);
   const { order } = connection.router;
+  if (!connection.keepsOrder || order === undefined) return work(store, options, () => undefined);
   const turn = deferred<boolean>();
   const place = take(order, () => turn.resolve(true));
   const giveWay = (): void => order.end(place);

@@ -17,7 +17,7 @@ const KEPT_MS = 10_000;
 const ALL = '';
 const NO_PREVIOUS =
   'previous values of these keys are not logged; watch without them, or use a namespace that was ' +
-  'created with --previous or --ordered';
+  'created with --previous or --kind ordered';
 
 /** What the feed uses of the operations on the log. */
 interface FeedCallbacks {

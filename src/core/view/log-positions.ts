@@ -1,4 +1,4 @@
-import type { BucketId, Epoch, Key, Sequence, Version } from '../common/ids.js';
+import {type BucketId, type Epoch, type Key, type Sequence, type Version, MAX_EPOCH } from '../common/ids.js';
 import type { Change, Follow, KeyVersion, OrderedAnswer } from '../common/ordered.js';
 
 /** An answer to a `follow`, with the position that was asked for. */
@@ -39,7 +39,7 @@ export class LogPositions {
     for (const run of runs) {
       const [length = 0, sequence = 0, epoch = 0] = (RUN.exec(run) ?? []).slice(1).map(Number);
       const left = count - positions.all.length;
-      if (length === 0 || length > left || epoch === 0) return null;
+      if (length === 0 || length > left || epoch === 0 || epoch > MAX_EPOCH) return null;
       if (!Number.isSafeInteger(sequence)) return null;
       for (let at = 0; at < length; at += 1) positions.all.push({ sequence, epoch });
     }

@@ -92,10 +92,17 @@ export const LARGE_KEY = 'large';
 const GREED: readonly Attack[] = [
   (random) => {
     const key = Buffer.concat([Buffer.of(10, LARGE_KEY.length), Buffer.from(LARGE_KEY)]);
+    const { get, scan, watch } = KeyValueServiceService;
+    // An empty request scans all keys, and field 4 asks a watch for a snapshot of them.
+    const [{ path }, message] = random.pick([
+      [get, key],
+      [scan, Buffer.alloc(0)],
+      [watch, Buffer.of(32, 1)],
+    ] as const);
     const gets = Array.from({ length: random.whole(1, 700) }, (_, at) => {
       const stream = 2 * at + 1;
-      const head = headersOf(stream, KeyValueServiceService.get.path, 'application/grpc');
-      return Buffer.concat([head, body(random, stream, key)]);
+      const head = headersOf(stream, path, 'application/grpc');
+      return Buffer.concat([head, body(random, stream, message)]);
     });
     const window = random.pick([0, 65_535, 2 ** 31 - 1]);
     const open = windowUpdate(0, 2 ** 31 - 65_536);

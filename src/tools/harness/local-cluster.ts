@@ -190,6 +190,7 @@ export class LocalCluster {
     const { clientEnvironment, certsDir } = this.options;
     const identity = certsDir === undefined ? {} : { KVS_CERTS_DIR: certsDir };
     const env = environment({
+      KVS_URL: '',
       KVS_LEADER: this.leaderAddress,
       ...identity,
       ...clientEnvironment,

@@ -5,6 +5,7 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 
 import { Code } from '../../core/common/codes.js';
 import { WireError } from '../../wire/binary.js';
+import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { refusalOf } from '../checked.js';
 import type { HeaderFields } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
@@ -31,6 +32,8 @@ const MOST_RECEIVED = 2 * STREAM_LIMITS.outstandingBytes;
 
 /** Largest request of a call that streams only its answers, because it is kept with the call. */
 const KEPT_REQUEST_BYTES = 1024;
+/** That of a watch has keys and a token. It is counted as memory of the call. */
+const WATCH_REQUEST_BYTES = 128 * 1024;
 /** Memory of an open call. The first call of a connection is part of the connection's cost. */
 const CALL_BYTES = 4096;
 
@@ -95,6 +98,11 @@ export class StreamCall extends EventEmitter implements StreamOwner {
 
   get memory(): MemoryShare {
     return this.stream.memory;
+  }
+
+  /** True when the call has ended, by either side. */
+  get cancelled(): boolean {
+    return this.isOver;
   }
 
   getDeadline(): Date | number {
@@ -302,17 +310,27 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     });
   }
 
+  /** Counts the only request of the call. Ends the call and returns false if it is too large. */
+  private mayKeep(bytes: number): boolean {
+    if (bytes <= KEPT_REQUEST_BYTES) return true;
+    const isWatch = this.method.definition.path === KeyValueServiceService.watch.path;
+    const most = isWatch ? WATCH_REQUEST_BYTES : KEPT_REQUEST_BYTES;
+    if (bytes > most) {
+      const details = `the request has ${bytes} bytes, more than ${most}`;
+      this.fail({ code: status.RESOURCE_EXHAUSTED, details });
+    } else if (this.memory.take(bytes)) this.ownBytes += bytes;
+    else this.fail(serviceError(Code.Overloaded, NO_MEMORY));
+    return !this.isOver;
+  }
+
   private emitMessage(bytes: Buffer): void {
     const { definition, read } = this.method;
     if (!this.mayContinue()) return;
-    if (!definition.requestStream && bytes.length > KEPT_REQUEST_BYTES) {
-      const details = `the request has ${bytes.length} bytes, more than ${KEPT_REQUEST_BYTES}`;
-      this.fail({ code: status.RESOURCE_EXHAUSTED, details });
-      return;
-    }
+    if (!definition.requestStream && !this.mayKeep(bytes.length)) return;
     let message: unknown;
     try {
-      message = read(bytes);
+      // A kept request is copied, because a part of a chunk would keep the whole chunk in memory.
+      message = read(definition.requestStream ? bytes : Buffer.from(bytes));
     } catch (error) {
       if (error instanceof WireError) {
         this.fail(refusalOf(error));

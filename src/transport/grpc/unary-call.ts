@@ -7,6 +7,7 @@ import { WireError } from '../../wire/binary.js';
 import { refusalOf } from '../checked.js';
 import { HEAD_BYTES } from '../http2/frame.js';
 import type { HeaderFields } from '../http2/hpack.js';
+import type { MemoryShare } from '../http2/memory.js';
 import type { Stream, StreamOwner } from '../http2/stream.js';
 import { MESSAGE_BYTES, NO_MEMORY, OBJECT_BYTES } from '../limits.js';
 import { serviceError } from '../grpc-errors.js';
@@ -28,6 +29,8 @@ const LATE = { code: status.DEADLINE_EXCEEDED, details: 'the request did not arr
 export class UnaryCall implements StreamOwner {
   /** The decoded request, read by the handler. */
   request: unknown = null;
+  /** True when the client is gone, so a handler with many steps may stop. */
+  cancelled = false;
   // Parsed at once, because the fields may be large and are not kept.
   private readonly deadline: Date | number;
   private readonly encoding: string;
@@ -46,11 +49,15 @@ export class UnaryCall implements StreamOwner {
     fields: HeaderFields,
     readonly sender: Identity,
     /** Null: the client is not limited. */
-    private readonly quota: Quota | null = null,
+    readonly quota: Quota | null = null,
   ) {
     this.deadline = deadlineOf(fields);
     this.encoding = encodingOf(fields);
     this.count(OBJECT_BYTES);
+  }
+
+  get memory(): MemoryShare {
+    return this.stream.memory;
   }
 
   /** Returns Infinity if there is no deadline. */
@@ -84,6 +91,7 @@ export class UnaryCall implements StreamOwner {
   }
 
   onGone(): void {
+    this.cancelled = true;
     // An operation that has begun is carried out, and its end finishes the stream.
     if (!this.isServed || this.waiting !== null) {
       this.giveBack();

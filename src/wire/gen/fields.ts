@@ -404,6 +404,9 @@ export const FIELDS = {
   GetRequest: {
     key: [1, 'bytes'],
     confirm: [2, 'bool'],
+    namespace: [3, 'string'],
+    keysOnly: [4, 'bool'],
+    session: [5, 'string'],
   },
   GetResponse: {
     found: [1, 'bool'],
@@ -412,6 +415,8 @@ export const FIELDS = {
     epoch: [4, 'uint64'],
     bucket: [5, 'uint32'],
     server: [6, 'string'],
+    ttlMs: [7, 'uint64'],
+    session: [8, 'string'],
   },
   SetRequest: {
     key: [1, 'bytes'],
@@ -420,6 +425,9 @@ export const FIELDS = {
     ifVersion: [4, 'uint64'],
     client: [5, 'bytes'],
     clientSequence: [6, 'uint64'],
+    namespace: [7, 'string'],
+    ttlMs: [8, 'uint64'],
+    session: [9, 'string'],
   },
   SetResponse: {
     version: [1, 'uint64'],
@@ -427,6 +435,7 @@ export const FIELDS = {
     epoch: [3, 'uint64'],
     bucket: [4, 'uint32'],
     server: [5, 'string'],
+    session: [6, 'string'],
   },
   DeleteRequest: {
     key: [1, 'bytes'],
@@ -434,6 +443,8 @@ export const FIELDS = {
     ifVersion: [3, 'uint64'],
     client: [4, 'bytes'],
     clientSequence: [5, 'uint64'],
+    namespace: [6, 'string'],
+    session: [7, 'string'],
   },
   DeleteResponse: {
     deleted: [1, 'bool'],
@@ -442,24 +453,26 @@ export const FIELDS = {
     epoch: [4, 'uint64'],
     bucket: [5, 'uint32'],
     server: [6, 'string'],
+    session: [7, 'string'],
   },
   AddRequest: {
     key: [1, 'bytes'],
     amount: [2, 'sint64'],
     client: [3, 'bytes'],
     clientSequence: [4, 'uint64'],
+    namespace: [5, 'string'],
+    ttlIfNewMs: [6, 'uint64'],
   },
   AddResponse: {
     value: [1, 'sint64'],
     version: [2, 'uint64'],
-    epoch: [3, 'uint64'],
-    bucket: [4, 'uint32'],
-    server: [5, 'string'],
+    ttlMs: [3, 'uint64'],
   },
   SetRRequest: {
     writes: [1, 'Write', 'repeated'],
     client: [2, 'bytes'],
     clientSequence: [3, 'uint64'],
+    namespace: [4, 'string'],
   },
   SetRResponse: {
     txid: [1, 'string'],
@@ -469,10 +482,75 @@ export const FIELDS = {
   },
   GetRRequest: {
     keys: [1, 'bytes', 'repeated'],
+    namespace: [2, 'string'],
   },
   GetRResponse: {
     records: [1, 'Record', 'repeated'],
     epoch: [2, 'uint64'],
+  },
+  ExpireRequest: {
+    namespace: [1, 'string'],
+    key: [2, 'bytes'],
+    ttlMs: [3, 'uint64'],
+    persist: [4, 'bool'],
+    client: [5, 'bytes'],
+    clientSequence: [6, 'uint64'],
+  },
+  ExpireResponse: {
+    found: [1, 'bool'],
+  },
+  Range: {
+    prefix: [1, 'bytes'],
+    start: [2, 'bytes'],
+    end: [3, 'bytes'],
+    key: [4, 'bytes'],
+  },
+  ClearRequest: {
+    namespace: [1, 'string'],
+    range: [2, 'Range'],
+    all: [3, 'bool'],
+  },
+  ClearResponse: {
+    deleted: [1, 'uint64'],
+  },
+  CountRequest: {
+    namespace: [1, 'string'],
+    range: [2, 'Range'],
+  },
+  CountResponse: {
+    count: [1, 'uint64'],
+  },
+  ScanRequest: {
+    namespace: [1, 'string'],
+    range: [2, 'Range'],
+    limit: [3, 'uint32'],
+    reverse: [4, 'bool'],
+    keysOnly: [5, 'bool'],
+    cursor: [6, 'string'],
+  },
+  ScanResponse: {
+    records: [1, 'Record', 'repeated'],
+    cursor: [2, 'string'],
+  },
+  WatchRequest: {
+    namespace: [1, 'string'],
+    range: [2, 'Range'],
+    token: [3, 'string'],
+    snapshot: [4, 'bool'],
+    previous: [5, 'bool'],
+    progressMs: [6, 'uint32'],
+  },
+  KeyChange: {
+    key: [1, 'bytes'],
+    value: [2, 'bytes'],
+    version: [3, 'uint64'],
+    deleted: [4, 'bool'],
+    previous: [5, 'Record'],
+  },
+  WatchResponse: {
+    changes: [1, 'KeyChange', 'repeated'],
+    token: [2, 'string'],
+    more: [3, 'bool'],
   },
   GetServerViewRequest: {
   },
@@ -1237,6 +1315,11 @@ export const REQUESTS = {
   '/kvs.v1.KeyValueService/Add': 'AddRequest',
   '/kvs.v1.KeyValueService/SetR': 'SetRRequest',
   '/kvs.v1.KeyValueService/GetR': 'GetRRequest',
+  '/kvs.v1.KeyValueService/Expire': 'ExpireRequest',
+  '/kvs.v1.KeyValueService/Clear': 'ClearRequest',
+  '/kvs.v1.KeyValueService/Count': 'CountRequest',
+  '/kvs.v1.KeyValueService/Scan': 'ScanRequest',
+  '/kvs.v1.KeyValueService/Watch': 'WatchRequest',
   '/kvs.v1.KeyValueService/GetServerView': 'GetServerViewRequest',
   '/kvs.v1.LeaderService/Register': 'RegisterRequest',
   '/kvs.v1.LeaderService/Heartbeat': 'HeartbeatRequest',

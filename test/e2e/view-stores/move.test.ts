@@ -31,7 +31,7 @@ describeWith('etcd')('the view of a cluster under load', () => {
     const create = async (name: string): Promise<void> => {
       await cluster.settled(2);
       expect(
-        await cluster.client(['--timeout', '30s', 'namespace', 'create', name, '--mode', 'strong']),
+        await cluster.client(['--timeout', '30s', 'namespace', 'create', name]),
       ).toMatchObject({ code: 0 });
     };
     const shared = ['--view-store', etcd.url()];

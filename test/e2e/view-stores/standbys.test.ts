@@ -139,7 +139,7 @@ describeWith('etcd')('standby view leaders', () => {
     // One machine dies, with a server and the active view leader.
     active = await successorOf(null, 3);
     await Promise.all([active.kill(), servers[0]!.kill()]);
-    await run('--leader', name, 'namespace', 'create', 'one', '--mode', 'strong');
+    await run('--leader', name, 'namespace', 'create', 'one');
     await load.continues();
     servers[0]!.spawn();
     await cluster.restartLeader(active);
@@ -151,7 +151,7 @@ describeWith('etcd')('standby view leaders', () => {
     for (const daemon of [active, servers[1]!]) daemon.signal('SIGSTOP');
     await load.continues();
     await successorOf(active, 2);
-    await run('--server', servers[2]!.listen, 'namespace', 'create', 'two', '--mode', 'causal');
+    await run('--server', servers[2]!.listen, 'namespace', 'create', 'two', '--kind', 'causal');
     for (const daemon of [active, servers[1]!]) daemon.signal('SIGCONT');
     await cluster.settled(4);
 

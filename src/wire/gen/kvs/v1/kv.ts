@@ -12,8 +12,10 @@ import {
   Client,
   type ClientDuplexStream,
   type ClientOptions,
+  type ClientReadableStream,
   type ClientUnaryCall,
   type handleBidiStreamingCall,
+  type handleServerStreamingCall,
   type handleUnaryCall,
   makeGenericClientConstructor,
   type Metadata,
@@ -150,7 +152,7 @@ export enum ResultCode {
   RESULT_CODE_STALE_CLOCK = 60,
 }
 
-/** One key of a setr. It is a hashed key: ordered namespaces have transactions of their own. */
+/** One key of a setr. In an Operation it is a hashed key: ordered namespaces have transactions. */
 export interface Write {
   key: Buffer;
   value: Buffer;
@@ -158,8 +160,8 @@ export interface Write {
   condition: ConditionKind;
   ifVersion: number;
   /**
-   * Time to live of the value, in milliseconds. 0: the default of the namespace. Ten
-   * years plus 1 ms: the value keeps the expiry of the value that it replaces.
+   * Time to live of the value, in milliseconds. 0: the default of the namespace. In an Operation,
+   * ten years plus 1 ms: the value keeps the expiry of the value that it replaces.
    */
   ttlMs: number;
 }
@@ -357,6 +359,14 @@ export interface GetRequest {
   key: Buffer;
   /** Makes the read independent of clocks: every other replica confirms the primary first. */
   confirm: boolean;
+  namespace: string;
+  /** The response has an empty value. */
+  keysOnly: boolean;
+  /**
+   * In a causal namespace: `session` of the previous response, or empty to begin a session. Absent:
+   * the call is independent of others.
+   */
+  session?: string | undefined;
 }
 
 export interface GetResponse {
@@ -367,6 +377,10 @@ export interface GetResponse {
   bucket: number;
   /** Address of the server that holds the key. */
   server: string;
+  /** Time until the key expires, in milliseconds. 0: it does not expire. */
+  ttlMs: number;
+  /** The state of the session, if the request had one. */
+  session: string;
 }
 
 export interface SetRequest {
@@ -377,10 +391,18 @@ export interface SetRequest {
   /**
    * Optional idempotency key: 16 bytes and a number that make retries of this request take effect
    * at most once. The number grows with each write. The results of a client's newest 8,192 writes
-   * are kept.
+   * are kept. A causal namespace keeps no results, and refuses it.
    */
   client: Buffer;
   clientSequence: number;
+  namespace: string;
+  /** Time to live, in milliseconds. 0: the default of the namespace. */
+  ttlMs: number;
+  /**
+   * In a causal namespace: `session` of the previous response, or empty to begin a session. Absent:
+   * the call is independent of others.
+   */
+  session?: string | undefined;
 }
 
 export interface SetResponse {
@@ -389,6 +411,8 @@ export interface SetResponse {
   epoch: number;
   bucket: number;
   server: string;
+  /** The state of the session, if the request had one. */
+  session: string;
 }
 
 export interface DeleteRequest {
@@ -397,6 +421,12 @@ export interface DeleteRequest {
   ifVersion: number;
   client: Buffer;
   clientSequence: number;
+  namespace: string;
+  /**
+   * In a causal namespace: `session` of the previous response, or empty to begin a session. Absent:
+   * the call is independent of others.
+   */
+  session?: string | undefined;
 }
 
 export interface DeleteResponse {
@@ -406,6 +436,8 @@ export interface DeleteResponse {
   epoch: number;
   bucket: number;
   server: string;
+  /** The state of the session, if the request had one. */
+  session: string;
 }
 
 export interface AddRequest {
@@ -414,21 +446,27 @@ export interface AddRequest {
   amount: number;
   client: Buffer;
   clientSequence: number;
+  namespace: string;
+  /**
+   * Time to live if the call creates the key, in milliseconds. 0: the default of the namespace. An
+   * existing key keeps its expiry.
+   */
+  ttlIfNewMs: number;
 }
 
 export interface AddResponse {
   /** The sum. */
   value: number;
   version: number;
-  epoch: number;
-  bucket: number;
-  server: string;
+  /** Time until the key expires, in milliseconds. 0: it does not expire. */
+  ttlMs: number;
 }
 
 export interface SetRRequest {
   writes: Write[];
   client: Buffer;
   clientSequence: number;
+  namespace: string;
 }
 
 export interface SetRResponse {
@@ -440,12 +478,124 @@ export interface SetRResponse {
 
 export interface GetRRequest {
   keys: Buffer[];
+  namespace: string;
 }
 
 export interface GetRResponse {
   /** Records of the keys that exist. */
   records: Record[];
   epoch: number;
+}
+
+export interface ExpireRequest {
+  namespace: string;
+  key: Buffer;
+  /** The key expires after this time, in milliseconds. Needed unless `persist` is set. */
+  ttlMs: number;
+  /** The key does not expire. */
+  persist: boolean;
+  client: Buffer;
+  clientSequence: number;
+}
+
+export interface ExpireResponse {
+  /** False if the key does not exist. Otherwise it has got a new version. */
+  found: boolean;
+}
+
+/**
+ * The keys that begin with `prefix`, those from `start` on and before `end`, or one `key`. The three
+ * forms exclude each other. Keys are compared as bytes. An empty or absent range has all keys.
+ */
+export interface Range {
+  prefix: Buffer;
+  start: Buffer;
+  /** Empty: up to the last key. */
+  end: Buffer;
+  key: Buffer;
+}
+
+export interface ClearRequest {
+  namespace: string;
+  /** Must have a bound, unless `all` is set. */
+  range:
+    | Range
+    | undefined;
+  /** Deletes all keys of the namespace. */
+  all: boolean;
+}
+
+export interface ClearResponse {
+  /** Number of keys that were deleted. */
+  deleted: number;
+}
+
+export interface CountRequest {
+  namespace: string;
+  range: Range | undefined;
+}
+
+export interface CountResponse {
+  count: number;
+}
+
+export interface ScanRequest {
+  namespace: string;
+  range:
+    | Range
+    | undefined;
+  /** Most records of the page. 0, or more than 1,024: 1,024. A page also ends after 1 MiB. */
+  limit: number;
+  /** From the last key to the first one. */
+  reverse: boolean;
+  /** The records have empty values. */
+  keysOnly: boolean;
+  /** `cursor` of the previous page, whose request had the same range and direction. */
+  cursor: string;
+}
+
+export interface ScanResponse {
+  /** In an ordered namespace, all pages are read at one revision, and have no `ttl_ms`. */
+  records: Record[];
+  /** Requests the next page, from any server. Empty: the range has no more records. */
+  cursor: string;
+}
+
+export interface WatchRequest {
+  namespace: string;
+  range:
+    | Range
+    | undefined;
+  /** Continues after the message with this `token`, on any server. Empty: begins now. */
+  token: string;
+  /** Sends the present keys first, and then a message with the first token. Excludes `token`. */
+  snapshot: boolean;
+  /** Adds `previous` to changes. A hashed namespace must have been created with `--previous`. */
+  previous: boolean;
+  /**
+   * Also sends tokens while nothing changes, at least at this interval in milliseconds. Less than
+   * 100 counts as 100. 0: never.
+   */
+  progressMs: number;
+}
+
+/** A key that was written, or one that was deleted or has expired. */
+export interface KeyChange {
+  key: Buffer;
+  value: Buffer;
+  version: number;
+  deleted: boolean;
+  /** What the change replaced, if the watch asked for it and the key existed. Its key is empty. */
+  previous: Record | undefined;
+}
+
+export interface WatchResponse {
+  /** Changes that were committed together on one group of servers, or keys of the snapshot. */
+  changes: KeyChange[];
+  /** A watch that continues here misses nothing. Empty until a snapshot is complete, and with `more`. */
+  token: string;
+  /** True if the changes were cut after 1 MiB, and continue in the next message. */
+  more: boolean;
 }
 
 export interface GetServerViewRequest {
@@ -1805,7 +1955,7 @@ export const ExchangeResponse: MessageFns<ExchangeResponse> = {
 };
 
 function createBaseGetRequest(): GetRequest {
-  return { key: Buffer.alloc(0), confirm: false };
+  return { key: Buffer.alloc(0), confirm: false, namespace: "", keysOnly: false, session: undefined };
 }
 
 export const GetRequest: MessageFns<GetRequest> = {
@@ -1815,6 +1965,15 @@ export const GetRequest: MessageFns<GetRequest> = {
     }
     if (message.confirm !== false) {
       writer.uint32(16).bool(message.confirm);
+    }
+    if (message.namespace !== "") {
+      writer.uint32(26).string(message.namespace);
+    }
+    if (message.keysOnly !== false) {
+      writer.uint32(32).bool(message.keysOnly);
+    }
+    if (message.session !== undefined) {
+      writer.uint32(42).string(message.session);
     }
     return writer;
   },
@@ -1848,6 +2007,30 @@ export const GetRequest: MessageFns<GetRequest> = {
             message.confirm = reader.bool();
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.keysOnly = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.session = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1867,12 +2050,15 @@ export const GetRequest: MessageFns<GetRequest> = {
     const message = createBaseGetRequest();
     message.key = object.key ?? Buffer.alloc(0);
     message.confirm = object.confirm ?? false;
+    message.namespace = object.namespace ?? "";
+    message.keysOnly = object.keysOnly ?? false;
+    message.session = object.session ?? undefined;
     return message;
   },
 };
 
 function createBaseGetResponse(): GetResponse {
-  return { found: false, value: Buffer.alloc(0), version: 0, epoch: 0, bucket: 0, server: "" };
+  return { found: false, value: Buffer.alloc(0), version: 0, epoch: 0, bucket: 0, server: "", ttlMs: 0, session: "" };
 }
 
 export const GetResponse: MessageFns<GetResponse> = {
@@ -1894,6 +2080,12 @@ export const GetResponse: MessageFns<GetResponse> = {
     }
     if (message.server !== "") {
       writer.uint32(50).string(message.server);
+    }
+    if (message.ttlMs !== 0) {
+      writer.uint32(56).uint64(message.ttlMs);
+    }
+    if (message.session !== "") {
+      writer.uint32(66).string(message.session);
     }
     return writer;
   },
@@ -1959,6 +2151,22 @@ export const GetResponse: MessageFns<GetResponse> = {
             message.server = reader.string();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.ttlMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.session = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1982,6 +2190,8 @@ export const GetResponse: MessageFns<GetResponse> = {
     message.epoch = object.epoch ?? 0;
     message.bucket = object.bucket ?? 0;
     message.server = object.server ?? "";
+    message.ttlMs = object.ttlMs ?? 0;
+    message.session = object.session ?? "";
     return message;
   },
 };
@@ -1994,6 +2204,9 @@ function createBaseSetRequest(): SetRequest {
     ifVersion: 0,
     client: Buffer.alloc(0),
     clientSequence: 0,
+    namespace: "",
+    ttlMs: 0,
+    session: undefined,
   };
 }
 
@@ -2016,6 +2229,15 @@ export const SetRequest: MessageFns<SetRequest> = {
     }
     if (message.clientSequence !== 0) {
       writer.uint32(48).uint64(message.clientSequence);
+    }
+    if (message.namespace !== "") {
+      writer.uint32(58).string(message.namespace);
+    }
+    if (message.ttlMs !== 0) {
+      writer.uint32(64).uint64(message.ttlMs);
+    }
+    if (message.session !== undefined) {
+      writer.uint32(74).string(message.session);
     }
     return writer;
   },
@@ -2081,6 +2303,30 @@ export const SetRequest: MessageFns<SetRequest> = {
             message.clientSequence = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.ttlMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.session = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2104,12 +2350,15 @@ export const SetRequest: MessageFns<SetRequest> = {
     message.ifVersion = object.ifVersion ?? 0;
     message.client = object.client ?? Buffer.alloc(0);
     message.clientSequence = object.clientSequence ?? 0;
+    message.namespace = object.namespace ?? "";
+    message.ttlMs = object.ttlMs ?? 0;
+    message.session = object.session ?? undefined;
     return message;
   },
 };
 
 function createBaseSetResponse(): SetResponse {
-  return { version: 0, previous: 0, epoch: 0, bucket: 0, server: "" };
+  return { version: 0, previous: 0, epoch: 0, bucket: 0, server: "", session: "" };
 }
 
 export const SetResponse: MessageFns<SetResponse> = {
@@ -2128,6 +2377,9 @@ export const SetResponse: MessageFns<SetResponse> = {
     }
     if (message.server !== "") {
       writer.uint32(42).string(message.server);
+    }
+    if (message.session !== "") {
+      writer.uint32(50).string(message.session);
     }
     return writer;
   },
@@ -2185,6 +2437,14 @@ export const SetResponse: MessageFns<SetResponse> = {
             message.server = reader.string();
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.session = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2207,12 +2467,21 @@ export const SetResponse: MessageFns<SetResponse> = {
     message.epoch = object.epoch ?? 0;
     message.bucket = object.bucket ?? 0;
     message.server = object.server ?? "";
+    message.session = object.session ?? "";
     return message;
   },
 };
 
 function createBaseDeleteRequest(): DeleteRequest {
-  return { key: Buffer.alloc(0), condition: 0, ifVersion: 0, client: Buffer.alloc(0), clientSequence: 0 };
+  return {
+    key: Buffer.alloc(0),
+    condition: 0,
+    ifVersion: 0,
+    client: Buffer.alloc(0),
+    clientSequence: 0,
+    namespace: "",
+    session: undefined,
+  };
 }
 
 export const DeleteRequest: MessageFns<DeleteRequest> = {
@@ -2231,6 +2500,12 @@ export const DeleteRequest: MessageFns<DeleteRequest> = {
     }
     if (message.clientSequence !== 0) {
       writer.uint32(40).uint64(message.clientSequence);
+    }
+    if (message.namespace !== "") {
+      writer.uint32(50).string(message.namespace);
+    }
+    if (message.session !== undefined) {
+      writer.uint32(58).string(message.session);
     }
     return writer;
   },
@@ -2288,6 +2563,22 @@ export const DeleteRequest: MessageFns<DeleteRequest> = {
             message.clientSequence = longToNumber(reader.uint64());
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.session = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2310,12 +2601,14 @@ export const DeleteRequest: MessageFns<DeleteRequest> = {
     message.ifVersion = object.ifVersion ?? 0;
     message.client = object.client ?? Buffer.alloc(0);
     message.clientSequence = object.clientSequence ?? 0;
+    message.namespace = object.namespace ?? "";
+    message.session = object.session ?? undefined;
     return message;
   },
 };
 
 function createBaseDeleteResponse(): DeleteResponse {
-  return { deleted: false, version: 0, previous: 0, epoch: 0, bucket: 0, server: "" };
+  return { deleted: false, version: 0, previous: 0, epoch: 0, bucket: 0, server: "", session: "" };
 }
 
 export const DeleteResponse: MessageFns<DeleteResponse> = {
@@ -2337,6 +2630,9 @@ export const DeleteResponse: MessageFns<DeleteResponse> = {
     }
     if (message.server !== "") {
       writer.uint32(50).string(message.server);
+    }
+    if (message.session !== "") {
+      writer.uint32(58).string(message.session);
     }
     return writer;
   },
@@ -2402,6 +2698,14 @@ export const DeleteResponse: MessageFns<DeleteResponse> = {
             message.server = reader.string();
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.session = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2425,12 +2729,13 @@ export const DeleteResponse: MessageFns<DeleteResponse> = {
     message.epoch = object.epoch ?? 0;
     message.bucket = object.bucket ?? 0;
     message.server = object.server ?? "";
+    message.session = object.session ?? "";
     return message;
   },
 };
 
 function createBaseAddRequest(): AddRequest {
-  return { key: Buffer.alloc(0), amount: 0, client: Buffer.alloc(0), clientSequence: 0 };
+  return { key: Buffer.alloc(0), amount: 0, client: Buffer.alloc(0), clientSequence: 0, namespace: "", ttlIfNewMs: 0 };
 }
 
 export const AddRequest: MessageFns<AddRequest> = {
@@ -2446,6 +2751,12 @@ export const AddRequest: MessageFns<AddRequest> = {
     }
     if (message.clientSequence !== 0) {
       writer.uint32(32).uint64(message.clientSequence);
+    }
+    if (message.namespace !== "") {
+      writer.uint32(42).string(message.namespace);
+    }
+    if (message.ttlIfNewMs !== 0) {
+      writer.uint32(48).uint64(message.ttlIfNewMs);
     }
     return writer;
   },
@@ -2495,6 +2806,22 @@ export const AddRequest: MessageFns<AddRequest> = {
             message.clientSequence = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.ttlIfNewMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2516,12 +2843,14 @@ export const AddRequest: MessageFns<AddRequest> = {
     message.amount = object.amount ?? 0;
     message.client = object.client ?? Buffer.alloc(0);
     message.clientSequence = object.clientSequence ?? 0;
+    message.namespace = object.namespace ?? "";
+    message.ttlIfNewMs = object.ttlIfNewMs ?? 0;
     return message;
   },
 };
 
 function createBaseAddResponse(): AddResponse {
-  return { value: 0, version: 0, epoch: 0, bucket: 0, server: "" };
+  return { value: 0, version: 0, ttlMs: 0 };
 }
 
 export const AddResponse: MessageFns<AddResponse> = {
@@ -2532,14 +2861,8 @@ export const AddResponse: MessageFns<AddResponse> = {
     if (message.version !== 0) {
       writer.uint32(16).uint64(message.version);
     }
-    if (message.epoch !== 0) {
-      writer.uint32(24).uint64(message.epoch);
-    }
-    if (message.bucket !== 0) {
-      writer.uint32(32).uint32(message.bucket);
-    }
-    if (message.server !== "") {
-      writer.uint32(42).string(message.server);
+    if (message.ttlMs !== 0) {
+      writer.uint32(24).uint64(message.ttlMs);
     }
     return writer;
   },
@@ -2578,23 +2901,7 @@ export const AddResponse: MessageFns<AddResponse> = {
               break;
             }
 
-            message.epoch = longToNumber(reader.uint64());
-            continue;
-          }
-          case 4: {
-            if (tag !== 32) {
-              break;
-            }
-
-            message.bucket = reader.uint32();
-            continue;
-          }
-          case 5: {
-            if (tag !== 42) {
-              break;
-            }
-
-            message.server = reader.string();
+            message.ttlMs = longToNumber(reader.uint64());
             continue;
           }
         }
@@ -2616,15 +2923,13 @@ export const AddResponse: MessageFns<AddResponse> = {
     const message = createBaseAddResponse();
     message.value = object.value ?? 0;
     message.version = object.version ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.bucket = object.bucket ?? 0;
-    message.server = object.server ?? "";
+    message.ttlMs = object.ttlMs ?? 0;
     return message;
   },
 };
 
 function createBaseSetRRequest(): SetRRequest {
-  return { writes: [], client: Buffer.alloc(0), clientSequence: 0 };
+  return { writes: [], client: Buffer.alloc(0), clientSequence: 0, namespace: "" };
 }
 
 export const SetRRequest: MessageFns<SetRRequest> = {
@@ -2637,6 +2942,9 @@ export const SetRRequest: MessageFns<SetRRequest> = {
     }
     if (message.clientSequence !== 0) {
       writer.uint32(24).uint64(message.clientSequence);
+    }
+    if (message.namespace !== "") {
+      writer.uint32(34).string(message.namespace);
     }
     return writer;
   },
@@ -2678,6 +2986,14 @@ export const SetRRequest: MessageFns<SetRRequest> = {
             message.clientSequence = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2698,6 +3014,7 @@ export const SetRRequest: MessageFns<SetRRequest> = {
     message.writes = object.writes?.map((e) => Write.fromPartial(e)) || [];
     message.client = object.client ?? Buffer.alloc(0);
     message.clientSequence = object.clientSequence ?? 0;
+    message.namespace = object.namespace ?? "";
     return message;
   },
 };
@@ -2794,13 +3111,16 @@ export const SetRResponse: MessageFns<SetRResponse> = {
 };
 
 function createBaseGetRRequest(): GetRRequest {
-  return { keys: [] };
+  return { keys: [], namespace: "" };
 }
 
 export const GetRRequest: MessageFns<GetRRequest> = {
   encode(message: GetRRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.keys) {
       writer.uint32(10).bytes(v!);
+    }
+    if (message.namespace !== "") {
+      writer.uint32(18).string(message.namespace);
     }
     return writer;
   },
@@ -2826,6 +3146,14 @@ export const GetRRequest: MessageFns<GetRRequest> = {
             message.keys.push(Buffer.from(reader.bytes()));
             continue;
           }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2844,6 +3172,7 @@ export const GetRRequest: MessageFns<GetRRequest> = {
   fromPartial(object: DeepPartial<GetRRequest>): GetRRequest {
     const message = createBaseGetRRequest();
     message.keys = object.keys?.map((e) => e) || [];
+    message.namespace = object.namespace ?? "";
     return message;
   },
 };
@@ -2911,6 +3240,1004 @@ export const GetRResponse: MessageFns<GetRResponse> = {
     const message = createBaseGetRResponse();
     message.records = object.records?.map((e) => Record.fromPartial(e)) || [];
     message.epoch = object.epoch ?? 0;
+    return message;
+  },
+};
+
+function createBaseExpireRequest(): ExpireRequest {
+  return { namespace: "", key: Buffer.alloc(0), ttlMs: 0, persist: false, client: Buffer.alloc(0), clientSequence: 0 };
+}
+
+export const ExpireRequest: MessageFns<ExpireRequest> = {
+  encode(message: ExpireRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.namespace !== "") {
+      writer.uint32(10).string(message.namespace);
+    }
+    if (message.key.length !== 0) {
+      writer.uint32(18).bytes(message.key);
+    }
+    if (message.ttlMs !== 0) {
+      writer.uint32(24).uint64(message.ttlMs);
+    }
+    if (message.persist !== false) {
+      writer.uint32(32).bool(message.persist);
+    }
+    if (message.client.length !== 0) {
+      writer.uint32(42).bytes(message.client);
+    }
+    if (message.clientSequence !== 0) {
+      writer.uint32(48).uint64(message.clientSequence);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ExpireRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseExpireRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.ttlMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.persist = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.client = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.clientSequence = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ExpireRequest>): ExpireRequest {
+    return ExpireRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ExpireRequest>): ExpireRequest {
+    const message = createBaseExpireRequest();
+    message.namespace = object.namespace ?? "";
+    message.key = object.key ?? Buffer.alloc(0);
+    message.ttlMs = object.ttlMs ?? 0;
+    message.persist = object.persist ?? false;
+    message.client = object.client ?? Buffer.alloc(0);
+    message.clientSequence = object.clientSequence ?? 0;
+    return message;
+  },
+};
+
+function createBaseExpireResponse(): ExpireResponse {
+  return { found: false };
+}
+
+export const ExpireResponse: MessageFns<ExpireResponse> = {
+  encode(message: ExpireResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.found !== false) {
+      writer.uint32(8).bool(message.found);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ExpireResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseExpireResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.found = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ExpireResponse>): ExpireResponse {
+    return ExpireResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ExpireResponse>): ExpireResponse {
+    const message = createBaseExpireResponse();
+    message.found = object.found ?? false;
+    return message;
+  },
+};
+
+function createBaseRange(): Range {
+  return { prefix: Buffer.alloc(0), start: Buffer.alloc(0), end: Buffer.alloc(0), key: Buffer.alloc(0) };
+}
+
+export const Range: MessageFns<Range> = {
+  encode(message: Range, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.prefix.length !== 0) {
+      writer.uint32(10).bytes(message.prefix);
+    }
+    if (message.start.length !== 0) {
+      writer.uint32(18).bytes(message.start);
+    }
+    if (message.end.length !== 0) {
+      writer.uint32(26).bytes(message.end);
+    }
+    if (message.key.length !== 0) {
+      writer.uint32(34).bytes(message.key);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Range {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.prefix = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.start = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.end = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Range>): Range {
+    return Range.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Range>): Range {
+    const message = createBaseRange();
+    message.prefix = object.prefix ?? Buffer.alloc(0);
+    message.start = object.start ?? Buffer.alloc(0);
+    message.end = object.end ?? Buffer.alloc(0);
+    message.key = object.key ?? Buffer.alloc(0);
+    return message;
+  },
+};
+
+function createBaseClearRequest(): ClearRequest {
+  return { namespace: "", range: undefined, all: false };
+}
+
+export const ClearRequest: MessageFns<ClearRequest> = {
+  encode(message: ClearRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.namespace !== "") {
+      writer.uint32(10).string(message.namespace);
+    }
+    if (message.range !== undefined) {
+      Range.encode(message.range, writer.uint32(18).fork()).join();
+    }
+    if (message.all !== false) {
+      writer.uint32(24).bool(message.all);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ClearRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseClearRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.range = Range.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.all = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ClearRequest>): ClearRequest {
+    return ClearRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ClearRequest>): ClearRequest {
+    const message = createBaseClearRequest();
+    message.namespace = object.namespace ?? "";
+    message.range = (object.range !== undefined && object.range !== null) ? Range.fromPartial(object.range) : undefined;
+    message.all = object.all ?? false;
+    return message;
+  },
+};
+
+function createBaseClearResponse(): ClearResponse {
+  return { deleted: 0 };
+}
+
+export const ClearResponse: MessageFns<ClearResponse> = {
+  encode(message: ClearResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.deleted !== 0) {
+      writer.uint32(8).uint64(message.deleted);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ClearResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseClearResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.deleted = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ClearResponse>): ClearResponse {
+    return ClearResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ClearResponse>): ClearResponse {
+    const message = createBaseClearResponse();
+    message.deleted = object.deleted ?? 0;
+    return message;
+  },
+};
+
+function createBaseCountRequest(): CountRequest {
+  return { namespace: "", range: undefined };
+}
+
+export const CountRequest: MessageFns<CountRequest> = {
+  encode(message: CountRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.namespace !== "") {
+      writer.uint32(10).string(message.namespace);
+    }
+    if (message.range !== undefined) {
+      Range.encode(message.range, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CountRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCountRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.range = Range.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CountRequest>): CountRequest {
+    return CountRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CountRequest>): CountRequest {
+    const message = createBaseCountRequest();
+    message.namespace = object.namespace ?? "";
+    message.range = (object.range !== undefined && object.range !== null) ? Range.fromPartial(object.range) : undefined;
+    return message;
+  },
+};
+
+function createBaseCountResponse(): CountResponse {
+  return { count: 0 };
+}
+
+export const CountResponse: MessageFns<CountResponse> = {
+  encode(message: CountResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.count !== 0) {
+      writer.uint32(8).uint64(message.count);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CountResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCountResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.count = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CountResponse>): CountResponse {
+    return CountResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CountResponse>): CountResponse {
+    const message = createBaseCountResponse();
+    message.count = object.count ?? 0;
+    return message;
+  },
+};
+
+function createBaseScanRequest(): ScanRequest {
+  return { namespace: "", range: undefined, limit: 0, reverse: false, keysOnly: false, cursor: "" };
+}
+
+export const ScanRequest: MessageFns<ScanRequest> = {
+  encode(message: ScanRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.namespace !== "") {
+      writer.uint32(10).string(message.namespace);
+    }
+    if (message.range !== undefined) {
+      Range.encode(message.range, writer.uint32(18).fork()).join();
+    }
+    if (message.limit !== 0) {
+      writer.uint32(24).uint32(message.limit);
+    }
+    if (message.reverse !== false) {
+      writer.uint32(32).bool(message.reverse);
+    }
+    if (message.keysOnly !== false) {
+      writer.uint32(40).bool(message.keysOnly);
+    }
+    if (message.cursor !== "") {
+      writer.uint32(50).string(message.cursor);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ScanRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseScanRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.range = Range.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.limit = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.reverse = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.keysOnly = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.cursor = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ScanRequest>): ScanRequest {
+    return ScanRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ScanRequest>): ScanRequest {
+    const message = createBaseScanRequest();
+    message.namespace = object.namespace ?? "";
+    message.range = (object.range !== undefined && object.range !== null) ? Range.fromPartial(object.range) : undefined;
+    message.limit = object.limit ?? 0;
+    message.reverse = object.reverse ?? false;
+    message.keysOnly = object.keysOnly ?? false;
+    message.cursor = object.cursor ?? "";
+    return message;
+  },
+};
+
+function createBaseScanResponse(): ScanResponse {
+  return { records: [], cursor: "" };
+}
+
+export const ScanResponse: MessageFns<ScanResponse> = {
+  encode(message: ScanResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.records) {
+      Record.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.cursor !== "") {
+      writer.uint32(18).string(message.cursor);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ScanResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseScanResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.records.push(Record.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.cursor = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ScanResponse>): ScanResponse {
+    return ScanResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ScanResponse>): ScanResponse {
+    const message = createBaseScanResponse();
+    message.records = object.records?.map((e) => Record.fromPartial(e)) || [];
+    message.cursor = object.cursor ?? "";
+    return message;
+  },
+};
+
+function createBaseWatchRequest(): WatchRequest {
+  return { namespace: "", range: undefined, token: "", snapshot: false, previous: false, progressMs: 0 };
+}
+
+export const WatchRequest: MessageFns<WatchRequest> = {
+  encode(message: WatchRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.namespace !== "") {
+      writer.uint32(10).string(message.namespace);
+    }
+    if (message.range !== undefined) {
+      Range.encode(message.range, writer.uint32(18).fork()).join();
+    }
+    if (message.token !== "") {
+      writer.uint32(26).string(message.token);
+    }
+    if (message.snapshot !== false) {
+      writer.uint32(32).bool(message.snapshot);
+    }
+    if (message.previous !== false) {
+      writer.uint32(40).bool(message.previous);
+    }
+    if (message.progressMs !== 0) {
+      writer.uint32(48).uint32(message.progressMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): WatchRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWatchRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.range = Range.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.token = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.snapshot = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.previous = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.progressMs = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<WatchRequest>): WatchRequest {
+    return WatchRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<WatchRequest>): WatchRequest {
+    const message = createBaseWatchRequest();
+    message.namespace = object.namespace ?? "";
+    message.range = (object.range !== undefined && object.range !== null) ? Range.fromPartial(object.range) : undefined;
+    message.token = object.token ?? "";
+    message.snapshot = object.snapshot ?? false;
+    message.previous = object.previous ?? false;
+    message.progressMs = object.progressMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseKeyChange(): KeyChange {
+  return { key: Buffer.alloc(0), value: Buffer.alloc(0), version: 0, deleted: false, previous: undefined };
+}
+
+export const KeyChange: MessageFns<KeyChange> = {
+  encode(message: KeyChange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key.length !== 0) {
+      writer.uint32(10).bytes(message.key);
+    }
+    if (message.value.length !== 0) {
+      writer.uint32(18).bytes(message.value);
+    }
+    if (message.version !== 0) {
+      writer.uint32(24).uint64(message.version);
+    }
+    if (message.deleted !== false) {
+      writer.uint32(32).bool(message.deleted);
+    }
+    if (message.previous !== undefined) {
+      Record.encode(message.previous, writer.uint32(42).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): KeyChange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseKeyChange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.value = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.version = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.deleted = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.previous = Record.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<KeyChange>): KeyChange {
+    return KeyChange.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<KeyChange>): KeyChange {
+    const message = createBaseKeyChange();
+    message.key = object.key ?? Buffer.alloc(0);
+    message.value = object.value ?? Buffer.alloc(0);
+    message.version = object.version ?? 0;
+    message.deleted = object.deleted ?? false;
+    message.previous = (object.previous !== undefined && object.previous !== null)
+      ? Record.fromPartial(object.previous)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseWatchResponse(): WatchResponse {
+  return { changes: [], token: "", more: false };
+}
+
+export const WatchResponse: MessageFns<WatchResponse> = {
+  encode(message: WatchResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.changes) {
+      KeyChange.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.token !== "") {
+      writer.uint32(18).string(message.token);
+    }
+    if (message.more !== false) {
+      writer.uint32(24).bool(message.more);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): WatchResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseWatchResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.changes.push(KeyChange.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.token = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.more = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<WatchResponse>): WatchResponse {
+    return WatchResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<WatchResponse>): WatchResponse {
+    const message = createBaseWatchResponse();
+    message.changes = object.changes?.map((e) => KeyChange.fromPartial(e)) || [];
+    message.token = object.token ?? "";
+    message.more = object.more ?? false;
     return message;
   },
 };
@@ -3016,6 +4343,10 @@ export const GetServerViewResponse: MessageFns<GetServerViewResponse> = {
 /**
  * Reads and writes keys. Any server accepts any request and forwards it to the primary of the key.
  * The response names the server that holds the key.
+ *
+ * Programs with generated stubs use the methods from Get to Watch: see docs/grpc.md. `namespace` in
+ * their requests is the name of a namespace of any kind; empty: `default`. A refusal has its stable
+ * name in the trailing metadata `kvs-code`. A causal namespace has Get, Set, Delete, Count and Scan.
  */
 export type KeyValueServiceService = typeof KeyValueServiceService;
 export const KeyValueServiceService = {
@@ -3029,7 +4360,7 @@ export const KeyValueServiceService = {
     responseSerialize: (value: ExchangeResponse): Buffer => Buffer.from(ExchangeResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ExchangeResponse => ExchangeResponse.decode(value),
   },
-  /** Reads one key. This and the following unary calls are simpler to use than Exchange. */
+  /** Reads one key. */
   get: {
     path: "/kvs.v1.KeyValueService/Get" as const,
     requestStream: false as const,
@@ -3087,6 +4418,62 @@ export const KeyValueServiceService = {
     responseSerialize: (value: GetRResponse): Buffer => Buffer.from(GetRResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetRResponse => GetRResponse.decode(value),
   },
+  /** Replaces or removes the time to live of a key, and keeps its value. */
+  expire: {
+    path: "/kvs.v1.KeyValueService/Expire" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ExpireRequest): Buffer => Buffer.from(ExpireRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ExpireRequest => ExpireRequest.decode(value),
+    responseSerialize: (value: ExpireResponse): Buffer => Buffer.from(ExpireResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ExpireResponse => ExpireResponse.decode(value),
+  },
+  /**
+   * Deletes the keys of a range, however many they are. It is not atomic: after OUTCOME_UNKNOWN,
+   * call it again.
+   */
+  clear: {
+    path: "/kvs.v1.KeyValueService/Clear" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ClearRequest): Buffer => Buffer.from(ClearRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ClearRequest => ClearRequest.decode(value),
+    responseSerialize: (value: ClearResponse): Buffer => Buffer.from(ClearResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ClearResponse => ClearResponse.decode(value),
+  },
+  /** Counts the keys of a range. */
+  count: {
+    path: "/kvs.v1.KeyValueService/Count" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CountRequest): Buffer => Buffer.from(CountRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CountRequest => CountRequest.decode(value),
+    responseSerialize: (value: CountResponse): Buffer => Buffer.from(CountResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CountResponse => CountResponse.decode(value),
+  },
+  /** Reads one page of a range, in key order. */
+  scan: {
+    path: "/kvs.v1.KeyValueService/Scan" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ScanRequest): Buffer => Buffer.from(ScanRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ScanRequest => ScanRequest.decode(value),
+    responseSerialize: (value: ScanResponse): Buffer => Buffer.from(ScanResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ScanResponse => ScanResponse.decode(value),
+  },
+  /**
+   * Streams the changes of a range until the call is cancelled. The first message has no changes,
+   * and means that the watch has begun.
+   */
+  watch: {
+    path: "/kvs.v1.KeyValueService/Watch" as const,
+    requestStream: false as const,
+    responseStream: true as const,
+    requestSerialize: (value: WatchRequest): Buffer => Buffer.from(WatchRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): WatchRequest => WatchRequest.decode(value),
+    responseSerialize: (value: WatchResponse): Buffer => Buffer.from(WatchResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): WatchResponse => WatchResponse.decode(value),
+  },
   /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView: {
     path: "/kvs.v1.KeyValueService/GetServerView" as const,
@@ -3103,7 +4490,7 @@ export const KeyValueServiceService = {
 export interface KeyValueServiceServer extends UntypedServiceImplementation {
   /** Carries batches of operations. Results arrive in any order. The client library uses this call. */
   exchange: handleBidiStreamingCall<ExchangeRequest, ExchangeResponse>;
-  /** Reads one key. This and the following unary calls are simpler to use than Exchange. */
+  /** Reads one key. */
   get: handleUnaryCall<GetRequest, GetResponse>;
   set: handleUnaryCall<SetRequest, SetResponse>;
   delete: handleUnaryCall<DeleteRequest, DeleteResponse>;
@@ -3113,6 +4500,22 @@ export interface KeyValueServiceServer extends UntypedServiceImplementation {
   setR: handleUnaryCall<SetRRequest, SetRResponse>;
   /** Reads several keys atomically. */
   getR: handleUnaryCall<GetRRequest, GetRResponse>;
+  /** Replaces or removes the time to live of a key, and keeps its value. */
+  expire: handleUnaryCall<ExpireRequest, ExpireResponse>;
+  /**
+   * Deletes the keys of a range, however many they are. It is not atomic: after OUTCOME_UNKNOWN,
+   * call it again.
+   */
+  clear: handleUnaryCall<ClearRequest, ClearResponse>;
+  /** Counts the keys of a range. */
+  count: handleUnaryCall<CountRequest, CountResponse>;
+  /** Reads one page of a range, in key order. */
+  scan: handleUnaryCall<ScanRequest, ScanResponse>;
+  /**
+   * Streams the changes of a range until the call is cancelled. The first message has no changes,
+   * and means that the watch has begun.
+   */
+  watch: handleServerStreamingCall<WatchRequest, WatchResponse>;
   /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView: handleUnaryCall<GetServerViewRequest, GetServerViewResponse>;
 }
@@ -3122,7 +4525,7 @@ export interface KeyValueServiceClient extends Client {
   exchange(): ClientDuplexStream<ExchangeRequest, ExchangeResponse>;
   exchange(options: Partial<CallOptions>): ClientDuplexStream<ExchangeRequest, ExchangeResponse>;
   exchange(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<ExchangeRequest, ExchangeResponse>;
-  /** Reads one key. This and the following unary calls are simpler to use than Exchange. */
+  /** Reads one key. */
   get(request: GetRequest, callback: (error: ServiceError | null, response: GetResponse) => void): ClientUnaryCall;
   get(
     request: GetRequest,
@@ -3201,6 +4604,80 @@ export interface KeyValueServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetRResponse) => void,
   ): ClientUnaryCall;
+  /** Replaces or removes the time to live of a key, and keeps its value. */
+  expire(
+    request: ExpireRequest,
+    callback: (error: ServiceError | null, response: ExpireResponse) => void,
+  ): ClientUnaryCall;
+  expire(
+    request: ExpireRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ExpireResponse) => void,
+  ): ClientUnaryCall;
+  expire(
+    request: ExpireRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ExpireResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Deletes the keys of a range, however many they are. It is not atomic: after OUTCOME_UNKNOWN,
+   * call it again.
+   */
+  clear(
+    request: ClearRequest,
+    callback: (error: ServiceError | null, response: ClearResponse) => void,
+  ): ClientUnaryCall;
+  clear(
+    request: ClearRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ClearResponse) => void,
+  ): ClientUnaryCall;
+  clear(
+    request: ClearRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ClearResponse) => void,
+  ): ClientUnaryCall;
+  /** Counts the keys of a range. */
+  count(
+    request: CountRequest,
+    callback: (error: ServiceError | null, response: CountResponse) => void,
+  ): ClientUnaryCall;
+  count(
+    request: CountRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: CountResponse) => void,
+  ): ClientUnaryCall;
+  count(
+    request: CountRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: CountResponse) => void,
+  ): ClientUnaryCall;
+  /** Reads one page of a range, in key order. */
+  scan(request: ScanRequest, callback: (error: ServiceError | null, response: ScanResponse) => void): ClientUnaryCall;
+  scan(
+    request: ScanRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ScanResponse) => void,
+  ): ClientUnaryCall;
+  scan(
+    request: ScanRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ScanResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Streams the changes of a range until the call is cancelled. The first message has no changes,
+   * and means that the watch has begun.
+   */
+  watch(request: WatchRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchResponse>;
+  watch(
+    request: WatchRequest,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<WatchResponse>;
   /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView(
     request: GetServerViewRequest,

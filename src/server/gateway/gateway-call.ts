@@ -1,0 +1,194 @@
+import type { Origin } from '../../client/api/entries.js';
+import { OrderedStore } from '../../client/ordered/ordered-store.js';
+import { HashedStore } from '../../client/store/hashed-store.js';
+import type { StoreConnection } from '../../client/store/store-connection.js';
+import type { Store } from '../../client/store/store.js';
+import { Code, CODES } from '../../core/common/codes.js';
+import type { BucketId, Epoch, Ordinal } from '../../core/common/ids.js';
+import { LIMITS } from '../../core/common/limits.js';
+import {
+  afterDoubt,
+  type Draft,
+  isOfBucket,
+  isWrite,
+  type Operation,
+  readdressed,
+  refused,
+  type Result,
+  sizeOf,
+} from '../../core/common/operation.js';
+import { Mode, type Namespace } from '../../core/view/namespace.js';
+import { clock, sleep } from '../../runtime/clock.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import type { MemoryShare } from '../../transport/http2/memory.js';
+import { NO_MEMORY } from '../../transport/limits.js';
+import type { Quota } from '../../transport/security/client-limits.js';
+import { IS_OVER } from '../../transport/security/guard.js';
+import { type Identity, timeLeftOf, userOf } from '../../transport/security/identity.js';
+import { ScanQueue } from '../../transport/streams/scan-queue.js';
+import { clientIdOf } from '../../wire/client-id.js';
+import { AuditedOperations } from '../audited-operations.js';
+import type { Gateway } from './gateway.js';
+
+/** Time for each operation of a call without a deadline, ms. */
+const DEFAULT_TIMEOUT_MS = 5000;
+const RETRY_MS = 50;
+/** Memory of a record in an answer, in addition to its key and value. */
+const RECORD_BYTES = 128;
+const IDS = [0];
+
+/** The server's end of a gRPC call, unary or streaming. */
+export interface IncomingCall {
+  readonly sender: Identity;
+  readonly memory: MemoryShare;
+  /** Null: the client is not limited. */
+  readonly quota: Quota | null;
+  readonly cancelled: boolean;
+}
+
+/**
+ * One gRPC call as the connection of a store. Every operation carries the caller's identity, and
+ * takes the same way as one from a stream of the library: permissions (S2), shares (R2), audit log.
+ */
+export class GatewayCall implements StoreConnection {
+  readonly keepsOrder = false;
+  readonly timeoutMs: number;
+  /** The operation that was sent last. */
+  last: Operation | null = null;
+  private readonly deadlineMs: number;
+  private isCausal = false;
+  private isClosed = false;
+  private scans: ScanQueue | null = null;
+  /** Bytes of the newest page from each source. A store keeps no older ones. */
+  private pages: Map<number | string, number> | null = null;
+
+  constructor(
+    readonly views: Gateway,
+    private readonly call: IncomingCall,
+    /** Time for the whole call, ms; Infinity: only each of its operations has a timeout. */
+    leftMs: number,
+    /** Numbers the writes. */
+    readonly router: StoreConnection['router'] = views,
+  ) {
+    this.timeoutMs = leftMs === Infinity ? DEFAULT_TIMEOUT_MS : Math.min(LIMITS.timeoutMs, leftMs);
+    this.deadlineMs = clock.now() + leftMs;
+  }
+
+  storeOf(space: Namespace): Store {
+    this.isCausal = space.mode === Mode.Causal;
+    if (this.isCausal && this.router !== this.views) {
+      const why = `namespace ${space.name} is causal, so a repeated write would take effect again`;
+      throw KvsError.ofCode(Code.Invalid, why, 'leave out client and client_sequence');
+    }
+    return space.history === undefined
+      ? new HashedStore(this, space)
+      : new OrderedStore(this, space);
+  }
+
+  originOf(epoch: Epoch, bucket: BucketId, server: Ordinal): Origin {
+    return { epoch, bucket, server: this.views.view?.members.get(server)?.address ?? '' };
+  }
+
+  /** Retries with the same number until the timeout (D4). Rejects unless the result is Ok. */
+  async send<T>(operation: Operation, _signal: unknown, read: (result: Result) => T): Promise<T> {
+    const { views: gateway, call } = this;
+    const { client, clientSequence, timeoutMs } = operation;
+    const draft: Draft<Operation> = operation;
+    draft.identity = userOf(call.sender) ?? '';
+    draft.client = clientSequence === 0 ? '' : clientIdOf(draft.identity, client);
+    const ownMs = Math.min(timeoutMs, timeLeftOf(call.sender));
+    const deadlineMs = Math.min(this.deadlineMs, clock.now() + ownMs);
+    const isFirst = this.last === null;
+    this.last = operation;
+    const refusal = isFirst ? null : await this.turn(deadlineMs);
+    let result = refusal ?? (await this.attempt(operation, deadlineMs));
+    let isUncertain = false;
+    while (refusal === null && this.mayRetry(result, deadlineMs)) {
+      isUncertain ||= !CODES[result.code].noEffect;
+      await sleep(RETRY_MS);
+      result = await this.attempt(operation, deadlineMs);
+    }
+    if (isUncertain) result = afterDoubt(operation, result);
+    if (this.router === gateway) gateway.numbering.resolve(clientSequence);
+    if (gateway.audit !== null) {
+      new AuditedOperations(gateway.inbound, gateway.audit, call.sender).record(operation, result);
+    }
+    if (result.code !== Code.Ok) throw KvsError.ofResult(result);
+    return read(result);
+  }
+
+  /** Gives the memory of the call back. */
+  close(): void {
+    this.isClosed = true;
+    this.scans?.close();
+    this.pages?.forEach((bytes) => this.call.memory.add(-bytes));
+    this.pages = null;
+  }
+
+  private get isOver(): boolean {
+    return this.isClosed || this.call.cancelled;
+  }
+
+  private mayRetry({ code }: Result, deadlineMs: number): boolean {
+    const { retryable, noEffect } = CODES[code];
+    // A second attempt of a causal write would get another clock, and be a second write.
+    if (!retryable || (this.isCausal && !noEffect)) return false;
+    return clock.now() + RETRY_MS < deadlineMs && !this.isOver && !this.call.sender.isOver();
+  }
+
+  /**
+   * Waits until a further operation of the call may begin, and counts it for the quota. Returns its
+   * refusal if it may not.
+   */
+  private async turn(deadlineMs: number): Promise<Result | null> {
+    const { quota, sender } = this.call;
+    // This server may answer at once, so a loop of requests would block the event loop.
+    await new Promise((resolve) => setImmediate(resolve));
+    for (let late = refused(Code.Unavailable, 'the call did not end in time'); ; ) {
+      if (sender.isOver()) return refused(Code.NotAllowed, IS_OVER);
+      const leftMs = deadlineMs - clock.now();
+      if (leftMs <= 0 || this.isOver) return late;
+      const waitMs = quota === null ? 0 : quota.admit() === null ? quota.waitMs : RETRY_MS;
+      if (waitMs === 0) break;
+      late = refused(Code.Overloaded, 'the client has used up its share of this server');
+      await sleep(Math.ceil(Math.min(waitMs, leftMs)));
+    }
+    quota?.take(1, 0);
+    return null;
+  }
+
+  private attempt(operation: Operation, deadlineMs: number): Promise<Result> {
+    const { inbound } = this.views;
+    const sent = readdressed(operation, 0, Math.max(1, Math.round(deadlineMs - clock.now())), 0);
+    return new Promise((resolve) => {
+      const answers = { answer: (_: number, result: Result) => resolve(this.kept(sent, result)) };
+      if (!isOfBucket(sent.kind)) inbound.submit([sent], IDS, answers);
+      else {
+        this.scans ??= new ScanQueue(this.call.memory, inbound, () => 0);
+        this.scans.add(sent, 0, answers);
+        this.scans.begin();
+      }
+    });
+  }
+
+  /** Counts the memory of a page. Without room the page is dropped, and read again later. */
+  private kept(operation: Operation, result: Result): Result {
+    const { kind, bucket, ordered: request } = operation;
+    const isPage = (isOfBucket(kind) || request !== null) && !isWrite(operation);
+    if (!isPage || this.isClosed) return result;
+    const { memory } = this.call;
+    const source = isOfBucket(kind) ? (this.views.view?.rows[bucket]?.log ?? 0) : request!.type;
+    const { changes = [], results = [] } = result.ordered ?? {};
+    const lists = [
+      result.records,
+      ...results.map(({ versions }) => versions),
+      ...changes.flatMap(({ versions, previous = [] }) => [versions, previous]),
+    ];
+    const bytes = lists.reduce((sum, list) => sum + sizeOf(list) + list.length * RECORD_BYTES, 0);
+    this.pages ??= new Map();
+    memory.add(-(this.pages.get(source) ?? 0));
+    const hasRoom = bytes === 0 || memory.take(bytes);
+    this.pages.set(source, hasRoom ? bytes : 0);
+    return hasRoom ? result : refused(Code.Overloaded, NO_MEMORY);
+  }
+}

@@ -1,0 +1,76 @@
+import { Numbering } from '../../client/numbering.js';
+import { Code } from '../../core/common/codes.js';
+import { DEFAULT_NAMESPACE, type Namespace, namespaceNamed } from '../../core/view/namespace.js';
+import type { View } from '../../core/view/view.js';
+import { clock, sleep, type Timer } from '../../runtime/clock.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import type { AuditLog } from '../../transport/security/audit-log.js';
+import type { Inbound } from '../inbound.js';
+
+/** Interval at which the view is compared with the one before, while calls wait for one, ms. */
+const LOOK_MS = 50;
+/** Time to wait for a namespace that is not in the view yet, ms. */
+const NAMESPACE_MS = 500;
+
+/**
+ * Serves gRPC clients that have no library, by running the library's stores on their behalf
+ * (decision 29). This is what all their calls share: the view, and the numbers of writes.
+ */
+export class Gateway {
+  /** Numbers the writes that have no idempotency key, so that the gateway can retry them (D4). */
+  readonly numbering = new Numbering();
+  private readonly listeners = new Set<(view: View) => void>();
+  private timer: Timer | null = null;
+
+  constructor(
+    readonly inbound: Inbound,
+    readonly audit: AuditLog | null,
+  ) {}
+
+  get view(): View | null {
+    return this.inbound.view;
+  }
+
+  get clusterId(): string {
+    return this.inbound.clusterId;
+  }
+
+  /** Calls `onView` soon after each new view. Returns the function that stops it. */
+  watch(onView: (view: View) => void): () => boolean {
+    const { listeners } = this;
+    let seen = this.view;
+    listeners.add(onView);
+    this.timer ??= clock.setInterval(() => {
+      const { view } = this;
+      if (view !== seen) for (const listener of listeners) listener(view!);
+      seen = view;
+      if (listeners.size > 0) return;
+      clock.clear(this.timer);
+      this.timer = null;
+    }, LOOK_MS);
+    return () => listeners.delete(onView);
+  }
+
+  /** Returns the namespace that has the name now, if this server knows one. '' is `default`. */
+  known(name: string): Namespace | undefined {
+    const { view } = this;
+    if (view === null || view.rows.length === 0) return undefined;
+    return name === '' ? DEFAULT_NAMESPACE : namespaceNamed(view, name);
+  }
+
+  /** Waits at most `timeoutMs` for the first view, and a moment for a new namespace. */
+  async awaited(name: string, timeoutMs: number): Promise<Namespace> {
+    for (const beganMs = clock.now(); ; await sleep(LOOK_MS)) {
+      const space = this.known(name);
+      if (space !== undefined) return space;
+      const hasView = this.known('') !== undefined;
+      const mostMs = hasView ? Math.min(timeoutMs, NAMESPACE_MS) : timeoutMs;
+      if (clock.now() + LOOK_MS - beganMs < mostMs) continue;
+      if (!hasView) {
+        throw KvsError.ofCode(Code.Unavailable, 'this server waits for the first view with data');
+      }
+      const hint = 'create it with `kvs-client namespace create`';
+      throw KvsError.ofCode(Code.Invalid, `there is no namespace ${name}`, hint);
+    }
+  }
+}

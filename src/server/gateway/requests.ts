@@ -1,0 +1,89 @@
+import { type ServiceError, status } from '@grpc/grpc-js';
+
+import type { Conditions } from '../../client/api/namespace.js';
+import type { StoreConnection } from '../../client/store/store-connection.js';
+import type { KeyWrite } from '../../client/store/store.js';
+import { Code, CODES } from '../../core/common/codes.js';
+import { LIMITS } from '../../core/common/limits.js';
+import { ConditionKind } from '../../core/common/operation.js';
+import { type KeyRange, only } from '../../core/common/ordered.js';
+import { justAfter } from '../../core/records/scan-pages.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import { refusalError } from '../../transport/grpc-errors.js';
+import { toBinary } from '../../wire/binary.js';
+import type { Range, Write } from '../../wire/gen/kvs/v1/kv.js';
+
+/** Converts the fields of gRPC requests into the arguments of a store. All throw `INVALID`. */
+
+/** An answer ends with the record that reaches this size, because gRPC clients accept 4 MiB. */
+export const FULL_BYTES = 1024 * 1024;
+
+const STATUSES = new Map(Object.values(CODES).map(({ name, grpcStatus }) => [name, grpcStatus]));
+
+export function invalid(why: string, hint?: string): KvsError {
+  return KvsError.ofCode(Code.Invalid, why, hint);
+}
+
+/** Returns the gRPC error of a call that has thrown. */
+export function serviceErrorOf(error: unknown): Partial<ServiceError> {
+  if (!(error instanceof KvsError)) {
+    return { code: status.INTERNAL, details: `the request cannot be carried out: ${error}` };
+  }
+  const { code, message, hint } = error;
+  return refusalError(STATUSES.get(code) ?? status.INTERNAL, code, `${message}; ${hint}`);
+}
+
+export function keyRangeOf(range: Range | undefined): KeyRange {
+  const [prefix = '', start = '', end = '', key = ''] =
+    range === undefined ? [] : [range.prefix, range.start, range.end, range.key].map(toBinary);
+  if ([prefix, start + end, key].filter((form) => form !== '').length > 1) {
+    throw invalid('a range has a prefix, or a start and an end, or a key', 'name one of these');
+  }
+  if (key !== '') return only(key);
+  return prefix === '' ? { start, end } : { start: prefix, end: justAfter(prefix) };
+}
+
+/** A version without its condition is refused, because it would have no effect. */
+export function conditionsOf(request: { condition: number; ifVersion: number }): Conditions {
+  const { condition, ifVersion } = request;
+  if (condition === ConditionKind.IfVersion) return { ifVersion };
+  if (condition > ConditionKind.IfVersion) throw invalid('only Exchange takes this condition');
+  if (ifVersion > 0) throw invalid('if_version goes with the condition CONDITION_KIND_IF_VERSION');
+  return { ifAbsent: condition === ConditionKind.IfAbsent };
+}
+
+export function keyWriteOf(write: Write): KeyWrite {
+  const { key, value, ttlMs } = write;
+  if (ttlMs > LIMITS.ttlMs) throw invalid('a value lives for 1 ms to 10 years');
+  if (write.delete && ttlMs + value.length > 0) {
+    throw invalid('a write with `delete` has no value and no time to live');
+  }
+  const content = { value: write.delete ? null : value, ttlMs: ttlMs || undefined };
+  return { key: toBinary(key), ...content, ...conditionsOf(write) };
+}
+
+/** The optional idempotency key of a write. */
+export interface NumberedRequest {
+  readonly client?: Uint8Array;
+  readonly clientSequence?: number;
+}
+
+/** Returns the numbering of a request with an idempotency key, which has a single number. */
+export function numberedBy(request: NumberedRequest): StoreConnection['router'] | undefined {
+  const { client, clientSequence = 0 } = request;
+  if (!client?.length && clientSequence === 0) return undefined;
+  if (client?.length !== 16 || clientSequence === 0) {
+    throw invalid('a client id has 16 bytes and goes with a request number from 1 on');
+  }
+  let isUsed = false;
+  const next = (): number => {
+    // A store takes a second number only to repeat a transaction after a conflict.
+    if (isUsed) {
+      const why = 'another transaction holds one of the keys';
+      throw KvsError.ofCode(Code.Conflict, why, 'try again with a new client_sequence');
+    }
+    isUsed = true;
+    return clientSequence;
+  };
+  return { numbering: { id: toBinary(client), next, resolvedBelow: 0 } };
+}

@@ -1,0 +1,186 @@
+import type { sendUnaryData } from '@grpc/grpc-js';
+
+import { Paged } from '../../client/scan/paged.js';
+import type { HashedStore } from '../../client/store/hashed-store.js';
+import { SessionStore } from '../../client/store/session-store.js';
+import type { FoundKey, Store } from '../../client/store/store.js';
+import { Code } from '../../core/common/codes.js';
+import { LIMITS } from '../../core/common/limits.js';
+import type { Result } from '../../core/common/operation.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import { asBuffer, toBinary } from '../../wire/binary.js';
+import { recordToWire } from '../../wire/convert-operation.js';
+import type { KeyValueServiceService, Record as WireRecord } from '../../wire/gen/kvs/v1/kv.js';
+import { GatewayCall, type IncomingCall } from './gateway-call.js';
+import type { Gateway } from './gateway.js';
+import {
+  conditionsOf,
+  FULL_BYTES,
+  invalid,
+  keyRangeOf,
+  keyWriteOf,
+  numberedBy,
+  type NumberedRequest,
+  serviceErrorOf,
+} from './requests.js';
+
+/** Share of the time until the deadline that is reserved for the answer. */
+const ANSWER_SHARE = 0.1;
+const MOST_SPARE_MS = 1000;
+const NO_OPTIONS = {};
+
+type Service = typeof KeyValueServiceService;
+type Name = Exclude<keyof Service, 'exchange' | 'watch' | 'getServerView'>;
+
+/** The fields that are the same in all requests that have them. */
+interface Common extends NumberedRequest {
+  readonly namespace: string;
+  readonly session?: string | undefined;
+}
+
+interface UnaryRequest extends IncomingCall {
+  readonly request: Common;
+  getDeadline(): Date | number;
+}
+
+/** What each method does with the store of its namespace. */
+const METHODS: {
+  readonly [M in Name]: (
+    store: Store,
+    request: Parameters<Service[M]['requestSerialize']>[0],
+  ) => Promise<Parameters<Service[M]['responseSerialize']>[0]>;
+} = {
+  get: (store, { key, confirm, keysOnly }) =>
+    store.get(toBinary(key), { confirm, keysOnly }, (result) => {
+      const { found, value, version, epoch, bucket, ttlMs } = result;
+      const [server, session] = [serverOf(store, result), sessionOf(store)];
+      return { found, value: asBuffer(value), version, epoch, bucket, server, ttlMs, session };
+    }),
+
+  set: (store, request) => {
+    const options = { ttlMs: request.ttlMs || undefined, ...conditionsOf(request) };
+    return store.write(toBinary(request.key), request.value, options, (one) => written(store, one));
+  },
+
+  delete: (store, request) =>
+    store.write(toBinary(request.key), null, conditionsOf(request), (result) => {
+      return { deleted: result.found, ...written(store, result) };
+    }),
+
+  add: (store, { key, amount, ttlIfNewMs }) =>
+    store.add(toBinary(key), amount, ttlIfNewMs, NO_OPTIONS),
+
+  setR: async (store, { writes }) => {
+    if (writes.length > 0) return store.setr(writes.map(keyWriteOf), NO_OPTIONS);
+    return { txid: '', version: 0, participants: 0, epoch: 0 };
+  },
+
+  getR: async (store, { keys }) => {
+    const names = [...new Set(keys.map(toBinary))];
+    const found = names.length === 0 ? [] : await store.getr(names, NO_OPTIONS);
+    return { records: found.map(recordToWire), epoch: store.connection.views.view!.epoch };
+  },
+
+  expire: async (store, { key, ttlMs, persist }) => {
+    if (persist === ttlMs > 0) throw invalid('an expire has either ttl_ms above 0, or persist');
+    return { found: await store.expire(toBinary(key), ttlMs, NO_OPTIONS) };
+  },
+
+  clear: async (store, { range, all }) => {
+    const keys = keyRangeOf(range);
+    if (all !== (keys.start + keys.end === '')) {
+      throw invalid('a clear has either a range with a bound, or `all` to delete all keys');
+    }
+    let deleted = 0;
+    try {
+      await store.clear(keys, NO_OPTIONS, (count) => (deleted += count));
+    } catch (error) {
+      if (deleted === 0 || !(error instanceof KvsError)) throw error;
+      const why = `${error.message}; ${deleted} keys were deleted before`;
+      throw KvsError.ofCode(Code.OutcomeUnknown, why, 'call again to delete the others');
+    }
+    return { deleted };
+  },
+
+  count: async (store, { range }) => ({ count: await store.count(keyRangeOf(range), NO_OPTIONS) }),
+
+  scan: async (store, { range, limit: wanted, reverse, keysOnly, cursor }) => {
+    const limit = Math.min(wanted || Infinity, LIMITS.scanRecords);
+    const pages = store.scan(keyRangeOf(range), { limit, reverse, keysOnly, cursor });
+    const scan = new Paged<FoundKey>(
+      (work) => work(() => pages),
+      (found) => found,
+      cursor,
+    );
+    const records: WireRecord[] = [];
+    let bytes = 0;
+    for await (const found of scan) {
+      records.push(recordToWire(found));
+      bytes += found.key.length + found.value.length;
+      if (bytes >= FULL_BYTES) break;
+    }
+    return { records, cursor: scan.cursor ?? '' };
+  },
+};
+
+/** Returns the handlers of the unary methods on keys. */
+export function unaryHandlers(gateway: Gateway): Record<Name, unknown> {
+  const handlers = Object.entries(METHODS).map(([name, method]) => [
+    name,
+    (call: UnaryRequest, done: sendUnaryData<unknown>) =>
+      serve(gateway, call, done, method as (store: Store, request: object) => Promise<unknown>),
+  ]);
+  return Object.fromEntries(handlers) as Record<Name, unknown>;
+}
+
+async function serve(
+  gateway: Gateway,
+  call: UnaryRequest,
+  done: sendUnaryData<unknown>,
+  method: (store: Store, request: object) => Promise<unknown>,
+): Promise<void> {
+  const { request } = call;
+  const { namespace, session } = request;
+  let connection: GatewayCall | undefined;
+  let answer: unknown;
+  try {
+    connection = new GatewayCall(gateway, call, timeLeftFor(call), numberedBy(request));
+    const store = connection.storeOf(
+      gateway.known(namespace) ?? (await gateway.awaited(namespace, connection.timeoutMs)),
+    );
+    answer = await method(session === undefined ? store : inSession(store, session), request);
+  } catch (error) {
+    done(serviceErrorOf(error));
+    return;
+  } finally {
+    connection?.close();
+  }
+  done(null, answer);
+}
+
+/** Returns the time until the caller's deadline, ms; Infinity if it has none. */
+function timeLeftFor(call: UnaryRequest): number {
+  const leftMs = Number(call.getDeadline()) - Date.now();
+  // Otherwise the caller would not receive why the operation waits.
+  return Math.max(1, Math.floor(leftMs - Math.min(MOST_SPARE_MS, leftMs * ANSWER_SHARE)));
+}
+
+function inSession(store: Store, token: string): Store {
+  if (store.kind === 'causal') return new SessionStore(store as HashedStore, token);
+  const why = `namespace ${store.space.name} is ${store.kind}: it needs no session`;
+  throw invalid(why, 'leave out session');
+}
+
+function sessionOf(store: Store): string {
+  return store instanceof SessionStore ? store.token : '';
+}
+
+function serverOf({ connection }: Store, { epoch, bucket, server }: Result): string {
+  return connection.originOf(epoch, bucket, server).server;
+}
+
+function written(store: Store, result: Result) {
+  const { version, previous, epoch, bucket } = result;
+  const [server, session] = [serverOf(store, result), sessionOf(store)];
+  return { version, previous, epoch, bucket, server, session };
+}

@@ -1,0 +1,78 @@
+// A watch of the gateway on a fake server: back-pressure, memory, and its end.
+import { EventEmitter } from 'node:events';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+
+import { expect, test } from '@jest/globals';
+
+import { Code } from '../../src/core/common/codes.js';
+import { type Operation, Result } from '../../src/core/common/operation.js';
+import { answerAt } from '../../src/core/common/ordered.js';
+import { DEFAULT_NAMESPACE, USUAL_HISTORY } from '../../src/core/view/namespace.js';
+import { NO_VIEW } from '../../src/core/view/view.js';
+import { Gateway } from '../../src/server/gateway/gateway.js';
+import { serveWatch, type WatchCall } from '../../src/server/gateway/watch-method.js';
+import type { Inbound } from '../../src/server/inbound.js';
+import { Memory } from '../../src/transport/http2/memory.js';
+import { TRUSTED } from '../../src/transport/security/identity.js';
+import type { Answers } from '../../src/transport/streams/operation-sink.js';
+
+const VALUE = new Uint8Array(100_000);
+const SPACE = { ...DEFAULT_NAMESPACE, number: 2 ** 15, name: 'config', history: USUAL_HISTORY };
+
+/** Begins a watch. The server always has another change, and answers at once. */
+function begin(memory: Memory) {
+  const requests: Operation[] = [];
+  const unread: (() => void)[] = [];
+  const submit = ([operation]: Operation[], _: unknown, answers: Answers): void => {
+    const revision = requests.push(operation!);
+    const version = { key: 'k', value: VALUE, created: 1, modified: revision, writes: 1, lease: 0 };
+    const changes = revision === 1 ? [] : [{ revision, versions: [version] }];
+    answers.answer(0, Result.of({ code: Code.Ok, ordered: { ...answerAt(revision), changes } }));
+  };
+  const view = { ...NO_VIEW, rows: [{}], namespaces: new Map([[SPACE.number, SPACE]]) };
+  const gateway = new Gateway({ view, clusterId: 'c', submit } as unknown as Inbound, null);
+  const call = Object.assign(new EventEmitter(), {
+    request: { namespace: 'config', token: '', snapshot: false, previous: false, progressMs: 0 },
+    sender: TRUSTED,
+    memory: memory.share(() => undefined),
+    quota: null,
+    cancelled: false,
+    write: (_: unknown, written: () => void) => unread.push(written),
+  });
+  const errors: { details: string }[] = [];
+  call.on('error', (error) => errors.push(error));
+  const ended = serveWatch(gateway, call as unknown as WatchCall);
+  return { requests, unread, call, errors, ended };
+}
+
+async function turns(): Promise<void> {
+  for (let turn = 0; turn < 20; turn += 1) await nextTurn();
+}
+
+test('a watch requests changes only as its client reads, and its memory is counted (R2)', async () => {
+  const memory = new Memory();
+  const { requests, unread, call, ended } = begin(memory);
+  await turns();
+  expect([requests.length, unread.length]).toEqual([2, 2]);
+  expect(memory.used).toBeGreaterThan(VALUE.length);
+  unread.at(-1)!();
+  await turns();
+  expect([requests.length, unread.length]).toEqual([3, 3]);
+  expect(memory.used).toBeLessThan(2 * VALUE.length);
+  call.emit('cancelled');
+  await ended;
+  expect([requests.length, memory.used]).toEqual([3, 0]);
+});
+
+test('without memory a watch keeps no changes, or is refused', async () => {
+  const memory = new Memory(VALUE.length / 2);
+  const { unread, call, ended } = begin(memory);
+  await turns();
+  expect(unread).toHaveLength(1);
+  call.emit('cancelled');
+  await ended;
+  expect(memory.used).toBe(0);
+  const refused = begin(new Memory(1000));
+  await refused.ended;
+  expect(refused.errors[0]?.details).toContain('no memory left');
+});
