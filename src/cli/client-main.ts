@@ -20,7 +20,7 @@ import { addNamespaceCommands } from './commands/namespaces.js';
 import { addServerCommands } from './commands/server.js';
 import { addSettingsCommands } from './commands/settings.js';
 import { addShardCommands } from './commands/shards.js';
-import { addShellCommand } from './commands/shell.js';
+import { addShellCommand, type InheritedOptions } from './commands/shell.js';
 import { addDataCommands } from './commands/data.js';
 import { addUserCommands } from './commands/users.js';
 import { CommandError, Exit, type Failure, failureOf } from './exit-code.js';
@@ -76,11 +76,11 @@ export async function main(argv: string[]): Promise<number> {
 export async function run(
   argv: string[],
   surroundings: Surroundings,
-  inherited: ReadonlyMap<string, unknown> = new Map(),
+  inherited: InheritedOptions = new Map(),
 ): Promise<number> {
   const program = makeClientProgram(surroundings);
   // Neither variables nor a file replace values with a source that Commander does not know.
-  for (const [name, value] of inherited) program.setOptionValueWithSource(name, value, 'shell');
+  for (const [name, given] of inherited) program.setOptionValueWithSource(name, ...given);
   // Help and the version are printed only once it is certain that they are wanted.
   let text = '';
   program.configureOutput({ writeOut: (part) => void (text += part) });

@@ -4,6 +4,7 @@ import { afterEach, expect, test } from '@jest/globals';
 
 import { daemonProgram } from '../../src/cli/daemon.js';
 import { unknownName } from '../../src/cli/unknown-names.js';
+import { KvsError } from '../../src/runtime/kvs-error.js';
 import { scanning } from '../client/scanning.js';
 import { kvsClient, type Told, WRITTEN } from './support.js';
 
@@ -56,6 +57,12 @@ test.each([
 test('add reports the time left', async () => {
   expect((await run('add a')).stderr).toContain('expires in 1m');
   expect(JSON.parse((await run('add a -o json')).stdout)).toMatchObject({ ttl_ms: 60_000 });
+});
+
+test('a clear that fails after some steps exits with 6', async () => {
+  const error = new KvsError('UNAVAILABLE', '512 keys were deleted before', '', 5, true, 'unknown');
+  const client = { clear: () => Promise.reject(error) };
+  expect(await kvsClient(['clear', 'a'], { client })).toMatchObject({ code: 6 });
 });
 
 test('get --prefix scans', async () => {

@@ -125,7 +125,7 @@ async function allAnswer(stub: Stub, request: object, outcome: string): Promise<
 beforeAll(async () => {
   await createCa(certsDir);
   await createNode(['127.0.0.1'], certsDir);
-  for (const user of ['root', 'ann']) await createClient(user, certsDir);
+  await createClient('root', certsDir);
   cluster = new LocalCluster({
     directory,
     certsDir,
@@ -136,6 +136,8 @@ beforeAll(async () => {
   await cluster.start(0);
   await Promise.all([0, 1, 2].map((at) => cluster.addServer(['--audit-log', auditOf(at)])));
   await cluster.settled(3);
+  // Later, because the harness uses the only certificate of a client.
+  await createClient('ann', certsDir);
   const tls = { directory: certsDir, user: 'root' };
   root = await connect({ addresses: cluster.leaderAddress, tls, timeoutMs: 60_000 });
   await root.admin.namespaces.create('hashed', { previous: true });

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { Option } from 'commander';
 
-import type { Bytes } from '../../client/index.js';
+import type { Bytes, KvsError } from '../../client/index.js';
 import { CURSOR } from '../../client/scan/position.js';
 import { completionScript, shellOf } from '../completion.js';
 import { CommandError, Exit } from '../exit-code.js';
@@ -160,7 +160,11 @@ export async function clear(session: Session, prefix: string, options: ClearOpti
     throw CommandError.usage('--all excludes a prefix, --start and --end', 'leave one of them out');
   }
   await session.withKeys(async ({ keys }) => {
-    const { deleted } = await keys.clear(all ? { all } : range);
+    const { deleted } = await keys.clear(all ? { all } : range).catch((error: KvsError) => {
+      if (error.outcome !== 'unknown') throw error;
+      // The exit code of the cause would say that nothing changed.
+      throw new CommandError(error.code, error.message, 'run it again', Exit.Unknown);
+    });
     await session.output.result({ deleted }, `${plural(deleted, 'key')} deleted`);
   });
 }

@@ -18,11 +18,14 @@ Examples:
   $ kvs-client --namespace carts shell
   $ printf 'set a 1\\nget a\\n' | kvs-client shell`;
 
+/** Global options of a shell by name, each with its value and where that is from. */
+export type InheritedOptions = ReadonlyMap<string, readonly [unknown, 'config' | 'shell']>;
+
 /** Runs a command line with the global options of the shell. */
 export type RunInShell = (
   argv: string[],
   surroundings: Surroundings,
-  inherited: ReadonlyMap<string, unknown>,
+  inherited: InheritedOptions,
 ) => Promise<number>;
 
 /** Adds `shell`. `run`: runs one of its lines. */
@@ -42,12 +45,18 @@ export function addShellCommand(program: Command, session: Session, run: RunInSh
 }
 
 /** Returns the global options that flags, `use` or the file of `--config` have set. */
-function givenOptions(program: Command): ReadonlyMap<string, unknown> {
+function givenOptions(program: Command): InheritedOptions {
   const names = program.options.map((option) => option.attributeName());
   const given = names.filter((name) => {
     const source = program.getOptionValueSource(name) ?? 'default';
     // The values of the file are among these already. Each line reads the variables itself.
     return name !== 'config' && !['default', 'env'].includes(source);
   });
-  return new Map(given.map((name) => [name, program.getOptionValue(name)]));
+  return new Map(
+    given.map((name) => {
+      // `KVS_URL` overrides the file, but not a flag.
+      const source = program.getOptionValueSource(name) === 'config' ? 'config' : 'shell';
+      return [name, [program.getOptionValue(name), source]];
+    }),
+  );
 }
