@@ -99,7 +99,7 @@ export async function run(
     const isUsage = error instanceof CommanderError;
     const failure = isUsage
       ? (unknownName(program, error) ??
- usageFailure(withoutArguments(error), helpOf(program, argv)) ??
+        usageFailure(withoutArguments(error), helpOf(program, argv)) ??
         misplacedFlag(program, argv, error))
       : failureOf(error);
     if (failure === null) surroundings.stdout.write(text);
@@ -145,7 +145,7 @@ function makeClientProgram(surroundings: Surroundings): Command {
       setting(
         '--leader <host[:port],…>',
         'addresses of view leaders or servers, one name for all, or kvs://HOST:PORT/NAMESPACE; ' +
- 'default: KVS_URL, KVS_LEADER or 127.0.0.1:7400',
+          'default: KVS_URL, KVS_LEADER or 127.0.0.1:7400',
       ),
     )
     .addOption(
@@ -160,7 +160,12 @@ function makeClientProgram(surroundings: Surroundings): Command {
     .addOption(
       setting('--token-file <file>', 'file with a token, which replaces the certificate of a user'),
     )
-    .addOption(setting('-n, --namespace <name>', 'namespace of the keys; default: that of the URL, or default'))
+    .addOption(
+      setting(
+        '-n, --namespace <name>',
+        'namespace of the keys; default: that of the URL, or default',
+      ),
+    )
     .addOption(
       setting('--key-format <format>', 'format of keys in arguments and in the output')
         .choices(['text', 'hex', 'base64'])

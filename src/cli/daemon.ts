@@ -257,7 +257,9 @@ async function ready(running: Running, options: CommonOptions): Promise<void> {
 /** Prints the error as one line on stderr. Returns the exit code. */
 function told(program: Command, error: unknown): number {
   const isUsage = error instanceof CommanderError;
-  const failure = isUsage ? (unknownName(program, error) ?? usageFailure(error, program.name())) : failureOf(error);
+  const failure = isUsage
+    ? (unknownName(program, error) ?? usageFailure(error, program.name()))
+    : failureOf(error);
   if (failure === null) return Exit.Done;
   const json = program.opts<CommonOptions>().logFormat === 'json';
   process.stderr.write(json ? failureJson(failure) : failureLine(program.name(), failure));

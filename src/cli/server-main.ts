@@ -29,7 +29,10 @@ type Settings = Omit<ServerOptions, 'log'>;
 export function main(argv: string[]): Promise<number> {
   const program = daemonProgram('kvs-server', 'A storage server of kvs.')
     .addOption(
-      setting('--leader <host[:port],…>', 'addresses or URL of the view leader; default: KVS_URL; required without --dev'),
+      setting(
+        '--leader <host[:port],…>',
+        'addresses or URL of the view leader; default: KVS_URL; required without --dev',
+      ),
     )
     .addOption(
       new Option(

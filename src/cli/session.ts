@@ -111,7 +111,7 @@ export class Session {
     return (isOfUrl ? url.namespace : undefined) ?? namespace ?? url?.namespace;
   }
 
-  /** What `--leader` or a variable names. `KVS_URL` comes before `KVS_LEADER`, as in the library. */
+  /** What `--leader` or a variable names. `KVS_URL` overrides `KVS_LEADER`, as in the library. */
   private get url(): (ClusterUrl & { readonly rank: number }) | undefined {
     const { leader } = this.program.opts<GlobalOptions>();
     const [rank, ofVariables] = [this.rankOf('leader'), SOURCES.indexOf('env')];

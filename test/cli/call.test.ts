@@ -22,7 +22,14 @@ beforeAll(async () => {
       else if (key === 'forbidden') done(serviceError(Code.NotAllowed, 'not yours'));
       else if (key !== 'silent') {
         const place = { epoch: 3, bucket: 12, server: 's' };
-        done(null, { found: true, value: request.key, version: 2 ** 40, ...place, ttlMs: 0, session: '' });
+        done(null, {
+          found: true,
+          value: request.key,
+          version: 2 ** 40,
+          ...place,
+          ttlMs: 0,
+          session: '',
+        });
       }
     },
   });
@@ -59,7 +66,14 @@ test('lists methods, those of one service, and the fields of a request', async (
 test('answers are JSON: bytes as base64, 64-bit numbers as text', async () => {
   const told = await call(['kvs.v1.KeyValueService/Get', base64('a'), '-o', 'json']);
   const place = { epoch: '3', bucket: 12, server: 's' };
-  const answer = { found: true, value: 'YQ==', version: String(2 ** 40), ...place, ttl_ms: '0', session: '' };
+  const answer = {
+    found: true,
+    value: 'YQ==',
+    version: String(2 ** 40),
+    ...place,
+    ttl_ms: '0',
+    session: '',
+  };
   expect(told).toMatchObject({ code: 0, stdout: `${JSON.stringify(answer)}\n`, stderr: '' });
   const read = await call(['KeyValueService/Get', '-'], { stdin: base64('a') });
   expect(JSON.parse(read.stdout)).toEqual(answer);

@@ -286,7 +286,8 @@ describe('add', () => {
     add: (...args: unknown[]) => {
       calls.push(args);
       return Promise.resolve({
-        value: -4, ttlMs: 0,
+        value: -4,
+        ttlMs: 0,
         version: 7,
         ttlMs: 0,
         epoch: 3,

@@ -175,7 +175,7 @@ describe.each(['', 'hashed', 'ordered', 'causal'])('namespace "%s"', (name) => {
     await Promise.all([...keys, 'scan0'].map((key) => stub.set(key, key)));
     const pages = async (more: object): Promise<Item[]> => {
       const all: Item[] = [];
-      for (let cursor = ''; ; ) {
+      for (let cursor = ''; ;) {
         const page = await stub.call('Scan', { ...within('scan/'), limit: 5, cursor, ...more });
         expect(page.records.length).toBeLessThanOrEqual(5);
         all.push(...page.records);

@@ -155,9 +155,13 @@ test('addresses of two clusters are refused, and so is a gRPC call for the other
     const metadata = new Metadata();
     if (cluster !== null) metadata.set('kvs-cluster', (await cluster.status()).clusterId);
     return new Promise((resolve) => {
-      client.get({ key: Buffer.from('a'), confirm: false, keysOnly: false, namespace: '' }, metadata, (error) => {
-        resolve(error?.metadata.get('kvs-code')[0] ?? 'OK');
-      });
+      client.get(
+        { key: Buffer.from('a'), confirm: false, keysOnly: false, namespace: '' },
+        metadata,
+        (error) => {
+          resolve(error?.metadata.get('kvs-code')[0] ?? 'OK');
+        },
+      );
     });
   };
   expect(await Promise.all([null, other, one].map(get))).toEqual(['OK', 'OK', 'WRONG_CLUSTER']);

@@ -117,9 +117,7 @@ test('a namespace has as many replicas as it asks for, and moves with its server
     return stdout.toString().trim() + stderr.trim();
   };
   const made = ['namespace', 'create'];
-  expect(await run(...made, 'all', '--replicas', '4')).toBe(
-    'all: hashed, 4 replicas',
-  );
+  expect(await run(...made, 'all', '--replicas', '4')).toBe('all: hashed, 4 replicas');
   expect(await run(...made, 'two', '--kind', 'causal', '--replicas', '2')).toBe(
     'two: causal, 2 replicas',
   );

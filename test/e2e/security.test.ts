@@ -136,8 +136,14 @@ longTest(
       string,
       ['read' | 'write', (client: KeyValueServiceClient, done: Done) => unknown]
     > = {
-      get: ['read', (client, done) => client.get({ key, confirm: false, keysOnly: false, namespace: '' }, done)],
-      confirmedGet: ['read', (client, done) => client.get({ key, confirm: true, keysOnly: false, namespace: '' }, done)],
+      get: [
+        'read',
+        (client, done) => client.get({ key, confirm: false, keysOnly: false, namespace: '' }, done),
+      ],
+      confirmedGet: [
+        'read',
+        (client, done) => client.get({ key, confirm: true, keysOnly: false, namespace: '' }, done),
+      ],
       getR: ['read', (client, done) => client.getR({ keys: [key], namespace: '' }, done)],
       set: ['write', (client, done) => client.set({ ...write, ...anonymous }, done)],
       setR: ['write', (client, done) => client.setR({ writes: [write], ...anonymous }, done)],

@@ -105,7 +105,16 @@ describe('a listener without services of its own, as any other,', () => {
     const value = Buffer.alloc(1024 * 1024);
     listener.addService(KEY_VALUE_METHODS, {
       get: (_: unknown, done: (error: null, value: object) => void) =>
-        done(null, { found: true, value, version: 1, epoch: 1, bucket: 0, server: '', ttlMs: 0, session: '' }),
+        done(null, {
+          found: true,
+          value,
+          version: 1,
+          epoch: 1,
+          bucket: 0,
+          server: '',
+          ttlMs: 0,
+          session: '',
+        }),
     });
     const address = await listener.listen('127.0.0.1:0');
     const client = await rawClient(address, settingsOf([[4, 2 ** 31 - 1]]));

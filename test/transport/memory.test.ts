@@ -74,7 +74,9 @@ test('a unary call that it has no capacity for is refused, and nothing of it is 
   const address = await listenWith(memory, (listener) =>
     listener.addService(KEY_VALUE_METHODS, {
       set: (_: unknown, done: (error: null, value: object) => void) => {
-        later.push(() => done(null, { version: 1, previous: 0, epoch: 1, bucket: 0, server: '', session: '' }));
+        later.push(() =>
+          done(null, { version: 1, previous: 0, epoch: 1, bucket: 0, server: '', session: '' }),
+        );
       },
     }),
   );
@@ -93,7 +95,14 @@ test('a unary call that it has no capacity for is refused, and nothing of it is 
   await until(() => memory.used === 0);
 });
 
-const EMPTY = { condition: 0, ifVersion: 0, client: Buffer.alloc(0), clientSequence: 0, namespace: '', ttlMs: 0 };
+const EMPTY = {
+  condition: 0,
+  ifVersion: 0,
+  client: Buffer.alloc(0),
+  clientSequence: 0,
+  namespace: '',
+  ttlMs: 0,
+};
 
 test('messages that never end take no more than there is, and go with their connection', async () => {
   const memory = new Memory(2 * MiB);

@@ -59,7 +59,9 @@ export function addKeyCommands(program: Command, session: Session): void {
     .command('expire')
     .description('let the value of a key expire after a time')
     .argument('<key>')
-    .argument('<duration>', 'such as 30s or 1h, or never', (text) => (text === 'never' ? 0 : parseDuration(text)))
+    .argument('<duration>', 'such as 30s or 1h, or never', (text) =>
+      text === 'never' ? 0 : parseDuration(text),
+    )
     .addHelpText('after', '\nExample:\n  $ kvs-client expire worker-7 30s')
     .action((key: string, ttlMs: number) => expire(session, session.key(key), ttlMs));
   program
@@ -92,7 +94,11 @@ export function atRevision(): Option {
   return new Option('--at <revision>', what).argParser(wholeNumber(1, Number.MAX_SAFE_INTEGER));
 }
 
-export async function scan(session: Session, prefix: string, options: ScanCommandOptions): Promise<void> {
+export async function scan(
+  session: Session,
+  prefix: string,
+  options: ScanCommandOptions,
+): Promise<void> {
   const { output, surroundings } = session;
   const { limit, cursor = '', keysOnly = false, reverse = false, at } = options;
   if (cursor !== '' && !CURSOR.test(cursor)) {
@@ -148,7 +154,11 @@ async function count(session: Session, prefix: string, options: ScanCommandOptio
   });
 }
 
-export async function clear(session: Session, prefix: string, options: ClearOptions): Promise<void> {
+export async function clear(
+  session: Session,
+  prefix: string,
+  options: ClearOptions,
+): Promise<void> {
   const { all = false, start = '', end = '' } = options;
   const range = rangeOf(session, prefix, options);
   // An unset variable of a script must not delete all keys.

@@ -80,7 +80,11 @@ export function addNamespaceCommands(program: Command, session: Session): void {
 }
 
 async function create(session: Session, name: string, options: CreateOptions): Promise<void> {
-  const { kind, history: ms = USUAL_HISTORY.ms, historySize: bytes = USUAL_HISTORY.bytes } = options;
+  const {
+    kind,
+    history: ms = USUAL_HISTORY.ms,
+    historySize: bytes = USUAL_HISTORY.bytes,
+  } = options;
   const ordered = kind === 'ordered';
   if (!ordered && (options.history ?? options.historySize) !== undefined) {
     throw CommandError.usage('only ordered namespaces have a history', 'add --kind ordered');
@@ -99,13 +103,7 @@ async function create(session: Session, name: string, options: CreateOptions): P
     const copies = replicas > 0 ? `, ${plural(replicas, 'replica')}` : '';
     const kept = ordered ? `, history of ${durationText(ms)} or ${size(bytes)}` : '';
     const fields = ordered && { history_ms: ms, history_bytes: bytes };
-    const told = { name, kind,
-      ...ttlFields(ttlMs),
-      replicas,
-      ...fields,
-      ...logged,
-      epoch,
-    };
+    const told = { name, kind, ...ttlFields(ttlMs), replicas, ...fields, ...logged, epoch };
     const more = `${kept}${previous ? ', with previous values' : ''}${copies}${lives}`;
     await session.output.result(told, `${name}: ${kind}${more}`);
   });

@@ -71,7 +71,7 @@ export function addWatchCommand(program: Command, session: Session): void {
     .option('--snapshot', 'print the present keys first, and again if changes were missed')
     .option(
       '--previous',
-      'also print replaced values; needs a namespace that was created with --kind ordered or --previous',
+      'also print replaced values; needs an ordered namespace, or one created with --previous',
     )
     .option(
       '--progress <duration>',

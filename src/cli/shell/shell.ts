@@ -128,7 +128,12 @@ export class Shell {
   private complete(line: string): Completions | Promise<Completions> {
     // Another connection would end that of the running command.
     if (this.running !== null) return [[], line];
-    return complete(this.program, line, () => this.connection.connect(this.session.target), this.session.namespace);
+    return complete(
+      this.program,
+      line,
+      () => this.connection.connect(this.session.target),
+      this.session.namespace,
+    );
   }
 
   /** Ctrl-C ends the running command, or clears the line. */

@@ -7,8 +7,10 @@ import type { ViewSource } from '../view-source.js';
  * What a store needs to send its requests: the `Connection` of a client, or one gRPC call in the
  * gateway of a server (decision 29).
  */
-export interface StoreConnection
-  extends Pick<Connection, 'timeoutMs' | 'keepsOrder' | 'send' | 'originOf'> {
+export interface StoreConnection extends Pick<
+  Connection,
+  'timeoutMs' | 'keepsOrder' | 'send' | 'originOf'
+> {
   readonly views: Pick<ViewSource, 'view' | 'clusterId' | 'watch'>;
   readonly router: {
     readonly numbering: Pick<Numbering, 'id' | 'next' | 'resolvedBelow'>;

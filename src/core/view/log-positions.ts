@@ -1,4 +1,11 @@
-import {type BucketId, type Epoch, type Key, type Sequence, type Version, MAX_EPOCH } from '../common/ids.js';
+import {
+  type BucketId,
+  type Epoch,
+  type Key,
+  type Sequence,
+  type Version,
+  MAX_EPOCH,
+} from '../common/ids.js';
 import type { Change, Follow, KeyVersion, OrderedAnswer } from '../common/ordered.js';
 
 /** An answer to a `follow`, with the position that was asked for. */

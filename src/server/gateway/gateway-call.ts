@@ -144,7 +144,7 @@ export class GatewayCall implements StoreConnection {
     const { quota, sender } = this.call;
     // This server may answer at once, so a loop of requests would block the event loop.
     await new Promise((resolve) => setImmediate(resolve));
-    for (let late = refused(Code.Unavailable, 'the call did not end in time'); ; ) {
+    for (let late = refused(Code.Unavailable, 'the call did not end in time'); ;) {
       if (sender.isOver()) return refused(Code.NotAllowed, IS_OVER);
       const leftMs = deadlineMs - clock.now();
       if (leftMs <= 0 || this.isOver) return late;

@@ -30,9 +30,9 @@ describeWith('etcd')('the view of a cluster under load', () => {
     };
     const create = async (name: string): Promise<void> => {
       await cluster.settled(2);
-      expect(
-        await cluster.client(['--timeout', '30s', 'namespace', 'create', name]),
-      ).toMatchObject({ code: 0 });
+      expect(await cluster.client(['--timeout', '30s', 'namespace', 'create', name])).toMatchObject(
+        { code: 0 },
+      );
     };
     const shared = ['--view-store', etcd.url()];
     await Promise.all([start(first), start(second, ...shared)]);
