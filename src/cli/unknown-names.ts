@@ -53,7 +53,10 @@ export function unknownName(program: Command, error: CommanderError): CommandErr
 
 /** Suggests the option that differs from the word only in dashes and capitals. */
 function optionLike(word: string, options: readonly string[]): string | undefined {
-  const bare = (name: string): string => name.replaceAll(/[-_]/g, '').toLowerCase();
   const found = options.find((name) => bare(name) === bare(word));
   return found && `did you mean ${found}?`;
+}
+
+function bare(name: string): string {
+  return name.replaceAll(/[-_]/g, '').toLowerCase();
 }

@@ -287,7 +287,6 @@ describe('add', () => {
       calls.push(args);
       return Promise.resolve({
         value: -4,
-        ttlMs: 0,
         version: 7,
         ttlMs: 0,
         epoch: 3,

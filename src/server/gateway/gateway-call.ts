@@ -102,13 +102,7 @@ export class GatewayCall implements StoreConnection {
     this.last = operation;
     const refusal = isFirst ? null : await this.turn(deadlineMs);
     let result = refusal ?? (await this.attempt(operation, deadlineMs));
-    let isUncertain = false;
-    while (refusal === null && this.mayRetry(result, deadlineMs)) {
-      isUncertain ||= !CODES[result.code].noEffect;
-      await sleep(RETRY_MS);
-      result = await this.attempt(operation, deadlineMs);
-    }
-    if (isUncertain) result = afterDoubt(operation, result);
+    if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
     if (this.router === gateway) gateway.numbering.resolve(clientSequence);
     if (gateway.audit !== null) {
       new AuditedOperations(gateway.inbound, gateway.audit, call.sender).record(operation, result);
@@ -127,6 +121,17 @@ export class GatewayCall implements StoreConnection {
 
   private get isOver(): boolean {
     return this.isClosed || this.call.cancelled;
+  }
+
+  private async retried(operation: Operation, first: Result, deadlineMs: number): Promise<Result> {
+    let result = first;
+    let isUncertain = false;
+    while (this.mayRetry(result, deadlineMs)) {
+      isUncertain ||= !CODES[result.code].noEffect;
+      await sleep(RETRY_MS);
+      result = await this.attempt(operation, deadlineMs);
+    }
+    return isUncertain ? afterDoubt(operation, result) : result;
   }
 
   private mayRetry({ code }: Result, deadlineMs: number): boolean {
