@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 
 import type { Key } from '../core/common/ids.js';
+import { LIMITS } from '../core/common/limits.js';
 import type { KeyRange, KeyVersion } from '../core/common/ordered.js';
 import { justAfter } from '../core/records/scan-pages.js';
 import { KvsError } from '../runtime/kvs-error.js';
@@ -40,8 +41,9 @@ export class HandleFormat {
   range({ key, prefix, start = '', end = '' }: Range): KeyRange {
     if (key !== undefined) return rangeOfKey(this.key(key));
     const first = this.key(prefix ?? start);
-    if (prefix !== undefined) return { start: first, end: justAfter(first) };
-    return { start: first, end: end.length === 0 ? justAfter(this.prefix) : this.key(end) };
+    const open = prefix === undefined ? this.prefix : first;
+    const last = end.length === 0 ? justAfter(open) : this.key(end);
+    return { start: shortened(first), end: shortened(last) };
   }
 
   /** Returns a key of the store as the caller gets it. */
@@ -110,6 +112,11 @@ export class HandleFormat {
     const state = { value: this.decode(version.value, version.key), version: version.modified };
     return this.isDetailed ? { ...state, ...lineageOf(version) } : state;
   }
+}
+
+/** Returns a bound that fits into a request, and has the same keys before and after it. */
+function shortened(bound: Key): Key {
+  return bound.length > LIMITS.keyBytes ? `${bound.slice(0, LIMITS.keyBytes)}\0` : bound;
 }
 
 /** Returns the fields that a `TransactionEntry` has beside those of an `Entry`. */

@@ -242,7 +242,8 @@ const OPERATIONS = {
   Operation: {
     id: NUMBER,
     kind: NAMED,
-    key: KEY,
+    // A count or a clear continues at its last key with a zero byte appended.
+    key: size(0, KEY.most + 1, Code.TooLarge),
     value: VALUE,
     ...CONDITIONAL,
     clientSequence: NUMBER,

@@ -111,7 +111,7 @@ export type Action<V = Buffer> =
   | { readonly delete: Bytes }
   | { readonly deleteAll: Range };
 
-/** At most 256 conditions and steps, which read and write 3 MiB and change 10,000 keys. */
+/** At most 256 conditions and 256 steps, which read and write 3 MiB and change 10,000 keys. */
 export interface Transaction<V = Buffer> {
   /** The conditions. Default: none. */
   readonly if?: readonly Condition<V>[];

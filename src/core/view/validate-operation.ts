@@ -157,8 +157,9 @@ function orderedObjection({
     return invalid('a transaction needs a client id and a request number');
   }
   const { conditions, success, failure } = ordered;
-  if (conditions.length + success.length + failure.length > LIMITS.setrWrites) {
-    return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions and steps`);
+  // Each write of a setr may have a condition.
+  if (Math.max(conditions.length, success.length + failure.length) > LIMITS.setrWrites) {
+    return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions, and as many steps`);
   }
   const isSingle = conditions.length + failure.length === 0 && success.length === 1;
   if (
