@@ -17,13 +17,15 @@ export function isSocketPath(host: string): boolean {
  */
 export function parseAddress(text: string, defaultPort: number | null): [string, number] {
   if (text.startsWith(`${UNIX}/`)) return [text.slice(UNIX.length), 1];
-  const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+))(?::(\d{1,5}))?$/.exec(text.trim());
+  const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/@?#]+))(?::(\d{1,5}))?$/.exec(text.trim());
   const host = match?.[1] ?? match?.[2];
   const port = match?.[3] === undefined ? defaultPort : Number(match[3]);
   // A number alone is a port.
   if (host === undefined || /^\d+$/.test(host) || port === null || port > 65_535) {
     const form = defaultPort === null ? 'HOST:PORT' : 'HOST[:PORT]';
-    throw KvsError.ofCode(Code.Invalid, `"${text}" is not an address of the form ${form}`);
+    // The user and the query of a URL may be secrets.
+    const shown = /[@?#]/.test(text) ? 'a text with @, ? or #' : `"${text}"`;
+    throw KvsError.ofCode(Code.Invalid, `${shown} is not an address of the form ${form}`);
   }
   return [host, port];
 }
@@ -87,7 +89,7 @@ export interface ClusterUrl {
   readonly namespace: string | undefined;
 }
 
-const URL_FORM = /^kvs(s?):\/\/([^/?#@]+)(?:\/([^/?#]*))?$/i;
+const URL_FORM = /^kvs(s?):\/\/([^/?#@]+)(?:\/([^/?#@]*))?$/i;
 
 /**
  * Parses a URL, or addresses alone. The error names the `source` and not the text, which may have a
