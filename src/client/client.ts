@@ -21,6 +21,7 @@ import { Binding } from './store/binding.js';
 import type { Connection } from './connection.js';
 import { HandleFormat } from './handle-format.js';
 import { Handle } from './handle.js';
+import { PARTS } from './internal.js';
 import { Stores } from './store/stores.js';
 
 const BYTES = new HandleFormat('bytes');
@@ -33,45 +34,47 @@ const CLOSE_OPTIONS = fields<CallOptions>({
 
 /** The handle that owns the connection; `KvsClient` documents it. */
 export class Client extends Handle implements Record<keyof KvsClient, unknown> {
-  private commands: Admin | null = null;
+  readonly #connection: Connection;
+  #commands: Admin | null = null;
 
   /** `namespace`: that of the client's own methods. */
   constructor(connection: Connection, namespace: string) {
     super(new Binding(new Stores(connection), namespace), BYTES);
+    this.#connection = connection;
   }
 
   get admin(): Admin {
-    return (this.commands ??= adminOf(this.binding));
+    return (this.#commands ??= adminOf(this[PARTS].binding));
   }
 
   namespace(name: string, options: { readonly kind?: NamespaceKind } = NONE): Handle {
     checkCount(arguments.length, 2);
     check('name', name, NAME);
     check('options', options, NAMESPACE_OPTIONS);
-    return new Handle(new Binding(this.binding.stores, name, options.kind), BYTES);
+    return new Handle(new Binding(this[PARTS].binding.stores, name, options.kind), BYTES);
   }
 
   on(event: keyof ClientEvents, listener: () => void): this {
     checkListener(arguments.length, event, listener);
-    this.connection.events.on(event, listener);
+    this.#connection.events.on(event, listener);
     return this;
   }
 
   off(event: keyof ClientEvents, listener: () => void): this {
     checkListener(arguments.length, event, listener);
-    this.connection.events.off(event, listener);
+    this.#connection.events.off(event, listener);
     return this;
   }
 
   unref(): this {
-    this.connection.unref();
+    this.#connection.unref();
     return this;
   }
 
   async close(options: CallOptions = NONE): Promise<void> {
     checkCount(arguments.length, 1);
     check('options', options, CLOSE_OPTIONS);
-    await this.connection.close(options);
+    await this.#connection.close(options);
   }
 
   [Symbol.asyncDispose](): Promise<void> {

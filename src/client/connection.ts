@@ -71,7 +71,10 @@ export class Connection {
     try {
       return await (CALLS.hasSubscribers ? CALLS.tracePromise(work, trace()) : work());
     } catch (error) {
-      throw withCaller(error instanceof KvsError ? this.explained(error) : error);
+      // Work that fails at once does so before its callers await it.
+      return await failing(() =>
+        withCaller(error instanceof KvsError ? this.explained(error) : error),
+      );
     } finally {
       this.leave();
     }

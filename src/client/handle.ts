@@ -32,6 +32,7 @@ import {
 import { Binding } from './store/binding.js';
 import type { Connection } from './connection.js';
 import { type HandleFormat, textOrBytes } from './handle-format.js';
+import { type HandleParts, PARTS } from './internal.js';
 import * as accepted from './options.js';
 import type { Lease } from './ordered/lease.js';
 import { holdersOf, Lock } from './ordered/lock.js';
@@ -40,7 +41,7 @@ import { OrderedStore } from './ordered/ordered-store.js';
 import { requestOf } from './ordered/requests.js';
 import { readAndWrite } from './store/retries.js';
 import { Paged } from './scan/paged.js';
-import { untilAborted } from './signals.js';
+import { assertNotAborted, untilAborted } from './signals.js';
 import type {
   ChangeBatch,
   Fenced,
@@ -66,23 +67,29 @@ const ONLY_ORDERED = ['at', 'after', 'lease'] as const;
  * `delete` are not async, because a second promise would cost a fifth of the whole call.
  */
 export class Handle implements Record<Method, unknown> {
-  protected readonly connection: Connection;
+  // Private at run time, because loggers print objects, and the connection has credentials.
+  readonly #binding: Binding;
+  readonly #format: HandleFormat;
+  readonly #connection: Connection;
 
-  constructor(
-    readonly binding: Binding,
-    readonly format: HandleFormat,
-  ) {
-    this.connection = binding.stores.connection;
+  constructor(binding: Binding, format: HandleFormat) {
+    this.#binding = binding;
+    this.#format = format;
+    this.#connection = binding.stores.connection;
+  }
+
+  get [PARTS](): HandleParts {
+    return { binding: this.#binding, format: this.#format, derived: (one) => this.#derived(one) };
   }
 
   get(key: Bytes, options: KeyReadOptions = NONE): Promise<object | null> {
     try {
-      const name = this.format.key(key);
+      const name = this.#format.key(key);
       checkLast(arguments.length, 2, options, accepted.GET_OPTIONS);
-      const read = (result: Result): object | null => this.entryOf(name, result);
-      const store = this.direct(options);
+      const read = (result: Result): object | null => this.#entryOf(name, result);
+      const store = this.#direct(options);
       if (store !== null) return store.get(name, options, read);
-      return this.call('get', name, options, (found, left) => found.get(name, left, read));
+      return this.#call('get', name, options, (found, left) => found.get(name, left, read));
     } catch (error) {
       return Promise.reject(error);
     }
@@ -90,10 +97,10 @@ export class Handle implements Record<Method, unknown> {
 
   set(key: Bytes, value: unknown, options: KeyOptions = NONE): Promise<object> {
     try {
-      const name = this.format.key(key);
-      const bytes = this.format.encode(value);
+      const name = this.#format.key(key);
+      const bytes = this.#format.encode(value);
       checkLast(arguments.length, 3, options, accepted.SET_OPTIONS);
-      return this.write('set', name, bytes, options);
+      return this.#write('set', name, bytes, options);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -101,9 +108,9 @@ export class Handle implements Record<Method, unknown> {
 
   delete(key: Bytes, options: KeyOptions = NONE): Promise<object> {
     try {
-      const name = this.format.key(key);
+      const name = this.#format.key(key);
       checkLast(arguments.length, 2, options, accepted.DELETE_OPTIONS);
-      return this.write('delete', name, null, options);
+      return this.#write('delete', name, null, options);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -112,9 +119,9 @@ export class Handle implements Record<Method, unknown> {
   async getr(keys: readonly Bytes[], options: KeyReadOptions = NONE): Promise<(object | null)[]> {
     check('keys', keys, accepted.KEYS);
     checkLast(arguments.length, 2, options, accepted.READ_OPTIONS);
-    const { format } = this;
+    const format = this.#format;
     const names = keys.map((key) => format.key(key));
-    return this.call('getr', null, options, async (store, left) => {
+    return this.#call('getr', null, options, async (store, left) => {
       const found = names.length === 0 ? [] : await store.getr([...new Set(names)], left);
       const byKey = new Map(found.map((one) => [one.key, one]));
       return names.map((name) => (byKey.has(name) ? format.entry(byKey.get(name)!) : null));
@@ -124,12 +131,12 @@ export class Handle implements Record<Method, unknown> {
   async setr(writes: readonly Write<unknown>[], options: Fenced = NONE): Promise<object> {
     check('writes', writes, accepted.WRITES);
     checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
-    const { format } = this;
+    const format = this.#format;
     const list = writes.map((write, at): KeyWrite => {
       const value = write.delete ? null : format.encode(write.value, `writes[${at}].value`);
       return { ...write, key: format.key(write.key), value };
     });
-    return this.call('setr', null, options, async (store, left) => {
+    return this.#call('setr', null, options, async (store, left) => {
       if (list.some(({ lease }) => lease !== undefined)) ordered(store, 'the option `lease`');
       if (list.length === 0) return { version: 0 };
       const committed = await store.setr(list, left);
@@ -142,12 +149,12 @@ export class Handle implements Record<Method, unknown> {
     change: (value: unknown) => unknown,
     options: KeyOptions = NONE,
   ): Promise<object | null> {
-    const { format } = this;
+    const format = this.#format;
     const name = format.key(key);
     check('change', change, FUNCTION);
     checkLast(arguments.length, 3, options, accepted.UPDATE_OPTIONS);
     const work = (store: Store, left: KeyOptions, giveWay: () => void): Promise<object | null> =>
-      readAndWrite(store, name, left, this.connection.timeoutMs, async (before, write) => {
+      readAndWrite(store, name, left, this.#connection.timeoutMs, async (before, write) => {
         // A copy, because `change` may modify its argument and still decline.
         const old = before.found
           ? format.decode(Buffer.from(asBuffer(before.value)), name)
@@ -155,19 +162,19 @@ export class Handle implements Record<Method, unknown> {
         const changed = untilAborted(Promise.resolve(change(old)), options.signal);
         const timer = clock.setTimeout(giveWay, CHANGE_MS);
         const wanted = await changed.finally(() => clock.clear(timer));
-        if (wanted === undefined) return this.entryOf(name, before);
+        if (wanted === undefined) return this.#entryOf(name, before);
         const value = wanted === DELETE ? null : format.encode(wanted, 'the result of change');
         const version = await write(value, options.ttlMs);
-        return value && format.entry({ ...this.foundOf(name, before), value, version });
+        return value && format.entry({ ...this.#foundOf(name, before), value, version });
       });
-    return this.call('update', name, options, (store, left) => alone(store, name, left, work));
+    return this.#call('update', name, options, (store, left) => alone(store, name, left, work));
   }
 
   async clear(range: Range | { readonly all: true }, options: Fenced = NONE): Promise<Cleared> {
     check('range', range, accepted.CLEARED);
     checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
-    const keys = this.format.range(range as Range);
-    return this.call('clear', null, options, async (store, left) => {
+    const keys = this.#format.range(range as Range);
+    return this.#call('clear', null, options, async (store, left) => {
       let deleted = 0;
       try {
         await alone(store, keys, left, (own) =>
@@ -184,34 +191,34 @@ export class Handle implements Record<Method, unknown> {
   }
 
   async add(key: Bytes, amount = 1, options: Fenced & AddOptions = NONE): Promise<Sum> {
-    const name = this.format.key(key);
+    const name = this.#format.key(key);
     check('amount', amount, accepted.AMOUNT);
     checkLast(arguments.length, 3, options, accepted.ADD_OPTIONS);
     const { ttlIfNewMs = 0 } = options;
-    return this.call('add', name, options, (store, left) =>
+    return this.#call('add', name, options, (store, left) =>
       store.add(name, amount, ttlIfNewMs, left),
     );
   }
 
   async expire(key: Bytes, ttlMs: number | null, options: Fenced = NONE): Promise<boolean> {
-    const name = this.format.key(key);
+    const name = this.#format.key(key);
     if (ttlMs !== null) check('ttlMs', ttlMs, accepted.LIFE_MS);
     checkLast(arguments.length, 3, options, accepted.WRITE_OPTIONS);
-    return this.call('expire', name, options, (store, left) =>
+    return this.#call('expire', name, options, (store, left) =>
       store.expire(name, ttlMs ?? 0, left),
     );
   }
 
   async ttl(key: Bytes, options: CallOptions = NONE): Promise<number | null> {
-    const name = this.format.key(key);
+    const name = this.#format.key(key);
     checkLast(arguments.length, 2, options, CALL_OPTIONS);
-    return this.call('ttl', name, options, (store, left) => {
+    return this.#call('ttl', name, options, (store, left) => {
       return store.get(name, { ...left, keysOnly: true }, (one) => (one.found ? one.ttlMs : null));
     });
   }
 
   scan(range: Range = NONE, options: ScanOptions & AtRevision = NONE): Paged<object> {
-    const { format } = this;
+    const format = this.#format;
     try {
       check('range', range, accepted.RANGE);
       checkLast(arguments.length, 2, options, accepted.SCAN_OPTIONS);
@@ -221,7 +228,7 @@ export class Handle implements Record<Method, unknown> {
       let calls = 0;
       return new Paged(
         (work) =>
-          this.call('scan', null, own, (store, left) => {
+          this.#call('scan', null, own, (store, left) => {
             const read = () => work(() => store.scan(keys, own));
             return ++calls === 1 ? afterWrites(store, keys, left, read) : read();
           }),
@@ -236,8 +243,8 @@ export class Handle implements Record<Method, unknown> {
   async count(range: Range = NONE, options: KeyReadOptions = NONE): Promise<number> {
     check('range', range, accepted.RANGE);
     checkLast(arguments.length, 2, options, accepted.READ_OPTIONS);
-    const keys = this.format.range(range);
-    return this.call('count', null, options, (store, left) => {
+    const keys = this.#format.range(range);
+    return this.#call('count', null, options, (store, left) => {
       return afterWrites(store, keys, left, (_, rest) => store.count(keys, rest));
     });
   }
@@ -245,15 +252,15 @@ export class Handle implements Record<Method, unknown> {
   async watch(range: Range = NONE, options: WatchOptions & AfterRevision = NONE): Promise<object> {
     check('range', range, accepted.RANGE);
     checkLast(arguments.length, 2, options, accepted.WATCH_OPTIONS);
-    const keys = this.format.range(range);
-    return this.call('watch', null, options, async (store) => {
+    const keys = this.#format.range(range);
+    return this.#call('watch', null, options, async (store) => {
       const open = (signal: AbortSignal) => store.watch(keys, { ...options, signal });
       const convert = (batch: ChangeBatch): object => {
-        const event = this.format.event(batch);
+        const event = this.#format.event(batch);
         watch.token = batch.token;
         return event;
       };
-      const elements = new OpenWatch(this.connection, options.signal, open, convert);
+      const elements = new OpenWatch(this.#connection, options.signal, open, convert);
       const watch = Object.assign(elements, { token: '' });
       await watch.begin();
       return watch;
@@ -263,7 +270,7 @@ export class Handle implements Record<Method, unknown> {
   async lock(name: Bytes, options: LockOptions = NONE): Promise<Lock> {
     check('name', name, accepted.LOCK_NAME);
     checkLast(arguments.length, 2, options, accepted.LOCK_OPTIONS);
-    return this.take('lock', name, options);
+    return this.#take('lock', name, options);
   }
 
   async withLock(
@@ -274,21 +281,17 @@ export class Handle implements Record<Method, unknown> {
     check('name', name, accepted.LOCK_NAME);
     check('work', work, FUNCTION);
     checkLast(arguments.length, 3, options, accepted.LOCK_OPTIONS);
-    const lock = await this.take('withLock', name, options);
-    try {
-      return await (lock.work = work(lock));
-    } finally {
-      // The caller needs the outcome of the work. A lock that is not released expires.
-      await lock.release().catch(() => undefined);
-    }
+    return Lock.during(await this.#take('withLock', name, options), work);
   }
 
   async *observe(name: Bytes, options: CallOptions = NONE): AsyncGenerator<Holder<unknown> | null> {
     check('name', name, accepted.LOCK_NAME);
     checkLast(arguments.length, 2, options, CALL_OPTIONS);
-    const { binding, connection, format } = this;
+    const binding = this.#binding;
+    const connection = this.#connection;
+    const format = this.#format;
     const key = format.key(name);
-    yield* await this.call('observe', key, options, async (store) => {
+    yield* await this.#call('observe', key, options, async (store) => {
       const locks = await lockStoreOf(store, binding.stores, options);
       return new OpenWatch(
         connection,
@@ -301,32 +304,33 @@ export class Handle implements Record<Method, unknown> {
 
   json(prefix: Bytes = ''): Handle {
     checkCount(arguments.length, 1);
-    return this.derived(this.format.nested('json', prefix));
+    return this.#derived(this.#format.nested('json', prefix));
   }
 
   text(prefix: Bytes = ''): Handle {
     checkCount(arguments.length, 1);
-    return this.derived(this.format.nested('text', prefix));
+    return this.#derived(this.#format.nested('text', prefix));
   }
 
   session(token = ''): Handle {
     checkCount(arguments.length, 1);
     check('token', token, TEXT);
-    const { binding: parent, format } = this;
+    const parent = this.#binding;
+    const format = this.#format;
     return new Handle(new Binding(parent.stores, parent.name, 'causal', { parent, token }), format);
   }
 
   get token(): string | undefined {
-    return this.binding.token;
+    return this.#binding.token;
   }
 
   async transact(transaction: Transaction<unknown>, options: Fenced = NONE): Promise<object> {
-    const { format } = this;
+    const format = this.#format;
     const shape = format.hasObjects ? accepted.JSON_TRANSACTION : accepted.TRANSACTION;
     check('transaction', transaction, shape);
     checkLast(arguments.length, 2, options, accepted.WRITE_OPTIONS);
     const request = requestOf(transaction, format);
-    return this.callOrdered('transact', options, async (store, left) => {
+    return this.#callOrdered('transact', options, async (store, left) => {
       const result = await store.transact(request, left);
       const { succeeded, revision: version } = result.ordered;
       const results = store.foundIn(result).map((all) => all.map((one) => format.result(one)));
@@ -336,7 +340,7 @@ export class Handle implements Record<Method, unknown> {
 
   async revision(options: CallOptions = NONE): Promise<number> {
     checkLast(arguments.length, 1, options, CALL_OPTIONS);
-    return this.callOrdered('revision', options, async (store, left) => {
+    return this.#callOrdered('revision', options, async (store, left) => {
       // Unlike a read, an empty transaction needs no permission for any key.
       return (await store.transact({ success: [] }, left)).ordered.revision;
     });
@@ -345,7 +349,7 @@ export class Handle implements Record<Method, unknown> {
   async compact(revision: number, options: CallOptions = NONE): Promise<void> {
     check('revision', revision, accepted.REVISION);
     checkLast(arguments.length, 2, options, CALL_OPTIONS);
-    await this.callOrdered('compact', options, (store, left) => {
+    await this.#callOrdered('compact', options, (store, left) => {
       return store.ask({ type: 'compact', revision }, left);
     });
   }
@@ -353,19 +357,19 @@ export class Handle implements Record<Method, unknown> {
   async lease(ttlMs: number, options: CallOptions = NONE): Promise<Lease> {
     check('ttlMs', ttlMs, accepted.LIFE_MS);
     checkLast(arguments.length, 2, options, CALL_OPTIONS);
-    return this.callOrdered('lease', options, (store, left) => store.lease(ttlMs, left));
+    return this.#callOrdered('lease', options, (store, left) => store.lease(ttlMs, left));
   }
 
   async resumeLease(id: number, options: CallOptions = NONE): Promise<Lease> {
     check('id', id, accepted.LEASE_ID);
     checkLast(arguments.length, 2, options, CALL_OPTIONS);
-    return this.callOrdered('resumeLease', options, (store, left) => store.resumeLease(id, left));
+    return this.#callOrdered('resumeLease', options, (store, left) => store.resumeLease(id, left));
   }
 
   async inspectLease(id: number, options: CallOptions = NONE): Promise<LeaseInfo | null> {
     check('id', id, accepted.LEASE_ID);
     checkLast(arguments.length, 2, options, CALL_OPTIONS);
-    return this.callOrdered('inspectLease', options, async (store, left) => {
+    return this.#callOrdered('inspectLease', options, async (store, left) => {
       const [state] = (await store.ask({ type: 'timeToLive', lease: id }, left)).ordered.leases;
       return state === undefined || state.ttlMs === 0 ? null : infoOf(state);
     });
@@ -375,7 +379,7 @@ export class Handle implements Record<Method, unknown> {
     checkLast(arguments.length, 1, options, CALL_OPTIONS);
     for (let after = 0, hasMore = true; hasMore;) {
       const request = { type: 'leases', after } as const;
-      const result = await this.callOrdered('leases', options, (one, left) =>
+      const result = await this.#callOrdered('leases', options, (one, left) =>
         one.ask(request, left),
       );
       yield* result.ordered.leases.map(infoOf);
@@ -385,22 +389,22 @@ export class Handle implements Record<Method, unknown> {
   }
 
   /** Returns a handle of the same namespace. */
-  derived(format: HandleFormat): Handle {
-    return new Handle(this.binding, format);
+  #derived(format: HandleFormat): Handle {
+    return new Handle(this.#binding, format);
   }
 
   /** Runs a call with the store. Refuses methods and options that its kind lacks. */
-  private call<Options extends CallOptions, T>(
+  #call<Options extends CallOptions, T>(
     method: Method,
     key: Key | null,
     options: Options,
     work: (store: Store, options: Options) => Promise<T>,
   ): Promise<T> {
-    const { binding } = this;
+    const binding = this.#binding;
     const trace = () => {
       return { method, namespace: binding.name, ...(key !== null && { key: textOrBytes(key) }) };
     };
-    return this.connection.call(trace, async () =>
+    return this.#connection.call(trace, async () =>
       binding.use(options, (store, left) => {
         if (store.kind === 'causal' && !OF_CAUSAL.has(method)) {
           const why = `namespace ${binding.name} is causal: its writes have no committed order`;
@@ -408,69 +412,72 @@ export class Handle implements Record<Method, unknown> {
           throw KvsError.ofCode(Code.Invalid, `${why}, which \`${method}\` needs`, hint);
         }
         checkOptions(store, options);
+        // Some calls need no request, such as those with an empty list.
+        assertNotAborted(options.signal);
         return work(store, left);
       }),
     );
   }
 
-  private callOrdered<Options extends CallOptions, T>(
+  #callOrdered<Options extends CallOptions, T>(
     method: Method,
     options: Options,
     work: (store: OrderedStore, options: Options) => Promise<T>,
   ): Promise<T> {
-    return this.call(method, null, options, (one, left) =>
+    return this.#call(method, null, options, (one, left) =>
       work(ordered(one, `\`${method}\``), left),
     );
   }
 
   /** Returns the store if a read or write of one key can go there without `call`. */
-  private direct(options: KeyOptions): Store | null {
-    const store = this.connection.isDirect ? this.binding.known() : null;
+  #direct(options: KeyOptions): Store | null {
+    const store = this.#connection.isDirect ? this.#binding.known() : null;
     if (store === null || options === NONE) return store;
     checkOptions(store, options);
     // A write under a lock may take several requests.
     return options.under === undefined ? store : null;
   }
 
-  private write(
+  #write(
     method: 'set' | 'delete',
     key: Key,
     value: Uint8Array | null,
     options: KeyOptions,
   ): Promise<object> {
     const usual = value === null ? deletedIn : writtenIn;
-    const read = this.format.isDetailed ? this.withDetails(usual) : usual;
-    const store = this.direct(options);
+    const read = this.#format.isDetailed ? this.#withDetails(usual) : usual;
+    const store = this.#direct(options);
     if (store !== null) return store.write(key, value, options, read);
-    return this.call(method, key, options, (found, left) => found.write(key, value, left, read));
+    return this.#call(method, key, options, (found, left) => found.write(key, value, left, read));
   }
 
-  private withDetails(read: (result: Result) => object): (result: Result) => object {
+  #withDetails(read: (result: Result) => object): (result: Result) => object {
     return (result) => {
       return {
         ...read(result),
         previous: result.previous,
-        origin: this.foundOf('', result).origin,
+        origin: this.#foundOf('', result).origin,
       };
     };
   }
 
-  private entryOf(key: Key, result: Result): object | null {
-    return result.found ? this.format.entry(this.foundOf(key, result)) : null;
+  #entryOf(key: Key, result: Result): object | null {
+    return result.found ? this.#format.entry(this.#foundOf(key, result)) : null;
   }
 
-  private foundOf(key: Key, result: Result): FoundKey {
+  #foundOf(key: Key, result: Result): FoundKey {
     const { value, version, epoch, bucket, server, ttlMs, lineage } = result;
-    const origin = this.connection.originOf(epoch, bucket, server);
+    const origin = this.#connection.originOf(epoch, bucket, server);
     return { key, value: asBuffer(value), version, origin, ttlMs, lineage };
   }
 
-  private take(method: Method, name: Bytes, options: LockOptions): Promise<Lock> {
-    const { binding, format } = this;
+  #take(method: Method, name: Bytes, options: LockOptions): Promise<Lock> {
+    const binding = this.#binding;
+    const format = this.#format;
     const key = format.key(name);
     const { value = `${hostname()}/${process.pid}` } = options;
     const bytes = format.encode(value, 'options.value');
-    return this.call(method, key, options, async (store) => {
+    return this.#call(method, key, options, async (store) => {
       return Lock.take(await lockStoreOf(store, binding.stores, options), key, bytes, options);
     });
   }

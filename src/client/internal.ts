@@ -17,7 +17,7 @@ import type {
   WithLease,
 } from './api/ordered.js';
 import type { HandleFormat } from './handle-format.js';
-import type { Handle } from './handle.js';
+import type { Binding } from './store/binding.js';
 import type { HashedStore } from './store/hashed-store.js';
 import type { LogSnapshot } from './store/log-snapshot.js';
 import type { OrderedStore } from './ordered/ordered-store.js';
@@ -120,16 +120,26 @@ export interface Internals {
 /** A fake client of a test has its `Internals` under this symbol. */
 export const FAKE_INTERNALS = Symbol('internals');
 
+/** A handle has its `HandleParts` under this symbol, in every copy of the library. */
+export const PARTS = Symbol.for('kvs.parts');
+
+export interface HandleParts {
+  readonly binding: Binding;
+  readonly format: HandleFormat;
+  /** Returns a handle of the same namespace. */
+  derived(format: HandleFormat): unknown;
+}
+
 const NO_OPTIONS: CallOptions = {};
 
 /** Returns the internals of a client or a handle, also of another copy of the library. */
 export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Internals {
   if (FAKE_INTERNALS in subject) return subject[FAKE_INTERNALS] as Internals;
-  const { binding, format: own } = subject as unknown as Handle;
+  const { binding, format: own, derived } = (subject as never as { [PARTS]: HandleParts })[PARTS];
   const { stores } = binding;
   const { views } = stores.connection;
   const format: HandleFormat = own.nested('detailed', '');
-  const detailed = (subject as unknown as Handle).derived(format) as unknown as DetailedNamespace;
+  const detailed = derived(format) as DetailedNamespace;
   const store = async (): Promise<Store> => binding.use(NO_OPTIONS, (one) => Promise.resolve(one));
   const logs = async () => {
     await views.current();

@@ -24,7 +24,7 @@ export class KvsError extends Error {
     readonly outcome: FailureOutcome,
     cause?: unknown,
   ) {
-    super(message, { cause });
+    super(message, cause === undefined ? undefined : { cause });
     this.name = code === 'ABORTED' ? 'AbortError' : 'KvsError';
     this.code = code as ErrorCode;
   }

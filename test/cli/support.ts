@@ -3,8 +3,9 @@ import { text as textOf } from 'node:stream/consumers';
 
 import { run } from '../../src/cli/client-main.js';
 import type { Surroundings, Target } from '../../src/cli/session.js';
+import { withoutClose } from '../../src/cli/shell/line-surroundings.js';
 import type { KvsClient } from '../../src/client/index.js';
-import { FAKE_INTERNALS } from '../../src/client/internal.js';
+import { FAKE_INTERNALS, PARTS } from '../../src/client/internal.js';
 import type { Trial } from '../../src/client/trial.js';
 import { DEFAULT_NAMESPACE } from '../../src/core/view/namespace.js';
 import { NO_VIEW } from '../../src/core/view/view.js';
@@ -37,7 +38,7 @@ export interface Told {
 
 /** Completes a fake. It is also the handle of every namespace. */
 function clientOf(given: object): KvsClient {
-  if ('binding' in given) return Object.create(given, { close: { value: () => undefined } });
+  if (PARTS in given) return withoutClose(given as never);
   const fake = {
     close: () => undefined,
     namespace: (): object => fake,

@@ -5,6 +5,7 @@ import { Client } from '../../src/client/client.js';
 import { Connection } from '../../src/client/connection.js';
 import type { HashedStore } from '../../src/client/store/hashed-store.js';
 import type { KvsClient, OrderedNamespace } from '../../src/client/index.js';
+import { PARTS } from '../../src/client/internal.js';
 import type { OrderedStore } from '../../src/client/ordered/ordered-store.js';
 import { Router } from '../../src/client/router.js';
 import { ViewSource } from '../../src/client/view-source.js';
@@ -40,7 +41,7 @@ export function offline(view = VIEW, timeoutMs = 5000) {
   views.view = view;
   const client = new Client(new Connection(views, new Router(views, []), timeoutMs), 'default');
   open.push(client);
-  return { kvs: client as unknown as KvsClient, views, stores: client.binding.stores };
+  return { kvs: client as unknown as KvsClient, views, stores: client[PARTS].binding.stores };
 }
 
 export type AskOrdered = (

@@ -23,7 +23,7 @@ export class SharedConnection {
     this.key = key;
     const connecting = (this.client ??= this.surroundings.connect(options));
     try {
-      return Object.create(await connecting, { close: { value: () => undefined } }) as KvsClient;
+      return withoutClose(await connecting);
     } catch (error) {
       if (this.client === connecting) this.client = null;
       throw error;
@@ -36,6 +36,17 @@ export class SharedConnection {
     // A connection that failed needs no closing.
     void client?.then((one) => one.close({ timeoutMs: 0 })).catch(() => undefined);
   }
+}
+
+/** Returns the client with a `close` that does nothing. */
+export function withoutClose(client: KvsClient): KvsClient {
+  return new Proxy(client, {
+    get(target, name) {
+      const member: unknown = name === 'close' ? () => undefined : Reflect.get(target, name);
+      // The proxy lacks the private fields of the client.
+      return typeof member === 'function' ? member.bind(target) : member;
+    },
+  });
 }
 
 /** The surroundings of one line. After `end`, its command prints nothing more. */

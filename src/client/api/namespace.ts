@@ -203,8 +203,9 @@ export interface Namespace<V = Buffer> {
 
   /**
    * Waits for a lock, in the order of arrival. Fails with `LOCK_TIMEOUT` after `waitMs`. An ordered
-   * namespace has its own locks. Hashed namespaces share theirs: those are in the namespace
-   * `locks`, which the first lock creates if its user is an administrator.
+   * namespace has its own locks, as keys below `lock/`: a scan, count, watch or clear of all its
+   * keys includes them. Hashed namespaces share theirs: those are in the namespace `locks`, which
+   * the first lock creates if its user is an administrator.
    *
    * @example
    * await using lock = await kvs.lock('reports/daily', { waitMs: 30_000 });

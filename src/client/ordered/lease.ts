@@ -222,47 +222,61 @@ function delay(ms: number): number {
 
 /** A lease that is renewed in the background, together with all others of the process. */
 export class Lease implements PublicLease {
+  readonly #time: LeaseTime;
+  readonly #endAtServer: (options: CallOptions) => Promise<void>;
+  readonly #stopRenewals: () => void;
+  readonly #granted: Revision;
+
   constructor(
-    private readonly time: LeaseTime,
-    private readonly endAtServer: (options: CallOptions) => Promise<void>,
-    /** Newest transaction when the lease was granted; 0: unknown. */
-    readonly granted: Revision = 0,
-    private readonly stopRenewals: () => void = () => undefined,
-  ) {}
+    time: LeaseTime,
+    endAtServer: (options: CallOptions) => Promise<void>,
+    granted: Revision = 0,
+    stopRenewals: () => void = () => undefined,
+  ) {
+    this.#time = time;
+    this.#endAtServer = endAtServer;
+    this.#stopRenewals = stopRenewals;
+    this.#granted = granted;
+  }
+
+  /** Returns the newest transaction when the lease was granted; 0: unknown. */
+  static grantedAt(lease: Lease): Revision {
+    return lease.#granted;
+  }
 
   /** Sets the one function that is called when the lease may have ended; null removes it. */
-  static onEnd({ time }: Lease, call: (() => void) | null): void {
-    time.onEnd = call;
+  static onEnd(lease: Lease, call: (() => void) | null): void {
+    lease.#time.onEnd = call;
   }
 
   /** Abandons the lease, and aborts its signal with a reason. */
   static lose(lease: Lease, reason: unknown): void {
-    lease.time.end(reason);
+    lease.#time.end(reason);
     lease.abandon();
   }
 
   get id(): LeaseId {
-    return this.time.lease;
+    return this.#time.lease;
   }
 
   get ttlMs(): number {
-    return this.time.ttlMs;
+    return this.#time.ttlMs;
   }
 
   /** False when the lease may have ended, also if the event loop was blocked. */
   get held(): boolean {
-    return this.time.isHeld(momentNow());
+    return this.#time.isHeld(momentNow());
   }
 
   /** Aborted when the lease may have ended, and when it is revoked. */
   get signal(): AbortSignal {
-    return this.time.signal;
+    return this.#time.signal;
   }
 
   /** Stops the renewals. The lease ends after its time to live, unless a process resumes it. */
   abandon(): void {
-    this.time.end();
-    this.stopRenewals();
+    this.#time.end();
+    this.#stopRenewals();
   }
 
   /** Ends the lease now. Its keys are deleted when this resolves. */
@@ -271,7 +285,7 @@ export class Lease implements PublicLease {
     check('options', options, CALL_OPTIONS);
     this.abandon();
     try {
-      await this.endAtServer(options);
+      await this.#endAtServer(options);
     } catch (error) {
       if (!isDeleted(error)) throw error;
     }

@@ -63,44 +63,56 @@ export function lockNameIn(key: Buffer): Buffer {
  * key is deleted. Each process also watches its own key, because any client may delete it.
  */
 export class Lock implements PublicLock, Fence {
-  readonly scope: TokenScope;
+  readonly #store: OrderedStore;
+  readonly #lease: Lease;
+  readonly #ownKey: Key;
   /** What `withLock` runs. The client waits a moment for it before it closes. */
-  work: unknown = null;
+  #work: unknown = null;
   /** True if another client has overwritten the key, so the end of the lease does not delete it. */
-  private isDetached = false;
-  private isReleased = false;
+  #isDetached = false;
+  #isReleased = false;
 
   private constructor(
-    private readonly store: OrderedStore,
-    private readonly lease: Lease,
-    readonly key: Key,
+    store: OrderedStore,
+    lease: Lease,
+    ownKey: Key,
     readonly token: Revision,
   ) {
-    this.scope = store.scope;
+    this.#store = store;
+    this.#lease = lease;
+    this.#ownKey = ownKey;
+  }
+
+  get scope(): TokenScope {
+    return this.#store.scope;
+  }
+
+  get key(): Key {
+    return this.#ownKey;
   }
 
   get held(): boolean {
-    return this.lease.held;
+    return this.#lease.held;
   }
 
   get signal(): AbortSignal {
-    return this.lease.signal;
+    return this.#lease.signal;
   }
 
   async release(options: CallOptions = NONE): Promise<void> {
     checkCount(arguments.length, 1);
     check('options', options, CALL_OPTIONS);
-    if (this.isReleased) return;
+    if (this.#isReleased) return;
     try {
-      await this.lease.revoke(options);
-      if (this.isDetached) {
-        await this.store.write(this.key, null, { ...options, under: this }, () => undefined);
+      await this.#lease.revoke(options);
+      if (this.#isDetached) {
+        await this.#store.write(this.key, null, { ...options, under: this }, () => undefined);
       }
     } catch (error) {
       // A client that closes has released the lock, or has left it to expire.
       if (!hasCode(error, 'CLOSED', 'LOCK_LOST')) throw error;
     }
-    this.isReleased = true;
+    this.#isReleased = true;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -108,6 +120,16 @@ export class Lock implements PublicLock, Fence {
       await this.release();
     } catch (error) {
       if (!isOutage(error)) throw error;
+    }
+  }
+
+  /** Runs `work`, and releases the lock. */
+  static async during(lock: Lock, work: (lock: Lock) => unknown): Promise<unknown> {
+    try {
+      return await (lock.#work = work(lock));
+    } finally {
+      // The caller needs the outcome of the work. A lock that is not released expires.
+      await lock.release().catch(() => undefined);
     }
   }
 
@@ -135,16 +157,16 @@ export class Lock implements PublicLock, Fence {
         leave = async () => (await granted.catch(() => null))?.revoke();
         try {
           const lease = await untilAborted(granted, wait.attempt);
-          const key = `${queue}${placeOf(lease.granted)}/${nextArrival()}-${lease.id}`;
+          const key = `${queue}${placeOf(Lease.grantedAt(lease))}/${nextArrival()}-${lease.id}`;
           const queued = store.write(key, value, { lease, timeoutMs }, ({ version }) => version);
           const lock = new Lock(store, lease, key, await untilAborted(queued, wait.attempt));
           leave = () => lock.release();
-          const seen = await lock.waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
+          const seen = await lock.#waitForTurn(queue, holders, Math.min(quietMs, waitMs), wait);
           wait.assertWanted();
           // If the lease has ended meanwhile, others may have the lock.
           if (!lock.held) continue;
-          lock.releaseOnClose();
-          clock.setTimeout(() => void lock.guard(seen, quietMs), UNWATCHED_MS).unref();
+          lock.#releaseOnClose();
+          clock.setTimeout(() => void lock.#guard(seen, quietMs), UNWATCHED_MS).unref();
           return lock;
         } catch (error) {
           const isEnded = wait.attempt.aborted || hasCode(error, 'LEASE_ENDED');
@@ -161,16 +183,16 @@ export class Lock implements PublicLock, Fence {
     }
   }
 
-  private releaseOnClose(): void {
-    const { onIdle } = this.store.connection;
+  #releaseOnClose(): void {
+    const { onIdle } = this.#store.connection;
     const close = async (): Promise<void> => {
       // The signal asks the work to stop before the next holder begins.
-      this.lease.abandon();
-      await briefly(this.work);
+      this.#lease.abandon();
+      await briefly(this.#work);
       await briefly(this.release());
     };
     onIdle.add(close);
-    Lease.onEnd(this.lease, () => onIdle.delete(close));
+    Lease.onEnd(this.#lease, () => onIdle.delete(close));
   }
 
   /**
@@ -178,19 +200,14 @@ export class Lock implements PublicLock, Fence {
    * lock is not `held` any more. `quietMs`: time between the requests of a waiter that is not next.
    * There may be hundreds.
    */
-  private async waitForTurn(
-    queue: Key,
-    holders: number,
-    quietMs: number,
-    wait: Wait,
-  ): Promise<Revision> {
+  async #waitForTurn(queue: Key, holders: number, quietMs: number, wait: Wait): Promise<Revision> {
     const { attempt } = wait;
     const { timeoutMs } = wait.options;
     // Leases of later places were granted after this key was created.
     const end = queue + placeOf(this.token);
     const read = (): Promise<Read> =>
-      this.read({ start: queue, end }, { signal: attempt, timeoutMs });
-    Lease.onEnd(this.lease, wait.endAttempt);
+      this.#read({ start: queue, end }, { signal: attempt, timeoutMs });
+    Lease.onEnd(this.#lease, wait.endAttempt);
     try {
       while (this.held) {
         const { keys, revision } = await (wait.hasBegun
@@ -204,52 +221,52 @@ export class Lock implements PublicLock, Fence {
         const last = older.toSorted((one, other) => other.created - one.created);
         const watched = last.slice(0, holders + 1).map(({ key }) => key);
         const isNext = older.length === holders;
-        const gone = await this.untilGone(watched, revision, isNext ? 0 : quietMs, attempt);
+        const gone = await this.#untilGone(watched, revision, isNext ? 0 : quietMs, attempt);
         // No other key can become an older one.
         if (gone !== null && isNext) return gone;
       }
       return 0;
     } finally {
-      Lease.onEnd(this.lease, null);
+      Lease.onEnd(this.#lease, null);
     }
   }
 
   /** Watches the key of a holder from a revision on, until the lock is lost or released. */
-  private async guard(after: Revision, quietMs: number): Promise<void> {
+  async #guard(after: Revision, quietMs: number): Promise<void> {
     let seen: Revision | null = after;
     while (this.held) {
       try {
-        seen ??= (await this.read(only(this.key), { signal: this.signal })).revision;
-        seen = await this.untilGone([], seen, quietMs);
+        seen ??= (await this.#read(only(this.key), { signal: this.signal })).revision;
+        seen = await this.#untilGone([], seen, quietMs);
       } catch (error) {
         if (isPassing(error)) await sleep(AGAIN_MS, { ref: false });
-        else Lease.lose(this.lease, error);
+        else Lease.lose(this.#lease, error);
       }
     }
   }
 
   /** Reads keys of the queue, among which the own one must be. */
-  private async read(range: KeyRange, options: CallOptions): Promise<Read> {
-    const pages = this.store.scan(range, { ...options, keysOnly: true });
+  async #read(range: KeyRange, options: CallOptions): Promise<Read> {
+    const pages = this.#store.scan(range, { ...options, keysOnly: true });
     const keys: KeyVersion[] = [];
     while (!pages.position.isDone) keys.push(...(await pages.fetch()).map(versionOf));
-    this.verify(keys.find(({ key }) => key === this.key));
+    this.#verify(keys.find(({ key }) => key === this.key));
     return { keys, revision: pages.position.revision };
   }
 
   /** Loses the lock unless this is its key as it was queued. A deletion has the numbers 0. */
-  private verify(own: Pick<KeyVersion, 'created' | 'lease'> | undefined): void {
-    this.isDetached = own?.created === this.token && own.lease !== this.lease.id;
-    if (own?.created === this.token && !this.isDetached) return;
-    const why = `the key of the lock was ${this.isDetached ? 'overwritten' : 'deleted'}`;
-    if (this.held) Lease.lose(this.lease, KvsError.ofCode(Code.LockLost, why));
+  #verify(own: Pick<KeyVersion, 'created' | 'lease'> | undefined): void {
+    this.#isDetached = own?.created === this.token && own.lease !== this.#lease.id;
+    if (own?.created === this.token && !this.#isDetached) return;
+    const why = `the key of the lock was ${this.#isDetached ? 'overwritten' : 'deleted'}`;
+    if (this.held) Lease.lose(this.#lease, KvsError.ofCode(Code.LockLost, why));
   }
 
   /**
    * Watches other keys and the own one. Resolves to the revision that was reached when another key
    * was deleted, or to null if the lock is lost or the keys must be read again.
    */
-  private async untilGone(
+  async #untilGone(
     others: readonly Key[],
     from: Revision,
     quietMs: number,
@@ -262,11 +279,11 @@ export class Lock implements PublicLock, Fence {
     try {
       for (let after = from; this.held;) {
         const answer = await untilAborted(
-          this.store.changes(range, after, quietMs, signal),
+          this.#store.changes(range, after, quietMs, signal),
           signal,
         );
         const versions = answer.changes.flatMap((change) => change.versions);
-        for (const version of versions) if (version.key === own) this.verify(version);
+        for (const version of versions) if (version.key === own) this.#verify(version);
         after = answer.revision;
         if (versions.some(({ key, value }) => value === null && names.has(key))) return after;
       }

@@ -15,56 +15,63 @@ const TRIES = 3;
  * turns of the queue of promises for each element.
  */
 export class Paged<T> implements Scan<T> {
-  private pages: Pages | null = null;
+  readonly #run: RunCall;
+  readonly #convert: (found: FoundKey) => T;
+  readonly #firstCursor: string;
+  #pages: Pages | null = null;
   /** The last page that had elements. */
-  private page: readonly FoundKey[] = NO_PAGE;
-  private at = 0;
+  #page: readonly FoundKey[] = NO_PAGE;
+  #at = 0;
   /** True if no element of the range comes after `page`. */
-  private isLastPage = false;
-  private isEnded = false;
+  #isLastPage = false;
+  #isEnded = false;
   /** The call under way. One that has failed stays, so that later calls fail in the same way. */
-  private coming: Promise<unknown> | null = null;
+  #coming: Promise<unknown> | null = null;
 
   constructor(
-    private readonly run: RunCall,
-    private readonly convert: (found: FoundKey) => T,
+    run: RunCall,
+    convert: (found: FoundKey) => T,
     /** The cursor with which the scan begins. */
-    private readonly firstCursor: string,
-  ) {}
+    firstCursor: string,
+  ) {
+    this.#run = run;
+    this.#convert = convert;
+    this.#firstCursor = firstCursor;
+  }
 
   get cursor(): string | null {
-    if (this.isLastPage && this.at === this.page.length) return null;
-    const last = this.page[this.at - 1];
-    return last === undefined ? this.firstCursor : this.pages!.position.cursorAfter(last.key);
+    if (this.#isLastPage && this.#at === this.#page.length) return null;
+    const last = this.#page[this.#at - 1];
+    return last === undefined ? this.#firstCursor : this.#pages!.position.cursorAfter(last.key);
   }
 
   get revision(): Revision {
-    return this.pages?.position.revision ?? 0;
+    return this.#pages?.position.revision ?? 0;
   }
 
   next(): Promise<IteratorResult<T, undefined>> {
-    if (this.isEnded) return this.return();
+    if (this.#isEnded) return this.return();
     // Callers that do not await each element share the page.
-    if (this.coming !== null) return this.coming.then(() => this.next());
-    if (this.at < this.page.length) {
+    if (this.#coming !== null) return this.#coming.then(() => this.next());
+    if (this.#at < this.#page.length) {
       try {
-        return Promise.resolve({ value: this.convert(this.page[this.at++]!), done: false });
+        return Promise.resolve({ value: this.#convert(this.#page[this.#at++]!), done: false });
       } catch (error) {
         return Promise.reject(error);
       }
     }
-    if (this.pages?.position.isDone === true) return this.return();
-    return this.call((open) => this.turn(open)).then(() => this.next());
+    if (this.#pages?.position.isDone === true) return this.return();
+    return this.#call((open) => this.#turn(open)).then(() => this.next());
   }
 
   toArray(): Promise<T[]> {
-    if (this.isEnded) return Promise.resolve([]);
-    if (this.coming !== null) return this.coming.then(() => this.toArray());
-    return this.call((open) => this.rest(open));
+    if (this.#isEnded) return Promise.resolve([]);
+    if (this.#coming !== null) return this.#coming.then(() => this.toArray());
+    return this.#call((open) => this.#rest(open));
   }
 
   return(): Promise<IteratorResult<T, undefined>> {
-    this.isEnded = true;
+    this.#isEnded = true;
     return Promise.resolve({ value: undefined, done: true });
   }
 
@@ -72,40 +79,40 @@ export class Paged<T> implements Scan<T> {
     return this;
   }
 
-  private call<R>(work: (open: () => Pages) => Promise<R>): Promise<R> {
-    const coming = this.run(work).then((result) => {
-      this.coming = null;
+  #call<R>(work: (open: () => Pages) => Promise<R>): Promise<R> {
+    const coming = this.#run(work).then((result) => {
+      this.#coming = null;
       return result;
     });
-    this.coming = coming;
+    this.#coming = coming;
     return coming;
   }
 
-  private async rest(open: () => Pages): Promise<T[]> {
-    const { pages, page, at, isLastPage } = this;
+  async #rest(open: () => Pages): Promise<T[]> {
+    const [pages, page, at, isLastPage] = [this.#pages, this.#page, this.#at, this.#isLastPage];
     for (let tries = 1; ; tries += 1) {
       const all: T[] = [];
       try {
-        for (; ; await this.turn(open)) {
-          while (this.at < this.page.length) all.push(this.convert(this.page[this.at++]!));
-          if (this.pages?.position.isDone === true) return all;
+        for (; ; await this.#turn(open)) {
+          while (this.#at < this.#page.length) all.push(this.#convert(this.#page[this.#at++]!));
+          if (this.#pages?.position.isDone === true) return all;
         }
       } catch (error) {
         // The caller gets none of the elements, so the cursor must not pass them.
-        Object.assign(this, { pages, page, at, isLastPage });
+        [this.#pages, this.#page, this.#at, this.#isLastPage] = [pages, page, at, isLastPage];
         // If the caller has seen nothing of the scan, it may begin again at the newest revision.
         if (!hasCode(error, 'COMPACTED') || pages !== null || tries === TRIES) throw error;
       }
     }
   }
 
-  private async turn(open: () => Pages): Promise<void> {
-    const pages = (this.pages ??= open());
+  async #turn(open: () => Pages): Promise<void> {
+    const pages = (this.#pages ??= open());
     if (pages.position.isDone) return;
     const page = await pages.fetch();
-    this.isLastPage = !pages.position.hasMore;
+    this.#isLastPage = !pages.position.hasMore;
     if (page.length === 0) return;
-    this.page = page;
-    this.at = 0;
+    this.#page = page;
+    this.#at = 0;
   }
 }

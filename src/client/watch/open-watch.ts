@@ -6,37 +6,43 @@ const DONE = { done: true, value: undefined } as const;
 
 /** Yields the elements of a generator until it is closed, by its user, a signal or the client. */
 export class OpenWatch<Raw, T> implements AsyncIterableIterator<T> {
-  private readonly end = new AbortController();
-  private readonly elements: AsyncGenerator<Raw, void>;
-  private readonly stopListening: () => void;
-  private readonly onEnd = (): void => void this.close();
+  readonly #connection: Connection;
+  readonly #signal: AbortSignal | undefined;
+  readonly #convert: (raw: Raw) => T;
+  readonly #end = new AbortController();
+  readonly #elements: AsyncGenerator<Raw, void>;
+  readonly #stopListening: () => void;
+  readonly #onEnd = (): void => void this.close();
 
   /** `open`: its generator must end or throw when its signal is aborted. */
   constructor(
-    private readonly connection: Connection,
-    private readonly signal: AbortSignal | undefined,
+    connection: Connection,
+    signal: AbortSignal | undefined,
     open: (signal: AbortSignal) => AsyncGenerator<Raw, void>,
-    private readonly convert: (raw: Raw) => T,
+    convert: (raw: Raw) => T,
   ) {
+    this.#connection = connection;
+    this.#signal = signal;
+    this.#convert = convert;
     connection.assertOpen();
     assertNotAborted(signal);
-    this.elements = open(this.end.signal);
-    this.stopListening = onAbort(signal, this.onEnd);
-    connection.onClosing.add(this.onEnd);
+    this.#elements = open(this.#end.signal);
+    this.#stopListening = onAbort(signal, this.#onEnd);
+    connection.onClosing.add(this.#onEnd);
   }
 
   /** Takes the first element. Unlike `next`, it throws if the watch is ended before that. */
   async begin(): Promise<void> {
     if ((await this.next()).done !== true) return;
-    assertNotAborted(this.signal);
+    assertNotAborted(this.#signal);
     throw closedError();
   }
 
   async next(): Promise<IteratorResult<T, undefined>> {
-    const { signal } = this.end;
+    const { signal } = this.#end;
     try {
-      const { done, value } = await this.elements.next();
-      return done === true || signal.aborted ? DONE : { done: false, value: this.convert(value) };
+      const { done, value } = await this.#elements.next();
+      return done === true || signal.aborted ? DONE : { done: false, value: this.#convert(value) };
     } catch (error) {
       if (signal.aborted) return DONE;
       void this.close();
@@ -45,10 +51,10 @@ export class OpenWatch<Raw, T> implements AsyncIterableIterator<T> {
   }
 
   async close(): Promise<void> {
-    this.stopListening();
-    this.connection.onClosing.delete(this.onEnd);
-    this.end.abort();
-    await this.elements.return();
+    this.#stopListening();
+    this.#connection.onClosing.delete(this.#onEnd);
+    this.#end.abort();
+    await this.#elements.return();
   }
 
   async return(): Promise<IteratorResult<T, undefined>> {

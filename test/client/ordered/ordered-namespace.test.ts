@@ -180,7 +180,7 @@ test.each([
     return Promise.reject(away);
   };
   const space = orderedWith(send);
-  const under = Object.assign(Object.create(Lock.prototype) as Lock, { scope });
+  const under = Object.create(Lock.prototype, { scope: { value: scope } }) as Lock;
   for (const write of [
     () => space.set('a', '1', { under }),
     () => space.delete('a', { under }),
