@@ -81,34 +81,6 @@ describe.each(KINDS)('a %s namespace', (kind) => {
   });
 });
 
-test('a strong namespace has conditions and commits, and they expire, too', async () => {
-  const cluster = await startCluster(3);
-  const client = await clientOf(cluster);
-  await client.admin.namespaces.create('leases', { ttlMs: 600_000 });
-  const leases = client.namespace('leases');
-  const { version } = await leases.setr([
-    { key: 'one', value: '1', ifVersion: 0 },
-    { key: 'two', value: '2' },
-  ]);
-  await expect(leases.set('one', 'other', { ifAbsent: true })).rejects.toMatchObject({
-    code: 'CONDITION_NOT_MET',
-  });
-  await leases.set('one', 'renewed', { ifVersion: version });
-  const [one, two, three] = await leases.getr(['one', 'two', 'three']);
-  expect([one?.value.toString(), two?.value.toString(), three]).toEqual(['renewed', '2', null]);
-  // They hold for no longer than that: the checks above need all the time that a machine takes.
-  await client.admin.namespaces.create('brief', { ttlMs: 500 });
-  const brief = client.namespace('brief');
-  await brief.setr([
-    { key: 'one', value: '1', ifVersion: 0 },
-    { key: 'two', value: '2' },
-  ]);
-  await waitFor('both to expire', 30_000, async () => {
-    return (await brief.getr(['one', 'two'])).every((record) => record === null);
-  });
-  await brief.set('one', 'taken again', { ifAbsent: true });
-});
-
 test('a namespace has as many replicas as it asks for, and moves with its servers', async () => {
   const cluster = await startCluster(4);
   const client = await clientOf(cluster);

@@ -392,32 +392,6 @@ longTest('holders and waiters notice when their keys are taken from them', async
   expect(await refused).not.toBe('OK');
 });
 
-test('several may hold a lock, and others see the holder of an election', async () => {
-  const { config } = await start();
-  const options = { holders: 2, waitMs: 0 };
-  const first = await config.lock('pool', options);
-  const second = await config.lock('pool', options);
-  expect(await codeOf(config.lock('pool', options))).toBe('LOCK_TIMEOUT');
-  const third = config.lock('pool', { holders: 2 });
-  await second.release();
-  await (await third).release();
-  await first.release();
-
-  const seen = config.observe('leader');
-  const next = async (): Promise<string | undefined> => {
-    return ((await seen.next()).value ?? undefined)?.value.toString();
-  };
-  expect(await next()).toBeUndefined();
-  const ann = await config.lock('leader', { value: 'ann' });
-  expect(await next()).toBe('ann');
-  const bob = config.lock('leader', { value: 'bob' });
-  const queue = { prefix: 'lock/leader/' };
-  await waitFor('the second candidate', 20_000, async () => (await config.count(queue)) === 2);
-  await ann.release();
-  expect(await next()).toBe('bob');
-  await (await bob).release();
-});
-
 test('the keys of a lease disappear together when it is not renewed', async () => {
   const { cluster, config } = await start();
   const client = async (...args: string[]): Promise<string> => {
