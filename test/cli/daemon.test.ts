@@ -230,7 +230,7 @@ describe('the real daemons check their settings', () => {
     [server, [], 'the view leader is not named'],
     [server, ['--leader', 'a', '--weight', '0'], '--weight'],
     [server, ['--leader', 'a', '--memory', '1MiB'], '--memory'],
-    [server, ['--leader', 'a', 'b'], 'too many arguments'],
+    [server, ['--leader', 'a', 'b'], "unknown command 'b'"],
     [server, ['--leader', 'a:b'], '"a:b" is not an address'],
     [server, ['--leader', 'a', '--advertise', 'b'], '"b" is not an address'],
     [server, ['--leader', 'a', '--advertise', 'b:0'], '--advertise'],
