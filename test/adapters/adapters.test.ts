@@ -1,0 +1,113 @@
+// The adapters and the example, from the packed files, in one project that has their peers.
+import { execFile } from 'node:child_process';
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import process from 'node:process';
+import { fileURLToPath } from 'node:url';
+
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
+
+import { type TestCluster, testCluster } from '../../src/embedded/testing.js';
+import { examplesIn } from '../e2e/example-project.js';
+import { installProject, unpack } from '../support/packages.js';
+
+jest.setTimeout(300_000);
+
+const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+const TEMPLATE = join(ROOT, 'test/adapters/project');
+const EXAMPLE = join(ROOT, 'examples/web-service');
+
+let directory: string;
+let project: string;
+
+beforeAll(() => {
+  directory = mkdtempSync(join(tmpdir(), 'kvs-adapters-'));
+  project = join(directory, 'project');
+  installProject(TEMPLATE, project);
+});
+
+afterAll(() => rmSync(directory, { recursive: true, force: true }));
+
+/** Resolves to the output of a program of Node.js, which must succeed and exit by itself. */
+function node(cwd: string, args: readonly string[], url?: string): Promise<string> {
+  // Without NODE_OPTIONS and the variables of Jest.
+  const env = { PATH: process.env['PATH'], TMPDIR: tmpdir(), NO_COLOR: '1', KVS_URL: url };
+  return new Promise((resolve, reject) => {
+    execFile(process.execPath, args, { cwd, env, timeout: 240_000 }, (error, stdout) => {
+      if (error === null) resolve(stdout);
+      else reject(new Error(`${error.message}\n${stdout.replace(/^ok .*\n/gm, '')}`));
+    });
+  });
+}
+
+function compile(cwd: string, ...args: string[]): Promise<string> {
+  const rules = ['--strict', '--noEmit', '--module', 'nodenext', '--types', 'node'];
+  return node(cwd, [join(ROOT, 'node_modules/typescript/bin/tsc'), ...rules, ...args]);
+}
+
+describe('the upstream suites, on three servers', () => {
+  let cluster: TestCluster;
+
+  beforeAll(async () => {
+    cluster = await testCluster({ servers: 3 });
+    const { admin } = await cluster.connect({ timeoutMs: 60_000 });
+    await admin.namespaces.create('ordered', { kind: 'ordered' });
+  });
+
+  afterAll(() => cluster?.close());
+
+  describe.each(['default', 'ordered'])('in the namespace %s', (name) => {
+    test('Keyv passes 42 tests', async () => {
+      const args = ['node_modules/vitest/vitest.mjs', 'run'];
+      const output = await node(project, args, `${cluster.url}/${name}`);
+      expect(output).toMatch(/Tests +42 passed \(42\)/);
+    });
+
+    test('abstract-level passes 4,296 assertions', async () => {
+      const output = await node(project, ['level-suite.mjs'], `${cluster.url}/${name}`);
+      expect(output.slice(-100)).toMatch(/# tests 4296\n# pass +4296\n/);
+    });
+  });
+});
+
+test('the adapters serve two instances of an application, also while servers are killed', async () => {
+  const output = await node(project, ['--test-reporter=tap', 'peers.mjs']);
+  expect(output).toMatch(/# pass 24\n# fail 0\n/);
+});
+
+describe('types', () => {
+  test('the peers accept the adapters, as docs/adapters.md uses them', async () => {
+    cpSync(join(project, 'types.mts'), join(project, 'types.cts'));
+    await writeFile(join(project, 'page.mts'), examplesIn('docs/adapters.md').join('\n'));
+    // The declarations of unstorage name the packages of all its drivers.
+    await compile(project, '--skipLibCheck', 'types.mts', 'types.cts', 'page.mts');
+  });
+
+  test('each adapter compiles and loads without any peer, in both module formats', async () => {
+    const bare = join(directory, 'bare');
+    mkdirSync(bare);
+    unpack(bare, ['client']);
+    const names = readdirSync(join(ROOT, 'src/client/adapters')).map(
+      (file) => `'@kvsdb/client/${file.replace(/\.ts$/, '')}'`,
+    );
+    const source = names.map((name) => `export * from ${name};\n`).join('');
+    for (const file of ['all.mts', 'all.cts', 'all.mjs']) await writeFile(join(bare, file), source);
+    await compile(bare, 'all.mts', 'all.cts');
+    await node(bare, ['all.mjs']);
+    await node(bare, ['-e', names.map((name) => `require(${name});`).join('')]);
+  });
+});
+
+test('the tests of examples/web-service pass', async () => {
+  const manifestIn = (folder: string) =>
+    JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'));
+  // The example finds its packages in the project around it.
+  const { dependencies, scripts } = manifestIn(EXAMPLE);
+  expect(manifestIn(TEMPLATE).devDependencies).toMatchObject(dependencies);
+  expect(scripts.test).toBe('node --test');
+  const copy = join(project, 'example');
+  cpSync(EXAMPLE, copy, { recursive: true, filter: (path) => !path.endsWith('node_modules') });
+  expect(await node(copy, ['--test', '--test-reporter=tap'])).toMatch(/# pass 7\n# fail 0\n/);
+});

@@ -1,0 +1,178 @@
+// What two instances of an application must show with each adapter. No case depends on the speed of
+// the cluster, and all can run at once and repeatedly, so they also run while servers are killed.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
+
+import { keyvStore } from '@kvsdb/client/keyv';
+import { rateLimitStore } from '@kvsdb/client/rate-limit';
+import { sessionStore } from '@kvsdb/client/session';
+import { unstorageDriver } from '@kvsdb/client/unstorage';
+import Keyv from 'keyv';
+import { createStorage } from 'unstorage';
+
+import { browser, expressApp, fastifyApp, HOUR_MS, LIMIT } from './apps.mjs';
+
+/** Starts the applications on two handles of the same keys, which belong to different clients. */
+export async function startStage(handles) {
+  const apps = {
+    express: await Promise.all(handles.map(expressApp)),
+    fastify: await Promise.all(handles.map(fastifyApp)),
+  };
+  const close = () => [...apps.express, ...apps.fastify].forEach((app) => app.close());
+  return { handles, keys: handles[0].text(), ...apps, close };
+}
+
+export async function until(isTrue) {
+  while (!(await isTrue())) await sleep(20);
+}
+
+export const numbers = (count) => Array.from({ length: count }, (_, at) => at + 1);
+const call = (store, method, ...args) => promisify(store[method]).apply(store, args);
+const lasting = (ms) => ({ cookie: { expires: new Date(Date.now() + ms) } });
+
+/** Accepts a time left that began as `ms`, within the last ten minutes. */
+function assertLeft(leftMs, ms) {
+  assert.ok(leftMs > ms - 600_000 && leftMs <= ms + 60_000, `${leftMs} ms are left of ${ms}`);
+}
+
+async function sharesSessions([one, other], keys) {
+  const [get, user] = [browser(), randomUUID()];
+  assert.equal((await get(one, '/user')).body, null);
+  const { body: id } = await get(one, `/login?user=${user}`);
+  await keys.expire(`session/${id}`, HOUR_MS / 2);
+  assert.equal((await get(other, '/user')).body, user);
+  assertLeft(await keys.ttl(`session/${id}`), HOUR_MS);
+  await get(other, '/logout');
+  assert.equal((await get(one, '/user')).body, null);
+  assert.equal(await keys.get(`session/${id}`), null);
+}
+
+export const CASES = {
+  async 'the limiter lets exactly its limit through'({ express, keys }) {
+    const [get, user] = [browser(), randomUUID()];
+    const answers = await Promise.all(
+      numbers(2 * LIMIT).map((at) => get(express[at % 2], `/limited?user=${user}`)),
+    );
+    const passed = answers.filter(({ status }) => status === 200).map(({ body }) => body);
+    assert.deepEqual(new Set(passed), new Set(numbers(LIMIT)));
+    assert.equal(passed.length, LIMIT);
+    assertLeft(await keys.ttl(`rate-limit/${user}`), HOUR_MS);
+  },
+
+  async 'the limiter takes back requests, and keeps the end of the window'({ express, keys }) {
+    const [get, user] = [browser(), randomUUID()];
+    await Promise.all(numbers(LIMIT).map((at) => get(express[at % 2], `/refunded?user=${user}`)));
+    await until(async () => (await keys.get(`refunded/${user}`)).value === '0');
+    assertLeft(await keys.ttl(`refunded/${user}`), HOUR_MS);
+  },
+
+  async 'a window ends, and a late decrement creates no counter'({ handles, keys }) {
+    const prefix = `${randomUUID()}/`;
+    const [short, long] = handles.map((handle) => rateLimitStore(handle, { prefix }));
+    short.init({ windowMs: 20.5 });
+    long.init({ windowMs: HOUR_MS });
+    await short.increment('a');
+    await until(async () => (await short.get('a')) === undefined);
+    await short.decrement('a');
+    assert.equal(await keys.count({ prefix }), 0);
+    const first = await long.increment('a');
+    assertLeft(first.resetTime - Date.now(), HOUR_MS);
+    for (const _ of numbers(2)) await short.decrement('a');
+    assert.equal((await short.increment('a')).totalHits, 1);
+    assertLeft((await short.get('a')).resetTime - Date.now(), HOUR_MS);
+    await long.resetKey('a');
+    assert.equal(await short.get('a'), undefined);
+  },
+
+  'express-session shares, prolongs and destroys a session': ({ express, keys }) =>
+    sharesSessions(express, keys),
+
+  '@fastify/session shares, prolongs and destroys a session': ({ fastify, keys }) =>
+    sharesSessions(fastify, keys),
+
+  async 'touch neither brings back a session nor replaces its data'({ express }) {
+    const [id, [one, other]] = [randomUUID(), express.map(({ store }) => store)];
+    await call(one, 'set', id, { ...lasting(HOUR_MS), user: 'new' });
+    await call(other, 'touch', id, { ...lasting(HOUR_MS), user: 'old' });
+    assert.equal((await call(one, 'load', id)).user, 'new');
+    await call(one, 'destroy', id);
+    await call(other, 'touch', id, lasting(HOUR_MS));
+    assert.equal(await call(one, 'get', id), null);
+  },
+
+  async 'the expiry of a cookie may be past, absent or far away'({ handles, keys }) {
+    const prefix = `${randomUUID()}/`;
+    const store = sessionStore(handles[0], { prefix, ttlMs: HOUR_MS });
+    for (const method of ['set', 'touch']) {
+      await call(store, 'set', 'a', { cookie: { expires: null } });
+      assertLeft(await keys.ttl(`${prefix}a`), HOUR_MS);
+      await call(store, method, 'a', { cookie: { expires: '9999-12-31' } });
+      assertLeft(await keys.ttl(`${prefix}a`), 3650 * 24 * HOUR_MS);
+      assert.deepEqual(Object.keys(await call(store, 'all')), ['a']);
+      await call(store, method, 'a', lasting(-1));
+      assert.equal(await call(store, 'length'), 0);
+    }
+  },
+
+  async 'Keyv shares values, and takes fractional and past expiry'({ handles, keys }) {
+    const namespace = randomUUID();
+    const [one, other] = handles.map(
+      (handle) => new Keyv(keyvStore(handle), { namespace, throwOnErrors: true }),
+    );
+    await one.set('a', { bytes: Buffer.of(255) }, HOUR_MS + 0.5);
+    assert.deepEqual(await other.get('a'), { bytes: Buffer.of(255) });
+    assertLeft(await keys.ttl(`keyv/${namespace}/${namespace}:a`), HOUR_MS);
+    await other.set('a', 1, -1);
+    assert.equal(await keys.count({ prefix: `keyv/${namespace}/` }), 0);
+  },
+
+  async 'unstorage shares items, counts seconds, and watches'({ handles }) {
+    const prefix = `${randomUUID()}/`;
+    const [one, other] = handles.map((handle) =>
+      createStorage({ driver: unstorageDriver(handle, { prefix }) }),
+    );
+    const events = { 'a:b': [], raw: [], short: [] };
+    await other.watch((event, key) => events[key].push(event));
+    await one.setItem('a/b', { n: 1 }, { ttl: 3600.0005 });
+    await one.setItemRaw('raw', Buffer.of(255, 0));
+    assert.deepEqual(await other.getItem('a:b'), { n: 1 });
+    assert.deepEqual([...(await other.getItemRaw('raw'))], [255, 0]);
+    assertLeft((await other.getMeta('a:b')).ttl * 1000, HOUR_MS);
+    assert.deepEqual([await other.getKeys(), await other.getKeys('a')], [['a:b', 'raw'], ['a:b']]);
+    await one.removeItem('a:b');
+    assert.deepEqual([await other.hasItem('a:b'), await other.hasItem('raw')], [false, true]);
+    await one.setItem('short', 1, { ttl: 0.02 });
+    await until(() => Object.values(events).flat().length >= 5);
+    const both = ['update', 'remove'];
+    assert.deepEqual(events, { 'a:b': both, raw: ['update'], short: both });
+    await other.dispose();
+  },
+
+  async 'each adapter clears only its own keys'({ handles }) {
+    const own = handles[0].text(`${randomUUID()}/`);
+    const [limits, sessions] = [rateLimitStore(own), sessionStore(own)];
+    const storage = createStorage({ driver: unstorageDriver(own) });
+    const caches = ['a', 'a/b'].map(
+      (namespace) => new Keyv(keyvStore(own), { namespace, useKeyPrefix: false }),
+    );
+    await Promise.all([
+      own.set('other', ''),
+      limits.increment('k'),
+      call(sessions, 'set', 'k', {}),
+      storage.setItem('k', 1),
+      ...caches.map((cache) => cache.set('k', 1)),
+    ]);
+    const clears = [
+      () => limits.resetAll(),
+      () => call(sessions, 'clear'),
+      () => storage.clear(),
+      ...caches.map((cache) => () => cache.clear()),
+    ];
+    for (const [at, clear] of clears.entries()) {
+      await clear();
+      assert.equal(await own.count(), clears.length - at);
+    }
+  },
+};

@@ -1,0 +1,116 @@
+// The adapters with the real packages that they serve, for `node --test`.
+import assert from 'node:assert/strict';
+import { after, describe, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+import { keyvStore } from '@kvsdb/client/keyv';
+import { rateLimitStore } from '@kvsdb/client/rate-limit';
+import { sessionStore } from '@kvsdb/client/session';
+import { unstorageDriver } from '@kvsdb/client/unstorage';
+import { testCluster } from '@kvsdb/server/testing';
+import session from 'express-session';
+
+import { browser, LIMIT } from './apps.mjs';
+import { CASES, numbers, startStage, until } from './cases.mjs';
+
+const cluster = await testCluster({ servers: 3 });
+const clients = await Promise.all(numbers(2).map(() => cluster.connect({ timeoutMs: 60_000 })));
+const [kvs] = clients;
+await kvs.admin.namespaces.create('ordered', { kind: 'ordered' });
+const stages = {
+  'the client': await startStage(clients),
+  'a handle with a prefix in an ordered namespace': await startStage(
+    clients.map((client) => client.namespace('ordered').json('app/')),
+  ),
+};
+
+after(async () => {
+  for (const stage of Object.values(stages)) stage.close();
+  await cluster.close();
+});
+
+for (const [name, stage] of Object.entries(stages)) {
+  describe(`on ${name}`, () => {
+    for (const [title, run] of Object.entries(CASES)) test(title, () => run(stage));
+  });
+}
+
+test('wrong arguments are refused at once', () => {
+  for (const adapter of [rateLimitStore, sessionStore, keyvStore, unstorageDriver]) {
+    assert.throws(() => adapter(Promise.resolve(kvs)), { code: 'INVALID', message: /await/ });
+    assert.throws(() => adapter(kvs, { ttl: 5 }), { code: 'INVALID', message: /ttl is unknown/ });
+  }
+  const options = { secret: 's', resave: false, saveUninitialized: false };
+  assert.throws(() => session({ ...options, store: sessionStore(kvs) }), /base: session\.Store/);
+});
+
+test('a failure is reported, and is not taken for an absent session or a free limit', async () => {
+  const closed = await cluster.connect();
+  await closed.close();
+  const error = await new Promise((resolve) => sessionStore(closed).get('a', resolve));
+  assert.equal(error.code, 'CLOSED');
+  await assert.rejects(rateLimitStore(closed).increment('a'), { code: 'CLOSED' });
+});
+
+test('a watch outlasts a failing listener, and reports the error that ends it', async () => {
+  await kvs.admin.namespaces.create('watched');
+  const errors = [];
+  const onError = (error) => errors.push(error.code ?? error.message);
+  const driver = unstorageDriver(kvs.namespace('watched'), { onError });
+  await driver.watch((_, key) => assert.fail(new Error(key)));
+  for (const key of ['a', 'b']) await driver.setItem(key, '');
+  await until(() => errors.length === 2);
+  await kvs.admin.namespaces.delete('watched');
+  await until(() => errors.length === 3);
+  assert.deepEqual(errors.toSorted(), ['WRONG_NAMESPACE', 'a', 'b']);
+});
+
+test('all cases pass while each server is killed, and no hit or session is lost', async () => {
+  const loops = [];
+  const stop = new AbortController();
+  /** Repeats `work` until the test ends or any work fails. */
+  const repeat = (pauseMs, work) => {
+    const loop = { rounds: 0 };
+    loop.ended = (async () => {
+      for (; !stop.signal.aborted; await sleep(pauseMs)) await work((loop.rounds += 1));
+    })().finally(() => stop.abort());
+    loops.push(loop);
+  };
+  const records = Object.values(stages).map((stage) => {
+    const [hits, logins] = [[], []];
+    for (const run of Object.values(CASES)) repeat(500, () => run(stage));
+    // Each instance nearly always has a request under way when a server is killed.
+    for (const app of stage.express) {
+      repeat(10, async () => hits.push(await browser()(app, '/limited?user=steady')));
+    }
+    for (const apps of [stage.express, stage.fastify]) {
+      repeat(50, async (round) => {
+        const get = browser();
+        await get(apps[round % 2], `/login?user=${round}`);
+        logins.push(async () => {
+          assert.equal((await get(apps[1 - (round % 2)], '/user')).body, `${round}`);
+        });
+      });
+    }
+    return { hits, logins };
+  });
+  const killing = (async () => {
+    for (const server of [0, 1, 2]) {
+      await until(() => stop.signal.aborted || loops.every(({ rounds }) => rounds > 1));
+      await cluster.kill(server);
+      const before = loops.map(({ rounds }) => rounds);
+      await until(() => stop.signal.aborted || loops.every((one, at) => one.rounds > before[at]));
+      await cluster.restart(server);
+    }
+  })().finally(() => stop.abort());
+  await Promise.all([killing, ...loops.map(({ ended }) => ended)]);
+
+  for (const { hits, logins } of records) {
+    // Each request was counted exactly once, also if it was sent to two primaries.
+    const counts = hits.map(({ body }) => body).toSorted((a, b) => a - b);
+    assert.deepEqual(counts, numbers(hits.length));
+    assert.equal(hits.filter(({ status }) => status === 200).length, Math.min(LIMIT, hits.length));
+    for (const check of logins) await check();
+    console.log(`${hits.length} hits, ${logins.length} sessions`);
+  }
+});
