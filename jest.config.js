@@ -35,6 +35,7 @@ const FEATURES = [
 
 /** Other files that only a complete run has, because they compute or wait for many seconds. */
 const LONG = [
+  'test/adapters/adapters.test.ts',
   'test/core/ordered/blocks.test.ts',
   'test/core/ordered/history.test.ts',
   'test/core/ordered/large.test.ts',

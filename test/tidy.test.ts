@@ -271,7 +271,9 @@ describe('the client library', () => {
   test('takes timers and the time from runtime/clock.ts, which fake timers do not affect', () => {
     const banned =
       /(?<![.\w])(?:(?:set|clear)(?:Timeout|Interval|Immediate)\(|queueMicrotask|performance\b|Date\.now|new Date\(\)|AbortSignal\.timeout)|\b(?:nextTick|hrtime)\b/;
-    expect(matches(others, banned, 'code')).toEqual([]);
+    // Adapters exchange dates with the application, so they read its clock, also if that is fake.
+    const isAppTime = (found: string): boolean => /\/adapters\/.*: Date\.now$/.test(found);
+    expect(matches(others, banned, 'code').filter((found) => !isAppTime(found))).toEqual([]);
     expect(matches(others, /from 'node:timers/, 'text')).toEqual([]);
   });
 

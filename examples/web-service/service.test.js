@@ -43,7 +43,8 @@ async function login(instance, user) {
 }
 
 async function until(isTrue) {
-  while (!(await isTrue())) await sleep(50);
+  const signal = AbortSignal.timeout(60_000);
+  while (!(await isTrue())) await sleep(50, undefined, { signal });
 }
 
 /** Changes the limit, waits until both instances have it, and begins a new window. */

@@ -3,15 +3,7 @@
 //
 //   node scripts/pack/main.mjs [DIRECTORY]    default: the current directory
 import { execFileSync } from 'node:child_process';
-import {
-  cpSync,
-  existsSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
@@ -70,7 +62,7 @@ async function writeClient(root) {
   const { peerDependencies } = JSON.parse(read('packages/client/manifest.json'));
   const entries = { '.': await writeEntry({ source: CLIENT, root, path: 'dist/index' }) };
   const adapters = join(ROOT, 'src/client/adapters');
-  for (const file of existsSync(adapters) ? readdirSync(adapters) : []) {
+  for (const file of readdirSync(adapters)) {
     if (!file.endsWith('.ts')) continue;
     const name = basename(file, '.ts');
     entries[`./${name}`] = await writeEntry({

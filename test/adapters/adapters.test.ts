@@ -47,28 +47,29 @@ function compile(cwd: string, ...args: string[]): Promise<string> {
   return node(cwd, [join(ROOT, 'node_modules/typescript/bin/tsc'), ...rules, ...args]);
 }
 
-describe('the upstream suites, on three servers', () => {
+// An ordered namespace has one primary, so more servers would only cost time.
+describe.each([
+  ['hashed', 3],
+  ['ordered', 1],
+] as const)('the upstream suites in a namespace that is %s (servers: %i)', (kind, servers) => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
-    cluster = await testCluster({ servers: 3 });
+    cluster = await testCluster({ servers });
     const { admin } = await cluster.connect({ timeoutMs: 60_000 });
-    await admin.namespaces.create('ordered', { kind: 'ordered' });
+    await admin.namespaces.create(kind, { kind });
   });
 
   afterAll(() => cluster?.close());
 
-  describe.each(['default', 'ordered'])('in the namespace %s', (name) => {
-    test('Keyv passes 42 tests', async () => {
-      const args = ['node_modules/vitest/vitest.mjs', 'run'];
-      const output = await node(project, args, `${cluster.url}/${name}`);
-      expect(output).toMatch(/Tests +42 passed \(42\)/);
-    });
+  test('Keyv passes 42 tests', async () => {
+    const args = ['node_modules/vitest/vitest.mjs', 'run'];
+    expect(await node(project, args, `${cluster.url}/${kind}`)).toMatch(/Tests +42 passed \(42\)/);
+  });
 
-    test('abstract-level passes 4,296 assertions', async () => {
-      const output = await node(project, ['level-suite.mjs'], `${cluster.url}/${name}`);
-      expect(output.slice(-100)).toMatch(/# tests 4296\n# pass +4296\n/);
-    });
+  test('abstract-level passes 4,296 assertions', async () => {
+    const output = await node(project, ['level-suite.mjs'], `${cluster.url}/${kind}`);
+    expect(output.slice(-100)).toMatch(/# tests 4296\n# pass +4296\n/);
   });
 });
 

@@ -19,7 +19,7 @@ export interface StoredSession {
 export type SessionCallback<T = void> = (error: unknown, result?: T) => void;
 
 /** The store of express-session and of `@fastify/session`. */
-export interface SessionStore {
+export interface WebSessionStore {
   get<Data = StoredSession>(id: string, callback: SessionCallback<Data | null>): void;
   set(id: string, session: StoredSession, callback?: SessionCallback): void;
   /** Moves the expiry to that of the cookie. Does not bring back a destroyed session. */
@@ -39,24 +39,27 @@ export interface SessionStore {
 export function sessionStore<Base extends object>(
   namespace: AnyNamespace,
   options: SessionStoreOptions & { readonly base: abstract new () => Base },
-): Base & SessionStore;
+): Base & WebSessionStore;
 /**
  * Returns a store for `@fastify/session`.
  *
  * @example
  * app.register(fastifySession, { secret, store: sessionStore(kvs) });
  */
-export function sessionStore(namespace: AnyNamespace, options?: SessionStoreOptions): SessionStore;
+export function sessionStore(
+  namespace: AnyNamespace,
+  options?: SessionStoreOptions,
+): WebSessionStore;
 export function sessionStore(
   namespace: AnyNamespace,
   options: SessionStoreOptions & { readonly base?: abstract new () => object } = {},
-): SessionStore {
+): WebSessionStore {
   checkAdapter(namespace, options, { ttlMs: TTL_MS, base: optional(FUNCTION) });
   const { prefix = 'session/', ttlMs = 24 * 3_600_000, base = WithoutBase } = options;
   const sessions = namespace.json<StoredSession>(prefix);
   const leftMs = ({ cookie }: StoredSession): number =>
     cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : ttlMs;
-  const store: SessionStore = {
+  const store: WebSessionStore = {
     get: (id, callback) =>
       answer(callback, async () => ((await sessions.get(id))?.value ?? null) as never),
     set: (id, session, callback) =>
@@ -86,7 +89,7 @@ class WithoutBase {
 }
 
 /** Without a callback a failure is a warning, because a rejection would end the process. */
-function answer<T>(callback: SessionCallback<T> | undefined, work: () => Promise<T>): void {
-  const fail = callback ?? ((error: Error) => process.emitWarning(error));
-  work().then((result) => callback?.(null, result), fail);
+function answer<T>(reply: SessionCallback<T> | undefined, work: () => Promise<T>): void {
+  const fail = reply ?? ((error: Error) => process.emitWarning(error));
+  work().then((result) => reply?.(null, result), fail);
 }

@@ -25,7 +25,8 @@ export async function startStage(handles) {
 }
 
 export async function until(isTrue) {
-  while (!(await isTrue())) await sleep(20);
+  const signal = AbortSignal.timeout(120_000);
+  while (!(await isTrue())) await sleep(20, undefined, { signal });
 }
 
 export const numbers = (count) => Array.from({ length: count }, (_, at) => at + 1);

@@ -11,14 +11,14 @@ let databases = 0;
 
 class KvsLevel extends AbstractLevel {
   // Each database begins empty, and may have the empty key.
-  prefix = Buffer.from(`level/${(databases += 1)}/`);
+  directory = Buffer.from(`level/${(databases += 1)}/`);
 
   constructor(options) {
-    super({ encodings: { buffer: true }, implicitSnapshots: false }, options);
+    super({ encodings: { buffer: true }, has: true, implicitSnapshots: false }, options);
   }
 
   stored(key) {
-    return Buffer.concat([this.prefix, key]);
+    return Buffer.concat([this.directory, key]);
   }
 
   range({ gt, gte, lt, lte }) {
@@ -27,7 +27,7 @@ class KvsLevel extends AbstractLevel {
     // '0' is the character after '/'.
     return {
       start: this.stored(start),
-      end: end ? this.stored(end) : Buffer.from(`${this.prefix.subarray(0, -1)}0`),
+      end: end ? this.stored(end) : Buffer.from(`${this.directory.subarray(0, -1)}0`),
     };
   }
 
@@ -37,6 +37,14 @@ class KvsLevel extends AbstractLevel {
 
   async _getMany(keys) {
     return (await kvs.getr(keys.map((key) => this.stored(key)))).map((entry) => entry?.value);
+  }
+
+  async _has(key) {
+    return (await kvs.count({ key: this.stored(key) })) === 1;
+  }
+
+  async _hasMany(keys) {
+    return (await this._getMany(keys)).map((value) => value !== undefined);
   }
 
   async _put(key, value) {
@@ -81,7 +89,7 @@ class KvsIterator extends AbstractIterator {
 
   async _next() {
     const { value: entry } = (await this.scan?.next()) ?? {};
-    return entry && [Buffer.from(entry.key).subarray(this.db.prefix.length), entry.value];
+    return entry && [Buffer.from(entry.key).subarray(this.db.directory.length), entry.value];
   }
 
   _seek(target) {
@@ -89,7 +97,8 @@ class KvsIterator extends AbstractIterator {
     const { start, end } = this.range;
     const rest = this.options.reverse ? { start, end: after(key) } : { start: key, end };
     // A target outside the range ends the iterator.
-    this.scan = key.compare(start) < 0 || key.compare(end) >= 0 ? null : kvs.scan(rest, this.options);
+    this.scan =
+      key.compare(start) < 0 || key.compare(end) >= 0 ? null : kvs.scan(rest, this.options);
   }
 }
 
