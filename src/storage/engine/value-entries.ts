@@ -5,7 +5,7 @@ import { BLOCK_BYTES, isBlock } from '../../core/records/history-block.js';
 import { headOfValue } from '../../core/records/value-head.js';
 import { ByteWriter } from '../codec/bytes.js';
 import { checksum } from '../codec/checksum.js';
-import { compress, decompress } from '../codec/lz4.js';
+import { compress, decompress } from '../codec/compression.js';
 import { bucketOf, keyOf, type Link } from './rows.js';
 
 /**
@@ -43,19 +43,17 @@ export class NewEntries {
   }
 
   add(rowKey: Buffer, value: Uint8Array, version: Version): void {
-    const out = this.writer;
-    const offset = out.skip(HEADER_BYTES + rowKey.length + value.length);
-    const start = offset + HEADER_BYTES + rowKey.length;
-    const { buffer } = out;
     // Compressing history would slow down the small writes of ordered namespaces.
     const isHistory = value.length >= BLOCK_BYTES && isBlock(keyOf(rowKey));
-    const compressed = isHistory ? 0 : compress(value, buffer.subarray(start));
-    if (compressed > 0) out.at = start + compressed;
-    else buffer.set(value, start);
-    const length = out.at - offset;
+    const stored = isHistory ? value : (compress(value) ?? value);
+    const length = HEADER_BYTES + rowKey.length + stored.length;
+    const out = this.writer;
+    const offset = out.skip(length);
+    const { buffer } = out;
     buffer.writeUInt32BE(length, offset + 4);
     buffer.writeUInt16BE(rowKey.length, offset + 8);
     buffer.set(rowKey, offset + HEADER_BYTES);
+    buffer.set(stored, offset + HEADER_BYTES + rowKey.length);
     const sum = checksum(buffer.subarray(offset + 4, out.at));
     buffer.writeUInt32BE(sum, offset);
     const head = Buffer.from(headOfValue(bucketOf(rowKey), value));
@@ -114,5 +112,5 @@ export function isIntactEntry(entry: Buffer, link?: Link): boolean {
 /** Returns the value of an intact entry. */
 export function valueIn(entry: Buffer, { valueBytes }: Link): Buffer {
   const stored = entry.subarray(HEADER_BYTES + entry.readUInt16BE(8));
-  return stored.length === valueBytes ? stored : decompress(stored, valueBytes);
+  return stored.length === valueBytes ? stored : decompress(stored);
 }
