@@ -3,6 +3,7 @@ import type { BucketId, Key } from '../common/ids.js';
 import type { StoredRecord } from '../common/operation.js';
 import type { KeyRange } from '../common/ordered.js';
 import { causalHalf } from '../protocol/causal-record.js';
+import type { DamagedBucket } from '../protocol/outbox.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { WALK_PAGE } from '../records/scan-pages.js';
 
@@ -21,6 +22,8 @@ interface Pass {
   /** The walks that need more records. */
   open: readonly Walk[];
   readonly damaged: Set<Walk>;
+  /** The key of the last damaged record. */
+  lastDamaged: Key | undefined;
   /** The causal halves that are read. */
   buckets: readonly BucketId[];
 }
@@ -59,7 +62,8 @@ export class SharedWalks {
     const walks = this.waiting.filter(isInPool);
     this.waiting = this.waiting.filter((walk) => !isInPool(walk));
     this.isReading = true;
-    this.read({ walks, open: walks, damaged: new Set(), buckets: halvesOf(walks) }, '');
+    const buckets = halvesOf(walks);
+    this.read({ walks, open: walks, damaged: new Set(), lastDamaged: undefined, buckets }, '');
   }
 
   /** Reads the next page, which has no key before `from`. */
@@ -79,10 +83,7 @@ export class SharedWalks {
     if (2 * open.length <= pass.buckets.length) pass.buckets = halvesOf(open);
     const token = this.host.expect((completion) => {
       if (completion.type === 'damaged') {
-        const { bucket } = completion.error;
-        for (const walk of open) if (causalHalf(walk.bucket) === bucket) pass.damaged.add(walk);
-        pass.open = open.filter((walk) => !pass.damaged.has(walk));
-        pass.buckets = halvesOf(pass.open);
+        noteDamage(pass, completion.error);
         this.read(pass, start);
       } else if (completion.type === 'scanned') {
         pass.open = this.deliver(open, completion.records);
@@ -116,6 +117,20 @@ export class SharedWalks {
     for (const walk of walks) walk.done(!damaged.has(walk));
     this.flush();
   }
+}
+
+/**
+ * `Mending` has replaced the damaged record, so the walks of its bucket continue, and find the
+ * others: a lost file damages thousands. They end if the record could not be replaced.
+ */
+function noteDamage(pass: Pass, { bucket, key }: DamagedBucket): void {
+  const isHurt = (walk: Walk): boolean => causalHalf(walk.bucket) === bucket;
+  for (const walk of pass.open.filter(isHurt)) pass.damaged.add(walk);
+  if (key === undefined || key === pass.lastDamaged) {
+    pass.open = pass.open.filter((walk) => !isHurt(walk));
+    pass.buckets = halvesOf(pass.open);
+  }
+  pass.lastDamaged = key;
 }
 
 function halvesOf(walks: readonly Walk[]): BucketId[] {

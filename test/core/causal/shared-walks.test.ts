@@ -17,8 +17,14 @@ const view = viewOf(1, withBuckets(rowOf(1, [1]), BUCKETS), [1]);
 const KEYS = Array.from({ length: 400 }, (_, at) => `key ${1000 + at}`);
 const PAGE_RECORDS = 50;
 
-/** Walks every bucket in its range. Returns the keys of each (null: damaged), and the pages. */
-function walked(rangeOf: (bucket: number) => [string, string], damaged = -1) {
+/**
+ * Walks every bucket in its range. Returns the keys of each (null: damaged), and the pages.
+ * `damageIn` returns the failure of a read.
+ */
+function walked(
+  rangeOf: (bucket: number) => [string, string],
+  damageIn: (request: PageRequest) => DamagedBucket | null = () => null,
+) {
   const store = new MapStore();
   for (const key of KEYS) {
     store.put(causalHalf(bucketOf(key, view)), { key, value: new Uint8Array(), version: 1 });
@@ -45,9 +51,9 @@ function walked(rangeOf: (bucket: number) => [string, string], damaged = -1) {
   }
   walks.flush();
   for (const [token, request] of requests.entries()) {
-    const error = new DamagedBucket(causalHalf(damaged), 'damaged');
+    const error = damageIn(request);
     waiting[token]!(
-      damaged >= 0 && request.buckets.includes(error.bucket)
+      error !== null
         ? { type: 'damaged', token, error }
         : { type: 'scanned', token, ...store.scan({ ...request, records: PAGE_RECORDS }) },
     );
@@ -72,7 +78,25 @@ test('each walk gets the records of its own range', () => {
   expect(found).toEqual(BUCKETS.map((one) => keysOf(one, KEYS.slice(one * 40, one * 40 + 30))));
 });
 
-test('damage ends only the walk of its bucket', () => {
-  const { found } = walked(() => ['', ''], 3);
-  expect(found).toEqual(BUCKETS.map((bucket) => (bucket === 3 ? null : keysOf(bucket))));
+const ALL_BUT_3 = BUCKETS.map((bucket) => (bucket === 3 ? null : keysOf(bucket)));
+
+test.each([undefined, keysOf(3)[0]])('lasting damage at %s ends only the walk of its bucket', (key) => {
+  const error = new DamagedBucket(causalHalf(3), 'damaged', key);
+  const { found } = walked(
+    () => ['', ''],
+    ({ buckets }) => (buckets.includes(error.bucket) ? error : null),
+  );
+  expect(found).toEqual(ALL_BUT_3);
+});
+
+test('one pass finds all damaged records of a bucket, if each is replaced', () => {
+  const left = keysOf(3);
+  const { found } = walked(
+    () => ['', ''],
+    ({ buckets }) => {
+      const key = buckets.includes(causalHalf(3)) ? left.shift() : undefined;
+      return key === undefined ? null : new DamagedBucket(causalHalf(3), 'damaged', key);
+    },
+  );
+  expect([found, left]).toEqual([ALL_BUT_3, []]);
 });
