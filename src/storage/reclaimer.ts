@@ -32,7 +32,7 @@ export class Reclaimer {
   private layeredBytes = 0;
   /** Most `Engine.recordBytes` since the last compaction on a disk that is short of space. */
   private mostBytes = 0;
-  /** No compaction begins before this time, monotonic ms. */
+  /** Before this time, only deletes on a short disk start a compaction; monotonic ms. */
   private nextMs = 0;
   /** Compactions since the engine last had little garbage. */
   private attempts = 0;
@@ -88,20 +88,21 @@ export class Reclaimer {
     this.mostBytes = Math.max(this.mostBytes, recordBytes);
     const hasGarbage = tableBytes > (1 + part) * neededBytes + bytes;
     if (!hasGarbage) this.attempts = 0;
-    if (this.timer === null || keepsGarbage || performance.now() < this.nextMs) return false;
-    return hasGarbage || (this.isShort && recordBytes <= this.mostBytes - DELETED_BYTES);
+    if (this.timer === null || keepsGarbage) return false;
+    if (this.isShort && recordBytes <= this.mostBytes - DELETED_BYTES) return true;
+    return hasGarbage && performance.now() >= this.nextMs;
   }
 
   private async compact(): Promise<void> {
     const beganMs = performance.now();
     this.mostBytes = this.engine.recordBytes;
-    const isWhole = await this.engine.compact(() => this.timer === null);
+    const isWhole = await this.engine.compact(() => this.timer === null, this.attempts > 0);
     if (isWhole) this.attempts += 1;
     else this.mostBytes = Infinity;
     const now = performance.now();
     const looks = Math.min(2 ** this.attempts, MOST_LOOKS);
-    this.nextMs =
-      now + (this.isShort ? 0 : Math.max(PAUSE_FACTOR * (now - beganMs), looks * LOOK_MS));
+    const pauseMs = this.isShort ? 0 : PAUSE_FACTOR * (now - beganMs);
+    this.nextMs = now + Math.max(pauseMs, looks * LOOK_MS);
     this.compacting = null;
   }
 }

@@ -4,9 +4,13 @@ import { readdirSync, statSync } from 'node:fs';
 import { rename } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
+import { ClassicLevel } from 'classic-level';
 
 import type { Engine } from '../../src/storage/engine/engine.js';
+import { compactRows, type Database, tableBytesOf } from '../../src/storage/engine/open.js';
+import { FIRST_KEY, LAST_KEY, recordKey } from '../../src/storage/engine/rows.js';
+import { Reclaimer } from '../../src/storage/reclaimer.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage, type Storage } from '../../src/storage/storage.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { logged, meta, noFatal, temporaryDirectory, view } from './support.js';
@@ -64,6 +68,49 @@ test('the measured use is that of the files, and data without garbage is not com
   const { tableBytes, neededBytes } = await storage.store.space();
   expect(neededBytes / tableBytes).toBeCloseTo(1, 1);
   await storage.close();
+});
+
+test('a thorough compaction frees the rows that a snapshot kept in the lowest tables', async () => {
+  const database: Database = new ClassicLevel(await temporaryDirectory(), {
+    keyEncoding: 'buffer',
+    valueEncoding: 'buffer',
+    maxFileSize: 2 ** 20,
+  });
+  await database.open();
+  const keys = KEYS.map((key) => recordKey(1, 0, key)).toSorted((a, b) => a.compare(b));
+  for (const key of keys) await database.put(key, randomBytes(5000));
+  const snapshot = database.snapshot();
+  await database.batch(keys.slice(1).map((key) => ({ type: 'del', key })));
+  await database.compactRange(FIRST_KEY, LAST_KEY);
+  await snapshot.close();
+  const peak = await tableBytesOf(database);
+  await compactRows(database, () => false, false);
+  expect(await tableBytesOf(database)).toBeGreaterThan(0.5 * peak);
+  await compactRows(database, () => false, true);
+  expect(await tableBytesOf(database)).toBeLessThan(0.05 * peak);
+  expect(await database.keys().all()).toEqual(keys.slice(0, 1));
+  await database.close();
+});
+
+test('garbage that stays on a short disk is compacted thoroughly, at growing intervals', async () => {
+  const compact = jest.fn<Engine['compact']>().mockResolvedValue(true);
+  const engine = {
+    values: { collect: () => undefined },
+    space: () => Promise.resolve({ tableBytes: 1e9, neededBytes: 0, valueBytes: 0 }),
+    layeredBytes: 0,
+    recordBytes: 0,
+    compact,
+  };
+  const reclaimer = new Reclaimer(engine as unknown as Engine, await temporaryDirectory());
+  let nowMs = 0;
+  const clock = jest.spyOn(performance, 'now').mockImplementation(() => nowMs);
+  reclaimer.start();
+  reclaimer.save(true);
+  await waitFor('the first compaction', 20_000, () => compact.mock.calls.length > 0);
+  for (; nowMs <= 100_000; nowMs += 5000) await reclaimer['look']();
+  await reclaimer.stop();
+  clock.mockRestore();
+  expect(compact.mock.calls.map(([, isThorough]) => isThorough)).toEqual([false, true, true, true]);
 });
 
 test('a refused start keeps the value files of an engine whose tables are missing', async () => {

@@ -435,12 +435,12 @@ export class Engine implements StateStore {
 
   /**
    * Frees the space of deleted and replaced records until `isDone`. Returns false if the engine had
-   * too little space to work in.
+   * too little space to work in. `isThorough`: see `compactRows`.
    */
-  async compact(isDone: () => boolean): Promise<boolean> {
+  async compact(isDone: () => boolean, isThorough: boolean): Promise<boolean> {
     try {
       await this.settled(false);
-      return await compactRows(this.database, isDone);
+      return await compactRows(this.database, isDone, isThorough);
     } catch {
       // The engine was closed meanwhile, or it is broken, which the next write reports.
       return true;

@@ -16,6 +16,7 @@ import {
   decodeCounts,
   editionOf,
   recordBytes,
+  unusedKeyAfter,
 } from './rows.js';
 import type { CountsRow } from './rows.js';
 import { bytesIn, freeBytesAt } from '../disk-space.js';
@@ -104,8 +105,14 @@ export async function flushRows(database: Database): Promise<void> {
 /**
  * Rewrites one range of records after the other until `isDone`, which frees the space of
  * deleted and replaced rows. Returns false if the engine had too little free space to do so.
+ * `isThorough`: also rewrites the tables without newer rows above them. These have garbage if a
+ * snapshot was open when they were written.
  */
-export async function compactRows(database: Database, isDone: () => boolean): Promise<boolean> {
+export async function compactRows(
+  database: Database,
+  isDone: () => boolean,
+  isThorough: boolean,
+): Promise<boolean> {
   const hasRoom = async (): Promise<boolean> => {
     const tables = Number(database.getProperty(NEW_TABLES)) + 2;
     return (await freeBytesAt(database.location)) >= tables * NEW_TABLE_BYTES;
@@ -113,11 +120,13 @@ export async function compactRows(database: Database, isDone: () => boolean): Pr
   if (!(await hasRoom())) return false;
   await flushRows(database);
   // The engine rewrites a table of its lowest level only to merge another one into it.
-  const ends = [FIRST_KEY, LAST_KEY].map((key) => ({ type: 'del', key }) as const);
-  await database.batch(ends, { sync: true });
-  const starts = tableStarts(database).filter((_, at) => (at + 1) % TABLES_AT_ONCE === 0);
+  const starts = tableStarts(database);
+  const unused = [FIRST_KEY, ...(isThorough ? starts.map(unusedKeyAfter) : []), LAST_KEY];
+  const deletes = unused.map((key) => ({ type: 'del', key }) as const);
+  await database.batch(deletes, { sync: true });
+  const ends = starts.filter((_, at) => (at + 1) % TABLES_AT_ONCE === 0);
   let start: Buffer = FIRST_KEY;
-  for (const end of [...starts, LAST_KEY]) {
+  for (const end of [...ends, LAST_KEY]) {
     if (isDone()) return true;
     if (!(await hasRoom())) return false;
     await database.compactRange(start, end);

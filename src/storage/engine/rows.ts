@@ -79,6 +79,12 @@ export function recordKeyOf(bucket: BucketId, edition: number, key: Uint8Array):
   return rowKey;
 }
 
+/** Returns a key right after the rows of a record's key. It has no zero, so it names no row. */
+export function unusedKeyAfter(rowKey: Buffer): Buffer {
+  const end = rowKey.indexOf(0);
+  return Buffer.concat([end < 0 ? rowKey : rowKey.subarray(0, end), Buffer.of(ESCAPE)]);
+}
+
 function sectionOf(bucket: BucketId): number {
   return isCausalHalf(bucket) ? CAUSAL : STRONG;
 }

@@ -32,7 +32,7 @@ const GARBAGE = { usual: 0.8, whenShort: 1 / 16 } as const;
 const SLACK = 1 / 8;
 /** Garbage collection leaves this free space to the log and the engine. */
 const RESERVE_BYTES = 32 * 1024 * 1024;
-/** While readers keep this number of unlinked files, no further file of theirs is copied. */
+/** The files of a reader that has outlasted this number of unlinked files are not copied. */
 const MOST_UNLINKED = 4;
 
 /** What the engine's row of a file has. A file without live entries has no row. */
@@ -85,6 +85,8 @@ export class ValueFiles {
   /** Readers that have not ended, in ascending order, each with the last file that it may need. */
   private readonly readers = new Map<number, number>();
   private lastReader = 0;
+  /** The last reader that began before a file was unlinked. Later ones keep no such file. */
+  private lastKeeper = 0;
   /** End of the last batch or collection. */
   private last: Promise<unknown> = Promise.resolve();
   /** Null while garbage collection has nothing to do. */
@@ -147,7 +149,7 @@ export class ValueFiles {
     this.readers.set(reader, this.lastNumber);
     return () => {
       this.readers.delete(reader);
-      if (this.unlinked.size > 0) this.collectSoon();
+      if (reader <= this.lastKeeper) this.collectSoon();
     };
   }
 
@@ -268,6 +270,7 @@ export class ValueFiles {
     this.unknown.delete(number);
     this.damaged.delete(number);
     if (this.growing?.number === number) this.growing = null;
+    this.lastKeeper = this.lastReader;
     this.unlinked.set(number, { lastReader: this.lastReader, bytes });
   }
 
@@ -313,8 +316,7 @@ export class ValueFiles {
   /** Returns the file with the largest part of garbage, if all files together have too much. */
   private emptiest(): number | undefined {
     const mostRatio = 1 + (this.isShort ? GARBAGE.whenShort : GARBAGE.usual);
-    const sparesHeld = this.unlinked.size >= MOST_UNLINKED;
-    const lastHeld = sparesHeld ? (Array.from(this.readers.values()).at(-1) ?? 0) : 0;
+    const lastHeld = this.lastSpared();
     let excessBytes = 0;
     let emptiest: number | undefined;
     let highestRatio = mostRatio;
@@ -326,6 +328,15 @@ export class ValueFiles {
       if (bytes / liveBytes > highestRatio) [emptiest, highestRatio] = [number, bytes / liveBytes];
     }
     return excessBytes > SLACK * this.fileBytes ? emptiest : undefined;
+  }
+
+  /**
+   * Returns the last file that long readers keep, so that a copy would only take more space. Short
+   * readers do not count, because a busy server always has one, and it may need every file.
+   */
+  private lastSpared(): number {
+    const { lastReader = 0 } = Array.from(this.unlinked.values()).at(-MOST_UNLINKED) ?? {};
+    return Array.from(this.readers).findLast(([reader]) => reader <= lastReader)?.[1] ?? 0;
   }
 
   /** Copies the live entries of a file to another one, and changes their links. */

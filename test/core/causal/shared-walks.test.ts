@@ -80,14 +80,17 @@ test('each walk gets the records of its own range', () => {
 
 const ALL_BUT_3 = BUCKETS.map((bucket) => (bucket === 3 ? null : keysOf(bucket)));
 
-test.each([undefined, keysOf(3)[0]])('lasting damage at %s ends only the walk of its bucket', (key) => {
-  const error = new DamagedBucket(causalHalf(3), 'damaged', key);
-  const { found } = walked(
-    () => ['', ''],
-    ({ buckets }) => (buckets.includes(error.bucket) ? error : null),
-  );
-  expect(found).toEqual(ALL_BUT_3);
-});
+test.each([undefined, keysOf(3)[0]])(
+  'lasting damage at %s ends only the walk of its bucket',
+  (key) => {
+    const error = new DamagedBucket(causalHalf(3), 'damaged', key);
+    const { found } = walked(
+      () => ['', ''],
+      ({ buckets }) => (buckets.includes(error.bucket) ? error : null),
+    );
+    expect(found).toEqual(ALL_BUT_3);
+  },
+);
 
 test('one pass finds all damaged records of a bucket, if each is replaced', () => {
   const left = keysOf(3);

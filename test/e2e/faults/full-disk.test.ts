@@ -1,5 +1,6 @@
 // A disk without room takes no more data, and loses none.
 import { Buffer } from 'node:buffer';
+import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
@@ -58,6 +59,36 @@ testIfPossible(
       );
     });
     expect(await read('kept')).toBe('after');
+  },
+);
+
+testIfPossible(
+  'a disk that large values have filled takes writes again after deletes',
+  async () => {
+    const disk = new SmallDisk(400 * MiB);
+    afterTest(() => disk.remove());
+    const cluster = newCluster(disk.path, [], ['--min-free', '128MiB']);
+    await cluster.start(1);
+    await cluster.settled(1);
+    const client = await clientOf(cluster);
+    const value = randomBytes(MiB / 4);
+    const isTaken = (key: number): Promise<boolean> =>
+      client.set(`${key}`, value).then(
+        () => true,
+        (error: unknown) => {
+          expect(error).toMatchObject({ code: 'DISK_FULL' });
+          return false;
+        },
+      );
+    let keys = 0;
+    while (await isTaken(keys)) keys += 1;
+    disk.fill(64 * MiB);
+    // No file becomes empty, so the space comes back only by copies.
+    for (let key = 0; key < keys; key += 1) if (key % 8 > 0) await client.delete(`${key}`);
+    await waitFor('writes to be taken', 90_000, () => isTaken(keys));
+    for (let key = 0; key < keys; key += 8) {
+      expect(value.equals((await client.get(`${key}`))!.value)).toBe(true);
+    }
   },
 );
 

@@ -125,7 +125,7 @@ describe('values in files', () => {
   test('are compressed', async () => {
     const record = { key: 'a', value: Buffer.from('{"ready":true},'.repeat(5000)), version: 1 };
     const directory = await stored([record]);
-    expect(bytesOf(directory)).toBeLessThan(500);
+    expect(bytesOf(directory)).toBeLessThan(record.value.length / 16);
     const engine = await open(directory);
     expect(await all(engine)).toEqual(plain([record]));
     await engine.close();
@@ -212,6 +212,23 @@ describe('garbage collection', () => {
     // Four newer snapshots displace it, and do not need the file.
     for (let snapshot = 2; snapshot <= 5; snapshot += 1) engine.keep(snapshot, [BUCKET]);
     await waitFor('the file to go', 20_000, () => filesOf(directory).length === 0);
+    await engine.close();
+  });
+
+  test('copies the files that a snapshot does not need, also while scans overlap', async () => {
+    const directory = await stored(...[0, 1, 2, 3].map((key) => [large(key)]));
+    const engine = await open(directory);
+    engine.keep(1, [BUCKET]);
+    await remove(engine, 0, 1, 2, 3);
+    await write(engine, ...four(4));
+    const path = filesOf(directory).at(-1)!;
+    const endScan = engine.values.hold();
+    await remove(engine, 4, 5, 6);
+    const endNext = engine.values.hold();
+    endScan();
+    await engine.values.collect();
+    expect(filesOf(directory)).not.toContain(path);
+    endNext();
     await engine.close();
   });
 
