@@ -65,6 +65,7 @@ const OPTIONS = tableOf({
 /** Options of other programs that are an argument or a command here. */
 const OTHERWISE = tableOf({
   '--prefix, --pattern': 'scan, count, clear, watch and export take the prefix as their argument',
+  '--dev': 'a store for development is started with `kvs-server --dev`',
   '--count-only': 'use `count [PREFIX]`',
   '--scan': 'use `scan [PREFIX] --keys-only`',
   '--from-key, --start, --end': 'use `scan --start KEY`, or `clear --start KEY` to delete',

@@ -11,6 +11,8 @@ import type { Bytes, CallOptions } from './api/calls.js';
  * arguments first. `test/client/arguments.test.ts` fails for a method that does not.
  */
 
+const USE_JSON = 'write other values with a handle for JSON: `kvs.json().set(key, value)`';
+
 /** Why a value is refused. */
 interface Problem {
   /** Position of the wrong part in the argument, such as `[3].key`; '' for the argument itself. */
@@ -223,7 +225,8 @@ export function isAscii(text: string): boolean {
 /** Returns a value as bytes; text is encoded as UTF-8. A Uint8Array is not copied. */
 export function valueFrom(value: Bytes, name = 'value'): Uint8Array {
   if (typeof value !== 'string') {
-    check(name, value, BYTES);
+    const problem = BYTES(value);
+    if (problem !== null) refuse(name, { ...problem, hint: USE_JSON });
     return value;
   }
   const bytes = Buffer.from(value);

@@ -36,7 +36,8 @@ const ROWS: readonly Row[] = [
   [
     /ECONNREFUSED/,
     (address) => `connection refused at ${address}`,
-    'start the process there, or correct the address (it may name view leaders and servers)',
+    'start the process there (for development: `kvs-server --dev`), or correct the address, ' +
+      'which may name view leaders and servers',
   ],
   [
     /ENOTFOUND|EAI_AGAIN/,

@@ -138,7 +138,6 @@ export class Handle implements Record<Method, unknown> {
     });
     return this.#call('setr', null, options, async (store, left) => {
       if (list.some(({ lease }) => lease !== undefined)) ordered(store, 'the option `lease`');
-      if (list.length === 0) return { version: 0 };
       const committed = await store.setr(list, left);
       return format.isDetailed ? committed : { version: committed.version };
     });

@@ -91,7 +91,7 @@ export const ADD_OPTIONS = fenced(fields<AddOptions>({ ...WRITE, ttlIfNewMs: TTL
 
 const writeFields = { ...CONDITIONS, key: BYTES, value: ANY, delete: IS_SET, ttlMs: TTL_MS, lease };
 const write = either(conditional(fields<object>(writeFields)), 'delete', ['ttlMs', 'lease']);
-export const WRITES = listOf((value) => {
+const writes = listOf((value) => {
   const problem = write(value);
   if (problem !== null) return problem;
   const { value: written, delete: deletes = false } = value as Write;
@@ -99,6 +99,11 @@ export const WRITES = listOf((value) => {
   const is = deletes ? 'has both a value and delete' : 'has neither a value nor delete';
   return { path: '', is, accepted: 'one of the two' };
 });
+/** An empty list would have no version. */
+export const WRITES: ArgumentCheck = (value) =>
+  Array.isArray(value) && value.length === 0
+    ? { path: '', is: 'is empty', accepted: 'at least one write' }
+    : writes(value);
 
 const bytes = optional(BYTES);
 const PLACE = { prefix: bytes, start: bytes, end: bytes, key: bytes };

@@ -98,11 +98,13 @@ test.each([
   ['server list', 'use `members`'],
   ['view frob', "unknown command 'frob'; accepted: change; see kvs-client view --help"],
   ['--endpoints=a:1 get k', "unknown option '--endpoints'; use --leader"],
+  ['--dev', 'is started with `kvs-server --dev`'],
   ['get k -w json', "unknown option '-w'; use --output"],
   ['get k -prefix', 'did you mean --prefix?'],
   ['watch a --prefix', 'take the prefix as their argument'],
   ['put a 1 --tll 1s', "unknown option '--tll'; did you mean --ttl? see kvs-client set --help"],
   ['namespace create a --mode causal', "unknown option '--mode'; use --kind"],
+  ['namespace create a --ordered', "unknown option '--ordered'; use --kind"],
 ])('%s is named in the error', async (line, text) => {
   expect(await run(line)).toMatchObject({
     code: 2,

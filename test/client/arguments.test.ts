@@ -303,6 +303,14 @@ describe('a write without the condition that its caller meant is refused', () =>
     await expect(client.setr(writes)).rejects.toMatchObject(refusal);
   });
 
+  test('an empty setr, and a value that is not bytes', async () => {
+    const { KvsClient: client } = await subjects();
+    cutOff();
+    await expect(client.setr([])).rejects.toThrow(/^writes is empty; /);
+    const hint = expect.stringContaining('json()');
+    await expect(client.set('k', {} as never)).rejects.toMatchObject({ code: 'INVALID', hint });
+  });
+
   test('a condition of a transaction', async () => {
     const { KvsClient: client } = await subjects();
     const config = client.namespace('config', { kind: 'ordered' });

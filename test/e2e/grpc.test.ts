@@ -337,6 +337,7 @@ test.each(['', 'ordered'])('wrong requests change nothing in "%s"', async (names
     ['Set', {}],
     ['SetR', { writes: [{ key, delete: true, ttlMs: 1 }] }],
     ['SetR', { writes: [{ key }, { key }] }],
+    ['SetR', { writes: [] }],
     ['Scan', { cursor: 'x' }],
   ];
   for (const [method, request] of wrong) {

@@ -123,9 +123,8 @@ export interface Namespace<V = Buffer> {
   set(key: Bytes, value: Input<V>, options?: SetOptions): Promise<Written>;
 
   /**
-   * Writes or deletes up to 256 different keys and 3 MiB: all or none. An empty list writes
-   * nothing, and has the version 0. Fails with `CONFLICT` if other transactions hold one of the
-   * keys until the timeout.
+   * Writes or deletes 1 to 256 different keys and up to 3 MiB: all or none. An empty list is
+   * `INVALID`. Fails with `CONFLICT` if other transactions hold one of the keys until the timeout.
    */
   setr(writes: readonly Write<V>[], options?: WriteOptions): Promise<Written>;
 

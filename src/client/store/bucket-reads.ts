@@ -34,7 +34,7 @@ export interface BucketParts {
   readonly ordered?: OrderedRequest;
 }
 
-/** Time for which an export or a count waits while logs are split or merged, ms. */
+/** Time for which an export waits while logs are split or merged, ms. */
 const REGROUP_WAIT_MS = 30_000;
 
 /** Reads whole buckets, for the keys of one namespace. Keys have their stored form. */
@@ -77,16 +77,19 @@ export class BucketReads {
     }
   }
 
-  /** Counts the records of a range of the user's keys, without expired and deleted ones. */
-  async count(range: KeyRange): Promise<number> {
-    const untilMs = clock.now() + REGROUP_WAIT_MS;
-    for (;;) {
+  /**
+   * Counts the records of a range of the user's keys, without expired and deleted ones. If logs are
+   * split or merged, it begins again for up to `timeoutMs`.
+   */
+  async count(range: KeyRange, timeoutMs: number): Promise<number> {
+    for (let untilMs: number | undefined; ;) {
       const logs = this.logs();
       const counts = await Promise.all(
         Array.from(logs, ([log, bucket]) => this.countIn(log, bucket, range)),
       );
       if (counts.every((count) => count !== null)) return counts.reduce((sum, one) => sum + one, 0);
-      if (clock.now() >= untilMs) {
+      untilMs ??= clock.now() + timeoutMs;
+      if (clock.now() + REGROUP_MS >= untilMs) {
         const why =
           'the count did not end in time, because the servers are regrouping their buckets';
         throw KvsError.ofCode(Code.Unavailable, why, 'try again');

@@ -147,7 +147,7 @@ export class HashedStore implements Store {
   }
 
   count(range: KeyRange, options: CallOptions): Promise<number> {
-    return this.reads(options).count(range);
+    return this.reads(options).count(range, options.timeoutMs ?? this.connection.timeoutMs);
   }
 
   scan(range: KeyRange, options: ScanOptions): Pages {

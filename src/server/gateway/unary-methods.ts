@@ -71,8 +71,8 @@ const METHODS: {
     store.add(toBinary(key), amount, ttlIfNewMs, NO_OPTIONS),
 
   setR: async (store, { writes }) => {
-    if (writes.length > 0) return store.setr(writes.map(keyWriteOf), NO_OPTIONS);
-    return { txid: '', version: 0, participants: 0, epoch: 0 };
+    if (writes.length === 0) throw invalid('a setr needs at least one key');
+    return store.setr(writes.map(keyWriteOf), NO_OPTIONS);
   },
 
   getR: async (store, { keys }) => {

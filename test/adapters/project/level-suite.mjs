@@ -70,7 +70,7 @@ class KvsLevel extends AbstractLevel {
     const range = this.range(bounds);
     if (limit < 0 || limit === Infinity) return void (await kvs.clear(range));
     const entries = await kvs.scan(range, { limit, reverse, keysOnly: true }).toArray();
-    await kvs.setr(entries.map(({ key }) => ({ key, delete: true })));
+    if (entries.length > 0) await kvs.setr(entries.map(({ key }) => ({ key, delete: true })));
   }
 
   _iterator(options) {

@@ -6,7 +6,7 @@ import { clearHashed } from '../../../src/client/store/clear.js';
 import type { KeyRange } from '../../../src/core/common/ordered.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { LIMITS } from '../../../src/core/common/limits.js';
-import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right } from '../../../src/core/view/access.js';
 import { keyIn, Mode } from '../../../src/core/view/namespace.js';
@@ -21,13 +21,14 @@ const BUCKETS = [0, 1, 2, 3];
 const WHOLE = withBuckets(rowOf(1, ALL), BUCKETS);
 const MANY = 2 * LIMITS.clearedKeys + 7;
 const RANGE = { start: 'k/', end: 'k0' };
+const TIMEOUT_MS = 5000;
 
 let numbers = 0;
 
 function request(parts: Pick<Operation, 'kind' | 'key'> & Partial<Operation>): Operation {
   numbers += 1;
   const numbered = { client: 'test-client-0002', clientSequence: numbers };
-  return Operation.of({ ...numbered, timeoutMs: 5000, ...parts });
+  return Operation.of({ ...numbered, timeoutMs: TIMEOUT_MS, ...parts });
 }
 
 function clear(key = '', end = '', bucket = 0): Operation {
@@ -76,11 +77,11 @@ async function cleared(reads: BucketReads, range: KeyRange): Promise<number> {
 test('a clear deletes its range in bounded steps, and a count has the same keys', async () => {
   const cluster = filled();
   const reads = readsOf(cluster);
-  expect(await reads.count(RANGE)).toBe(MANY);
-  expect(await reads.count({ start: 'k/10', end: 'k/100' })).toBe(1);
+  expect(await reads.count(RANGE, TIMEOUT_MS)).toBe(MANY);
+  expect(await reads.count({ start: 'k/10', end: 'k/100' }, TIMEOUT_MS)).toBe(1);
   expect(await cleared(reads, { start: 'k/2', end: 'k/1' })).toBe(0);
   expect(await cleared(reads, RANGE)).toBe(MANY);
-  expect(await reads.count({ start: '', end: '' })).toBe(2);
+  expect(await reads.count({ start: '', end: '' }, TIMEOUT_MS)).toBe(2);
   const sizes = cluster.node(1).deletions.map(({ keys }) => keys.length);
   expect(Math.max(...sizes)).toBeLessThanOrEqual(LIMITS.clearedKeys);
   expect(sizes.reduce((sum, size) => sum + size)).toBe(MANY);
@@ -101,7 +102,17 @@ test('the count is exact although answers are lost and the log is split meanwhil
     cluster.pass(1000);
   });
   expect(await cleared(reads, RANGE)).toBe(MANY);
-  expect(await reads.count(RANGE)).toBe(0);
+  expect(await reads.count(RANGE, TIMEOUT_MS)).toBe(0);
+});
+
+test('a count gives up after its timeout while the servers have other logs', async () => {
+  let requests = 0;
+  const reads = readsOf(threeServers()).through(() => {
+    requests += 1;
+    return Promise.resolve(Result.of({ code: Code.Ok, log: LOG + 100 }));
+  });
+  await expect(reads.count(RANGE, 1)).rejects.toMatchObject({ code: 'UNAVAILABLE' });
+  expect(requests).toBe(reads.logs().size);
 });
 
 test('a late copy of a step deletes no later value, also after a failover (D4)', () => {

@@ -139,7 +139,7 @@ export function keyCases(stage: Stage): void {
       const b = { ...a, key: 'b', value: '2' };
       expect(await keys.getr(['b', 'old', 'a', 'b'])).toStrictEqual([b, null, a, b]);
       expect([await hoursOf(keys, 'a'), await hoursOf(keys, 'b')]).toEqual([0, 1]);
-      expect([await keys.getr([]), await keys.setr([], options)]).toEqual([[], { version: 0 }]);
+      expect([await keys.getr([]), await codeOf(keys.setr([], options))]).toEqual([[], 'INVALID']);
       expect(await codeOf(keys.setr([writes[1], writes[1]], options))).toBe('INVALID');
     });
 
