@@ -29,6 +29,11 @@ export class KvsError extends Error {
     this.code = code as ErrorCode;
   }
 
+  static {
+    // Bundlers rename a class that refers to itself, and Node.js prints that name with the error.
+    Object.defineProperty(this, 'name', { value: 'KvsError' });
+  }
+
   get [BRAND](): true {
     return true;
   }

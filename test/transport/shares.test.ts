@@ -15,6 +15,7 @@ import { Code } from '../../src/core/common/codes.js';
 import { Operation, OperationKind, type Result } from '../../src/core/common/operation.js';
 import type { View } from '../../src/core/view/view.js';
 import { leaderRelay, RELAYED } from '../../src/server/leader-relay.js';
+import { Channel } from '../../src/transport/grpc/channel.js';
 import { PeerNetwork } from '../../src/server/peer-network.js';
 import { parseAddress } from '../../src/transport/address.js';
 import { HttpListener } from '../../src/transport/http-listener.js';
@@ -208,9 +209,11 @@ test('audit log: only the user whose lines are behind is refused', async () => {
 
 test('relayed calls: one user has half of them', () => {
   let relayed = 0;
-  const leader = { makeUnaryRequest: () => (relayed += 1) };
+  const leader: Channel = Object.create(Channel.prototype, {
+    unary: { value: () => (relayed += 1) },
+  });
   const getStatus = leaderRelay(
-    () => leader as never,
+    () => leader,
     () => '',
   )['getStatus'] as (call: object, done: (error: ServiceError) => void) => void;
   const refused: string[] = [];
