@@ -59,8 +59,6 @@ function useCaches(cacheBytes: number) {
       return ask(follow(start, view.epoch));
     },
     () => ask(asked(read())),
-    () => ask(hashed({ kind: OperationKind.ScanLog, limit: 100 })),
-    () => ask(hashed({ kind: OperationKind.ScanLog, limit: 100, key: 'z', isReverse: true })),
     () =>
       KEYS.flatMap((key) => ask(asked({ type: 'changes', ...waits, range: only(key), after: 1 }))),
     // Last, because former versions are dropped after a few ticks.
