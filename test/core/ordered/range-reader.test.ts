@@ -21,8 +21,8 @@ function reader(): { reader: RangeReader; fetched: number[] } {
   const fetched: number[] = [];
   let complete: (completion: Completion) => void;
   const outbox = {
-    scan: (token: number, _bucket: number, after: string, limit: number): void => {
-      const rest = records.filter(({ key }) => key > after);
+    scan: (...[token, { start, records: limit }]: Parameters<Outbox['scan']>): void => {
+      const rest = records.filter(({ key }) => key >= start);
       const page = rest.slice(0, limit);
       fetched.push(page.length);
       complete({ type: 'scanned', token, records: page, more: rest.length > limit });
