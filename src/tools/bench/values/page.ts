@@ -45,6 +45,22 @@ client are as above.
   of Valkey can return a write that no replica has yet; a read of kvs cannot.
 `;
 
+/** Written by hand. Revise it when new figures are saved. */
+const CAUSES = `**Why goals are missed.**
+Profiles of commit e97786fe, taken on a busy machine, show no single
+cause. With \`cluster40\` an operation costs the servers of kvs about 2.4 times the CPU time of
+Valkey's: 72 % of it is user time on the main threads, where no function has more than 4 %, files
+take 12 %, sockets 8 %, and expiry under 2 %. With \`cluster50\` it costs at least twice as much:
+compiling JavaScript takes 15 %, files 14 %, the scrub 10 %, sockets 6 %, copies 5 % and checksums
+3 %, and the [order of calls](decisions/0026-order-of-calls.md) makes the callers of a hot key
+wait for each other. Durability does not explain the gap, because a trace shows that a replica of
+Valkey also flushes before it acknowledges; but Valkey never frees its file here, and a warm-up of
+2 s for each further workload leaves code of kvs uncompiled. The CPU time of writes includes what
+kvs uses during the turns of etcd, about a tenth of a core for timers, heartbeats and the scrub. In
+the third round, which follows no turn of etcd, writes of 16 and 64 KiB cost kvs 0.49 and 0.53 times
+the CPU time of etcd.
+`;
+
 export function tableOf(rows: Readonly<Record<string, Compared>>): string {
   return [HEAD, ...namesIn(rows).map((name) => lineOf(name, rows[name]!))].join('\n');
 }
@@ -65,7 +81,7 @@ export function valuesSection(docs: string): string {
   });
   const source =
     'The figures are kept in [a file](benchmarks/values.json). They were measured here:';
-  return `${INTRODUCTION}\n${tableOf(rows)}\n\n${source}\n\n${occasions.join('')}`;
+  return `${INTRODUCTION}\n${tableOf(rows)}\n\n${CAUSES}\n${source}\n\n${occasions.join('')}`;
 }
 
 function namesIn(rows: object): string[] {
