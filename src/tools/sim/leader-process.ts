@@ -255,7 +255,6 @@ export class LeaderProcess implements ElectionOutbox {
     );
     if (view === null || view === this.written || view === this.election.record.view) return;
     this.written = view;
-    this.world.noteLogs(view);
     this.onPublish?.(view);
   }
 
@@ -406,9 +405,13 @@ export class Leaders {
     const { clock, settings, clusterId } = world;
     const timeoutMs = CALL_TIMEOUT * settings.leader.downAfterMs;
     this.view = { ...NO_VIEW, clusterId, parameters: settings.view };
-    this.store = new SimulatedViewStore(clock, random.fork('store'), timeoutMs, (what) => {
-      this.report(what);
-    });
+    this.store = new SimulatedViewStore(
+      clock,
+      random.fork('store'),
+      timeoutMs,
+      (what) => this.report(what),
+      (view) => world.noteLogs(view),
+    );
     for (let at = 0; at < (settings.viewLeaders ?? 1); at += 1) this.start(LEADER_NODE - at);
   }
 

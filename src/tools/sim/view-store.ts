@@ -36,6 +36,7 @@ export class SimulatedViewStore {
     private readonly random: Prng,
     private readonly timeoutMs: number,
     private readonly report: (what: string) => void,
+    private readonly onStored: (view: View) => void,
   ) {}
 
   has(view: View): boolean {
@@ -64,6 +65,7 @@ export class SimulatedViewStore {
       if (!arrives) return undefined;
       if (version !== this.found.version) return null;
       this.check(record);
+      if (record.view !== null) this.onStored(record.view);
       this.writes += 1;
       this.found = { version: String(this.writes), record };
       return this.found.version;

@@ -243,7 +243,7 @@ export class World implements ServerWorld, LeaderWorld {
   onOldDisk: (server: Ordinal, kept: number) => void = () => undefined;
   /** Buckets with a damaged record. */
   readonly damaged = new Set<BucketId>();
-  /** The buckets of all logs that there ever were. */
+  /** The buckets of the logs of all stored views. A view that was not stored may reuse an id. */
   readonly bucketsOf = new Map<LogId, readonly BucketId[]>();
 
   constructor(
