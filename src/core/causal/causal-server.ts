@@ -321,6 +321,7 @@ export class CausalServer {
 
   adopt(before: View): void {
     const { view, self } = this.host;
+    this.reads.onAdopting();
     if (view.namespaces !== before.namespaces) {
       for (const id of this.buckets.keys()) this.graves.search(id);
       if (!hasCausal(before)) this.clocks.begin();

@@ -71,6 +71,7 @@ export class CausalReads {
   private readonly marks = new Map<Ordinal, Pick<CausalMark, 'epoch' | 'upTo' | 'isConfirmed'>>();
   /** Last mark of each server that does not count yet. */
   private readonly announced = new Map<Ordinal, CausalMark>();
+  private isAdopting = false;
 
   constructor(
     private readonly host: ServerContext,
@@ -280,7 +281,7 @@ export class CausalReads {
   retry(id: BucketId): void {
     const list = this.waiting.get(id);
     const row = this.host.view.rows[id];
-    if (list === undefined || row === undefined) return;
+    if (list === undefined || row === undefined || this.isAdopting) return;
     this.waiting.delete(id);
     for (const read of list) this.serve(read, id);
   }
@@ -317,7 +318,16 @@ export class CausalReads {
     this.takeMarks();
   }
 
+  /**
+   * Keeps the waiting reads until `onAdopted`. Before a bucket has noted which servers leave it in
+   * the new view, a read would not wait for their writes.
+   */
+  onAdopting(): void {
+    this.isAdopting = true;
+  }
+
   onAdopted(): void {
+    this.isAdopting = false;
     this.takeMarks();
     this.retryAll();
   }

@@ -1,9 +1,13 @@
-import { expect, test } from '@jest/globals';
+import { expect, jest, test } from '@jest/globals';
 
+import { CausalReads } from '../../../src/core/causal/reads.js';
 import { Code } from '../../../src/core/common/codes.js';
 import { Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { bucketOf } from '../../../src/core/view/key-location.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
-import { Carts, Session } from './carts.js';
+import { text } from '../cluster.js';
+import { rowOf, viewOf, withBuckets } from '../views.js';
+import { Carts, Session, viewOfCarts } from './carts.js';
 
 test('a scan of a log names the log, and a count has the number of records', () => {
   const carts = new Carts([1, 2]);
@@ -18,4 +22,30 @@ test('a scan of a log names the log, and a count has the number of records', () 
   expect(page?.records).toHaveLength(2);
   const counted = cluster.run(1, Operation.of({ kind: OperationKind.Count, ...parts }));
   expect(counted).toMatchObject({ code: Code.Ok, count: 2, version: 0 });
+});
+
+test('a read waits for the writes of a server that leaves its bucket in a new view (D5)', () => {
+  const { namespaces } = viewOfCarts(1, [1, 2]);
+  const viewWith = (epoch: number, replicas: number[]) => {
+    return { ...viewOf(epoch, withBuckets(rowOf(epoch, replicas), [0, 1]), [1, 2, 3]), namespaces };
+  };
+  const view = viewWith(1, [2, 3, 1]);
+  const carts = new Carts([1, 2, 3], [], view);
+  const { cluster } = carts;
+  const name = ['a', 'b', 'c', 'd', 'e', 'f'].find((one) => bucketOf(keyIn(1, one), view) === 1)!;
+  const anna = new Session(carts, 'anna');
+  carts.cut(1);
+  anna.set(1, name, 'new');
+  const parts = { key: keyIn(1, name), context: anna.context, timeoutMs: 60_000 };
+  const request = cluster.submit(2, Operation.of({ kind: OperationKind.Get, ...parts }));
+  cluster.settle();
+  // The change of bucket 0 wakes the reads of all buckets, as it does if it completes a mark.
+  const wake = jest.spyOn(CausalReads.prototype, 'onKnown');
+  wake.mockImplementation(function (this: CausalReads) {
+    this.retryAll();
+  });
+  cluster.adopt(viewWith(2, [2, 3]));
+  wake.mockRestore();
+  carts.heal();
+  expect(text(cluster.results.get(request))).toBe('new');
 });
