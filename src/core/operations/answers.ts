@@ -7,7 +7,6 @@ import { toDecimal } from '../common/decimal.js';
 import { type Draft, type Operation, OperationKind, Result } from '../common/operation.js';
 import { Code } from '../common/codes.js';
 import { bare } from '../records/stored-value.js';
-import { mayRead } from '../view/access.js';
 
 /** Why a write waits while the log ends. */
 export const ENDS = 'the bucket gets another log';
@@ -35,10 +34,7 @@ export function writtenBy(
     if (operation.kind === OperationKind.Clear) {
       result.log = log.id;
       result.more = entry.key !== '';
-      // A client that may only write gets no names of keys (S2).
-      if (result.more && mayRead(host.view.users, operation.identity, entry.key)) {
-        result.records = [{ key: entry.key, value: EMPTY, version }];
-      }
+      if (result.more) result.records = [{ key: entry.key, value: EMPTY, version }];
     }
     return result;
   }

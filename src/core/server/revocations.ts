@@ -58,17 +58,25 @@ export class Revocations {
     }
   }
 
-  /** Returns what the user of an open request may see of its answer. */
+  /**
+   * Returns what the user of an open request may see of its answer. This is the only place that
+   * withholds data, because a server that forwarded the request may have a newer view.
+   */
   delivered(request: number, result: Result): Result {
     const refusal = this.revocationOf(request);
-    if (refusal === null) {
-      const operation = result.ordered === null ? undefined : this.open.get(request);
-      return operation ? withoutSecrets(operation, result, this.host.view.users) : result;
+    if (refusal !== null) {
+      this.revoked.delete(request);
+      if (CODES[result.code].noEffect) return refusal;
+      // An acknowledgement only reports an effect that was allowed when it happened.
+      if (result.code !== Code.Ok || hasValues(result)) return unknownAfter(refusal);
     }
-    this.revoked.delete(request);
-    if (CODES[result.code].noEffect) return refusal;
-    // An acknowledgement only reports an effect that was allowed when it happened.
-    return result.code === Code.Ok && !hasValues(result) ? result : unknownAfter(refusal);
+    if (result.ordered === null && result.records.length === 0) return result;
+    const operation = this.open.get(request);
+    if (operation === undefined || operation.identity === '') return result;
+    const { users } = this.host.view;
+    return result.ordered === null
+      ? withoutNames(operation, result, users)
+      : withoutSecrets(operation, result, users);
   }
 
   private refusalOf(operation: Operation, before: Users): Result | null {
@@ -93,6 +101,13 @@ function hasValues({ value, ordered }: Result): boolean {
 function unknownAfter({ detail, epoch, server }: Result): Result {
   const why = `${detail}, but the write was under way already and may have taken effect`;
   return refused(Code.OutcomeUnknown, why, { epoch, server });
+}
+
+/** Removes from the answer to a write, such as a clear, the keys that its user may not read. */
+function withoutNames(operation: Operation, result: Result, users: Users): Result {
+  if (!isWrite(operation)) return result;
+  const records = result.records.filter(({ key }) => mayRead(users, operation.identity, key));
+  return Object.assign(refused(result.code, ''), result, { records });
 }
 
 /**

@@ -13,7 +13,7 @@ import { keyIn, Mode } from '../../../src/core/view/namespace.js';
 import { Cluster, text, threeServers } from '../cluster.js';
 import { answerOf } from '../ordered/namespace.js';
 import { resolving, two, write } from '../transactions/two-logs.js';
-import { as, setUsers } from '../users.js';
+import { as, both, setUsers, viewWithUsers } from '../users.js';
 import { following, LOG, rowOf, viewOf, withBuckets } from '../views.js';
 
 const ALL = [1, 2, 3];
@@ -178,6 +178,24 @@ test('a clear needs the permission to write all of its range, and shows no key (
   const first = answerOf(cluster, 1, as('ann', clear('k/', 'k0')))!;
   expect(first).toMatchObject({ code: Code.Ok, more: true, records: [] });
   expect(await cleared(readsOf(cluster, undefined, 'ann'), RANGE)).toBe(MANY - first.count);
+});
+
+test.each([
+  ['the primary', 'the right to read', 1],
+  ['the server that forwarded it', 'the right to read', 2],
+  ['the server that forwarded it', 'all rights', 2],
+])('a clear shows no key if %s has learned that its user lost %s (S2)', (_, lost, at) => {
+  const cluster = filled();
+  setUsers(cluster, { ann: both(0, '') });
+  cluster.lost = ({ message }) => message.type === 'prepareAck' || message.type === 'viewUpdate';
+  const number = cluster.submit(2, as('ann', clear('k/', 'k0')));
+  cluster.pass(40);
+  expect(cluster.results.get(number)).toBeUndefined();
+  const left = lost === 'all rights' ? [] : [{ namespace: 0, prefix: '', right: Right.Write }];
+  cluster.adopt(viewWithUsers(cluster, { ann: left }), [at]);
+  cluster.lost = ({ message }) => message.type === 'viewUpdate';
+  cluster.pass(400);
+  expect(cluster.results.get(number)).toMatchObject({ code: Code.Ok, more: true, records: [] });
 });
 
 test('a setr counts the keys that it deletes in all logs, also for its retry', () => {
