@@ -91,6 +91,8 @@ export class ViewLeader {
   /** Size of each bucket, as its primary reported it last. */
   private readonly census = new Map<BucketId, BucketCount>();
   private readonly leaving = new Set<Ordinal>();
+  /** Servers that a broken link leaves as the only replica of a log at their next heartbeat. */
+  private readonly remaining = new Set<Ordinal>();
   /** Delta from the previous view to the present one. */
   private lastDelta: ViewDelta | null = null;
   /** The present view, and the last delta, as messages to servers. */
@@ -380,6 +382,7 @@ export class ViewLeader {
     // Replicas that are down may have stayed only until this one was verified.
     const isNews = before?.epoch !== beat.epoch;
     if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown();
+    if (this.remaining.delete(from) && this.brake === '') this.settleLinks(now, from);
     for (const log of beat.begun) this.draft.begin(log);
     if (beat.leaving) this.leaving.add(from);
     // An unreachable server stays out until it can be reached.
@@ -534,13 +537,20 @@ export class ViewLeader {
     }
   }
 
-  /** Takes out one of two replicas without a link, because they cannot serve together. */
-  private settleLinks(now: number): void {
+  /**
+   * Takes out one of two replicas without a link, because they cannot serve together. A set is left
+   * to one server only when its heartbeat arrives (`heard`), because it may have died since the
+   * last one, and a replica that leaves during a move deletes its copy (D2).
+   */
+  private settleLinks(now: number, heard = NOBODY): void {
     const broken = this.reachability.brokenLinks(now);
     if (!broken.any) return;
     for (const row of this.draft.rows()) {
       const change = this.shrunk(row, broken.without(row));
-      if (change !== null) this.draft.setRow(row, change, 'servers that do not hear each other');
+      if (change === null) continue;
+      const [primary = NOBODY, secondary] = change.replicas;
+      if (secondary === undefined && primary !== heard) this.remaining.add(primary);
+      else this.draft.setRow(row, change, 'servers that do not hear each other');
     }
   }
 

@@ -196,6 +196,26 @@ describe('a new server that cannot be reached', () => {
   });
 });
 
+test('a cut link leaves a set to one server only at a heartbeat of that server (D2)', () => {
+  const harness = founded(2, { minInSync: 1 });
+  const { leader } = harness;
+  const sets = (): string[] => {
+    leader.flush(harness.now, harness.now, harness);
+    return harness.view.rows.map(({ replicas }) => replicas.join());
+  };
+  harness.unheard.set(1, [2]);
+  harness.unheard.set(2, [1]);
+  for (let round = 0; round < 200; round += 1) {
+    harness.now += 50;
+    for (const server of [1, 2]) harness.beat(server, 1);
+    const before = sets();
+    // Both servers may have died since their heartbeats.
+    leader.tick(harness.now, harness.now);
+    expect(sets()).toEqual(before);
+  }
+  expect(sets().filter((set) => set.includes(','))).toEqual([]);
+});
+
 test('a server reports a cut link although epochs come more often than every two leases', () => {
   const cluster = new Cluster([1, 2, 3]);
   const view = (epoch: number): ReturnType<typeof viewOf> => ({
