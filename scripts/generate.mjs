@@ -24,7 +24,7 @@ function buf(...args) {
   });
 }
 
-/** A google.protobuf.FileDescriptorSet of proto/, without etcd's API, which kvs only calls. */
+/** A google.protobuf.FileDescriptorSet of proto/, without etcd's API: etcd has no reflection. */
 function descriptorSet() {
   const parts = ['--exclude-source-info', '--exclude-path', 'proto/etcd'];
   return buf('build', '--as-file-descriptor-set', ...parts, '-o', '-#format=bin');
@@ -90,6 +90,20 @@ function fieldsSource(set) {
   ].join('\n');
 }
 
+/** Reads numbers beyond ±(2^53 - 1) as that limit, because etcd accepts them in its requests. */
+function saturate(folder) {
+  const body = [
+    '',
+    '  const most = globalThis.Number.MAX_SAFE_INTEGER;',
+    '  return globalThis.Math.max(-most, globalThis.Math.min(most, globalThis.Number(int64)));',
+    '}',
+  ].join('\n');
+  for (const [path, source] of filesBelow(folder)) {
+    const changed = source.replace(/(?<=^function longToNumber.*)\n[^]*?^\}/m, body);
+    writeFileSync(join(folder, path), changed);
+  }
+}
+
 /** Path below the folder → contents. An absent folder is empty. */
 function filesBelow(folder) {
   const found = new Map();
@@ -127,6 +141,7 @@ const temporary = mkdtempSync(join(tmpdir(), 'kvs-generate-'));
 try {
   buf('generate', '-o', temporary);
   const fresh = join(temporary, output);
+  saturate(join(fresh, 'etcd'));
   const set = descriptorSet();
   writeFileSync(join(fresh, 'descriptors.ts'), descriptorsSource(set));
   writeFileSync(join(fresh, 'fields.ts'), fieldsSource(set));

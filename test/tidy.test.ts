@@ -160,9 +160,14 @@ describe('imports', () => {
     expect(upward).toEqual([]);
   });
 
-  test('a server uses the library only in its gateway', () => {
-    const others = src.filter(({ path }) => /^src\/server\/(?!gateway\/)/.test(path));
-    expect(matches(others, /from '\.\.\/client\/.*/, 'text')).toEqual([]);
+  test('a server uses the library only in its gateway and in the translation of etcd', () => {
+    const others = src.filter(({ path }) => /^src\/server\/(?!gateway\/|etcd\/)/.test(path));
+    expect(matches(others, /from '(?:\.\.\/)+client\/.*/, 'text')).toEqual([]);
+  });
+
+  test("a server knows etcd's messages only in the translation, which only its process uses", () => {
+    const others = src.filter(({ path }) => /^src\/server\/(?!etcd\/|server-process)/.test(path));
+    expect(matches(others, /from '.*\/etcd\/.*/, 'text')).toEqual([]);
   });
 
   test('point downwards between the rooms of the core, too', () => {
@@ -394,6 +399,8 @@ describe('words', () => {
     ]);
     const wrong = src.flatMap(({ path, code }) => {
       const identifiers = new Set(code.match(/[A-Za-z_$][\w$]*/g));
+      // A field of etcd's API.
+      identifiers.delete('raftTerm');
       return [...identifiers].flatMap((identifier) =>
         wordsOf(identifier)
           .map((word) => word.replace(/s$/, ''))

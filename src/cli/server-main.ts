@@ -5,6 +5,7 @@ import { setFlagsFromString } from 'node:v8';
 import { InvalidArgumentError, Option, type OptionValues } from 'commander';
 
 import { WEIGHTS } from '../core/view-leader/registration.js';
+import { ETCD_DEFAULTS } from '../server/etcd/settings.js';
 import type { ServerOptions } from '../server/server-process.js';
 import { parseUrl } from '../transport/address.js';
 import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
@@ -112,6 +113,19 @@ export function main(argv: string[]): Promise<number> {
         .argParser(wholeNumber(0, 1e9))
         .default(0),
     )
+    .addOption(
+      setting('--etcd-max-request <size>', "largest request to etcd's API")
+        .argParser(parseSize)
+        .default(ETCD_DEFAULTS.requestBytes, '1.5MiB'),
+    )
+    .addOption(
+      setting(
+        '--etcd-progress-interval <duration>',
+        "time between progress notifications to idle watches of etcd's API",
+      )
+        .argParser(parseDuration)
+        .default(ETCD_DEFAULTS.progressMs, '10m'),
+    )
     .addHelpText(
       'after',
       '\nExamples:\n  $ kvs-server --dev\n' +
@@ -129,6 +143,10 @@ export function main(argv: string[]): Promise<number> {
         scrubIntervalMs: scrubInterval,
         memoryBytes,
         minFreeBytes: options['minFree'],
+        etcd: {
+          requestBytes: options['etcdMaxRequest'],
+          progressMs: options['etcdProgressInterval'],
+        },
         ...limitOptions(options),
       };
       if (options['dev'] === true) return { ...common, ...devSettings(program) };

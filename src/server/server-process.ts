@@ -10,6 +10,7 @@ import { LogReplay } from '../core/server/log-replay.js';
 import type { Storage } from '../storage/storage.js';
 import { Complaints } from './complaints.js';
 import { deferred } from '../runtime/deferred.js';
+import type { Handler } from '../transport/grpc/method.js';
 import { HttpListener, type Readiness } from '../transport/http-listener.js';
 import { servePeer } from '../transport/streams/peer-link.js';
 import type { Logger } from '../runtime/logger.js';
@@ -31,6 +32,10 @@ import { type RoomLevel, DiskWatch } from '../runtime/disk-watch.js';
 import { Inbound } from './inbound.js';
 import { recordDeletion } from './audited-operations.js';
 import { Driver, monotonicMs } from './driver.js';
+import { EtcdServer } from './etcd/etcd-server.js';
+import { addEtcdServices } from './etcd/grpc.js';
+import { ETCD_DEFAULTS, type EtcdSettings } from './etcd/settings.js';
+import { Gateway } from './gateway/gateway.js';
 import { leaderRelay } from './leader-relay.js';
 import { LeaderLink, type Registration, type RegistrationRefused } from './leader-link.js';
 import { PeerNetwork } from './peer-network.js';
@@ -58,6 +63,8 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   readonly minFreeBytes: number;
   /** Absent: clients are not limited. */
   readonly clientLimits?: ClientLimitOptions;
+  /** Absent: the defaults of etcd. */
+  readonly etcd?: EtcdSettings;
   readonly log: Logger;
 }
 
@@ -86,6 +93,7 @@ export class ServerProcess {
   /** See `Registrant.start`. */
   private readonly startNumber = randomInt(1, 2 ** 48 - 1);
   private disk: DiskWatch | null = null;
+  private etcd: EtcdServer | null = null;
   private isFull = false;
   private readonly inbound = new Inbound(
     () => this.storage.identity,
@@ -158,12 +166,14 @@ export class ServerProcess {
     this.listener.health.setServing(false);
     const { driver } = this;
     if (driver !== null) await driver.leave(LEAVE_MS);
+    this.etcd?.stop();
     await this.listener.stop(STOP_MS);
     await driver?.stop();
     await this.abandon();
   }
 
   async abandon(): Promise<void> {
+    this.etcd?.stop();
     this.disk?.stop();
     this.link?.close();
     this.network?.close();
@@ -321,7 +331,8 @@ export class ServerProcess {
 
   private addServices(): void {
     const { listener } = this;
-    listener.addService(KEY_VALUE_METHODS, keyValueService(this.inbound, this.audit));
+    const gateway = new Gateway(this.inbound, this.audit);
+    listener.addService(KEY_VALUE_METHODS, keyValueService(gateway));
     const peer: PeerHandlers = {
       send: (call, done) => servePeer(call, done, this.inbound),
       identify: (_call, done) => {
@@ -335,6 +346,14 @@ export class ServerProcess {
       () => this.link?.relayed,
     );
     listener.addService(LeaderServiceService, relay);
+    this.etcd = new EtcdServer(this.options.etcd ?? ETCD_DEFAULTS, {
+      gateway,
+      guard: this.guard,
+      isNew: this.storage.identity.clusterId === '',
+      createNamespace: relay['createNamespace'] as Handler,
+      machine: () => this.driver!.machine,
+    });
+    addEtcdServices(listener, this.etcd);
   }
 
   private metrics(): () => Promise<string> {

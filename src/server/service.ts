@@ -4,23 +4,18 @@ import { Code } from '../core/common/codes.js';
 import { withoutUsers } from '../core/view/view.js';
 import { serviceError } from '../transport/grpc-errors.js';
 import type { KEY_VALUE_METHODS } from '../transport/methods.js';
-import type { AuditLog } from '../transport/security/audit-log.js';
 import { ExchangeServer } from '../transport/streams/exchange-server.js';
 import type { FrameCall } from '../transport/streams/frame-call.js';
 import { viewToWire } from '../wire/convert-view.js';
 import type { GetServerViewResponse } from '../wire/gen/kvs/v1/kv.js';
 import { AuditedOperations } from './audited-operations.js';
-import { Gateway } from './gateway/gateway.js';
+import type { Gateway } from './gateway/gateway.js';
 import { unaryHandlers } from './gateway/unary-methods.js';
 import { serveWatch, type WatchCall } from './gateway/watch-method.js';
-import type { Inbound } from './inbound.js';
 
 /** The key-value service: frames for the library, and the gateway for all other clients. */
-export function keyValueService(
-  inbound: Inbound,
-  log: AuditLog | null,
-): Record<keyof typeof KEY_VALUE_METHODS, unknown> {
-  const gateway = new Gateway(inbound, log);
+export function keyValueService(gateway: Gateway): Record<keyof typeof KEY_VALUE_METHODS, unknown> {
+  const { inbound, audit: log } = gateway;
   return {
     exchange: (call: FrameCall) => {
       const { sender } = call;

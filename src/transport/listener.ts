@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer } from 'node:tls';
 
-import { type ServiceDefinition, status } from '@grpc/grpc-js';
+import { type ServiceDefinition, type ServiceError, status } from '@grpc/grpc-js';
 
 import { Code } from '../core/common/codes.js';
 import { type Usage, WARNING_PERCENT } from '../core/common/shares.js';
@@ -43,6 +43,8 @@ const FREE_PART = 1 / 8;
 const MEMORY = 'bytes of requests and answers of a port';
 const CONNECTIONS = 'connections of a port';
 const IGNORES: StreamOwner = { onData: () => undefined, onGone: () => undefined };
+
+type Reword = (refusal: Partial<ServiceError>, sender: Identity) => Partial<ServiceError>;
 
 export interface ListenerOptions {
   /** Receives an exception that closed one connection. */
@@ -118,13 +120,17 @@ export class Listener implements ServiceHost {
     });
   }
 
-  addService(service: ServiceDefinition, handlers: object): void {
+  /** `reword`: turns a refusal of the guard into the one that clients of the service expect. */
+  addService(service: ServiceDefinition, handlers: object, reword: Reword = (same) => same): void {
     for (const [name, definition] of Object.entries(service)) {
       const handle = (handlers as Partial<Record<string, Handler>>)[name];
       if (handle === undefined) continue;
       const { path } = definition;
       const rule = ruleOfMethod(path);
-      const refusal: Method['refusal'] = (sender) => this.options.guard.refusal(rule, sender, path);
+      const refusal: Method['refusal'] = (sender) => {
+        const why = this.options.guard.refusal(rule, sender, path);
+        return why && reword(why, sender);
+      };
       this.methods.set(path, { definition, handle, rule, refusal, read: readerOf(definition) });
     }
   }

@@ -48,11 +48,15 @@ interface Encoding<T> {
 
 /** Reused, because creating a writer takes longer than encoding a small message. */
 let writer = new BinaryWriter();
+/** A writer keeps the memory of its largest message, so it is replaced after a larger one. */
+const KEPT_BYTES = 1024 * 1024;
 
-function serializes<T>(encoding: Encoding<T>): (message: T) => Buffer {
+/** Returns a faster encoder than the one in the generated definition of a method. */
+export function serializes<T>(encoding: Encoding<T>): (message: T) => Buffer {
   return (message) => {
     try {
       const { buffer, byteOffset, length } = encoding.encode(message, writer).finish();
+      if (length > KEPT_BYTES) writer = new BinaryWriter();
       return Buffer.from(buffer, byteOffset, length);
     } catch (error) {
       // Discards the bytes that the writer holds after a failure.

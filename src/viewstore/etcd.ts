@@ -8,6 +8,8 @@ import {
   Compare_CompareResult,
   Compare_CompareTarget,
   KVService,
+  PutRequest,
+  RangeRequest,
   type RangeResponse,
   type TxnRequest,
 } from '../wire/gen/etcd/rpc.js';
@@ -81,16 +83,19 @@ export class EtcdViewStore implements ViewStore {
     const [{ kvs }, member] = await this.range(true, signal);
     const revision = kvs[0]?.modRevision ?? 0;
     if (String(revision) !== (expected ?? '0')) return null;
+    const put = PutRequest.create({ key, value: Buffer.from(bytes) });
     const request: TxnRequest = {
       compare: [
         {
           key,
+          rangeEnd: Buffer.alloc(0),
           target: Compare_CompareTarget.MOD,
           result: Compare_CompareResult.EQUAL,
           targetUnion: { $case: 'modRevision', value: revision },
         },
       ],
-      success: [{ request: { $case: 'requestPut', value: { key, value: Buffer.from(bytes) } } }],
+      success: [{ request: { $case: 'requestPut', value: put } }],
+      failure: [],
     };
     const { succeeded, header } = await this.members.once(member, signal, () =>
       this.call(member, KVService.txn, request, signal),
@@ -105,7 +110,8 @@ export class EtcdViewStore implements ViewStore {
   private range(keysOnly: boolean, signal: AbortSignal): Promise<[RangeResponse, EtcdMember]> {
     for (const member of this.members.all) member.warm();
     return this.members.first(signal, async (member, attempt) => {
-      const answer = await this.call(member, KVService.range, { key: this.key, keysOnly }, attempt);
+      const request = RangeRequest.create({ key: this.key, keysOnly });
+      const answer = await this.call(member, KVService.range, request, attempt);
       this.checkCluster(member, answer.header?.clusterId ?? '');
       return answer;
     });

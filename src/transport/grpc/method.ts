@@ -59,6 +59,11 @@ export function deadlineOf(fields: HeaderFields): Date | number {
   return new Date(Date.now() + Math.min(LONGEST_MS, Number.parseInt(text) * unit));
 }
 
+/** True if the client prefers a refusal to waiting for a primary: etcd's metadata `hasleader`. */
+export function needsLeader(fields: HeaderFields): boolean {
+  return valueOf(fields, 'hasleader') === 'true';
+}
+
 /** Returns the compression of a request's compressed messages; 'identity' if it has none. */
 export function encodingOf(fields: HeaderFields): string {
   const encoding = valueOf(fields, 'grpc-encoding') ?? 'identity';

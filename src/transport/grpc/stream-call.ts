@@ -17,7 +17,7 @@ import type { Quota } from '../security/client-limits.js';
 import type { Identity } from '../security/identity.js';
 import { ENCODINGS, inflate } from './inflate.js';
 import { MessageReader } from './message-reader.js';
-import { deadlineOf, encodingOf, type Method } from './method.js';
+import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
 import { HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
 
 interface Received {
@@ -53,6 +53,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   // Parsed at once, because the fields may be large and are not kept.
   private readonly deadline: Date | number;
   private readonly encoding: string;
+  readonly needsLeader: boolean;
   private readonly reader: MessageReader;
   private paused = false;
   private isInflating = false;
@@ -81,6 +82,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
     super();
     this.deadline = deadlineOf(fields);
     this.encoding = encodingOf(fields);
+    this.needsLeader = needsLeader(fields);
     this.reader = new MessageReader(
       (bytes, isCompressed) => this.onMessage(bytes, isCompressed),
       (why) => this.fail({ code: status.RESOURCE_EXHAUSTED, details: why }),

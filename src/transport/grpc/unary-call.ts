@@ -17,7 +17,7 @@ import type { Identity } from '../security/identity.js';
 import { Rule } from '../security/rules.js';
 import { ENCODINGS, inflate } from './inflate.js';
 import { PREFIX_BYTES, writePrefix } from './message-reader.js';
-import { deadlineOf, encodingOf, type Method } from './method.js';
+import { deadlineOf, encodingOf, type Method, needsLeader } from './method.js';
 import { HEAD_BLOCK, OK_BLOCK, statusBlock } from './status-fields.js';
 
 const EMPTY = Buffer.alloc(0);
@@ -31,9 +31,12 @@ export class UnaryCall implements StreamOwner {
   request: unknown = null;
   /** True when the client is gone, so a handler with many steps may stop. */
   cancelled = false;
+  /** Set by a handler that waits for a long time. */
+  onCancelled: (() => void) | null = null;
   // Parsed at once, because the fields may be large and are not kept.
   private readonly deadline: Date | number;
   private readonly encoding: string;
+  readonly needsLeader: boolean;
   private readonly beganMs = performance.now();
   private body: Buffer = EMPTY;
   private size = 0;
@@ -53,6 +56,7 @@ export class UnaryCall implements StreamOwner {
   ) {
     this.deadline = deadlineOf(fields);
     this.encoding = encodingOf(fields);
+    this.needsLeader = needsLeader(fields);
     this.count(OBJECT_BYTES);
   }
 
@@ -92,6 +96,7 @@ export class UnaryCall implements StreamOwner {
 
   onGone(): void {
     this.cancelled = true;
+    this.onCancelled?.();
     // An operation that has begun is carried out, and its end finishes the stream.
     if (!this.isServed || this.waiting !== null) {
       this.giveBack();

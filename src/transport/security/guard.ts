@@ -24,7 +24,8 @@ import { Rule } from './rules.js';
 
 /** Why a call is refused or ended that began with a valid certificate or token. */
 export const IS_OVER = 'the certificate or token is not accepted any more';
-const BEARER = 'Bearer ';
+/** Precedes a token in the field `authorization`. */
+export const BEARER = 'Bearer ';
 /** Field with the name of the user whose call a server forwards. */
 export const USER_FIELD = 'kvs-user';
 /** Field with the address of that user. */
@@ -189,7 +190,9 @@ export class TlsGuard implements Guard {
       const user = this.bearer(name, hash, address);
       return { ...user, isOver: () => user.isOver() || peer.isOver() };
     }
-    const authorization = valueOf(fields, 'authorization');
+    // Clients of etcd's API send the answer of `Authenticate` as `token`, which may be empty before.
+    const authorization =
+      valueOf(fields, 'authorization') ?? (valueOf(fields, 'token') || undefined);
     return authorization === undefined ? peer : this.identityOfToken(authorization, peer.address);
   }
 
@@ -202,7 +205,9 @@ export class TlsGuard implements Guard {
   /** Returns the sender of a token with this hash. */
   private bearer(name: string, hash: string, address: string): Identity {
     const problem = this.problemOfToken(name, hash);
-    if (problem !== '') return unknown(address, problem, this.users().has(name) ? name : '');
+    if (problem !== '') {
+      return { ...unknown(address, problem, this.users().has(name) ? name : ''), tokenHash: hash };
+    }
     const user = userCalled(name, address, () => this.problemOfToken(name, hash) !== '', hash);
     const { expiresMs } = this.users()
       .get(name)!

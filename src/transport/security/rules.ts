@@ -57,6 +57,14 @@ const STANDARD: Readonly<Record<string, Rule>> = {
   '/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo': Rule.User,
 };
 
+/** The methods of etcd's API are for users, except for these. */
+const ETCD: Readonly<Record<string, Rule>> = {
+  '/etcdserverpb.Auth/Authenticate': Rule.Anyone,
+  '/etcdserverpb.Maintenance/MoveLeader': Rule.Admin,
+  '/etcdserverpb.Maintenance/Snapshot': Rule.Admin,
+};
+const OF_ETCD = /^\/(?:etcdserverpb|v3lockpb|v3electionpb)\./;
+
 /** Rules of the paths of the HTTP port. All others are as for `/metrics`. */
 const PAGES: Readonly<Record<string, Rule>> = {
   '/livez': Rule.Anyone,
@@ -65,11 +73,11 @@ const PAGES: Readonly<Record<string, Rule>> = {
   '/metrics': Rule.User,
 };
 
-const METHODS: ReadonlyMap<string, Rule> = new Map(Object.entries({ ...OWN, ...STANDARD }));
+const METHODS = new Map(Object.entries({ ...OWN, ...STANDARD, ...ETCD }));
 
 /** Returns the rule of a gRPC method. A method that is not in the tables is for servers only. */
 export function ruleOfMethod(path: string): Rule {
-  return METHODS.get(path) ?? Rule.Server;
+  return METHODS.get(path) ?? (OF_ETCD.test(path) ? Rule.User : Rule.Server);
 }
 
 /** Returns the path for the audit log. Unknown paths share a name, because clients invent them. */

@@ -11,17 +11,35 @@ export const protobufPackage = "mvccpb";
 
 export const protobufFileName = "etcd/mvcc.proto";
 
-/** The record of etcd's v3 API. Names and numbers are etcd's; fields that kvs does not use are absent. */
+/** The records of etcd's v3 API. Names and numbers are etcd's. */
 
 export interface KeyValue {
   key: Buffer;
-  /** Revision of the last write to this key. */
+  /** Revision of the write that created the key. */
+  createRevision: number;
+  /** Revision of the last write to the key. */
   modRevision: number;
+  /** Number of writes since the key was created. */
+  version: number;
   value: Buffer;
+  /** 0: none. */
+  lease: string;
+}
+
+export interface Event {
+  type: Event_EventType;
+  /** After a delete, only `key` and `mod_revision` are set. */
+  kv: KeyValue | undefined;
+  prevKv: KeyValue | undefined;
+}
+
+export enum Event_EventType {
+  PUT = 0,
+  DELETE = 1,
 }
 
 function createBaseKeyValue(): KeyValue {
-  return { key: Buffer.alloc(0), modRevision: 0, value: Buffer.alloc(0) };
+  return { key: Buffer.alloc(0), createRevision: 0, modRevision: 0, version: 0, value: Buffer.alloc(0), lease: "0" };
 }
 
 export const KeyValue: MessageFns<KeyValue> = {
@@ -29,11 +47,20 @@ export const KeyValue: MessageFns<KeyValue> = {
     if (message.key.length !== 0) {
       writer.uint32(10).bytes(message.key);
     }
+    if (message.createRevision !== 0) {
+      writer.uint32(16).int64(message.createRevision);
+    }
     if (message.modRevision !== 0) {
       writer.uint32(24).int64(message.modRevision);
     }
+    if (message.version !== 0) {
+      writer.uint32(32).int64(message.version);
+    }
     if (message.value.length !== 0) {
       writer.uint32(42).bytes(message.value);
+    }
+    if (message.lease !== "0") {
+      writer.uint32(48).int64(message.lease);
     }
     return writer;
   },
@@ -59,6 +86,14 @@ export const KeyValue: MessageFns<KeyValue> = {
             message.key = Buffer.from(reader.bytes());
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.createRevision = longToNumber(reader.int64());
+            continue;
+          }
           case 3: {
             if (tag !== 24) {
               break;
@@ -67,12 +102,28 @@ export const KeyValue: MessageFns<KeyValue> = {
             message.modRevision = longToNumber(reader.int64());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.version = longToNumber(reader.int64());
+            continue;
+          }
           case 5: {
             if (tag !== 42) {
               break;
             }
 
             message.value = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.lease = reader.int64().toString();
             continue;
           }
         }
@@ -93,8 +144,92 @@ export const KeyValue: MessageFns<KeyValue> = {
   fromPartial(object: DeepPartial<KeyValue>): KeyValue {
     const message = createBaseKeyValue();
     message.key = object.key ?? Buffer.alloc(0);
+    message.createRevision = object.createRevision ?? 0;
     message.modRevision = object.modRevision ?? 0;
+    message.version = object.version ?? 0;
     message.value = object.value ?? Buffer.alloc(0);
+    message.lease = object.lease ?? "0";
+    return message;
+  },
+};
+
+function createBaseEvent(): Event {
+  return { type: 0, kv: undefined, prevKv: undefined };
+}
+
+export const Event: MessageFns<Event> = {
+  encode(message: Event, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.type !== 0) {
+      writer.uint32(8).int32(message.type);
+    }
+    if (message.kv !== undefined) {
+      KeyValue.encode(message.kv, writer.uint32(18).fork()).join();
+    }
+    if (message.prevKv !== undefined) {
+      KeyValue.encode(message.prevKv, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Event {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEvent();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.type = reader.int32() as any;
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.kv = KeyValue.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.prevKv = KeyValue.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Event>): Event {
+    return Event.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Event>): Event {
+    const message = createBaseEvent();
+    message.type = object.type ?? 0;
+    message.kv = (object.kv !== undefined && object.kv !== null) ? KeyValue.fromPartial(object.kv) : undefined;
+    message.prevKv = (object.prevKv !== undefined && object.prevKv !== null)
+      ? KeyValue.fromPartial(object.prevKv)
+      : undefined;
     return message;
   },
 };
@@ -109,14 +244,8 @@ export type DeepPartial<T> = T extends Builtin ? T
   : Partial<T>;
 
 function longToNumber(int64: { toString(): string }): number {
-  const num = globalThis.Number(int64.toString());
-  if (num > globalThis.Number.MAX_SAFE_INTEGER) {
-    throw new globalThis.Error("Value is larger than Number.MAX_SAFE_INTEGER");
-  }
-  if (num < globalThis.Number.MIN_SAFE_INTEGER) {
-    throw new globalThis.Error("Value is smaller than Number.MIN_SAFE_INTEGER");
-  }
-  return num;
+  const most = globalThis.Number.MAX_SAFE_INTEGER;
+  return globalThis.Math.max(-most, globalThis.Math.min(most, globalThis.Number(int64)));
 }
 
 export interface MessageFns<T> {

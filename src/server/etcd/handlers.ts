@@ -1,0 +1,33 @@
+import type { Buffer } from 'node:buffer';
+
+import type { EtcdCall, Send } from './etcd-call.js';
+import type { EtcdError } from './errors.js';
+
+/** A method as the generated code defines it. */
+export interface EtcdDefinition {
+  readonly path: string;
+  readonly requestStream: boolean;
+  readonly responseStream: boolean;
+  readonly requestDeserialize: (bytes: Buffer) => unknown;
+  readonly responseSerialize: (response: never) => Buffer;
+}
+
+type RequestOf<D extends EtcdDefinition> = ReturnType<D['requestDeserialize']>;
+type ResponseOf<D extends EtcdDefinition> = Parameters<D['responseSerialize']>[0];
+
+/** A stream of requests ends when the client has sent its last one, or the call has ended. */
+type HandlerOf<D extends EtcdDefinition> = D['responseStream'] extends false
+  ? (call: EtcdCall, request: RequestOf<D>) => ResponseOf<D> | Promise<ResponseOf<D>>
+  : (
+      call: EtcdCall,
+      input: D['requestStream'] extends true ? AsyncIterable<RequestOf<D>> : RequestOf<D>,
+      send: Send<ResponseOf<D>>,
+    ) => Promise<void>;
+
+/**
+ * The handlers of a generated service. They throw an EtcdError or a KvsError. An EtcdError in the
+ * place of a handler refuses every call of the method.
+ */
+export type EtcdHandlers<Service extends Record<keyof Service, EtcdDefinition>> = {
+  readonly [Name in keyof Service]: HandlerOf<Service[Name]> | EtcdError;
+};

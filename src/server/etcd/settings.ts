@@ -1,0 +1,10 @@
+/** The options of a server that concern etcd's API. */
+export interface EtcdSettings {
+  /** Largest encoded request. */
+  readonly requestBytes: number;
+  /** Interval of progress notifications to a watch without events. */
+  readonly progressMs: number;
+}
+
+/** The defaults of etcd. */
+export const ETCD_DEFAULTS: EtcdSettings = { requestBytes: 1.5 * 1024 * 1024, progressMs: 600_000 };
