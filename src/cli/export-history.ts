@@ -74,7 +74,7 @@ function jsonOf({ kind, revision, changes }: Exported): string {
       ...previous,
       created: String(created),
       writes: String(writes),
-      ...(lease > 0 && { lease: String(lease) }),
+      ...(lease !== 0 && { lease: String(lease) }),
     };
   });
   return `${JSON.stringify({ kind, version: String(revision), changes: fields })}\n`;

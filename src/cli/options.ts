@@ -3,6 +3,8 @@ import { readFile } from 'node:fs/promises';
 
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 
+import { parseInt64 } from '../core/common/int64.js';
+import type { LeaseId } from '../core/common/ordered.js';
 import { MOST_SLOW_AFTER_MS } from '../core/view/slow-members.js';
 
 import { CommandError, type Failure } from './exit-code.js';
@@ -53,6 +55,12 @@ export function wholeNumber(least: number, most: number): (text: string) => numb
     if (number >= least && number <= most) return number;
     throw new InvalidArgumentError(`Write a whole number from ${least} to ${most}.`);
   };
+}
+
+export function parseLeaseId(text: string): LeaseId {
+  const id = parseInt64(text) ?? 0;
+  if (id !== 0) return id;
+  throw new InvalidArgumentError('Write a decimal number of 64 bits with a sign, and not 0.');
 }
 
 /** Collects the values of an option that may be repeated. */

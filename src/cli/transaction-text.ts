@@ -1,4 +1,5 @@
 import type { Action, Bytes, Condition, Range } from '../client/index.js';
+import { type Int64, parseInt64 } from '../core/common/int64.js';
 import { CommandError } from './exit-code.js';
 
 /** Parses the lines of `kvs-client txn`, which are those of `etcdctl txn`. */
@@ -37,7 +38,7 @@ export function conditionIn(line: string, place: string, keyOf: KeyOf): Conditio
     throw wrong(place, 'is not like mod("KEY") > 0');
   }
   const text = unquoted(operand, place);
-  const wanted = field === 'value' ? text : numberIn(text, place);
+  const wanted = field === 'value' ? text : (field === 'lease' ? leaseIn : numberIn)(text, place);
   const bound = BOUNDS.get(relation);
   const first = keyOf(unquoted(key, place));
   const keys = selectionOf(first, end && keyOf(unquoted(end, place)), prefix !== undefined);
@@ -69,16 +70,16 @@ export function actionIn(line: string, place: string, keyOf: KeyOf): Action {
 function partsOf(
   line: string,
   place: string,
-): { words: string[]; isPrefix: boolean; lease: number } {
+): { words: string[]; isPrefix: boolean; lease: Int64 } {
   const found: string[] = line.match(ONE_WORD) ?? [];
   if (found.join('') !== line) throw wrong(place, 'has a quote that does not end its word');
-  const parts = { words: [] as string[], isPrefix: false, lease: 0 };
+  const parts = { words: [] as string[], isPrefix: false, lease: 0 as Int64 };
   const rest = found.map((word) => word.trim()).values();
   for (const word of rest) {
     if (word === '--prefix') parts.isPrefix = true;
-    else if (word === '--lease') parts.lease = numberIn(rest.next().value ?? '', place);
+    else if (word === '--lease') parts.lease = leaseIn(rest.next().value ?? '', place);
     else if (word.startsWith('--lease=')) {
-      parts.lease = numberIn(word.slice('--lease='.length), place);
+      parts.lease = leaseIn(word.slice('--lease='.length), place);
     } else if (word.startsWith('--')) throw wrong(place, 'has an unknown option');
     else parts.words.push(unquoted(word, place));
   }
@@ -102,6 +103,12 @@ function unquoted(word: string, place: string): string {
 
 function numberIn(text: string, place: string): number {
   if (/^\d+$/.test(text) && Number.isSafeInteger(Number(text))) return Number(text);
+  throw wrong(place, 'needs a whole number');
+}
+
+function leaseIn(text: string, place: string): Int64 {
+  const lease = parseInt64(text);
+  if (lease !== null) return lease;
   throw wrong(place, 'needs a whole number');
 }
 

@@ -4,7 +4,8 @@ import process from 'node:process';
 import { Code } from '../core/common/codes.js';
 import type { Key } from '../core/common/ids.js';
 import type { Result } from '../core/common/operation.js';
-import type { LeaseStatus } from '../core/common/ordered.js';
+import { int64Of } from '../core/common/int64.js';
+import type { LeaseId, LeaseStatus } from '../core/common/ordered.js';
 import { clock } from '../runtime/clock.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer } from '../wire/binary.js';
@@ -16,7 +17,9 @@ import { type AddOptions, type Cleared, DELETE, type Sum, type Write } from './a
 import type {
   AfterRevision,
   AtRevision,
+  InspectLeaseOptions,
   LeaseInfo,
+  LeaseOptions,
   OrderedNamespace,
   Transaction,
 } from './api/ordered.js';
@@ -348,35 +351,39 @@ export class Handle implements Record<Method, unknown> {
   async compact(revision: number, options: CallOptions = NONE): Promise<void> {
     check('revision', revision, accepted.REVISION);
     checkLast(arguments.length, 2, options, CALL_OPTIONS);
-    await this.#callOrdered('compact', options, (store, left) => {
-      return store.ask({ type: 'compact', revision }, left);
-    });
+    await this.#callOrdered('compact', options, (store, left) => store.compact(revision, left));
   }
 
-  async lease(ttlMs: number, options: CallOptions = NONE): Promise<Lease> {
-    check('ttlMs', ttlMs, accepted.LIFE_MS);
-    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+  async lease(ttlMs: number, options: LeaseOptions = NONE): Promise<Lease> {
+    check('ttlMs', ttlMs, accepted.LEASE_MS);
+    checkLast(arguments.length, 2, options, accepted.LEASE_OPTIONS);
     return this.#callOrdered('lease', options, (store, left) => store.lease(ttlMs, left));
   }
 
-  async resumeLease(id: number, options: CallOptions = NONE): Promise<Lease> {
+  async resumeLease(id: LeaseId, options: CallOptions = NONE): Promise<Lease> {
     check('id', id, accepted.LEASE_ID);
     checkLast(arguments.length, 2, options, CALL_OPTIONS);
-    return this.#callOrdered('resumeLease', options, (store, left) => store.resumeLease(id, left));
+    return this.#callOrdered('resumeLease', options, (store, left) =>
+      store.resumeLease(int64Of(id), left),
+    );
   }
 
-  async inspectLease(id: number, options: CallOptions = NONE): Promise<LeaseInfo | null> {
+  async inspectLease(id: LeaseId, options: InspectLeaseOptions = NONE): Promise<LeaseInfo | null> {
     check('id', id, accepted.LEASE_ID);
-    checkLast(arguments.length, 2, options, CALL_OPTIONS);
+    checkLast(arguments.length, 2, options, accepted.INSPECT_OPTIONS);
+    const { withKeys = false } = options;
+    const request = { type: 'timeToLive', lease: int64Of(id), withKeys } as const;
     return this.#callOrdered('inspectLease', options, async (store, left) => {
-      const [state] = (await store.ask({ type: 'timeToLive', lease: id }, left)).ordered.leases;
-      return state === undefined || state.ttlMs === 0 ? null : infoOf(state);
+      const [state] = (await store.ask(request, left)).ordered.leases;
+      if (state === undefined || state.ttlMs === 0) return null;
+      const held = (state.held ?? []).map((key) => Buffer.from(key, 'latin1'));
+      return { ...infoOf(state), ...(withKeys && { held }) };
     });
   }
 
   async *leases(options: CallOptions = NONE): AsyncGenerator<LeaseInfo, void> {
     checkLast(arguments.length, 1, options, CALL_OPTIONS);
-    for (let after = 0, hasMore = true; hasMore;) {
+    for (let after = 0 as LeaseId, hasMore = true; hasMore;) {
       const request = { type: 'leases', after } as const;
       const result = await this.#callOrdered('leases', options, (one, left) =>
         one.ask(request, left),

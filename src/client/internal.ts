@@ -12,6 +12,7 @@ import type { DeleteOptions, GetOptions, SetOptions, Write } from './api/namespa
 import type {
   AfterRevision,
   AtRevision,
+  LeaseId,
   OrderedNamespace,
   Transaction,
   WithLease,
@@ -32,7 +33,7 @@ import type { Committed, Store } from './store/store.js';
 interface History {
   readonly created: number;
   readonly writes: number;
-  readonly lease: number;
+  readonly lease: LeaseId;
 }
 
 export interface DetailedEntry extends History {

@@ -1,3 +1,4 @@
+import { fitsInt64 } from '../core/common/int64.js';
 import { LIMITS } from '../core/common/limits.js';
 import type { CallOptions } from './api/calls.js';
 import type { Range, ScanOptions, WatchOptions } from './api/entries.js';
@@ -16,6 +17,8 @@ import type {
   AtRevision,
   Bounds,
   Condition,
+  InspectLeaseOptions,
+  LeaseOptions,
   Transaction,
   WithLease,
 } from './api/ordered.js';
@@ -50,13 +53,25 @@ const TIMER_MS = 2 ** 31 - 1;
 export const KEYS = listOf(BYTES);
 export const AMOUNT = whole(-MOST, MOST);
 export const REVISION = whole(0, MOST);
-export const LEASE_ID = whole(1, MOST);
+const INT64: ArgumentCheck = (value) => {
+  if (typeof value !== 'bigint') return AMOUNT(value);
+  return fitsInt64(value)
+    ? null
+    : { path: '', is: `is ${value}n`, accepted: 'a bigint of 64 bits' };
+};
+export const LEASE_ID: ArgumentCheck = (value) =>
+  value === 0 || value === 0n
+    ? { path: '', is: 'is 0', accepted: 'the id of a lease' }
+    : INT64(value);
 export const LIFE_MS = whole(1, LIMITS.ttlMs, MS);
+export const LEASE_MS = whole(1, LIMITS.leaseTtlMs, MS);
+export const LEASE_OPTIONS = fields<LeaseOptions>({ ...CALL, id: optional(LEASE_ID) });
+export const INSPECT_OPTIONS = fields<InspectLeaseOptions>({ ...CALL, withKeys: IS_SET });
 export const LOCK_NAME: ArgumentCheck = (value) =>
   BYTES(value) ?? (isEmpty(value) ? { path: '', is: 'is empty', accepted: 'a name' } : null);
 
 const at = optional(whole(1, MOST));
-const lease = optional((value) => (value instanceof Lease ? null : REVISION(value)));
+const lease = optional((value) => (value instanceof Lease ? null : INT64(value)));
 const under = optional((value) => (value instanceof Lock ? null : refused(value, 'a Lock')));
 const WRITE = { ...CALL, under };
 const CONDITIONS = { ifAbsent: IS_SET, ifVersion: COUNT };
@@ -180,7 +195,7 @@ function compared(kind: ArgumentCheck): ArgumentCheck {
 /** `compare`: checks the field `value`. */
 function conditionWith(compare: ArgumentCheck): ArgumentCheck {
   const number = compared(REVISION);
-  const numbers = { version: number, created: number, writes: number, lease: number };
+  const numbers = { version: number, created: number, writes: number, lease: compared(INT64) };
   // `{ version: old?.version }` has an undefined field if the key did not exist.
   const condition = defined(
     ranged(fields<Condition>({ ...PLACE, ...numbers, exists: IS_SET, value: compare })),

@@ -23,10 +23,14 @@ export type CallErrorCode =
   | 'DAMAGED'
   /** A server has no free space. Reads and deletes continue. */
   | 'DISK_FULL'
+  /** The revision of a read or of `compact` does not exist yet. */
+  | 'FUTURE_REVISION'
   /** An argument is wrong, or the namespace does not exist or is of another kind. */
   | 'INVALID'
   /** The lease was not renewed in time, or was revoked. */
   | 'LEASE_ENDED'
+  /** A lease with this id exists. */
+  | 'LEASE_EXISTS'
   /** A write `under` a lock was refused, because the lock is lost. */
   | 'LOCK_LOST'
   /** The lock was not free in time. */

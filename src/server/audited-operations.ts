@@ -96,7 +96,8 @@ export class AuditedOperations implements OperationSink {
     }
     const keys = writtenBy(operation, result);
     const subjects = keys.length > 0 ? subjectsOf(keys, view) : [placeOf(operation.key, view)];
-    const lease = ordered !== null && 'lease' in ordered ? member('lease', ordered.lease) : '';
+    const lease =
+      ordered !== null && 'lease' in ordered ? member('lease', String(ordered.lease)) : '';
     for (const subject of subjects) log.write(this.origin, method, subject + lease, name, more);
   }
 }
@@ -105,7 +106,7 @@ export class AuditedOperations implements OperationSink {
 export function recordDeletion(log: AuditLog, view: View, deletion: IndirectDeletion): void {
   const { cause, user, keys, revision, lease } = deletion;
   const origin = originOf(userCalled(user, ''));
-  const named = lease > 0 ? member('lease', lease) : '';
+  const named = lease !== 0 ? member('lease', String(lease)) : '';
   for (const subject of subjectsOf(keys, view)) {
     log.write(origin, cause, subject + named, CODES[Code.Ok].name, `,"version":${revision}`);
   }

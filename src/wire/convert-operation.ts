@@ -12,6 +12,7 @@ import { Code } from '../core/common/codes.js';
 import { LIMITS } from '../core/common/limits.js';
 import { asBuffer, fromBinary, toBinary, WireError } from './binary.js';
 import { contextFromWire, contextToWire } from './convert-causal.js';
+import { int64Of } from '../core/common/int64.js';
 import type { Lineage } from '../core/common/ordered.js';
 import { answerFromWire, answerToWire, orderedFromWire, orderedToWire } from './convert-ordered.js';
 import type * as wire from './gen/kvs/v1/kv.js';
@@ -178,7 +179,9 @@ export function resultToWire(result: Result, id: number): wire.OperationResult {
     log: result.log,
     ballot: result.ballot,
     deletes: result.deletes,
-    ...lineageOf(result.lineage ?? { created: 0, writes: 0, lease: 0 }),
+    created: result.lineage?.created ?? 0,
+    writes: result.lineage?.writes ?? 0,
+    lease: String(result.lineage?.lease ?? 0),
     ...(result.context === null ? {} : { context: contextToWire(result.context) }),
     ...(result.ordered === null ? {} : { ordered: answerToWire(result.ordered) }),
   };
@@ -209,6 +212,6 @@ export function resultFromWire(result: wire.OperationResult): Result {
   return draft;
 }
 
-function lineageOf({ created, writes, lease }: Lineage): Lineage {
-  return { created, writes, lease };
+function lineageOf({ created, writes, lease }: wire.OperationResult): Lineage {
+  return { created, writes, lease: int64Of(lease) };
 }

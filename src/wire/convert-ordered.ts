@@ -1,7 +1,9 @@
+import { int64Of } from '../core/common/int64.js';
 import {
   Field,
   type KeyRange,
   type KeyVersion,
+  type LeaseId,
   type OrderedAnswer,
   type OrderedRequest,
   Relation,
@@ -21,6 +23,16 @@ function rangeFromWire(range: wire.KeyRange | undefined): KeyRange {
   return { start: toBinary(start), end: toBinary(end) };
 }
 
+function leasedToWire<T extends { lease: LeaseId }>(part: T): Omit<T, 'lease'> & { lease: string } {
+  return { ...part, lease: String(part.lease) };
+}
+
+function leasedFromWire<T extends { lease: string }>(
+  part: T,
+): Omit<T, 'lease'> & { lease: LeaseId } {
+  return { ...part, lease: int64Of(part.lease) };
+}
+
 function known<T extends number>(names: Readonly<Record<string, T>>, number: number): T {
   const found = Object.values(names).find((one) => one === number);
   if (found === undefined) throw new WireError(`the unknown number ${number}`);
@@ -30,15 +42,17 @@ function known<T extends number>(names: Readonly<Record<string, T>>, number: num
 function stepToWire(step: Step): wire.OrderedStep {
   if (step.type === 'put') {
     const { key, value, lease, ttlMs = 0 } = step;
-    const put = { key: fromBinary(key), value: asBuffer(value), lease, ttlMs };
+    const put = { key: fromBinary(key), value: asBuffer(value), lease: String(lease), ttlMs };
     return { step: { $case: 'put', value: put } };
   }
   if (step.type === 'add') {
-    const { key, amount, ifNew } = step;
+    const { key, amount } = step;
+    const ifNew = step.ifNew && leasedToWire(step.ifNew);
     return { step: { $case: 'add', value: { key: fromBinary(key), amount, ifNew } } };
   }
   if (step.type === 'expire') {
-    return { step: { $case: 'expire', value: { key: fromBinary(step.key), grant: step.grant } } };
+    const grant = step.grant && leasedToWire(step.grant);
+    return { step: { $case: 'expire', value: { key: fromBinary(step.key), grant } } };
   }
   return { step: { $case: step.type, value: rangeToWire(step.range) } };
 }
@@ -47,15 +61,15 @@ function stepFromWire({ step }: wire.OrderedStep): Step {
   const { $case: type, value: part } = required(step, 'step');
   if (type === 'add') {
     const { key, amount, ifNew } = part;
-    return { type, key: toBinary(key), amount, ...(ifNew && { ifNew }) };
+    return { type, key: toBinary(key), amount, ...(ifNew && { ifNew: leasedFromWire(ifNew) }) };
   }
   if (type === 'expire') {
     const { key, grant } = part;
-    return { type, key: toBinary(key), ...(grant && { grant }) };
+    return { type, key: toBinary(key), ...(grant && { grant: leasedFromWire(grant) }) };
   }
   if (type !== 'put') return { type, range: rangeFromWire(part) };
   const { key, value, lease, ttlMs } = part;
-  return { type, key: toBinary(key), value, lease, ...(ttlMs > 0 && { ttlMs }) };
+  return { type, key: toBinary(key), value, lease: int64Of(lease), ...(ttlMs > 0 && { ttlMs }) };
 }
 
 export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
@@ -73,7 +87,7 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
           range: rangeToWire(range),
           field: field as number,
           relation: relation as number,
-          number,
+          number: String(number),
           value: asBuffer(wanted),
         })),
         success: success.map(stepToWire),
@@ -93,12 +107,12 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
     }
     case 'grant': {
       const { lease, ttlMs } = ordered;
-      return { request: { $case: 'grant', value: { lease, ttlMs } } };
+      return { request: { $case: 'grant', value: { lease: String(lease), ttlMs } } };
     }
     case 'renew':
-      return { request: { $case: 'renew', value: { leases: Array.from(ordered.leases) } } };
+      return { request: { $case: 'renew', value: { leases: ordered.leases.map(String) } } };
     case 'revoke':
-      return { request: { $case: 'revoke', value: ordered.lease } };
+      return { request: { $case: 'revoke', value: String(ordered.lease) } };
     case 'compact':
       return { request: { $case: 'compact', value: ordered.revision } };
     case 'restore': {
@@ -107,13 +121,22 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
       const changes = ordered.changes.map(({ revision, versions }) => {
         return { revision, versions: versions.map(versionToWire), previous: [] };
       });
-      const value = { backup, oldest, keys, changes, leases: [...ordered.leases], last };
+      const value = {
+        backup,
+        oldest,
+        keys,
+        changes,
+        leases: ordered.leases.map(leasedToWire),
+        last,
+      };
       return { request: { $case: 'restore', value } };
     }
     case 'leases':
-      return { request: { $case: 'leases', value: ordered.after } };
-    case 'timeToLive':
-      return { request: { $case: 'timeToLive', value: ordered.lease } };
+      return { request: { $case: 'leases', value: String(ordered.after) } };
+    case 'timeToLive': {
+      const value = { lease: String(ordered.lease), withKeys: ordered.withKeys };
+      return { request: { $case: 'timeToLive', value } };
+    }
   }
 }
 
@@ -132,7 +155,7 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
           range: rangeFromWire(range),
           field: known(Field, field),
           relation: known(Relation, relation),
-          number,
+          number: int64Of(number),
           value,
         })),
         success: success.map(stepFromWire),
@@ -147,15 +170,16 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
     case 'follow':
       return { type: 'follow', ...asked.value, range: rangeFromWire(asked.value.range) };
     case 'grant':
-      return { type: 'grant', ...asked.value };
+      return { type: 'grant', ...leasedFromWire(asked.value) };
     case 'renew':
-      return { type: 'renew', leases: asked.value.leases };
+      return { type: 'renew', leases: asked.value.leases.map(int64Of) };
     case 'revoke':
-      return { type: 'revoke', lease: asked.value };
+      return { type: 'revoke', lease: int64Of(asked.value) };
     case 'compact':
       return { type: 'compact', revision: asked.value };
     case 'restore': {
-      const { backup, oldest, leases, last: isLast } = asked.value;
+      const { backup, oldest, last: isLast } = asked.value;
+      const leases = asked.value.leases.map(leasedFromWire);
       const keys = asked.value.keys.map(versionFromWire);
       const changes = asked.value.changes.map(({ revision, versions }) => {
         return { revision, versions: versions.map(versionFromWire) };
@@ -163,18 +187,23 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
       return { type: 'restore', backup, oldest, keys, changes, leases, isLast };
     }
     case 'leases':
-      return { type: 'leases', after: asked.value };
+      return { type: 'leases', after: int64Of(asked.value) };
     case 'timeToLive':
-      return { type: 'timeToLive', lease: asked.value };
+      return { type: 'timeToLive', ...leasedFromWire(asked.value) };
   }
 }
 
 function versionToWire({ key, value, ...numbers }: KeyVersion): wire.KeyVersion {
-  return { key: fromBinary(key), value: asBuffer(value), deleted: value === null, ...numbers };
+  return {
+    key: fromBinary(key),
+    value: asBuffer(value),
+    deleted: value === null,
+    ...leasedToWire(numbers),
+  };
 }
 
 function versionFromWire({ key, value, deleted, ...numbers }: wire.KeyVersion): KeyVersion {
-  return { key: toBinary(key), value: deleted ? null : value, ...numbers };
+  return { key: toBinary(key), value: deleted ? null : value, ...leasedFromWire(numbers) };
 }
 
 export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
@@ -182,8 +211,8 @@ export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
   return {
     ...more,
     buckets: [...buckets],
-    leases: leases.map(({ lease, ttlMs, remainingMs = 0, keys = 0 }) => {
-      return { lease, ttlMs, remainingMs, keys };
+    leases: leases.map(({ lease, ttlMs, remainingMs = 0, keys = 0, held = [] }) => {
+      return { lease: String(lease), ttlMs, remainingMs, keys, held: held.map(fromBinary) };
     }),
     results: results.map(({ versions, count }) => ({
       versions: versions.map(versionToWire),
@@ -199,9 +228,17 @@ export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
   };
 }
 
-export function answerFromWire({ results, changes, ...more }: wire.OrderedAnswer): OrderedAnswer {
+export function answerFromWire({
+  results,
+  changes,
+  leases,
+  ...more
+}: wire.OrderedAnswer): OrderedAnswer {
   return {
     ...more,
+    leases: leases.map(({ held, ...status }) => {
+      return { ...leasedFromWire(status), ...(held.length > 0 && { held: held.map(toBinary) }) };
+    }),
     results: results.map(({ versions, count }) => {
       return { versions: versions.map(versionFromWire), count };
     }),

@@ -5,6 +5,7 @@ import { KeptVersion } from '../core/common/kept-version.js';
 import type {
   KeyRange,
   KeyVersion,
+  LeaseId,
   OrderedAnswer,
   OrderedRequest,
   StepResult,
@@ -165,7 +166,7 @@ function writeVersion(out: ProtobufWriter, version: KeyVersion): number {
   out.number(Version.created, created);
   out.number(Version.modified, modified);
   out.number(Version.writes, writes);
-  out.number(Version.lease, lease);
+  out.int64(Version.lease, lease);
   return valueEnd;
 }
 
@@ -242,9 +243,15 @@ function readVersion(input: ProtobufReader): KeyVersion | null {
   let created = 0;
   let modified = 0;
   let writes = 0;
-  let lease = 0;
+  let lease: LeaseId = 0;
   while (at + 1 < end) {
     const tag = buffer[at]!;
+    if (tag === Version.lease) {
+      input.at = at + 1;
+      lease = input.int64();
+      ({ at } = input);
+      continue;
+    }
     let number = buffer[at + 1]!;
     at += 2;
     if (number >= 0x80) {
@@ -265,7 +272,6 @@ function readVersion(input: ProtobufReader): KeyVersion | null {
     } else if (tag === Version.created) created = number;
     else if (tag === Version.modified) modified = number;
     else if (tag === Version.writes) writes = number;
-    else if (tag === Version.lease) lease = number;
     else if (tag === Version.deleted) isDeleted = number !== 0;
     else return null;
   }

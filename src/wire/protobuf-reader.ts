@@ -1,11 +1,13 @@
 import { Buffer } from 'node:buffer';
 
 import type { ClientId } from '../core/common/ids.js';
+import { type Int64, readInt64 } from '../core/common/int64.js';
 import { CLIENT_ID_BYTES, WireError } from './binary.js';
 
 const EMPTY = Buffer.alloc(0);
 /** Node.js allocates smaller buffers from a pool. */
 const PIECE_BYTES = 4000;
+const INT64_BYTES = 10;
 /** Makes a Buffer of existing memory as `subarray` does, in half the time of `Buffer.from`. */
 const BufferView = Reflect.get(Buffer, Symbol.species) as new (
   memory: ArrayBufferLike,
@@ -69,6 +71,13 @@ export class ProtobufReader {
       return value;
     }
     throw new WireError('a number is larger than 2^53 - 1');
+  }
+
+  int64(): Int64 {
+    const { buffer, at: start } = this;
+    const end = Math.min(this.end, start + INT64_BYTES);
+    while (this.at < end) if (buffer[this.at++]! < 0x80) return readInt64(buffer, start, this.at);
+    throw new WireError('a number has no end');
   }
 
   /** Reads the length of a field of bytes and returns where the field ends. */

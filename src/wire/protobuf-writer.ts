@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer';
 
+import { type Int64, writeInt64 } from '../core/common/int64.js';
 import { SHORT } from './binary.js';
 
 const NO_MEMORY: Buffer = Buffer.alloc(0);
@@ -73,6 +74,13 @@ export class ProtobufWriter {
     if (value === 0) return;
     this.buffer[this.at++] = tag;
     this.varint(value);
+  }
+
+  /** Writes an `int64` in at most ten bytes, after its tag of any field. Omits 0. */
+  int64(tag: number, value: Int64): void {
+    if (value === 0) return;
+    this.varint(tag);
+    this.at = writeInt64(this.buffer, this.at, value);
   }
 
   /** Like `number`, for a field above 15, whose tag has two bytes. */

@@ -38,7 +38,7 @@ export interface Choice {
   readonly isOptional: boolean;
 }
 
-/** Most elements, and the range of each; null if they are messages, which have their own ranges. */
+/** Most elements, and the range of each; null for an `int64`, and for messages, which have their own. */
 export interface Many {
   readonly kind: 'many';
   readonly most: number;

@@ -22,7 +22,8 @@ import {
 
 /**
  * The range of every field of every request. `check.ts` enforces them before a message is decoded,
- * and `docs/limits.md` lists them. A field without a range does not compile.
+ * and `docs/limits.md` lists them. A field without a range does not compile, except that an
+ * `int64` may have any value.
  *
  * A range states what a message may contain in any state of the cluster. The core checks if a
  * bucket or a server currently exists.
@@ -71,7 +72,7 @@ const RESTORED_ITEMS = many(LIMITS.restoredItems);
 const NUMBER = whole(0, Number.MAX_SAFE_INTEGER);
 /** A time in ms. */
 const TIME: Real = { kind: 'real', least: 0, most: Number.MAX_SAFE_INTEGER };
-const LEASE = whole(1, Number.MAX_SAFE_INTEGER);
+const LEASE_TTL = whole(1, LIMITS.leaseTtlMs);
 const SIGNED: Signed = { kind: 'signed', most: Number.MAX_SAFE_INTEGER };
 const SMALL = whole(0, 2 ** 32 - 1);
 const WAIT = whole(0, LIMITS.timeoutMs);
@@ -265,8 +266,8 @@ const OPERATIONS = {
     identity: size(0, LIMITS.userNameBytes),
   },
   KeyRange: { start: KEY, end: KEY },
-  Comparison: { field: NAMED, relation: NAMED, number: NUMBER, value: VALUE },
-  OrderedPut: { key: KEY, value: VALUE, lease: NUMBER, ttlMs: TTL },
+  Comparison: { field: NAMED, relation: NAMED, value: VALUE },
+  OrderedPut: { key: KEY, value: VALUE, ttlMs: TTL },
   OrderedExpire: { key: KEY },
   OrderedAdd: { key: KEY, amount: SIGNED },
   HeldLock: { key: KEY, created: NUMBER },
@@ -275,14 +276,11 @@ const OPERATIONS = {
   OrderedTransaction: { conditions: WRITES, success: WRITES, failure: WRITES },
   OrderedWatch: { after: NUMBER, waitMs: WAIT },
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
-  LeaseGrant: { lease: LEASE, ttlMs: whole(1, LIMITS.ttlMs) },
-  RestoredLease: {
-    lease: LEASE,
-    ttlMs: whole(1, LIMITS.ttlMs),
-    owner: size(0, LIMITS.userNameBytes),
-  },
-  LeaseRenewal: { leases: many(LIMITS.renewedLeases, LEASE, Code.TooLarge) },
-  OrderedRequest: { revoke: NUMBER, compact: NUMBER, leases: NUMBER, timeToLive: NUMBER },
+  LeaseGrant: { ttlMs: LEASE_TTL },
+  LeaseInspection: {},
+  RestoredLease: { ttlMs: LEASE_TTL, owner: size(0, LIMITS.userNameBytes) },
+  LeaseRenewal: { leases: many(LIMITS.renewedLeases, null, Code.TooLarge) },
+  OrderedRequest: { compact: NUMBER },
   ExchangeRequest: { client: CLIENT, resolvedBelow: NUMBER, operations: many(LIMITS.frameCount) },
   GetRequest: { key: KEY, ...IN_SESSION },
   SetRequest: { key: KEY, value: VALUE, ...CONDITIONAL, ...NUMBERED, ...IN_SESSION, ttlMs: TTL },
@@ -304,7 +302,6 @@ const OPERATIONS = {
     created: RESTORED,
     modified: RESTORED,
     writes: RESTORED,
-    lease: whole(0, Number.MAX_SAFE_INTEGER),
   },
   OrderedChange: { revision: RESTORED, versions: many(LIMITS.orderedKeys), previous: many(0) },
   OrderedRestore: {

@@ -51,7 +51,7 @@ export function writeResult(out: ProtobufWriter, result: Result, id: number): vo
     const { created, writes, lease } = result.lineage;
     out.farNumber(16, created);
     out.farNumber(17, writes);
-    out.farNumber(18, lease);
+    out.int64(18 * 8, lease);
   }
   out.farNumber(19, result.count);
   out.farNumber(20, result.log);
@@ -123,7 +123,7 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
   let participants = 0;
   let created = 0;
   let writes = 0;
-  let lease = 0;
+  let lease: Lineage['lease'] = 0;
   let count = 0;
   let log = 0;
   let ballot = 0;
@@ -196,7 +196,7 @@ function readResult(input: ProtobufReader, take: (result: Result, id: number) =>
         writes = input.varint();
         break;
       case 144:
-        lease = input.varint();
+        lease = input.int64();
         break;
       case 152:
         count = input.varint();

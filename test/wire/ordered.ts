@@ -1,12 +1,14 @@
 // Arbitrary requests to ordered namespaces, and their answers.
 import * as fc from 'fast-check';
 
+import { int64Of } from '../../src/core/common/int64.js';
 import type { OrderedAnswer, OrderedRequest } from '../../src/core/common/ordered.js';
 import { RANGES } from '../../src/wire/ranges.js';
 import { binary, bytes, small, some, whole, within } from './values.js';
 
 const range = fc.record({ start: binary, end: binary });
-const grant = { lease: within(RANGES.LeaseGrant.lease), ttlMs: within(RANGES.LeaseGrant.ttlMs) };
+const id = fc.oneof(whole, fc.integer(), fc.bigInt(-(2n ** 63n), 2n ** 63n - 1n)).map(int64Of);
+const grant = { lease: id, ttlMs: fc.integer({ min: 1, max: RANGES.OrderedPut.ttlMs.most }) };
 const step = fc.oneof(
   fc.record({ type: fc.constant('put' as const), key: binary, value: bytes, ...grant }),
   fc.record({ type: fc.constant('expire' as const), key: binary, grant: fc.record(grant) }),
@@ -31,7 +33,9 @@ export const orderedRequest: fc.Arbitrary<OrderedRequest> = fc.oneof(
     waitMs: within(RANGES.OrderedWatch.waitMs),
     previous: fc.boolean(),
   }),
-  fc.record({ type: fc.constant('revoke' as const), lease: whole }),
+  fc.record({ type: fc.constant('revoke' as const), lease: id }),
+  fc.record({ type: fc.constant('timeToLive' as const), lease: id, withKeys: fc.boolean() }),
+  fc.record({ type: fc.constant('renew' as const), leases: some(id) }),
   fc.record({
     type: fc.constant('transact' as const),
     conditions: fc.constant([]),
@@ -45,9 +49,9 @@ const version = fc.record({
   created: whole,
   modified: whole,
   writes: whole,
-  lease: whole,
+  lease: id,
 });
-const lease = { lease: whole, ttlMs: whole, remainingMs: whole, keys: whole };
+const lease = { lease: id, ttlMs: whole, remainingMs: whole, keys: whole };
 export const orderedAnswer: fc.Arbitrary<OrderedAnswer> = fc.record({
   revision: whole,
   succeeded: fc.boolean(),
@@ -56,4 +60,4 @@ export const orderedAnswer: fc.Arbitrary<OrderedAnswer> = fc.record({
   leases: fc.oneof(fc.constant([]), some(fc.record(lease))),
   buckets: fc.oneof(fc.constant([]), some(small)),
 });
-export const lineage = fc.record({ created: whole, writes: whole, lease: whole });
+export const lineage = fc.record({ created: whole, writes: whole, lease: id });

@@ -6,7 +6,7 @@ import { withKeys } from './namespaces.js';
 import { CommandError, Exit, type Failure, failureOf } from '../exit-code.js';
 import { atRevision, clear, keysOnlyOption, limitOption, scan } from './keys.js';
 import { refuseUnlessOrdered } from '../keys.js';
-import { gather, parseAmount, parseDuration, parseVersion, wholeNumber } from '../options.js';
+import { gather, parseAmount, parseDuration, parseLeaseId, parseVersion } from '../options.js';
 import { bytesField, plural, printable, secondsText } from '../output.js';
 import type { Session } from '../session.js';
 
@@ -25,7 +25,7 @@ interface DelOptions extends Conditions, InSession {
 interface SetCommandOptions extends Conditions, InSession {
   /** In ms. */
   readonly ttl?: number;
-  readonly lease?: number;
+  readonly lease?: number | bigint;
 }
 
 interface AddCommandOptions {
@@ -78,7 +78,7 @@ export function addDataCommands(program: Command, session: Session): void {
     )
     .addOption(
       new Option('--lease <lease>', 'in an ordered namespace: delete the key when this lease ends')
-        .argParser(wholeNumber(1, Number.MAX_SAFE_INTEGER))
+        .argParser(parseLeaseId)
         .conflicts('session'),
     )
     .addOption(sessionFile())

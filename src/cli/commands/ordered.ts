@@ -2,7 +2,14 @@ import { once } from 'node:events';
 
 import { type Command, Option } from 'commander';
 
-import type { Lease, LeaseInfo, Namespace, Lock, LockOptions } from '../../client/index.js';
+import type {
+  Lease,
+  LeaseId,
+  LeaseInfo,
+  Namespace,
+  Lock,
+  LockOptions,
+} from '../../client/index.js';
 import { ended } from '../../client/ordered/lease.js';
 import { lockNameIn, LOCKS } from '../../client/ordered/lock.js';
 import { LOCK_SPACE } from '../../client/ordered/lock-space.js';
@@ -12,7 +19,7 @@ import type { Keys } from '../keys.js';
 import { hasEnded } from '../../core/common/ordered.js';
 import type { Session } from '../session.js';
 import { CommandError, Exit } from '../exit-code.js';
-import { parseDuration, wholeNumber } from '../options.js';
+import { parseDuration, parseLeaseId, wholeNumber } from '../options.js';
 import { unlessEnded } from '../run-program.js';
 import { bytesField, count, durationText, printable, table } from '../output.js';
 
@@ -120,9 +127,14 @@ function addLeaseCommands(program: Command, session: Session): void {
     .command('grant')
     .description('create a lease and print its number, for `set --lease`')
     .argument('<duration>', 'time after which it ends, such as 30s', parseDuration)
+    .option(
+      '--id <lease>',
+      'its number, which must not be in use; default: a random one',
+      parseLeaseId,
+    )
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease grant 30s')
-    .action((ttlMs: number) =>
-      session.withOrdered(async (space) => tellLease(session, await space.lease(ttlMs))),
+    .action((ttlMs: number, { id }: { id?: LeaseId }) =>
+      session.withOrdered(async (space) => tellLease(session, await space.lease(ttlMs, { id }))),
     );
   lease
     .command('list')
@@ -133,11 +145,12 @@ function addLeaseCommands(program: Command, session: Session): void {
     .command('ttl')
     .alias('timetolive')
     .description('show the time that is left of a lease, without renewing it')
-    .argument('<lease>', 'its number', parsePositive)
+    .argument('<lease>', 'its number', parseLeaseId)
+    .option('--keys', 'also list the keys that it holds')
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease ttl 4711')
-    .action((id: number) =>
+    .action((id: LeaseId, { keys }: { keys?: boolean }) =>
       session.withOrdered(async (space) => {
-        const found = await space.inspectLease(id);
+        const found = await space.inspectLease(id, { withKeys: keys });
         if (found === null) throw ended(hasEnded(id));
         await listLeases(session, [found]);
       }),
@@ -145,15 +158,15 @@ function addLeaseCommands(program: Command, session: Session): void {
   lease
     .command('keep-alive')
     .description('renew a lease until Ctrl-C')
-    .argument('<lease>', 'its number', parsePositive)
+    .argument('<lease>', 'its number', parseLeaseId)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease keep-alive 4711')
-    .action((id: number) => keepAlive(session, id));
+    .action((id: LeaseId) => keepAlive(session, id));
   lease
     .command('revoke')
     .description('end a lease now, and delete its keys')
-    .argument('<lease>', 'its number', parsePositive)
+    .argument('<lease>', 'its number', parseLeaseId)
     .addHelpText('after', '\nExample:\n  $ kvs-client --namespace config lease revoke 4711')
-    .action((id: number) =>
+    .action((id: LeaseId) =>
       session.withOrdered(async (space) => {
         await (await space.resumeLease(id)).revoke();
         await session.output.result({ id: String(id), revoked: true }, `lease ${id} revoked`);
@@ -310,19 +323,23 @@ async function listLeases(
   leases: AsyncIterable<LeaseInfo> | readonly LeaseInfo[],
 ): Promise<void> {
   const rows: string[][] = [];
+  const names: string[] = [];
   for await (const lease of leases) {
-    const { id, ttlMs, remainingMs, keys } = lease;
-    const state = { remaining: remainingMs / 1000, remaining_ms: remainingMs, keys };
+    const { id, ttlMs, remainingMs, keys, held } = lease;
+    const listed = held && { held: held.map((key) => bytesField('key', key)) };
+    const state = { remaining: remainingMs / 1000, remaining_ms: remainingMs, keys, ...listed };
     if (output.json) await output.result({ ...leaseFields(lease), ...state }, '');
     else {
       const left = durationText(Math.ceil(remainingMs / 1000) * 1000);
       rows.push([String(id), durationText(ttlMs), left, count(keys)]);
+      for (const key of held ?? []) names.push(printable(key));
     }
   }
-  if (!output.json) await output.result({}, table(['ID', 'TTL', 'REMAINING', 'KEYS'], rows));
+  if (output.json) return;
+  await output.result({}, [table(['ID', 'TTL', 'REMAINING', 'KEYS'], rows), ...names].join('\n'));
 }
 
-async function keepAlive(session: Session, id: number): Promise<void> {
+async function keepAlive(session: Session, id: LeaseId): Promise<void> {
   const { interrupted } = session.surroundings;
   await session.withOrdered(async (space) => {
     const lease = await space.resumeLease(id);

@@ -48,6 +48,8 @@ export class SavedSpace {
   private state: SpaceState | null = null;
   /** The blocks have the transactions from `first` on and before `next`, without a gap. */
   private blocks: { readonly first: Revision; readonly next: Revision } | null = null;
+  /** The first block, which may be the kept one, and the large values that it replaced. */
+  private firstBlock = { first: 0, replaced: 0 };
   /** By the name of the row. */
   private readonly large = new Map<string, Span>();
   /** End of the large value that was noted last. */
@@ -70,7 +72,9 @@ export class SavedSpace {
     const { state, blocks } = this;
     if (state === null) return blocks === null && this.keys === 0;
     const { first = state.trimmed + 1, next = first } = blocks ?? {};
-    return first === state.trimmed + 1 && next > state.revision && this.needed <= this.large.size;
+    const gone = this.firstBlock.first === state.kept ? this.firstBlock.replaced : 0;
+    const hasValues = this.needed - gone <= this.large.size;
+    return first <= state.trimmed + 1 && next > state.revision && hasValues;
   }
 
   /** Call for each row of the namespace, in order, with the block of the file that has it. */
@@ -83,8 +87,8 @@ export class SavedSpace {
     else if (name.startsWith(Row.block)) this.noteBlock(firstIn(name), value);
     else if (name.startsWith(Row.value)) this.noteLarge(name, value, page);
     else if (name.startsWith(Row.lease)) {
-      const { ttlMs, owner } = unpackLease(value);
-      if (ttlMs > 0) this.leases.push({ lease: leaseIn(name), ttlMs, owner });
+      const { ttlMs, owner, endsWithKeys } = unpackLease(value);
+      if (ttlMs > 0) this.leases.push({ lease: leaseIn(name), ttlMs, owner, endsWithKeys });
     }
   }
 
@@ -93,7 +97,7 @@ export class SavedSpace {
     const name = toBinary(row.key);
     if (name < BEFORE_KEYS) return null;
     const { key, value, lease } = await this.versionIn(name, row.value);
-    if (value === null || lease > 0) return null;
+    if (value === null || lease !== 0) return null;
     return { ...row, key: Buffer.from(key, 'latin1'), value: Buffer.from(value) };
   }
 
@@ -104,7 +108,7 @@ export class SavedSpace {
       return created > 0 && modified <= this.oldest;
     };
     if (this.oldest === 0) return;
-    for await (const changed of this.transactions()) {
+    for await (const changed of this.transactions(this.oldest + 1)) {
       for (const { name, former } of changed) {
         if (isOldest(former)) yield this.versionIn(name, former);
       }
@@ -114,11 +118,10 @@ export class SavedSpace {
     }
   }
 
-  /** Yields the transactions after the oldest revision, in order. */
+  /** Yields the transactions from the oldest revision on, in order. */
   async *changes(): AsyncGenerator<Change> {
-    let revision = this.oldest;
-    for await (const changed of this.transactions()) {
-      revision += 1;
+    for await (const changed of this.transactions(this.oldest)) {
+      const revision = unpackVersion('', changed[0]!.row, STAMP_BYTES).modified;
       const read = changed.map(({ name, row }) => this.versionIn(name, row.subarray(STAMP_BYTES)));
       yield { revision, versions: await Promise.all(read) };
     }
@@ -135,8 +138,10 @@ export class SavedSpace {
 
   private noteBlock(first: Revision, block: Uint8Array): void {
     const next = first + summaryOf(block).count;
+    const replaced = Array.from(changesWith(block, Effect.ReplacesLarge)).length;
+    if (this.blocks === null) this.firstBlock = { first, replaced };
     this.blocks = { first: this.blocks?.next === first ? this.blocks.first : first, next };
-    this.needed += Array.from(changesWith(block, Effect.ReplacesLarge)).length;
+    this.needed += replaced;
   }
 
   private noteLarge(name: string, value: Uint8Array, { bytes, end }: Placed): void {
@@ -158,9 +163,9 @@ export class SavedSpace {
     return { ...version, value: bytesRead === value.length ? value : null };
   }
 
-  private async *transactions(): AsyncGenerator<readonly ChangedRow[]> {
+  private async *transactions(from: Revision): AsyncGenerator<readonly ChangedRow[]> {
     for await (const { name, value } of this.rows()) {
-      if (name.startsWith(Row.block)) yield* recordsIn(value, this.oldest + 1 - firstIn(name));
+      if (name.startsWith(Row.block)) yield* recordsIn(value, from - firstIn(name));
       else if (name > Row.block) return;
     }
   }

@@ -22,15 +22,36 @@ import type {
 export interface AtRevision {
   /**
    * Reads the keys as this revision left them. Fails with `COMPACTED` if the history does not go
-   * back that far. Default: the newest revision.
+   * back that far, and with `FUTURE_REVISION` if it does not exist yet. Default: the newest one.
    */
   readonly at?: number | undefined;
 }
 
 /** An option of watches in an ordered namespace. */
 export interface AfterRevision {
-  /** Begins after this revision. Unlike a token, it cannot detect a replaced namespace. */
+  /**
+   * Begins after this revision, which may be in the future. Unlike a token, it cannot detect a
+   * replaced namespace.
+   */
   readonly after?: number | undefined;
+}
+
+/**
+ * Names a lease within its namespace: any signed integer of 64 bits but 0. Results have a number if
+ * it is a safe integer, as all ids that the library chooses are, and a bigint otherwise.
+ */
+export type LeaseId = number | bigint;
+
+/** Options of `OrderedNamespace.lease`. */
+export interface LeaseOptions extends CallOptions {
+  /** The id of the lease. Fails with `LEASE_EXISTS` if it is in use. Default: a random one. */
+  readonly id?: LeaseId | undefined;
+}
+
+/** Options of `OrderedNamespace.inspectLease`. */
+export interface InspectLeaseOptions extends CallOptions {
+  /** Also lists the keys of the lease. Needs the permission to read all of them. */
+  readonly withKeys?: boolean | undefined;
 }
 
 /** An option of writes in an ordered namespace. */
@@ -39,13 +60,13 @@ export interface WithLease {
    * Deletes the key when this lease ends: a `Lease` or its `id`; 0: none. Fails with `LEASE_ENDED`
    * if it has ended. It excludes `ttlMs`. An explicit `undefined` is refused.
    */
-  readonly lease?: Lease | number;
+  readonly lease?: Lease | LeaseId;
 }
 
 /** A time to live for keys, which is renewed in the background while the client is open. */
 export interface Lease extends AsyncDisposable {
   /** Names the lease within its namespace, also for other processes. */
-  readonly id: number;
+  readonly id: LeaseId;
   /** Time in ms from the last renewal to the end. */
   readonly ttlMs: number;
   /** False when the lease may have ended, also if the event loop was blocked. */
@@ -61,13 +82,15 @@ export interface Lease extends AsyncDisposable {
 /** A lease as its server sees it. */
 export interface LeaseInfo {
   /** Names the lease within its namespace. */
-  readonly id: number;
+  readonly id: LeaseId;
   /** Time in ms from the last renewal to the end. */
   readonly ttlMs: number;
   /** Time in ms after which the lease ends if it is not renewed. */
   readonly remainingMs: number;
   /** Number of keys that the lease holds. */
   readonly keys: number;
+  /** With the option `withKeys`: these keys in order, with the prefix of the handle. */
+  readonly held?: readonly Buffer[];
 }
 
 /** What a field must be greater than, less than, or different from. All given ones must hold. */
@@ -96,7 +119,7 @@ export interface Condition<V = Buffer> extends Range {
   /** The number of writes since the key was created. */
   readonly writes?: number | Bounds<number>;
   /** The id of the key's lease; 0: none. */
-  readonly lease?: number | Bounds<number>;
+  readonly lease?: LeaseId | Bounds<LeaseId>;
 }
 
 /** One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. */
@@ -128,7 +151,7 @@ export interface TransactionEntry<V = Buffer> extends Entry<V> {
   /** The number of writes since the key was created. */
   readonly writes: number;
   /** The id of the key's lease; 0: none. */
-  readonly lease: number;
+  readonly lease: LeaseId;
 }
 
 /** The result of `OrderedNamespace.transact`. */
@@ -145,7 +168,7 @@ export interface TransactionResult<V = Buffer> {
 }
 
 /**
- * A namespace whose writes are numbered 1, 2, 3, …: its revisions. It keeps a history, and has
+ * A namespace whose writes are numbered 2, 3, 4, …: its revisions. It keeps a history, and has
  * transactions with conditions, and leases. A time to live is a lease that is not renewed. In other
  * kinds of namespace, the additional methods and options fail with `INVALID`.
  */
@@ -180,20 +203,23 @@ export interface OrderedNamespace<V = Buffer> extends Namespace<V> {
    */
   transact(transaction: Transaction<V>, options?: WriteOptions): Promise<TransactionResult<V>>;
 
-  /** Returns the newest revision: the version of the last write; 0 in a new namespace. */
+  /** Returns the newest revision: the version of the last write; 1 in a new namespace. */
   revision(options?: CallOptions): Promise<number>;
 
-  /** Drops the history before a revision. Needs the permission to write every key. */
+  /**
+   * Drops the history before a revision, unless it is dropped already. Needs the permission to write
+   * every key. Fails with `FUTURE_REVISION` if the revision does not exist yet.
+   */
   compact(revision: number, options?: CallOptions): Promise<void>;
 
   /** Grants a lease with a time to live in ms, and renews it in the background. */
-  lease(ttlMs: number, options?: CallOptions): Promise<Lease>;
+  lease(ttlMs: number, options?: LeaseOptions): Promise<Lease>;
 
   /** Renews a lease of any process from now on. Fails with `LEASE_ENDED` if it has ended. */
-  resumeLease(id: number, options?: CallOptions): Promise<Lease>;
+  resumeLease(id: LeaseId, options?: CallOptions): Promise<Lease>;
 
   /** Returns the state of a lease without renewing it; null if it has ended. */
-  inspectLease(id: number, options?: CallOptions): Promise<LeaseInfo | null>;
+  inspectLease(id: LeaseId, options?: InspectLeaseOptions): Promise<LeaseInfo | null>;
 
   /** Yields all leases of the namespace. Needs the permission to write every key. */
   leases(options?: CallOptions): AsyncGenerator<LeaseInfo, void>;

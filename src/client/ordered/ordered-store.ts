@@ -1,7 +1,6 @@
-import { randomInt } from 'node:crypto';
-
 import { Code } from '../../core/common/codes.js';
 import type { Key } from '../../core/common/ids.js';
+import { int64Of } from '../../core/common/int64.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { OperationKind, Result } from '../../core/common/operation.js';
 import {
@@ -9,7 +8,7 @@ import {
   type Change,
   type Comparison,
   Field,
-  FIRST_PRIVATE_LEASE,
+  hasEnded,
   type KeyRange,
   type KeyVersion,
   type LeaseGrant,
@@ -25,17 +24,18 @@ import {
 import type { TransactRequest } from '../../core/ordered/evaluate.js';
 import { keyIn, type Namespace } from '../../core/view/namespace.js';
 import { keyObjection, kindOf } from '../../core/view/validate-operation.js';
+import type { ErrorCode } from '../../runtime/error-code.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { CallOptions } from '../api/calls.js';
 import type { ScanOptions } from '../api/entries.js';
 import type { Sum } from '../api/namespace.js';
-import type { AtRevision } from '../api/ordered.js';
+import type { AtRevision, LeaseOptions } from '../api/ordered.js';
 import { NONE } from '../arguments.js';
 import { clearOrdered } from '../store/clear.js';
 import type { Connection } from '../connection.js';
 import { OperationFactory } from '../store/operation-factory.js';
 import type { StoreConnection } from '../store/store-connection.js';
-import { checkedSum } from '../store/retries.js';
+import { checkedSum, hasCode } from '../store/retries.js';
 import { ScanPosition } from '../scan/position.js';
 import { untilAnswered } from '../signals.js';
 import {
@@ -234,7 +234,8 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
           : [];
         yield { ...at(change.revision), versions: change.versions, previous: replaced };
       }
-      after = ordered.revision;
+      // The watch may begin in the future.
+      after = Math.max(after, ordered.revision);
       if (ordered.changes.length === 0 && progressMs > 0) yield at(after);
     }
   }
@@ -251,9 +252,13 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     return (await this.ask(request, { signal })).ordered;
   }
 
+  compact(revision: Revision, options: CallOptions): Promise<void> {
+    return this.askUnless('COMPACTED', { type: 'compact', revision }, options);
+  }
+
   /** Grants a lease, and renews it in the background. */
-  async lease(ttlMs: number, options: CallOptions): Promise<Lease> {
-    const lease = newLeaseId();
+  async lease(ttlMs: number, options: LeaseOptions): Promise<Lease> {
+    const lease = int64Of(options.id ?? newLeaseId());
     const sent = momentNow();
     const { ordered } = await this.ask({ type: 'grant', lease, ttlMs }, options);
     return this.leaseOf(lease, ttlMs, sent, ordered.revision);
@@ -263,7 +268,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     const sent = momentNow();
     const { ordered } = await this.ask({ type: 'renew', leases: [id] }, options);
     const { ttlMs = 0 } = ordered.leases[0] ?? {};
-    if (ttlMs === 0) throw ended(`lease ${id} has ended with its keys, or never existed`);
+    if (ttlMs === 0) throw ended(hasEnded(id));
     return this.leaseOf(id, ttlMs, sent);
   }
 
@@ -299,6 +304,19 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     const parts = { ordered, timeoutMs: Math.max(timeoutMs, leastMs) };
     const operation = this.factory.make(kindOf(ordered), this.prefix, null, parts);
     return this.connection.send(operation, signal, answered, this.isOrdered);
+  }
+
+  /** Ignores the refusal with this code, which means that the request has nothing left to do. */
+  private async askUnless(
+    code: ErrorCode,
+    request: OrderedRequest,
+    options: CallOptions,
+  ): Promise<void> {
+    try {
+      await this.ask(request, options);
+    } catch (error) {
+      if (!hasCode(error, code)) throw error;
+    }
   }
 
   /** Carries out writes with conditions as one transaction. Throws `CONDITION_NOT_MET`. */
@@ -339,7 +357,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     const time = new LeaseTime(lease, ttlMs, sent);
     PROCESS_RENEWALS.add(this.renewer, time);
     const end = async (options: CallOptions): Promise<void> => {
-      await this.ask({ type: 'revoke', lease }, options);
+      await this.askUnless('LEASE_ENDED', { type: 'revoke', lease }, options);
     };
     return new Lease(time, end, granted, () => PROCESS_RENEWALS.remove(this.renewer, time));
   }
@@ -349,7 +367,7 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
 export function stepOf({ key, value, ttlMs, lease = 0 }: KeyWrite): Step {
   if (value === null) return { type: 'delete', range: rangeOfKey(key) };
   if (ttlMs !== undefined) return { type: 'put', key, value, ...expiry(ttlMs) };
-  return { type: 'put', key, value, lease: typeof lease === 'number' ? lease : lease.id };
+  return { type: 'put', key, value, lease: typeof lease === 'object' ? lease.id : int64Of(lease) };
 }
 
 /** `ttlMs`: 0 removes the time to live. The result of the step counts 1 if the key existed. */
@@ -366,7 +384,7 @@ export function rangeOfKey(key: Key): KeyRange {
 
 /** Returns a time to live: a lease that is not renewed, and that ends when its key is replaced. */
 function expiry(ttlMs: number): LeaseGrant {
-  return { lease: FIRST_PRIVATE_LEASE + randomInt(2 ** 48 - 1), ttlMs };
+  return { lease: newLeaseId(), ttlMs };
 }
 
 function conditionsOf({ key, ifAbsent = false, ifVersion }: KeyWrite): Comparison[] {

@@ -1,3 +1,4 @@
+import { type Int64, int64Of } from '../../core/common/int64.js';
 import { type Comparison, Field, Relation, type Step } from '../../core/common/ordered.js';
 import type { TransactRequest } from '../../core/ordered/evaluate.js';
 import type { Action, Bounds, Condition, Transaction } from '../api/ordered.js';
@@ -42,19 +43,15 @@ function comparisonsOf(
   const { exists, value: wanted } = condition;
   const range = format.range(condition);
   const all: Comparison[] = [];
-  const compare = (
-    field: Field,
-    relation: Relation,
-    number: number,
-    value: Uint8Array = NO_BYTES,
-  ) => all.push({ range, field, relation, number, value });
+  const compare = (field: Field, relation: Relation, number: Int64, value: Uint8Array = NO_BYTES) =>
+    all.push({ range, field, relation, number, value });
   if (exists !== undefined) compare(Field.Created, exists ? Relation.Greater : Relation.Equal, 0);
   for (const [relation, value, path] of relationsOf(wanted, format.hasObjects)) {
     compare(Field.Value, relation, 0, format.encode(value, name + path));
   }
   for (const [own, field] of NUMBERS) {
     for (const [relation, number] of relationsOf(condition[own])) {
-      compare(field, relation, number as number);
+      compare(field, relation, int64Of(number as Int64));
     }
   }
   return all;

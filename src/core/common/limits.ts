@@ -44,4 +44,6 @@ export const LIMITS = {
   accessBytes: 4 * 1024 * 1024,
   /** Ten years. */
   ttlMs: 10 * 365 * 24 * 3_600_000,
+  /** Time to live of a lease: about 285 years, as in etcd. */
+  leaseTtlMs: 9e12,
 } as const;

@@ -272,9 +272,8 @@ export function isOfBucket(kind: OperationKind): boolean {
 }
 
 /** True when the operation changes data, so that its outcome may be unknown. */
-export function isWrite({ kind, ordered }: Operation): boolean {
-  // The revocation of a lease is sent as a read, because it may be repeated without a number.
-  return !isRead(kind) || ordered?.type === 'revoke';
+export function isWrite({ kind }: Operation): boolean {
+  return !isRead(kind);
 }
 
 /** Keys that the operation names. */
@@ -440,11 +439,15 @@ export function refused(
 }
 
 /**
- * True when the coordinator recorded the abort under the request's number before it answered. Such
- * a refusal holds for every attempt (D3).
+ * True when the primary recorded the refusal under the request's number before it answered. Such a
+ * refusal holds for every attempt (D3, D4).
  */
 export function isRecordedAbort(operation: Operation, code: Code): boolean {
   const { Conflict, ConditionNotMet, LeaseEnded, LockLost } = Code;
+  const type = operation.ordered?.type;
+  if (type === 'grant') return code === Code.LeaseExists;
+  if (type === 'revoke') return code === LeaseEnded;
+  if (type === 'compact') return code === Code.Compacted || code === Code.FutureRevision;
   const aborted =
     code === Conflict || code === ConditionNotMet || code === LockLost || code === LeaseEnded;
   return aborted && operation.kind === OperationKind.SetR;

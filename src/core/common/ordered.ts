@@ -1,19 +1,20 @@
 import { toDecimal } from './decimal.js';
 import type { BucketId, Epoch, Key, LogId, Ordinal, Sequence } from './ids.js';
+import type { Int64 } from './int64.js';
 
 /**
  * Requests to an ordered namespace and their answers. Keys are the user's part: the operation's own
  * key names the namespace. Watches of hashed keys (`follow`) use the same types.
  */
 
-/** Number of a transaction of an ordered namespace: 1, 2, 3, … (promise O1). */
+/** Number of a transaction of an ordered namespace: 2, 3, 4, … (promise O1). */
 export type Revision = number;
 
-/** Chosen by the client; 0: none. */
-export type LeaseId = number;
+/** The revision of a new namespace, as in etcd. No transaction has it. */
+export const FIRST_REVISION: Revision = 1;
 
-/** Leases with ids from here on are times to live of keys. Each ends when its last key leaves. */
-export const FIRST_PRIVATE_LEASE = 2 ** 52;
+/** Chosen by the client; 0: none. */
+export type LeaseId = Int64;
 
 /** An ordered namespace on this server. */
 export interface Space {
@@ -64,11 +65,12 @@ export interface Comparison {
   readonly range: KeyRange;
   readonly field: Field;
   readonly relation: Relation;
-  readonly number: number;
+  readonly number: Int64;
   /** For `Field.Value`. */
   readonly value: Uint8Array;
 }
 
+/** A lease that a step grants also ends when its last key leaves it. */
 export interface LeaseGrant {
   readonly lease: LeaseId;
   readonly ttlMs: number;
@@ -132,7 +134,10 @@ export type OrderedRequest =
       /** If this lock is lost, the transaction is refused and neither branch runs. */
       readonly under?: HeldLock;
     }
-  /** Returns the transactions after a revision that changed keys of the range; waits for one. */
+  /**
+   * Returns the transactions after a revision that changed keys of the range; waits for one. If
+   * `after` is in the future, the revision of an empty answer may be lower.
+   */
   | {
       readonly type: 'changes';
       readonly range: KeyRange;
@@ -141,17 +146,17 @@ export type OrderedRequest =
       /** The answer also has the versions that each transaction replaced. */
       readonly previous: boolean;
     }
-  /** Creates a lease, or renews it; keys that have it are deleted when it ends. */
+  /** Creates a lease; keys that have it are deleted when it ends. Refusal: `LeaseExists`. */
   | { readonly type: 'grant'; readonly lease: LeaseId; readonly ttlMs: number }
   /** Begins the times to live of leases anew. */
   | { readonly type: 'renew'; readonly leases: readonly LeaseId[] }
-  /** Ends a lease now. */
+  /** Ends a lease now. Refusal: `LeaseEnded`. */
   | { readonly type: 'revoke'; readonly lease: LeaseId }
-  /** Lists the leases with higher numbers than `after`. */
+  /** Lists the leases after this one, in the order of their ids as unsigned numbers. */
   | { readonly type: 'leases'; readonly after: LeaseId }
   /** Returns the state of a lease, without renewing it. */
-  | { readonly type: 'timeToLive'; readonly lease: LeaseId }
-  /** Drops the history before a revision. */
+  | { readonly type: 'timeToLive'; readonly lease: LeaseId; readonly withKeys: boolean }
+  /** Drops the history before a revision. Refusals: `Compacted`, `FutureRevision`. */
   | { readonly type: 'compact'; readonly revision: Revision }
   | ({ readonly type: 'restore' } & RestorePart)
   | Follow;
@@ -159,6 +164,8 @@ export type OrderedRequest =
 export interface RestoredLease extends LeaseGrant {
   /** The user that it was granted to. */
   readonly owner: string;
+  /** True if a step has granted it. */
+  readonly endsWithKeys: boolean;
 }
 
 /** A part of a backup: see `OrderedRestore` in `ordered.proto`. */
@@ -169,7 +176,7 @@ export interface RestorePart {
   readonly oldest: Revision;
   /** Keys as that revision left them. */
   readonly keys: readonly KeyVersion[];
-  /** Later transactions, without gaps. */
+  /** Later transactions, without gaps. That of `oldest` may come first, for watchers. */
   readonly changes: readonly {
     readonly revision: Revision;
     readonly versions: readonly KeyVersion[];
@@ -217,7 +224,7 @@ export interface Change {
   readonly versions: readonly KeyVersion[];
   /**
    * The versions that the transaction replaced, if the watcher asked for them. A value that is null
-   * was too large for the answer.
+   * must be read at the revision before: it was too large for the answer, or it is compacted.
    */
   readonly previous?: readonly KeyVersion[];
   /** At the primary: the first transaction of the block of the history that has this one. */
@@ -232,6 +239,8 @@ export interface LeaseStatus {
   readonly remainingMs?: number;
   /** Only for `leases` and `timeToLive`: the number of keys that the lease holds. */
   readonly keys?: number;
+  /** Only for `timeToLive` with `withKeys`: these keys, in order. */
+  readonly held?: readonly Key[];
 }
 
 export interface OrderedAnswer {
@@ -301,5 +310,10 @@ export function writesIn(
 
 /** Reason for users why a write that names the lease is refused. */
 export function hasEnded(lease: LeaseId): string {
-  return `lease ${lease} has ended, and the keys that it held are deleted`;
+  return `lease ${lease} has ended with its keys, or never existed`;
+}
+
+/** Reason for users why a read or a compaction is refused with `FutureRevision`. */
+export function isInFuture(revision: Revision, newest: Revision): string {
+  return `revision ${revision} does not exist yet; the newest one is ${newest}`;
 }

@@ -1,4 +1,5 @@
 import { CachedMap } from '../common/cache-budget.js';
+import { Code } from '../common/codes.js';
 import type { Key } from '../common/ids.js';
 import { KeptVersion } from '../common/kept-version.js';
 import { LIMITS } from '../common/limits.js';
@@ -6,6 +7,7 @@ import { type Operation, sizeOf } from '../common/operation.js';
 import {
   answerAt,
   type Change,
+  FIRST_REVISION,
   type KeyVersion,
   type OrderedRequest,
   type Revision,
@@ -17,7 +19,7 @@ import type { OrderedLog } from './ordered-log.js';
 import type { FormerVersions } from './former-versions.js';
 import { LaggingWatchers } from './lagging-watchers.js';
 import type { RangeReader } from './range-reader.js';
-import type { BlockPosition } from './rows.js';
+import { type BlockPosition, watchableAfter } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { changeIn, type Watcher, Watchers } from '../watches/watchers.js';
 
@@ -25,6 +27,8 @@ type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
 /** Memory of a replaced version beside keys and values. */
 const VERSION_BYTES = 600;
+/** Stands for a version that the compacted transaction replaced. A read of it is refused. */
+const UNKNOWN = { value: null, created: 0, modified: 0, writes: 0, lease: 0 } as const;
 
 /** The transactions of the ordered namespaces of a log, for their watchers (W1). */
 export class ChangeFeed {
@@ -78,7 +82,7 @@ export class ChangeFeed {
     for (const watcher of [...this.watchers.takeDue(now), ...this.lagging.takeDue(now)]) {
       const { request, operation, space, after } = watcher;
       if (!this.log.mayAnswer(request)) this.host.route(request, operation);
-      else this.spaces.answer(request, space, answerAt(after));
+      else this.spaces.answer(request, space, answerAt(this.spaces.rows.atMost(space, after)));
     }
   }
 
@@ -92,27 +96,30 @@ export class ChangeFeed {
    * Returns the revision after which a watcher needs the history. That is later than its position
    * if the removed transactions are known not to have changed its keys.
    */
-  startOf(space: Space, { range, after }: ChangesRequest): Revision {
+  private startOf(space: Space, { range, after }: ChangesRequest): Revision {
     const { compacted } = this.spaces.rows.stateOf(space, true);
     const noted = after < compacted ? this.watchers.noted({ space, range, after }) : null;
-    return noted !== null && (noted[0] ?? Infinity) > compacted ? compacted : after;
+    return noted === null ? after : Math.min(compacted, (noted[0] ?? Infinity) - 1);
   }
 
   /** Answers with the next changes after a revision, or waits for them. */
-  watch(
-    request: number,
-    operation: Operation,
-    space: Space,
-    { range, waitMs, previous }: ChangesRequest,
-    after: Revision,
-  ): void {
-    const { revision } = this.spaces.rows.stateOf(space, true);
+  watch(request: number, operation: Operation, space: Space, asked: ChangesRequest): void {
+    const state = this.spaces.rows.stateOf(space, true);
+    const { revision, compacted } = state;
+    const start = this.startOf(space, asked);
+    if (start < watchableAfter(state)) {
+      const why = `revision ${start + 1} was removed; the oldest one that is left is ${compacted}`;
+      this.host.refuse(request, this.log.id, Code.Compacted, why, compacted);
+      return;
+    }
+    const { range, waitMs, previous } = asked;
+    const after = Math.max(start, FIRST_REVISION);
     const untilMs = this.host.now + waitMs;
     const watcher = { request, operation, space, range, after, untilMs, wantsPrevious: previous };
-    const noted = after === revision ? [] : this.watchers.noted(watcher);
+    const noted = after >= revision ? [] : this.watchers.noted(watcher);
     if (noted?.length === 0) {
-      watcher.after = revision;
-      this.watchers.add(watcher);
+      watcher.after = Math.max(after, revision);
+      this.watchers.add(watcher, revision);
       return;
     }
     const [first = after + 1] = noted ?? [];
@@ -134,6 +141,10 @@ export class ChangeFeed {
    */
   private shownTo({ space, wantsPrevious }: Watcher, change: Change): Change {
     if (!wantsPrevious) return change;
+    if (change.revision <= this.spaces.rows.stateOf(space, true).compacted) {
+      const replacing = change.versions.filter(({ writes }) => writes !== 1);
+      return { ...change, previous: replacing.map(({ key }) => ({ ...UNKNOWN, key })) };
+    }
     const previous: KeyVersion[] = [];
     let bytes = sizeOf(change.versions);
     const { revision, block = 0 } = change;

@@ -1,5 +1,6 @@
 import { sumOf, toDecimal } from '../common/decimal.js';
 import type { Key } from '../common/ids.js';
+import type { Int64 } from '../common/int64.js';
 import { LIMITS } from '../common/limits.js';
 import {
   type Comparison,
@@ -108,7 +109,7 @@ export function evaluate(
     }
     if (step.type === 'put') {
       const { key, value, lease, ttlMs = 0 } = step;
-      if (lease > 0 && ttlMs > 0) grants.push({ lease, ttlMs });
+      if (lease !== 0 && ttlMs > 0) grants.push({ lease, ttlMs });
       changed.set(key, nextVersion(versions[0], key, value, lease, revision));
     }
     if (step.type === 'expire' && versions.length > 0) {
@@ -161,11 +162,15 @@ function holds(condition: Comparison, versions: readonly KeyVersion[]): boolean 
     const isThere = versions.length > 0;
     return isThere && versions.every((one) => isSo(relation, compared(one.value!, value)));
   }
-  if (versions.length === 0) return isSo(relation, Math.sign(0 - number));
-  return versions.every((one) => isSo(relation, Math.sign(numberOf(one, field) - number)));
+  if (versions.length === 0) return isSo(relation, signOf(0, number));
+  return versions.every((one) => isSo(relation, signOf(numberOf(one, field), number)));
 }
 
-function numberOf(version: KeyVersion, field: Field): number {
+function signOf(left: Int64, right: Int64): number {
+  return Number(left > right) - Number(left < right);
+}
+
+function numberOf(version: KeyVersion, field: Field): Int64 {
   const { created, modified, writes, lease } = version;
   if (field === Field.Created) return created;
   if (field === Field.Modified) return modified;

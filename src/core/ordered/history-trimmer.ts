@@ -30,7 +30,7 @@ const PART = 1 / 8;
 /**
  * Removes blocks of the history that no read needs any more, because all of their transactions are
  * older than the oldest revision that is kept. It runs beside all reads and writes and blocks none
- * of them.
+ * of them. The row of the last removed block stays: see `SpaceState.kept`.
  */
 export class HistoryTrimmer {
   /** When to look at each namespace again. */
@@ -85,12 +85,12 @@ export class HistoryTrimmer {
       const last = next.trimmed + count;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
       if (last > next.compacted && !isOld && next.historyBytes <= space.historyBytes) break;
-      removed.push({ key: name, value: null });
+      if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });
       removedBytes += block.length;
       const largeBytes = this.endOf(space, rows.committed(space, name)!, removed);
       const historyBytes = next.historyBytes - block.length - STAMP_BYTES - largeBytes;
       const compacted = Math.max(next.compacted, last);
-      next = { ...next, compacted, historyBytes, trimmed: last };
+      next = { ...next, compacted, historyBytes, trimmed: last, kept: first };
       if (next.block === first) next = { ...next, block: 0, blockBytes: 0 };
     }
     if (next.block === growing && !isGrowing && this.isLong(space, growing)) {
@@ -99,7 +99,7 @@ export class HistoryTrimmer {
     if (next === state) return false;
     removed.push({ key: Row.state, value: packState(next) });
     this.spaces.logRows(null, space, removed, answerAt(state.revision));
-    return removed.length > 1;
+    return removedBytes > 0;
   }
 
   /** True if the first transaction of the newest block is old, so the next one begins a block. */

@@ -43,7 +43,7 @@ export class KeyOperations {
     }
     const value = operation.keysOnly ? NO_BYTES : version.value;
     const result = Result.read(this.host, space.bucket, value, version.modified);
-    if (version.lease > 0) result.ttlMs = this.leases.timeLeft(space, version.lease);
+    if (version.lease !== 0) result.ttlMs = this.leases.timeLeft(space, version.lease);
     result.lineage = version;
     this.host.answer(request, result);
   }

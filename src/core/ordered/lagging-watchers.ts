@@ -8,7 +8,15 @@ import { Cohort } from '../watches/cohort.js';
 import type { FormerVersions } from './former-versions.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { APART, blockRow, firstIn, keyOfNewest, Row, unpackVersion } from './rows.js';
+import {
+  APART,
+  blockRow,
+  firstIn,
+  keyOfNewest,
+  Row,
+  unpackVersion,
+  watchableAfter,
+} from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import type { Watcher } from '../watches/watchers.js';
 
@@ -160,7 +168,8 @@ export class LaggingWatchers {
 
   /** False if the transactions after a revision were removed, or another primary may have more. */
   private isReadable({ request, space }: Watcher, after: Revision): boolean {
-    return this.log.mayAnswer(request) && this.spaces.rows.stateOf(space, true).compacted <= after;
+    const state = this.spaces.rows.stateOf(space, true);
+    return this.log.mayAnswer(request) && watchableAfter(state) <= after;
   }
 }
 

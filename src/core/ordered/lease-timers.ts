@@ -1,3 +1,4 @@
+import type { Operation } from '../common/operation.js';
 import type { LeaseId } from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
 
@@ -10,8 +11,8 @@ interface Timer {
   readonly endMs: number;
   /** Number of the period at whose beginning the lease is due. */
   readonly period: number;
-  /** The user that revoked the lease; null if it is not revoked. */
-  readonly revoker: string | null;
+  /** The request that revoked the lease; null if it is not revoked. */
+  readonly revoker: Operation | null;
   readonly owner: string;
 }
 
@@ -60,8 +61,8 @@ export class LeaseTimers {
   }
 
   /** Makes the lease due at once. */
-  revoke(lease: LeaseId, revoker = ''): void {
-    const { owner = revoker } = this.timers.get(lease) ?? {};
+  revoke(lease: LeaseId, revoker: Operation): void {
+    const { owner = revoker.identity } = this.timers.get(lease) ?? {};
     this.put(lease, { ttlMs: 0, endMs: -Infinity, revoker, owner });
   }
 

@@ -9,11 +9,13 @@ import {
   type LeaseGrant,
   type LeaseId,
   type LeaseStatus,
+  type OrderedRequest,
   type Space,
 } from '../common/ordered.js';
 import { Shares, type Usage } from '../common/shares.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import { mayRead } from '../view/access.js';
 import { LeaseAccess } from './lease-access.js';
 import { LeaseTimers } from './lease-timers.js';
 import type { OrderedLog } from './ordered-log.js';
@@ -38,6 +40,8 @@ const ENDED_AT_ONCE = 64;
 const CHECKPOINT_MS = 5000;
 /** Checkpoints that one entry sets or clears. A row may have a key of the largest size. */
 const CHECKPOINTS_AT_ONCE = 256;
+
+type TimeToLive = Extract<OrderedRequest, { type: 'timeToLive' }>;
 
 /** The leases of one namespace at the primary. */
 interface Table {
@@ -90,12 +94,11 @@ export class Leases {
     );
   }
 
-  /** Creates a lease, or renews it if it is there already. */
+  /** Creates a lease, unless it exists. */
   grant(request: number, operation: Operation, space: Space, lease: LeaseId, ttlMs: number): void {
     const { rows } = this.spaces;
-    const row = rows.newest(space, leaseRow(lease));
-    if (row !== null) {
-      this.renew(request, operation, space, [lease]);
+    if (rows.newest(space, leaseRow(lease)) !== null) {
+      this.spaces.logRefusal(request, operation, space);
       return;
     }
     if (rows.committed(space, leaseRow(lease)) !== null) {
@@ -104,7 +107,8 @@ export class Leases {
     }
     if (this.refusesNew(request, operation, space)) return;
     const { identity: owner } = operation;
-    const entry = this.create(operation, space, lease, { ...ENDED_LEASE, ttlMs, owner });
+    const row = { ...ENDED_LEASE, ttlMs, owner, endsWithKeys: false };
+    const entry = this.create(operation, space, lease, row);
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 
@@ -281,13 +285,42 @@ export class Leases {
   }
 
   /** Answers with the state of a lease, without renewing it. Waits while it is being ended. */
-  timeToLive(request: number, operation: Operation, space: Space, lease: LeaseId): void {
+  timeToLive(request: number, operation: Operation, space: Space, asked: TimeToLive): void {
+    const { host, log } = this;
+    const { lease, withKeys } = asked;
     if (this.access.allowed(request, operation, space, [lease]) === null) return;
+    if (!withKeys) {
+      this.report(request, operation, space, lease);
+      return;
+    }
+    // Writes continue between pages, so the list has at least the keys that stay in the lease.
+    this.readHeld(space, lease, LIMITS.scanRecords, '', [], (held) => {
+      const { identity } = operation;
+      if (held === null) host.onDamaged(request, operation, log.id);
+      else if (!log.mayAnswer(request)) host.route(request, operation);
+      else if (held.every((key) => mayRead(host.view.users, identity, space.prefix + key))) {
+        this.report(request, operation, space, lease, held);
+      } else {
+        const why = `${identity} may not read all keys of lease ${lease}`;
+        host.refuse(request, log.id, Code.NotAllowed, why);
+      }
+    });
+  }
+
+  private report(
+    request: number,
+    operation: Operation,
+    space: Space,
+    lease: LeaseId,
+    held?: readonly Key[],
+  ): void {
     if (this.isEnding(space, lease)) {
       this.awaitEnd(request, operation, space, lease);
       return;
     }
-    const leases = [this.statusOf(space, lease) ?? { lease, ttlMs: 0 }];
+    const status = this.statusOf(space, lease);
+    const listed = held && { keys: held.length, held };
+    const leases = [status === null ? { lease, ttlMs: 0 } : { ...status, ...listed }];
     const { revision } = this.spaces.rows.stateOf(space, true);
     this.spaces.answer(request, space, answerAt(revision, { leases }));
   }
@@ -303,7 +336,7 @@ export class Leases {
     return { lease, ttlMs, remainingMs: Math.max(0, Math.round(endMs - now)), keys };
   }
 
-  /** Lists the leases with higher numbers than `after`, without those that are being ended. */
+  /** Lists the leases after this one, without those that are being ended. */
   list(request: number, operation: Operation, space: Space, after: LeaseId): void {
     this.reader.page(space, leaseRow(after), (rows, hasMore) => {
       const { host, log } = this;
@@ -329,22 +362,24 @@ export class Leases {
     });
   }
 
-  /** Ends a lease now. The request is answered when its keys are deleted. */
+  /**
+   * Ends a lease now. The entry that deletes its keys is logged under the request's number. The
+   * request waits for that, and is then answered like a retry (D4).
+   */
   revoke(request: number, operation: Operation, space: Space, lease: LeaseId): void {
     if (this.access.allowed(request, operation, space, [lease]) === null) return;
     const { rows } = this.spaces;
-    const table = this.tableOf(space);
     const name = leaseRow(lease);
-    if (rows.committed(space, name) !== null) {
-      if (rows.newest(space, name) !== null) {
-        table.timers.revoke(lease, operation.identity);
-        this.endNext(space, table);
-      }
+    if (rows.newest(space, name) === null) this.spaces.logRefusal(request, operation, space);
+    else if (rows.committed(space, name) === null) {
+      this.log.awaits(rows.pendingAt(space, name), request, operation, 'again');
+    } else {
+      const table = this.tableOf(space);
+      table.timers.revoke(lease, operation);
+      this.endNext(space, table);
       this.host.doubt(request, operation);
       this.awaitEnd(request, operation, space, lease);
-    } else if (rows.newest(space, name) !== null) {
-      this.log.awaits(rows.pendingAt(space, name), request, operation, 'again');
-    } else this.spaces.answer(request, space, answerAt(rows.stateOf(space, true).revision));
+    }
   }
 
   /** Refuses a request whose lease has ended. Waits until the end is committed. */
@@ -505,7 +540,7 @@ export class Leases {
     const row = rows.leaseOf(space, lease) ?? ENDED_LEASE;
     const { revoker = null } = timers.get(lease) ?? {};
     // The keys or the permissions may have changed since the lease was revoked.
-    if (revoker !== null && !this.access.mayDelete(revoker, space, held)) {
+    if (revoker !== null && !this.access.mayDelete(revoker.identity, space, held)) {
       this.start(space, lease, row.ttlMs, this.leftOf(row));
       return;
     }
@@ -513,14 +548,14 @@ export class Leases {
       return { key, value: null, created: 0, modified, writes: 0, lease: 0 };
     });
     const end = [{ key: leaseRow(lease), value: null }];
-    if (deleted.length > 0) this.spaces.write(null, space, deleted, {}, end);
-    else this.spaces.logRows(null, space, end, answerAt(modified - 1));
+    if (deleted.length > 0) this.spaces.write(revoker, space, deleted, {}, end);
+    else this.spaces.logRows(revoker, space, end, answerAt(modified - 1));
     timers.delete(lease);
     this.tableOf(space).unlogged.delete(lease);
     if (held.length === 0) return;
     this.host.outbox.deleted({
       cause: revoker === null ? 'ExpireLease' : 'RevokeLease',
-      user: revoker ?? row.owner,
+      user: revoker?.identity ?? row.owner,
       keys: held.map((key) => space.prefix + key),
       revision: modified,
       lease,

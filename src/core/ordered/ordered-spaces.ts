@@ -11,6 +11,8 @@ import {
 import {
   answerAt,
   type Change,
+  hasEnded,
+  isInFuture,
   type KeyVersion,
   type LeaseId,
   type OrderedAnswer,
@@ -130,13 +132,10 @@ export class OrderedSpaces implements SpaceWriter {
       case 'transact':
         this.transactions.submit(request, operation, space, ordered);
         break;
-      case 'changes': {
-        const after = this.feed.startOf(space, ordered);
-        if (this.reads.isReadable(request, operation, space, after)) {
-          this.feed.watch(request, operation, space, ordered, after);
-        }
+      case 'changes':
+        if (this.log.unleased(request, operation)) return;
+        this.feed.watch(request, operation, space, ordered);
         break;
-      }
       case 'grant':
         if (!this.log.admitWrite(request, operation)) return;
         this.leases.grant(request, operation, space, ordered.lease, ordered.ttlMs);
@@ -146,7 +145,7 @@ export class OrderedSpaces implements SpaceWriter {
         this.leases.renew(request, operation, space, ordered.leases);
         break;
       case 'revoke':
-        if (this.log.unleased(request, operation)) return;
+        if (!this.log.admitWrite(request, operation)) return;
         this.leases.revoke(request, operation, space, ordered.lease);
         break;
       case 'leases':
@@ -155,7 +154,7 @@ export class OrderedSpaces implements SpaceWriter {
         break;
       case 'timeToLive':
         if (this.log.unleased(request, operation)) return;
-        this.leases.timeToLive(request, operation, space, ordered.lease);
+        this.leases.timeToLive(request, operation, space, ordered);
         break;
       case 'compact':
         this.compact(request, operation, space, ordered.revision);
@@ -185,13 +184,16 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   /** Returns the answer to the operation that logged the entry, once it is committed. */
-  answerTo({ sequence }: Entry, operation: Operation, bucket: number): Result | null {
+  answerTo({ sequence, transaction }: Entry, operation: Operation, bucket: number): Result | null {
     const logged = this.logged.get(sequence);
     if (logged === undefined) return null;
     const space = spaceOf(operation, bucket);
     const { answer } = logged;
     if (operation.ordered === null)
       return this.keys.written(operation, space, answer, logged.replaced);
+    const isEmpty = transaction?.commit === false;
+    const refusal = isEmpty ? this.refusalOf(space, operation.ordered, answer.revision) : null;
+    if (refusal !== null) return refusal;
     // Another request with the same number must not get keys that were not checked for it (S2).
     const isAlike = operation.ordered.type === 'transact' && logged.prefix === space.prefix;
     return this.resultOf(space, isAlike ? answer : { ...answer, results: [] });
@@ -254,9 +256,34 @@ export class OrderedSpaces implements SpaceWriter {
       this.transactions.answerAgain(request, operation, space, ordered, known);
       return;
     }
-    const { lease, ttlMs } = ordered.type === 'grant' ? ordered : { lease: 0, ttlMs: 0 };
-    const leases = lease > 0 ? [{ lease, ttlMs }] : [];
-    this.answer(request, space, answerAt(known.previous, { leases }));
+    const { previous: revision, committed } = known;
+    const refusal = committed ? null : this.refusalOf(space, ordered, revision);
+    const leases = ordered.type === 'grant' ? [{ lease: ordered.lease, ttlMs: ordered.ttlMs }] : [];
+    this.host.answer(request, refusal ?? this.resultOf(space, answerAt(revision, { leases })));
+  }
+
+  /**
+   * Returns the refusal that an entry without rows stands for, which was logged at this revision.
+   * Null for requests whose refusals are not logged.
+   */
+  private refusalOf(space: Space, ordered: OrderedRequest, revision: Revision): Result | null {
+    const refusal = (code: Code, detail: string, version = 0): Result =>
+      Object.assign(Result.from(this.host, space.bucket, code), { detail, version });
+    if (ordered.type === 'grant') return refusal(Code.LeaseExists, `lease ${ordered.lease} exists`);
+    if (ordered.type === 'revoke') return refusal(Code.LeaseEnded, hasEnded(ordered.lease));
+    if (ordered.type !== 'compact') return null;
+    if (ordered.revision > revision) {
+      return refusal(Code.FutureRevision, isInFuture(ordered.revision, revision), revision);
+    }
+    const { compacted } = this.rows.stateOf(space, true);
+    const why = `the history before revision ${compacted} was dropped already`;
+    return refusal(Code.Compacted, why, compacted);
+  }
+
+  logRefusal(request: number, operation: Operation, space: Space): void {
+    const { revision } = this.rows.stateOf(space, false);
+    const entry = this.logRows(operation, space, [], answerAt(revision));
+    this.log.awaits(entry.sequence, request, operation, 'written');
   }
 
   release(space: Space, holder: number): void {
@@ -323,14 +350,11 @@ export class OrderedSpaces implements SpaceWriter {
   private compact(request: number, operation: Operation, space: Space, before: Revision): void {
     if (!this.log.admitWrite(request, operation)) return;
     const state = this.rows.stateOf(space, false);
-    if (before > state.revision) {
-      // Another primary may have gone on.
-      if (this.log.unleased(request, operation)) return;
-      this.reads.refuse(request, before, state.compacted, state.revision);
+    if (before > state.revision || before <= state.compacted) {
+      this.logRefusal(request, operation, space);
       return;
     }
-    const compacted = Math.max(before, state.compacted);
-    const entry = this.history.drop(operation, space, compacted);
+    const entry = this.history.drop(operation, space, before);
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 

@@ -1,6 +1,8 @@
 import {
   type Space,
   answerAt,
+  FIRST_REVISION,
+  isInFuture,
   type KeyVersion,
   onlyKeyOf,
   type OrderedRequest,
@@ -42,7 +44,7 @@ export class RangeReads {
     if (!this.isReadable(request, operation, space, revision)) return;
     const key = onlyKeyOf(range);
     // A new namespace is not taken into memory, because a restore adds keys without transactions.
-    const isNewest = revision === state.revision && revision > 0;
+    const isNewest = revision === state.revision && revision > FIRST_REVISION;
     const page = new Page(options);
     if (key !== null) {
       const version = this.former.at(space, key, revision);
@@ -117,8 +119,7 @@ export class RangeReads {
   refuse(request: number, revision: Revision, compacted: Revision, newest: Revision): void {
     const { host, log } = this;
     if (revision > newest) {
-      const why = `revision ${revision} does not exist yet; the newest one is ${newest}`;
-      host.refuse(request, log.id, Code.Invalid, why);
+      host.refuse(request, log.id, Code.FutureRevision, isInFuture(revision, newest), newest);
     } else {
       const why = `revision ${revision} was removed; the oldest one that is left is ${compacted}`;
       host.refuse(request, log.id, Code.Compacted, why, compacted);

@@ -4,6 +4,7 @@ import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
 import {
   answerAt,
+  FIRST_REVISION,
   type KeyVersion,
   type LeaseId,
   type RestorePart,
@@ -16,7 +17,7 @@ import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import { ENDED_LEASE, leaseRow, newestRow, NO_STATE, packLease, packState, Row } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import { loggedBytes, oldestRowsOf } from './transaction-writes.js';
+import { keptRowsOf, loggedBytes, oldestRowsOf } from './transaction-writes.js';
 
 /** Reason for users why a request is refused during a restore. */
 export const BEING_RESTORED =
@@ -57,7 +58,7 @@ export class Restores {
     const { host, log, spaces } = this;
     if (!log.admitWrite(request, operation) || log.unleased(request, operation)) return;
     const { revision } = spaces.rows.stateOf(space, true);
-    if (revision > 0 && !this.isUnderWay(space)) {
+    if (revision > FIRST_REVISION && !this.isUnderWay(space)) {
       spaces.answer(request, space, answerAt(revision, { succeeded: false }));
       return;
     }
@@ -94,12 +95,13 @@ export class Restores {
   }
 
   private begin(space: Space, { backup, oldest }: RestorePart): void {
-    const state = { ...NO_STATE, revision: oldest, compacted: oldest, trimmed: oldest };
+    const revision = Math.max(oldest, FIRST_REVISION);
+    const state = { ...NO_STATE, revision, compacted: oldest, trimmed: revision };
     const written = [
       { key: Row.restore, value: packed([backup]) },
       { key: Row.state, value: packState(state) },
     ];
-    this.spaces.logRows(null, space, written, answerAt(oldest));
+    this.spaces.logRows(null, space, written, answerAt(revision));
     this.backups.set(space.prefix, backup);
     this.onBegun(space);
   }
@@ -122,7 +124,13 @@ export class Restores {
   /** Logs the missing transactions. Returns why one of them is refused, or null. */
   private addChanges(space: Space, { changes }: RestorePart): string | null {
     for (const { revision, versions } of changes) {
-      const next = this.spaces.rows.stateOf(space, false).revision + 1;
+      const state = this.spaces.rows.stateOf(space, false);
+      const next = state.revision + 1;
+      if (revision === state.compacted && state.kept === 0) {
+        if (!this.hasLeft(space, versions))
+          return `the keys of the backup lack transaction ${revision}`;
+        this.spaces.logRows(null, space, keptRowsOf(versions, state), answerAt(state.revision));
+      }
       if (revision < next) continue;
       if (revision > next) return `transaction ${next} of the backup must come before ${revision}`;
       const why = this.overfullLease(space, versions);
@@ -132,12 +140,21 @@ export class Restores {
     return null;
   }
 
+  /** True if the keys are as the transaction with these versions left them. */
+  private hasLeft(space: Space, versions: readonly KeyVersion[]): boolean {
+    return versions.every(({ key, value, modified }) => {
+      const present = this.spaces.rows.peek(space, key, false);
+      if (present === undefined || value === null) return present === undefined && value === null;
+      return present.modified === modified && present.value?.length === value.length;
+    });
+  }
+
   /** Logs the leases of a part, or the end of the restore, with the request. */
   private conclude(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { rows } = this.spaces;
-    const written = part.leases.map(({ lease, ttlMs, owner }): EntryWrite => {
+    const written = part.leases.map(({ lease, ...granted }): EntryWrite => {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
-      return { key: leaseRow(lease), value: packLease({ ...held, ttlMs, owner }) };
+      return { key: leaseRow(lease), value: packLease({ ...held, ...granted }) };
     });
     if (part.isLast) written.push({ key: Row.restore, value: null });
     const answer = answerAt(rows.stateOf(space, false).revision);

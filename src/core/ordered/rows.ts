@@ -1,6 +1,7 @@
 import type { Key } from '../common/ids.js';
+import { int64Of } from '../common/int64.js';
 import type { StoredRecord } from '../common/operation.js';
-import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
+import { FIRST_REVISION, type KeyVersion, type LeaseId, type Revision } from '../common/ordered.js';
 import { ascending, BLOCK, DELETED, NUMBER_BYTES } from '../records/history-block.js';
 import { packed, Packer, Unpacker } from '../records/packing.js';
 import { justBefore } from '../records/scan-pages.js';
@@ -32,6 +33,8 @@ export const Row = {
 export const BEFORE_KEYS = '\0\0\xff';
 /** Length of what precedes the rest of a name. */
 const KIND_BYTES = 3;
+/** Length of the id of a lease in a name. */
+const LEASE_BYTES = 8;
 /** The value of a row that only has a name. */
 export const EMPTY_ROW = packed([]);
 /** Larger values are stored once, in rows of their own. Others are copied into the history. */
@@ -51,8 +54,14 @@ export interface SpaceState {
   readonly compacted: Revision;
   /** Bytes of the transactions and large values that only reads of the history need. */
   readonly historyBytes: number;
-  /** The last transaction that was removed; at most `compacted`. */
+  /** The last transaction that was removed, or `FIRST_REVISION`. None after `compacted` is. */
   readonly trimmed: Revision;
+  /**
+   * First transaction of the block that ends with `trimmed`, if its row is still there; else 0. It
+   * stays until the next block is removed, so that a watch can start at `compacted`. The values that
+   * it replaced may be gone, and `historyBytes` does not count it.
+   */
+  readonly kept: Revision;
   /** First transaction of the newest block; 0: the next transaction begins one. */
   readonly block: Revision;
   /** Size of the newest block, which `historyBytes` has, too. */
@@ -62,14 +71,22 @@ export interface SpaceState {
 }
 
 export const NO_STATE: SpaceState = {
-  revision: 0,
+  revision: FIRST_REVISION,
   compacted: 0,
   historyBytes: 0,
-  trimmed: 0,
+  trimmed: FIRST_REVISION,
+  kept: 0,
   block: 0,
   blockBytes: 0,
   deleted: 0,
 };
+
+/** Returns the lowest revision after which all transactions can be watched. */
+export function watchableAfter({ compacted, trimmed, kept }: SpaceState): Revision {
+  if (compacted <= FIRST_REVISION) return 0;
+  // A restore may have lacked that transaction.
+  return compacted > trimmed || kept > 0 ? compacted - 1 : compacted;
+}
 
 export interface LeaseRow {
   readonly ttlMs: number;
@@ -83,6 +100,8 @@ export interface LeaseRow {
   readonly start: Key;
   /** The user that it was granted to; '' in a cluster without users. */
   readonly owner: string;
+  /** True if it is the time to live of keys, and ends when the last one leaves it. */
+  readonly endsWithKeys: boolean;
 }
 
 /** Stands for a lease that only restored keys name. Its row is removed with its last key. */
@@ -93,6 +112,7 @@ export const ENDED_LEASE: LeaseRow = {
   keys: 0,
   start: '',
   owner: '',
+  endsWithKeys: true,
 };
 
 /** Name of the row of a key. A first zero byte becomes 00 01. */
@@ -168,37 +188,51 @@ export function versionIn(row: string): { readonly key: Key; readonly revision: 
   return { key: row.slice(KIND_BYTES + NUMBER_BYTES), revision: numberIn(row) };
 }
 
+/** Returns the two's complement of the id, the high byte first. */
+function nameOfLease(lease: LeaseId): string {
+  if (typeof lease === 'number' && lease >= 0) return `\0${ascending(lease)}`;
+  const bits = BigInt(lease);
+  const half = (shift: bigint): string => ascending(Number(BigInt.asUintN(32, bits >> shift)));
+  return half(32n).slice(-LEASE_BYTES / 2) + half(0n).slice(-LEASE_BYTES / 2);
+}
+
 export function leaseRow(lease: LeaseId): string {
-  return Row.lease + ascending(lease);
+  return Row.lease + nameOfLease(lease);
 }
 
 export function leaseIn(row: string): LeaseId {
-  return numberIn(row);
+  let bits = 0n;
+  for (let at = KIND_BYTES; at < KIND_BYTES + LEASE_BYTES; at += 1) {
+    bits = (bits << 8n) | BigInt(row.charCodeAt(at));
+  }
+  return int64Of(bits);
 }
 
 export function heldRow(lease: LeaseId, key: Key): string {
-  return Row.held + ascending(lease) + key;
+  return Row.held + nameOfLease(lease) + key;
 }
 
 export function heldKeyIn(row: string): Key {
-  return row.slice(KIND_BYTES + NUMBER_BYTES);
+  return row.slice(KIND_BYTES + LEASE_BYTES);
 }
 
-export function packLease({ ttlMs, endMs, heldBytes, keys, start, owner }: LeaseRow): Uint8Array {
+export function packLease(row: LeaseRow): Uint8Array {
+  const { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys } = row;
   packer.stamp().number(ttlMs).number(endMs).number(heldBytes).number(keys);
-  return packer.text(start).text(owner).take();
+  return packer.text(start).text(owner).number(Number(endsWithKeys)).take();
 }
 
 export function unpackLease(bytes: Uint8Array): LeaseRow {
   const from = new Unpacker(bytes);
   const [ttlMs, endMs] = [from.number(), from.number()];
   const [heldBytes, keys] = [from.number(), from.number()];
-  return { ttlMs, endMs, heldBytes, keys, start: from.text(), owner: from.text() };
+  const [start, owner] = [from.text(), from.text()];
+  return { ttlMs, endMs, heldBytes, keys, start, owner, endsWithKeys: from.number() > 0 };
 }
 
 export function packState(state: SpaceState): Uint8Array {
-  const { revision, compacted, historyBytes, trimmed, block, blockBytes, deleted } = state;
-  return packed([revision, compacted, historyBytes - blockBytes, trimmed, block, deleted]);
+  const { revision, compacted, historyBytes, trimmed, kept, block, blockBytes, deleted } = state;
+  return packed([revision, compacted, historyBytes - blockBytes, trimmed, kept, block, deleted]);
 }
 
 /** Returns the state without the transactions of the newest block. */
@@ -209,6 +243,7 @@ export function unpackState(bytes: Uint8Array): SpaceState {
     compacted: from.number(),
     historyBytes: from.number(),
     trimmed: from.number(),
+    kept: from.number(),
     block: from.number(),
     blockBytes: 0,
     deleted: from.number(),
@@ -252,7 +287,7 @@ export function ancestryAfter(
 export function packVersion(into: Packer, version: KeyVersion, ancestry: Ancestry): void {
   const { value, created, modified, writes, lease } = version;
   const { block, changes, skips } = ancestry;
-  into.stamp().number(modified).number(created).number(writes).number(lease);
+  into.stamp().number(modified).number(created).number(writes).int64(lease);
   into.number(modified - block).number(changes);
   for (const skip of skips)
     into.number(modified - skip.revision).number(skip.revision - skip.block);
@@ -271,7 +306,7 @@ export function unpackVersion(key: Key, bytes: Uint8Array, at = 0): KeyVersion {
   const modified = from.number();
   const created = from.number();
   const writes = from.number();
-  const lease = from.number();
+  const lease = from.int64();
   if (created === 0) return { key, value: null, created, modified, writes, lease };
   from.number();
   for (let left = 2 * levelsOf(from.number()); left > 0; left -= 1) from.number();
@@ -296,7 +331,7 @@ export function unpackFormer(row: Uint8Array): Former {
   const revision = from.number();
   const created = from.number();
   const writes = from.number();
-  const lease = from.number();
+  const lease = from.int64();
   const block = revision - from.number();
   const changes = from.number();
   const skips: BlockPosition[] = [];

@@ -82,6 +82,11 @@ export class SpaceRows {
     return (this.committedStates.get(prefix)?.revision ?? revision) === revision;
   }
 
+  /** Returns the revision, or the committed one if that is in memory and lower. */
+  atMost({ prefix }: Space, revision: Revision): Revision {
+    return Math.min(revision, this.committedStates.get(prefix)?.revision ?? revision);
+  }
+
   /** Frees the rows of logged entries if all are committed. */
   tick(): void {
     this.uncommitted.sweep(this.commitPoint());
@@ -194,13 +199,14 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
   if (isTransaction(write)) {
     const { block, effects } = headOf(write);
     const { length } = write.value;
-    const { compacted, trimmed } = state;
+    const { compacted, trimmed, kept } = state;
     const revision = state.revision + 1;
     return {
       revision,
       compacted,
       historyBytes: state.historyBytes + length,
       trimmed,
+      kept,
       block,
       blockBytes: length + (block === state.block ? state.blockBytes : 0),
       deleted: (effects & Effect.Deletes) === 0 ? state.deleted : revision,

@@ -33,5 +33,10 @@ export interface SpaceWriter {
     rows: readonly EntryWrite[],
     answer: OrderedAnswer,
   ): Entry;
+  /**
+   * Refuses a grant, a revoke or a compaction with an entry without rows. So a retry gets the same
+   * refusal, and a late copy of the request has no effect (D4).
+   */
+  logRefusal(request: number, operation: Operation, space: Space): void;
   answer(request: number, space: Space, answer: OrderedAnswer, hasMore?: boolean): void;
 }

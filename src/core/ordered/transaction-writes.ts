@@ -1,11 +1,6 @@
 import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import {
-  FIRST_PRIVATE_LEASE,
-  type KeyVersion,
-  type LeaseId,
-  type Revision,
-} from '../common/ordered.js';
+import type { KeyVersion, LeaseId, Revision } from '../common/ordered.js';
 import type { EntryWrite } from '../protocol/entry.js';
 import { BLOCK_BYTES, Effect, TransactionPacker } from '../records/history-block.js';
 import { packed } from '../records/packing.js';
@@ -123,6 +118,24 @@ export function oldestRowsOf(
   ];
 }
 
+/**
+ * Returns the rows, without the prefix, that keep the restored transaction `state.compacted` for
+ * watchers. Its keys are restored with the others, so the record is only stored, and not applied.
+ */
+export function keptRowsOf(versions: readonly KeyVersion[], state: SpaceState): EntryWrite[] {
+  const { compacted: revision } = state;
+  packer.begin(revision, 0, versions.length);
+  for (const version of versions) {
+    const row = packer.beginRow(effectsOf(version, null), newestRow(version.key), null);
+    packVersion(row, version, ancestryAfter(null, { revision, block: revision }));
+    packer.endRow();
+  }
+  return [
+    { key: blockRow(revision), value: packer.end() },
+    { key: Row.state, value: packState({ ...state, kept: revision }) },
+  ];
+}
+
 function effectsOf({ value }: KeyVersion, former: Former | null): number {
   if (former === null) return value === null ? Effect.Deletes : 0;
   const isRecreated = value !== null && former.created === 0;
@@ -155,7 +168,7 @@ function leaseRowsOf(moved: readonly MovedKey[], leaseOf: Before['leaseOf']): En
     note(to, key, true);
   }
   for (const [lease, row] of held) {
-    const isOver = row.keys === 0 && (row.ttlMs === 0 || lease >= FIRST_PRIVATE_LEASE);
+    const isOver = row.keys === 0 && row.endsWithKeys;
     rows.push({ key: leaseRow(lease), value: isOver ? null : packLease(row) });
   }
   return rows;

@@ -1,3 +1,4 @@
+import { type Int64, readInt64, writeInt64 } from '../common/int64.js';
 import { STAMP_BYTES, writeStamp } from './stored-value.js';
 
 const NO_BYTES = new Uint8Array(0);
@@ -8,6 +9,7 @@ writeStamp(NEVER, 0, 0);
 const MOST_BITS = 0x7fffffff;
 /** Most bytes of a number. */
 const NUMBER_BYTES = 8;
+const INT64_BYTES = 10;
 /** Size of the length of a part. */
 const LENGTH_BYTES = 4;
 /** Short values share memory of this size, because an allocation costs more than packing them. */
@@ -49,6 +51,13 @@ export class Packer {
     }
     bytes[at++] = left;
     this.length = at;
+    return this;
+  }
+
+  int64(value: Int64): this {
+    if (value === 0) return this.number(0);
+    this.reserve(INT64_BYTES);
+    this.length = writeInt64(this.bytes, this.length, value);
     return this;
   }
 
@@ -144,6 +153,12 @@ export class Unpacker {
       number += (byte & 0x7f) * factor;
       if (byte < 0x80) return number;
     }
+  }
+
+  int64(): Int64 {
+    const { at } = this;
+    const number = this.number();
+    return number <= Number.MAX_SAFE_INTEGER ? number : readInt64(this.bytes, at, this.at);
   }
 
   text(): string {

@@ -13,7 +13,9 @@ import {
 } from '../common/operation.js';
 import { isNamed, isOrdered, plainKey, SPACE_BYTES } from './namespace.js';
 import {
+  FIRST_REVISION,
   type KeyVersion,
+  type LeaseGrant,
   type OrderedRequest,
   type RestorePart,
   type Step,
@@ -152,6 +154,10 @@ function orderedObjection({
     return invalid('the request is of another kind than its operation');
   }
   if (ordered.type === 'restore') return restoreObjection(ordered);
+  if (ordered.type === 'grant') return grantObjection(ordered);
+  if (ordered.type === 'revoke' && client === '') {
+    return invalid('a revoke needs a client id and a request number');
+  }
   if (ordered.type !== 'transact') return null;
   if (kind === OperationKind.OrderedWrite && client === '') {
     return invalid('a transaction needs a client id and a request number');
@@ -179,7 +185,7 @@ export function kindOf(ordered: OrderedRequest): OperationKind {
 /** True when the request may write to the log under its number. */
 export function changesNamespace(ordered: OrderedRequest): boolean {
   if (ordered.type === 'grant' || ordered.type === 'compact') return true;
-  if (ordered.type === 'restore') return true;
+  if (ordered.type === 'restore' || ordered.type === 'revoke') return true;
   if (ordered.type !== 'transact') return false;
   return [...ordered.success, ...ordered.failure].some(({ type }) => type !== 'read');
 }
@@ -188,6 +194,11 @@ function stepsObjection(
   space: string,
   steps: readonly Step[],
 ): { code: Code; detail: string } | null {
+  for (const step of steps) {
+    const grant = step.type === 'add' ? step.ifNew : step.type === 'expire' ? step.grant : null;
+    const problem = grant ? grantObjection(grant) : null;
+    if (problem !== null) return problem;
+  }
   const puts = writesIn(steps);
   const keys = new Set<string>();
   for (const { key, value } of puts) {
@@ -201,6 +212,13 @@ function stepsObjection(
   return tooLarge(`the transaction has ${bytes} bytes; the limit is ${LIMITS.setrBytes} (3 MiB)`);
 }
 
+function grantObjection({ lease, ttlMs }: LeaseGrant): { code: Code; detail: string } | null {
+  if (lease === 0) return invalid('the id of a lease is not 0');
+  if (ttlMs < 1) return invalid('a lease lives for at least 1 ms');
+  if (ttlMs <= LIMITS.leaseTtlMs) return null;
+  return tooLarge(`the time to live is ${ttlMs} ms; the limit is ${LIMITS.leaseTtlMs}`);
+}
+
 function restoreObjection(part: RestorePart): { code: Code; detail: string } | null {
   const { oldest, keys, changes, leases, isLast } = part;
   if (isLast && keys.length + changes.length + leases.length > 0) {
@@ -211,10 +229,10 @@ function restoreObjection(part: RestorePart): { code: Code; detail: string } | n
   }
   for (const { revision, versions } of changes) {
     const isOwn = versions.length > 0 && versions.every(({ modified }) => modified === revision);
-    if (isOwn && arePossible(versions)) continue;
+    if (isOwn && revision > FIRST_REVISION && arePossible(versions)) continue;
     return invalid(`the backup has changes that transaction ${revision} cannot have made`);
   }
-  return null;
+  return leases.map(grantObjection).find((problem) => problem !== null) ?? null;
 }
 
 /** True if the versions are of different keys, and transactions can have made them. */
@@ -222,7 +240,7 @@ function arePossible(versions: readonly KeyVersion[]): boolean {
   if (new Set(versions.map(({ key }) => key)).size < versions.length) return false;
   return versions.every(({ key, value, created, modified, writes, lease }) => {
     if (key === '' || key.length > LIMITS.keyBytes) return false;
-    if (value === null) return created + writes + lease === 0;
+    if (value === null) return created + writes === 0 && lease === 0;
     return created > 0 && created <= modified && writes > 0;
   });
 }

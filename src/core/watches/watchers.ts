@@ -136,9 +136,9 @@ export class Watchers implements Cache {
     return this.spaces.has(prefix);
   }
 
-  /** Lets a watcher wait that has seen the newest transaction. */
-  add(watcher: Watcher): void {
-    const { range, waiting } = this.rangeFor(watcher, watcher.after);
+  /** Lets a watcher wait that has seen the newest transaction, or begins after a later one. */
+  add(watcher: Watcher, newest = watcher.after): void {
+    const { range, waiting } = this.rangeFor(watcher, newest);
     if (waiting.length === 0) this.budget.charge(this, -bytesOf(range));
     waiting.push(watcher);
     this.waiting += 1;

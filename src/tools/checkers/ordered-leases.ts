@@ -17,6 +17,8 @@ export class OrderedLeases {
   readonly gone = new Set<LeaseId>();
   /** Leases whose grant was answered. */
   readonly granted: LeaseId[] = [];
+  /** Leases that `LeaseProber` judges, because it grants them again after their end. */
+  readonly probed = new Set<LeaseId>();
   private readonly known = new Map<LeaseId, Known>();
   /** When each revision was first seen. */
   private readonly seen: { readonly revision: Revision; readonly atMs: number }[] = [];
@@ -47,11 +49,12 @@ export class OrderedLeases {
     // An add reports the time left of a lease, and does not renew it.
     if (request.type === 'transact') return;
     for (const { lease, ttlMs } of answer?.leases ?? []) {
+      if (this.probed.has(lease)) continue;
       const known = this.known.get(lease);
       if (ttlMs === 0) this.sawEnd(lease, endedMs);
       else if (known === undefined || known.ttlMs !== ttlMs || gone.has(lease)) {
         this.violated(`${client} saw lease ${lease} of ${ttlMs} ms, which had ended`);
-      } else if (request.type !== 'leases') {
+      } else if (request.type === 'grant' || request.type === 'renew') {
         known.renewedMs = Math.max(known.renewedMs, begunMs);
       }
     }
@@ -59,8 +62,11 @@ export class OrderedLeases {
 
   /** A request was refused because its lease has ended. */
   refused({ request, endedMs }: OrderedCall): void {
+    if (request.type === 'revoke') this.gone.add(request.lease);
     const steps = stepsOf(request);
-    const used = steps.flatMap((step) => (step.type === 'put' && step.lease > 0 ? step.lease : []));
+    const used = steps.flatMap((step) =>
+      step.type === 'put' && step.lease !== 0 ? step.lease : [],
+    );
     // One of several leases has ended.
     if (new Set(used).size === 1) this.sawEnd(used[0]!, endedMs);
   }
@@ -77,7 +83,7 @@ export class OrderedLeases {
   /** A transaction that only deletes is the end of a lease, and deletes all keys of it. */
   ended({ revision, versions }: Change, state: State): void {
     const lease = state.get(versions[0]?.key ?? '')?.lease ?? 0;
-    const keys = Array.from(state.values()).filter((one) => lease > 0 && one.lease === lease);
+    const keys = Array.from(state.values()).filter((one) => lease !== 0 && one.lease === lease);
     const known = this.known.get(lease);
     const got = versions.map(({ key }) => JSON.stringify(key)).toSorted();
     const wanted = keys.map(({ key }) => JSON.stringify(key)).toSorted();
@@ -104,7 +110,8 @@ export class OrderedLeases {
   judge(state: State | null): void {
     for (const { lease, atMs } of this.ends) this.checkEnd(lease, atMs);
     for (const { key, lease } of state?.values() ?? []) {
-      if (lease > 0) this.violated(`lease ${lease} never ended, and holds ${JSON.stringify(key)}`);
+      if (lease !== 0)
+        this.violated(`lease ${lease} never ended, and holds ${JSON.stringify(key)}`);
     }
   }
 

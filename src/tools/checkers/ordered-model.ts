@@ -169,7 +169,7 @@ function isMet({ range, field, relation, number, value }: Comparison, state: Sta
   return (numbers.length === 0 ? [0] : numbers).every((one) => isSo(relation, one, number));
 }
 
-function isSo<T extends string | number>(relation: Relation, left: T, right: T): boolean {
+function isSo<T extends string | number | bigint>(relation: Relation, left: T, right: T): boolean {
   if (relation === Relation.Equal) return left === right;
   if (relation === Relation.NotEqual) return left !== right;
   return relation === Relation.Greater ? left > right : left < right;

@@ -7,7 +7,7 @@ import type {
   OrderedRequest,
   Revision,
 } from '../../core/common/ordered.js';
-import { answerAt, isInRange } from '../../core/common/ordered.js';
+import { answerAt, FIRST_REVISION, isInRange } from '../../core/common/ordered.js';
 import { toText, type Violation } from './history.js';
 import { LockQueue } from './lock-queue.js';
 import { LockedWrites } from './locked-writes.js';
@@ -25,6 +25,8 @@ import {
   within,
 } from './ordered-model.js';
 import { TransactionLocks } from './transaction-locks.js';
+
+const BARE = { value: null, created: 0, modified: 0, writes: 0, lease: 0 } as const;
 
 interface Watched {
   readonly client: string;
@@ -68,7 +70,7 @@ export class OrderedHistory {
   private readonly under = new TransactionLocks((what) => this.violated('L1', what));
   private readonly changes = new Map<Revision, Change>();
   /** The whole state at some revisions, read after a part of the history was missed. */
-  private readonly states = new Map<Revision, State>([[0, new Map()]]);
+  private readonly states = new Map<Revision, State>([[FIRST_REVISION, new Map()]]);
   private readonly watched: Watched[] = [];
   private readonly gets: KeyRead[] = [];
   /** Changes with the versions that they replaced, by revision. */
@@ -105,6 +107,8 @@ export class OrderedHistory {
     call.endedMs = nowMs;
     this.see(answer.revision, nowMs);
     this.leases.answered(call);
+    const { request } = call;
+    if (request.type === 'compact') this.checkCompaction(call, request.revision, answer.revision);
   }
 
   /** A write of one key was answered. `replaced`: 0 if there was no version, or for a retry. */
@@ -125,10 +129,37 @@ export class OrderedHistory {
     const { request, client } = call;
     if (code === Code.LeaseEnded) this.leases.refused(call);
     if (code === Code.LockLost) this.under.refused(call);
-    if (code === Code.Compacted) {
-      const asked = request.type === 'read' ? request.options.revision : 0;
-      this.checkCompacted(client, asked);
+    const read = request.type === 'read' ? request.options.revision : 0;
+    if (code === Code.Compacted && request.type === 'compact')
+      this.checkRepeated(call, request.revision);
+    else if (code === Code.Compacted) this.checkCompacted(client, read);
+    const named = request.type === 'compact' ? request.revision : read;
+    if (code === Code.FutureRevision && named <= call.floor) {
+      this.violated('O1', `${client}: revision ${named} was seen, and then refused as future`);
     }
+  }
+
+  /** Checks that a compaction which was refused as done already is not the one that did it. */
+  private checkRepeated(call: OrderedCall, revision: Revision): void {
+    const isDoneBy = (other: OrderedCall): boolean =>
+      other !== call && other.request.type === 'compact' && other.request.revision >= revision;
+    if (revision === 0 || this.compacted === Infinity || this.calls.some(isDoneBy)) return;
+    this.violated('D4', `${call.client}: the only compaction at ${revision} was refused as done`);
+  }
+
+  /** Checks a compaction that has succeeded against the earlier ones. */
+  private checkCompaction(
+    { client, begunMs }: OrderedCall,
+    revision: Revision,
+    newest: Revision,
+  ): void {
+    const isDone = this.calls.some(({ request, answer, endedMs }) => {
+      const isBefore = answer !== null && endedMs < begunMs;
+      return isBefore && request.type === 'compact' && request.revision >= revision;
+    });
+    if (!isDone && revision <= newest) return;
+    const why = isDone ? 'was done before' : `is beyond ${newest}`;
+    this.violated('O1', `${client}: a compaction at ${revision} succeeded, although it ${why}`);
   }
 
   /** A second attempt of a write was answered, too. */
@@ -183,7 +214,7 @@ export class OrderedHistory {
     let state: State | null = null;
     /** Reads that no state has explained yet. */
     let gets: readonly KeyRead[] = this.gets;
-    for (let revision = 0; revision <= this.seen; revision += 1) {
+    for (let revision = FIRST_REVISION; revision <= this.seen; revision += 1) {
       const change = this.changes.get(revision);
       if (change !== undefined) this.attribute(change, state, writers);
       if (state !== null) this.checkReplaced(revision, state);
@@ -202,7 +233,8 @@ export class OrderedHistory {
       gets = gets.filter((one) => one.floor > revision || !isAsRead(one, present));
       for (const call of answers.get(revision) ?? []) {
         // The missing transaction may be that of the request.
-        const isKnown = change !== undefined || revision === 0 || call.request.type === 'read';
+        const isKnown =
+          change !== undefined || revision === FIRST_REVISION || call.request.type === 'read';
         if (isKnown) this.judgeAnswer(call, state);
       }
     }
@@ -234,7 +266,8 @@ export class OrderedHistory {
   }
 
   /** W1: a watcher of all keys gets every revision. */
-  private checkWhole({ client, after: from, answer }: Watched): void {
+  private checkWhole({ client, after: start, answer }: Watched): void {
+    const from = Math.max(start, FIRST_REVISION);
     const revisions = answer.changes.map(({ revision }) => revision);
     const isWhole =
       revisions.length === answer.revision - from &&
@@ -247,7 +280,10 @@ export class OrderedHistory {
   /** W1: checks the versions that a transaction replaced. `state`: before the transaction. */
   private checkReplaced(revision: Revision, state: State): void {
     for (const { client, change } of this.replaced.get(revision) ?? []) {
-      const wanted = change.versions.flatMap(({ key }) => state.get(key) ?? []);
+      const known = change.versions.flatMap(({ key }) => state.get(key) ?? []);
+      // Of the compacted transaction, the answer only names the keys.
+      const isBare = revision <= this.compacted && change.previous?.[0]?.value === null;
+      const wanted = isBare ? known.map(({ key }) => ({ ...BARE, key })) : known;
       const what = `${client}: what transaction ${revision} replaced`;
       this.compare('W1', what, change.previous ?? [], wanted);
     }
@@ -329,7 +365,17 @@ export class OrderedHistory {
       if (expected.changed.length === 0) return;
       const what = `a request was answered as of ${answer.revision} and had no effect`;
       this.violated('O1', `${client}: ${what}`);
-    } else if (request.type === 'leases') {
+    } else if (request.type === 'timeToLive' && request.withKeys) {
+      // Other transactions may have been committed while the keys were read.
+      if (call.floor < answer.revision) return;
+      const { held = [] } = answer.leases[0] ?? {};
+      const own = within(state, { start: '', end: '' }).filter(
+        ({ lease }) => lease === request.lease,
+      );
+      const [got, wanted] = [held, own.map(({ key }) => key)].map((keys) => JSON.stringify(keys));
+      if (got === wanted) return;
+      this.violated('L1', `${client}: lease ${request.lease} holds ${wanted}, and not ${got}`);
+    } else if (request.type === 'leases' || request.type === 'timeToLive') {
       for (const { lease, keys = 0 } of answer.leases) {
         const held = Array.from(state.values()).filter((one) => one.lease === lease).length;
         if (held === keys) continue;
@@ -385,7 +431,11 @@ export class OrderedHistory {
   /** W1: checks that a watcher got each change of its keys, and no other. */
   private checkWatched({ client, range, after: from, answer }: Watched): void {
     const expected: string[] = [];
-    for (let revision = from + 1; revision <= answer.revision; revision += 1) {
+    for (
+      let revision = Math.max(from, FIRST_REVISION) + 1;
+      revision <= answer.revision;
+      revision += 1
+    ) {
       const change = this.changes.get(revision);
       if (change === undefined) return;
       const own = change.versions.filter(({ key }) => isInRange(key, range));

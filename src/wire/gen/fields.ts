@@ -188,19 +188,19 @@ export const FIELDS = {
     created: [4, 'uint64'],
     modified: [5, 'uint64'],
     writes: [6, 'uint64'],
-    lease: [7, 'uint64'],
+    lease: [7, 'int64'],
   },
   Comparison: {
     range: [1, 'KeyRange'],
     field: [2, 'ComparedField'],
     relation: [3, 'Relation'],
-    number: [4, 'uint64'],
+    number: [4, 'int64'],
     value: [5, 'bytes'],
   },
   OrderedPut: {
     key: [1, 'bytes'],
     value: [2, 'bytes'],
-    lease: [3, 'uint64'],
+    lease: [3, 'int64'],
     ttlMs: [4, 'uint64'],
   },
   OrderedExpire: {
@@ -254,16 +254,21 @@ export const FIELDS = {
     previous: [7, 'bool'],
   },
   LeaseGrant: {
-    lease: [1, 'uint64'],
+    lease: [1, 'int64'],
     ttlMs: [2, 'uint64'],
   },
   LeaseRenewal: {
-    leases: [1, 'uint64', 'repeated'],
+    leases: [1, 'int64', 'repeated'],
+  },
+  LeaseInspection: {
+    lease: [1, 'int64'],
+    withKeys: [2, 'bool'],
   },
   RestoredLease: {
-    lease: [1, 'uint64'],
+    lease: [1, 'int64'],
     ttlMs: [2, 'uint64'],
     owner: [3, 'string'],
+    endsWithKeys: [4, 'bool'],
   },
   OrderedRestore: {
     backup: [1, 'uint64'],
@@ -279,11 +284,11 @@ export const FIELDS = {
     changes: [3, 'OrderedWatch'],
     grant: [4, 'LeaseGrant'],
     renew: [5, 'LeaseRenewal'],
-    revoke: [6, 'uint64'],
+    revoke: [6, 'int64'],
     compact: [7, 'uint64'],
-    leases: [8, 'uint64'],
+    leases: [8, 'int64'],
     follow: [9, 'HashedWatch'],
-    timeToLive: [10, 'uint64'],
+    timeToLive: [10, 'LeaseInspection'],
     restore: [11, 'OrderedRestore'],
   },
   StepResult: {
@@ -296,10 +301,11 @@ export const FIELDS = {
     previous: [3, 'KeyVersion', 'repeated'],
   },
   LeaseStatus: {
-    lease: [1, 'uint64'],
+    lease: [1, 'int64'],
     ttlMs: [2, 'uint64'],
     remainingMs: [3, 'uint64'],
     keys: [4, 'uint64'],
+    held: [5, 'bytes', 'repeated'],
   },
   OrderedAnswer: {
     revision: [1, 'uint64'],
@@ -391,7 +397,7 @@ export const FIELDS = {
     ordered: [15, 'OrderedAnswer'],
     created: [16, 'uint64'],
     writes: [17, 'uint64'],
-    lease: [18, 'uint64'],
+    lease: [18, 'int64'],
     count: [19, 'uint64'],
     log: [20, 'uint32'],
     ballot: [21, 'uint64'],
@@ -1302,7 +1308,7 @@ export const ENUMS = {
   Relation: [0, 1, 2, 3, 4],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
   ConditionKind: [0, 1, 2, 3, 4],
-  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 45, 46, 60],
+  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 31, 32, 45, 46, 60],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
 } as const;
 

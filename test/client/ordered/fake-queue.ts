@@ -8,6 +8,7 @@ import {
   type Change,
   isInRange,
   type KeyVersion,
+  type LeaseId,
   type OrderedAnswer,
   type OrderedRequest,
 } from '../../../src/core/common/ordered.js';
@@ -63,7 +64,7 @@ export class FakeQueue extends EventEmitter {
     return { succeeded: true };
   }
 
-  private put(key: string, lease: number): void {
+  private put(key: string, lease: LeaseId): void {
     const created = this.history.length + 1;
     this.keys.push({ key, value: Buffer.alloc(0), created, modified: created, writes: 1, lease });
     this.log(this.keys.slice(-1));

@@ -26,7 +26,7 @@ test('a transaction that deletes many keys fits into a message to other servers'
     return false;
   };
   const all: Step = { type: 'delete', range: { start: 'k', end: 'l' } };
-  expect(answerOf(cluster, 1, asked(transaction([all])))?.ordered?.revision).toBe(11);
+  expect(answerOf(cluster, 1, asked(transaction([all])))?.ordered?.revision).toBe(12);
   expect(received).toBeGreaterThan(0);
 });
 
@@ -53,8 +53,8 @@ test('a read of a queue passes over no finished jobs, and finds them at an old r
   expect(keysOf(answerOf(cluster, 1, asked(read(jobs, 0, 1))))).toEqual(['job/9999']);
   expect(rows).toBeLessThan(100);
   // After the first transaction, and after the deletion that followed.
-  expect(keysOf(answerOf(cluster, 1, asked(read(jobs, 1))))).toHaveLength(250);
-  expect(keysOf(answerOf(cluster, 1, asked(read(jobs, 2))))).toEqual([]);
+  expect(keysOf(answerOf(cluster, 1, asked(read(jobs, 2))))).toHaveLength(250);
+  expect(keysOf(answerOf(cluster, 1, asked(read(jobs, 3))))).toEqual([]);
 });
 
 test('the history keeps about as many bytes as it may, also of large values', () => {
@@ -83,7 +83,7 @@ test('a namespace with few writes keeps its history little longer than it should
     writtenMs.push(cluster.now);
     cluster.pass(1000);
     const { compacted } = stateOf(cluster);
-    oldestMs = Math.max(oldestMs, cluster.now - writtenMs[Math.max(1, compacted)]!);
+    oldestMs = Math.max(oldestMs, cluster.now - writtenMs[Math.max(1, compacted - 1)]!);
   }
   expect(oldestMs).toBeGreaterThan(ms);
   expect(oldestMs).toBeLessThan(1.3 * ms);
@@ -94,7 +94,7 @@ test('one tick removes several megabytes of a history that is too large', () => 
   const cluster = ordered({ ms: 1e12, bytes });
   const steps = Array.from({ length: 250 }, (_, at) => put(`k${at}`, 'x'.repeat(1000)));
   for (let at = 0; at < 12; at += 1) cluster.run(1, asked(transaction(steps)));
-  for (let tick = 0; tick < 100 && stateOf(cluster).trimmed === 0; tick += 1) cluster.pass(1);
+  for (let tick = 0; tick < 100 && stateOf(cluster).trimmed === 1; tick += 1) cluster.pass(1);
   expect(stateOf(cluster).historyBytes).toBeLessThanOrEqual(bytes);
 });
 
@@ -106,7 +106,7 @@ test('a retry of a transaction with single keys needs no scan', () => {
   const page = jest.spyOn(cluster.node(1).store, 'page');
   const { results = [] } = cluster.run(1, operation)?.ordered ?? {};
   expect(results.map(({ versions }) => versions.map(({ modified }) => modified))).toEqual([
-    [1],
+    [2],
     [],
   ]);
   expect(page).not.toHaveBeenCalled();

@@ -1,7 +1,9 @@
 // What is removed from ordered namespaces, and how fast.
 import { expect, jest, test } from '@jest/globals';
 
+import { BLOCK_BYTES } from '../../../src/core/records/history-block.js';
 import { Unpacker } from '../../../src/core/records/packing.js';
+import { only } from '../../../src/core/common/ordered.js';
 import { Code } from '../../../src/core/common/codes.js';
 import type { Cluster } from '../cluster.js';
 import {
@@ -96,7 +98,7 @@ test.each([500, 5000])('a history of values of %i bytes keeps to its size', (val
     const { records } = store.page(0, PREFIX, Infinity);
     const stored = records.reduce((sum, { value }) => sum + value.length, 0);
     expect(stored).toBeGreaterThan(bytes / 2);
-    expect(stored).toBeLessThan(bytes + 2 * valueBytes);
+    expect(stored).toBeLessThan(bytes + 2 * valueBytes + BLOCK_BYTES);
   }
   const { compacted } = stateOf(cluster);
   expect(keysOf(cluster.run(1, asked(read(ALL, compacted))))).toEqual(['a', 'first']);
@@ -109,7 +111,7 @@ test('reads that follow each other decode a former transaction once, until they 
   const decoded = jest.spyOn(Unpacker.prototype, 'text');
   const counts = [50, 50, 2000, 0].map((pauseMs) => {
     decoded.mockClear();
-    cluster.run(1, asked(read({ start: 'a', end: 'a\0' }, 1)));
+    cluster.run(1, asked(read({ start: 'a', end: 'a\0' }, 2)));
     const { length } = decoded.mock.calls;
     cluster.pass(pauseMs);
     return length;
@@ -122,7 +124,7 @@ test('a watcher is refused only if the removed transactions may have changed its
   const cluster = ordered();
   const watch = (start: string): Code | undefined => {
     const range = { start, end: `${start}\0` };
-    const request = { type: 'changes', range, after: 1, waitMs: 20, previous: false } as const;
+    const request = { type: 'changes', range, after: 2, waitMs: 20, previous: false } as const;
     const waiting = cluster.submit(1, asked(request));
     cluster.pass(200);
     return cluster.results.get(waiting)?.code;
@@ -130,7 +132,60 @@ test('a watcher is refused only if the removed transactions may have changed its
   cluster.run(1, asked(transaction([put('busy', '1')])));
   expect(['quiet', 'busy'].map(watch)).toEqual([Code.Ok, Code.Ok]);
   for (const value of ['2', '3']) cluster.run(1, asked(transaction([put('busy', value)])));
-  cluster.run(1, asked({ type: 'compact', revision: 3 }));
+  cluster.run(1, asked({ type: 'compact', revision: 4 }));
   const codes = ['quiet', 'busy', 'unknown'].map(watch);
   expect(codes).toEqual([Code.Ok, Code.Compacted, Code.Compacted]);
+});
+
+function changesAfter(cluster: Cluster, after: number) {
+  const request = { type: 'changes', range: ALL, after, waitMs: 20, previous: true } as const;
+  return answerOf(cluster, 1, asked(request))!;
+}
+
+test.each(['compaction', 'age'])('a watch starts at the revision that %s has left', (cause) => {
+  const cluster = ordered({ ms: cause === 'age' ? 100 : 1e12, bytes: 1e12 });
+  const large = 'x'.repeat(2000);
+  cluster.run(1, asked(transaction([put('a', large), put('b', large)])));
+  const gone = { type: 'delete', range: only('b') } as const;
+  cluster.run(1, asked(transaction([put('a', `${large}!`), gone, put('c', '1')])));
+  if (cause === 'compaction') cluster.run(1, asked({ type: 'compact', revision: 3 }));
+  cluster.pass(12_000);
+  expect(stateOf(cluster)).toMatchObject({ compacted: 3, trimmed: 3 });
+  expect(changesAfter(cluster, 1)).toMatchObject({ code: Code.Compacted, version: 3 });
+  const [change] = changesAfter(cluster, 2).ordered!.changes;
+  const sizes = change!.versions.map(({ key, value }) => `${key} ${value?.length}`);
+  expect(sizes).toEqual(['a 2001', 'b undefined', 'c 1']);
+  expect(change!.previous).toMatchObject(['a', 'b'].map((key) => ({ key, value: null })));
+  // Two keys, one large value, the state, and the kept block.
+  expect(left(cluster)).toBe(5);
+});
+
+test('a watch from the future waits for its revision, and hides nothing from others', () => {
+  const cluster = ordered();
+  expect(changesAfter(cluster, 9).ordered).toMatchObject({ revision: 1, changes: [] });
+  const waiting = [3, 0].map((after) =>
+    cluster.submit(1, asked({ type: 'changes', range: ALL, after, waitMs: 900, previous: false })),
+  );
+  for (const value of '1234') cluster.run(1, asked(transaction([put('a', value)])));
+  const changes = waiting.map((one) => cluster.results.get(one)?.ordered?.changes);
+  expect(changes).toMatchObject([[{ revision: 4 }], [{ revision: 2 }]]);
+  expect(cluster.run(1, asked(read(ALL, 6)))).toMatchObject({
+    code: Code.FutureRevision,
+    version: 5,
+  });
+});
+
+test('a large compaction proceeds in bounded entries, between which requests are served', () => {
+  const cluster = ordered();
+  const steps = Array.from({ length: 100 }, (_, at) => put(`k${at}`, 'x'.repeat(1000)));
+  for (let at = 0; at < 40; at += 1) cluster.run(1, asked(transaction(steps)));
+  cluster.run(1, asked({ type: 'compact', revision: 41 }));
+  const trimmed = new Set<number>();
+  for (let turn = 0; turn < 1000 && !trimmed.has(41); turn += 1) {
+    cluster.pass(1);
+    trimmed.add(stateOf(cluster).trimmed);
+    expect(cluster.run(1, asked(transaction([put('a', '1')])))?.code).toBe(Code.Ok);
+  }
+  // The 40 transactions have 8 MB.
+  expect([trimmed.has(41), trimmed.size > 6]).toEqual([true, true]);
 });

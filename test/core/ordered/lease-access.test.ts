@@ -5,6 +5,7 @@ import { Code } from '../../../src/core/common/codes.js';
 import type { Result } from '../../../src/core/common/operation.js';
 import type { OrderedRequest } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import { Right } from '../../../src/core/view/access.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import type { Cluster } from '../cluster.js';
 import { as, both, setUsers, viewWithUsers } from '../users.js';
@@ -19,8 +20,8 @@ const USERS = {
 };
 const USES: readonly OrderedRequest[] = [
   { type: 'renew', leases: [lease] },
-  { type: 'grant', lease, ttlMs: 1000 },
-  { type: 'timeToLive', lease },
+  { type: 'timeToLive', lease, withKeys: false },
+  { type: 'timeToLive', lease, withKeys: true },
   { type: 'revoke', lease },
 ];
 
@@ -69,6 +70,18 @@ test('a lease without keys is only for its owner', () => {
   const cluster = leased([]);
   expect(codesOf(cluster, 'bob')).toEqual(USES.map(() => NotAllowed));
   expect(codesOf(cluster, 'ann')).toEqual(USES.map(() => Ok));
+});
+
+test('the keys of a lease are listed only for a user that may read them', () => {
+  const cluster = leased(['a', 'b']);
+  setUsers(cluster, {
+    ann: USERS.ann.filter((one) => one.right === Right.Write || one.prefix === 'a'),
+  });
+  const inspect = (withKeys: boolean) =>
+    ask(cluster, 'ann', { type: 'timeToLive', lease, withKeys });
+  expect([inspect(false)?.code, inspect(true)?.code]).toEqual([Ok, NotAllowed]);
+  setUsers(cluster, USERS);
+  expect(inspect(true)?.ordered?.leases[0]?.held).toEqual(['a', 'b']);
 });
 
 test('a forbidden lease does not keep others of the same renewal from being renewed', () => {
@@ -124,6 +137,6 @@ test('the keys of an expired lease are reported with its owner', () => {
   const cluster = leased(['a'], ordered(), 500);
   cluster.pass(1000);
   expect(cluster.node(1).deletions).toEqual([
-    { cause: 'ExpireLease', user: 'ann', keys: [`${PREFIX}a`], revision: 2, lease },
+    { cause: 'ExpireLease', user: 'ann', keys: [`${PREFIX}a`], revision: 3, lease },
   ]);
 });

@@ -2,12 +2,14 @@ import { expect, test } from '@jest/globals';
 
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { LeaseTimers } from '../../../src/core/ordered/lease-timers.js';
+import type { LeaseId } from '../../../src/core/common/ordered.js';
+import { asked } from './namespace.js';
 
 test('a lease is due soon after its end, and never before', () => {
   const random = new Prng(3);
   let now = 1000.5;
   const timers = new LeaseTimers(now);
-  const ends = new Map<number, number>();
+  const ends = new Map<LeaseId, number>();
   for (let round = 0; round < 1000; round += 1) {
     now += random.between(0, 40);
     const lease = random.whole(1, 50);
@@ -17,7 +19,7 @@ test('a lease is due soon after its end, and never before', () => {
     } else {
       const ttlMs = random.whole(1, 2000);
       const isRevoked = random.chance(0.1);
-      if (isRevoked) timers.revoke(lease);
+      if (isRevoked) timers.revoke(lease, asked({ type: 'revoke', lease }));
       else timers.start(lease, ttlMs, now);
       ends.set(lease, isRevoked ? -Infinity : now + ttlMs);
     }

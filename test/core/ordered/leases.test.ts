@@ -1,11 +1,18 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import type { LeaseId, LeaseStatus } from '../../../src/core/common/ordered.js';
+import { LIMITS } from '../../../src/core/common/limits.js';
+import {
+  Field,
+  type LeaseId,
+  type LeaseStatus,
+  type OrderedRequest,
+  Relation,
+} from '../../../src/core/common/ordered.js';
 import type { LogRow } from '../../../src/core/view/view.js';
 import { Cluster } from '../cluster.js';
 import { following, LOG, rowOf, viewOf, withBuckets } from '../views.js';
-import { answerOf, asked, keysOf, ordered, put, read, transaction } from './namespace.js';
+import { absent, answerOf, asked, keysOf, ordered, put, read, transaction } from './namespace.js';
 
 const LEASE = 7;
 
@@ -24,7 +31,7 @@ test('the keys of a lease disappear in one step, not before its time is over', (
   expect(keysOf(cluster.run(1, asked(read())))).toEqual(['a', 'b', 'c']);
   cluster.pass(300);
   expect(keysOf(cluster.run(1, asked(read())))).toEqual(['b']);
-  expect(cluster.run(1, asked(read()))?.ordered?.revision).toBe(3);
+  expect(cluster.run(1, asked(read()))?.ordered?.revision).toBe(4);
   expect(renew(cluster, LEASE)).toEqual([{ lease: LEASE, ttlMs: 0 }]);
 });
 
@@ -113,7 +120,8 @@ test('a list has the time that is left and the number of keys', () => {
 
 test('a query of the time to live does not renew the lease', () => {
   const cluster = ordered();
-  const query = () => cluster.run(1, asked({ type: 'timeToLive', lease: LEASE }))?.ordered?.leases;
+  const query = () =>
+    cluster.run(1, asked({ type: 'timeToLive', lease: LEASE, withKeys: false }))?.ordered?.leases;
   cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 1000 }));
   cluster.pass(600);
   expect(query()).toEqual([{ lease: LEASE, ttlMs: 1000, remainingMs: 400, keys: 0 }]);
@@ -122,7 +130,11 @@ test('a query of the time to live does not renew the lease', () => {
 });
 
 function remainingMs(cluster: Cluster, at: number): number {
-  const answer = answerOf(cluster, at, asked({ type: 'timeToLive', lease: LEASE }));
+  const answer = answerOf(
+    cluster,
+    at,
+    asked({ type: 'timeToLive', lease: LEASE, withKeys: false }),
+  );
   return answer!.ordered!.leases[0]!.remainingMs ?? 0;
 }
 
@@ -144,6 +156,72 @@ test.each([0, 1])('the next primary continues a lease that was renewed %d times'
   cluster.pass(20_000);
   handOver(cluster, 2);
   expect(remainingMs(cluster, 2) / 1000).toBeCloseTo(38.5, 0);
+});
+
+test('grants, revokes and compactions keep their outcomes at the next primary (D4)', () => {
+  const cluster = ordered();
+  const lease = -(2n ** 63n);
+  const grant = { type: 'grant', lease, ttlMs: LIMITS.leaseTtlMs } as const;
+  const revoke = { type: 'revoke', lease } as const;
+  const compact = (revision: number) => ({ type: 'compact', revision }) as const;
+  const { Ok, LeaseEnded, LeaseExists, Compacted, FutureRevision, TooLarge } = Code;
+  const expected: [OrderedRequest, Code, version: number][] = [
+    [revoke, LeaseEnded, 0],
+    [{ ...grant, ttlMs: LIMITS.leaseTtlMs + 1 }, TooLarge, 0],
+    [grant, Ok, 1],
+    [grant, LeaseExists, 0],
+    [compact(2), FutureRevision, 1],
+    [transaction([put('a', '1', lease), put('b', '1', lease)]), Ok, 2],
+    [revoke, Ok, 3],
+    [revoke, LeaseEnded, 0],
+    [compact(1), Ok, 3],
+    [compact(1), Compacted, 1],
+    [grant, Ok, 3],
+  ];
+  const operations = expected.map(([request]) => asked(request));
+  const outcomes = (at: number): unknown[] =>
+    operations.map((one) => {
+      const { code, version } = answerOf(cluster, at, one)!;
+      return [one.ordered, code, version];
+    });
+  expect(outcomes(1)).toEqual(expected);
+  handOver(cluster, 2);
+  expect(outcomes(2)).toEqual(expected);
+  expect(outcomes(3)).toEqual(expected);
+  // The late copies of the revokes have not ended the new lease.
+  const listed = answerOf(cluster, 2, asked({ type: 'leases', after: 0 }));
+  expect(listed?.ordered?.leases).toMatchObject([{ lease, ttlMs: LIMITS.leaseTtlMs }]);
+});
+
+test('ids have 64 bits, and none of them makes a lease end with its last key', () => {
+  const cluster = ordered();
+  const ids = [1, 2 ** 52, 2n ** 53n, 2n ** 53n + 1n, 2n ** 63n - 1n, -(2n ** 63n), -(2 ** 40), -1];
+  for (const lease of ids) {
+    cluster.run(1, asked({ type: 'grant', lease, ttlMs: 60_000 }));
+    cluster.run(1, asked(transaction([put('a', '1', lease)])));
+    const holding = (relation: Relation): LeaseId[] =>
+      ids.filter((number) => {
+        const condition = { ...absent('a'), field: Field.Lease, relation, number };
+        return cluster.run(1, asked(transaction([], [condition])))?.ordered?.succeeded;
+      });
+    expect(holding(Relation.Equal)).toEqual([lease]);
+    expect(holding(Relation.Less)).toEqual(ids.filter((other) => lease < other));
+  }
+  handOver(cluster, 2);
+  const listed = (after: LeaseId): unknown =>
+    answerOf(cluster, 2, asked({ type: 'leases', after }))?.ordered?.leases.map((one) => one.lease);
+  expect([listed(0), listed(ids[4]!)]).toEqual([ids, ids.slice(5)]);
+});
+
+test('a query lists all keys of a lease, also more than a page', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
+  const held = Array.from({ length: 1250 }, (_, at) => `k${1000 + at}`);
+  for (let at = 0; at < held.length; at += 250) {
+    cluster.run(1, asked(transaction(held.slice(at, at + 250).map((key) => put(key, '', LEASE)))));
+  }
+  const answer = answerOf(cluster, 1, asked({ type: 'timeToLive', lease: LEASE, withKeys: true }));
+  expect(answer?.ordered?.leases).toMatchObject([{ keys: held.length, held }]);
 });
 
 test('a restart of all servers costs a lease at most 5 s of its count', () => {
@@ -189,7 +267,7 @@ test('a lease counts its keys exactly, however often they come and go', () => {
   cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
   const counts = [LEASE, 0, LEASE, 0, LEASE].map((lease) => {
     for (const key of ['a', 'b']) cluster.run(1, asked(transaction([put(key, '1', lease)])));
-    const answer = cluster.run(1, asked({ type: 'timeToLive', lease: LEASE }));
+    const answer = cluster.run(1, asked({ type: 'timeToLive', lease: LEASE, withKeys: false }));
     return answer?.ordered?.leases[0]?.keys;
   });
   expect(counts).toEqual([2, 0, 2, 0, 2]);

@@ -4,6 +4,7 @@ import {
   type Comparison,
   Field,
   type KeyVersion,
+  type LeaseId,
   only,
   type OrderedRequest,
   Relation,
@@ -65,7 +66,7 @@ export function asked(request: OrderedRequest, number = (numbers += 1)): Operati
   });
 }
 
-export function put(key: string, value: string, lease = 0): Step {
+export function put(key: string, value: string, lease: LeaseId = 0): Step {
   return { type: 'put', key, value: toBytes(value), lease };
 }
 

@@ -10,7 +10,17 @@ import { BEING_RESTORED } from '../../../src/core/ordered/restores.js';
 import { mayCarryOut, Right } from '../../../src/core/view/access.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import { rowOf, viewOf } from '../views.js';
-import { ALL, asked, keysOf, ordered, PREFIX, put, read, transaction } from './namespace.js';
+import {
+  ALL,
+  answerOf,
+  asked,
+  keysOf,
+  ordered,
+  PREFIX,
+  put,
+  read,
+  transaction,
+} from './namespace.js';
 
 const KEY = { key: 'a', value: Uint8Array.of(1), created: 2, modified: 3, writes: 2, lease: 0 };
 
@@ -65,11 +75,27 @@ test.each<Partial<RestorePart>>([
   { keys: [{ ...KEY, created: 0 }] },
   { keys: [{ ...KEY, modified: 6 }] },
   { keys: [KEY], isLast: true },
+  { changes: [{ revision: 5, versions: [{ ...KEY, modified: 5 }] }] },
   { changes: [{ revision: 6, versions: [] }] },
   { changes: [{ revision: 6, versions: [KEY] }] },
   { changes: [{ revision: 7, versions: [{ ...KEY, modified: 7 }] }] },
 ])('impossible part %# is refused', (more) => {
   expect(ordered().run(1, part(more))?.code).toBe(Code.Invalid);
+});
+
+test('a watch starts at the oldest revision of a backup that has its transaction', () => {
+  const keys = [{ ...KEY, modified: 5 }];
+  const watch = { type: 'changes', range: ALL, after: 4, waitMs: 10, previous: false } as const;
+  const results = [[], [{ revision: 5, versions: keys }]].map((changes) => {
+    const cluster = ordered();
+    cluster.run(1, part({ keys, changes }));
+    cluster.run(1, part({ isLast: true }));
+    return answerOf(cluster, 1, asked(watch));
+  });
+  expect(results).toMatchObject([
+    { code: Code.Compacted, version: 5 },
+    { ordered: { revision: 5, changes: [{ revision: 5, versions: [{ key: 'a' }] }] } },
+  ]);
 });
 
 test('a lease gets no more keys than one entry can delete', () => {
@@ -113,7 +139,7 @@ test('invented histories leave a namespace that works, and no key of an unknown 
     expect(keysOf(cluster.run(1, asked(read(ALL, 5))))).toHaveLength(keys.length);
     cluster.pass(1200);
     const { versions } = cluster.run(1, asked(read()))!.ordered!.results[0]!;
-    expect(versions.filter(({ lease }) => lease > 0)).toEqual([]);
+    expect(versions.filter(({ lease }) => lease !== 0)).toEqual([]);
     expect(cluster.node(1).alarms).toEqual([]);
   });
   fc.assert(property, { numRuns: 20 });

@@ -59,7 +59,7 @@ describe.each([750, 2000])('with secondaries that are %i ms late', (delayMs) => 
       asked({ type: 'changes', range: ALL, after: 0, waitMs: 50, previous: false }),
       asked({ type: 'changes', range: ALL, after: 1, waitMs: 50, previous: false }),
       asked({ type: 'leases', after: 0 }),
-      asked({ type: 'timeToLive', lease: 7 }),
+      asked({ type: 'timeToLive', lease: 7, withKeys: false }),
     ].map((operation) => cluster.submit(1, operation));
     const unmet = cluster.submit(1, cluster.setIf('k', 'w', 999));
     pass(delayMs - 100);

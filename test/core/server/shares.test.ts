@@ -361,7 +361,8 @@ describe('work that grows with the input of one user', () => {
     cluster.run(1, as('ann', asked({ type: 'grant', lease: 9000, ttlMs: 550 })));
     cluster.pass(620);
     const ttls = [9000, 5000].map((lease) => {
-      return cluster.run(1, asked({ type: 'timeToLive', lease }))?.ordered?.leases[0]?.ttlMs;
+      return cluster.run(1, asked({ type: 'timeToLive', lease, withKeys: false }))?.ordered
+        ?.leases[0]?.ttlMs;
     });
     expect(ttls).toEqual([0, 500]);
   });

@@ -1,5 +1,6 @@
 import type { DetailedEvent } from '../../../client/internal.js';
 import { murmur3 } from '../../../core/common/hash.js';
+import { FIRST_REVISION } from '../../../core/common/ordered.js';
 
 /** A transaction, or progress, as a watcher gets it. */
 export type WatchedChange = Omit<DetailedEvent, 'token'>;
@@ -57,7 +58,12 @@ export interface Position {
   readonly hash: Hash;
 }
 
-export const START: Position = { broken: null, revision: 0, transactions: 0, hash: NO_HASH };
+export const START: Position = {
+  broken: null,
+  revision: FIRST_REVISION,
+  transactions: 0,
+  hash: NO_HASH,
+};
 
 /** Returns the position after an element of a watch of the keys that begin with `prefix` (W1). */
 export function advanced(position: Position, prefix: string, element: WatchedChange): Position {

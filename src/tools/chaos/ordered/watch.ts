@@ -133,7 +133,7 @@ export async function watchUnderKills(
     const sum = (of: (one: Written) => number): number =>
       written.reduce((all, one) => all + of(one), 0);
     say(
-      `${upTo} changes: ${sum((one) => one.acknowledged)} acknowledged, ` +
+      `${upTo - 1} changes: ${sum((one) => one.acknowledged)} acknowledged, ` +
         `${sum((one) => one.unknown.length)} unknown, of which ${tookEffect} took effect; ` +
         `${sum((one) => one.refused)} refused, ${sum((one) => one.failed)} not done. ` +
         `${faults.summary}. Each of ${count} watchers got every change of its keys once, whole ` +

@@ -37,7 +37,7 @@ function usesOf(lease: LeaseId): OrderedRequest[] {
   return [
     { type: 'revoke', lease },
     { type: 'renew', leases: [lease] },
-    { type: 'timeToLive', lease },
+    { type: 'timeToLive', lease, withKeys: true },
     { type: 'transact', conditions: [], success: [put], failure: [] },
   ];
 }

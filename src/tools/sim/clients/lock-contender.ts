@@ -40,7 +40,7 @@ export class LockContender {
 
   constructor(
     private readonly caller: OrderedCaller,
-    private lease: LeaseId,
+    private lease: number,
     /** Number of clients that may have the lock at once. */
     private readonly holders: number,
     private readonly random: Prng,

@@ -1,5 +1,6 @@
 import { Code } from '../../../core/common/codes.js';
 import type { Key } from '../../../core/common/ids.js';
+import type { Int64 } from '../../../core/common/int64.js';
 import {
   type Comparison,
   Field,
@@ -16,6 +17,7 @@ import type { TransactRequest } from '../../../core/ordered/evaluate.js';
 import { toBytes } from '../../checkers/history.js';
 import type { OrderedCall } from '../../checkers/ordered-model.js';
 import type { Prng } from '../../checkers/prng.js';
+import { leaseNumbered } from './lease-prober.js';
 import type { OrderedCaller, Put } from './ordered-caller.js';
 
 /** Keys whose order and encoding are easy to get wrong. */
@@ -111,20 +113,26 @@ export class OrderedClient {
   }
 
   private past(): Revision {
-    return this.random.whole(Math.max(0, this.revision - 20), this.revision);
+    const { random, revision } = this;
+    // Sometimes it is in the future.
+    return random.whole(Math.max(0, revision - 20), revision + (random.chance(0.1) ? 30 : 0));
   }
 
   private useLease(): void {
     const { random, index, lease } = this;
     if (lease === 0) {
       this.leases += 1;
-      const own = index * 1000 + this.leases;
+      const own = leaseNumbered(index * 1000 + this.leases);
       this.ask({ type: 'grant', lease: own, ttlMs: random.pick(TTL_MS) }, ({ answer }) => {
         if (answer !== null) this.lease = own;
       });
       return;
     }
     const draw = random.real();
+    if (draw < 0.1) {
+      this.ask({ type: 'timeToLive', lease, withKeys: random.chance(0.7) });
+      return;
+    }
     if (draw < 0.7) {
       const { granted } = this.caller.history.leases;
       const others = Array.from({ length: random.pick([0, 0, 1, 3]) }, () => random.pick(granted));
@@ -149,7 +157,7 @@ export class OrderedClient {
   private useLock(): void {
     const { caller, lease, play, random, token } = this;
     // A client that has lost its lease writes on, as if it did not know.
-    if (token > 0 && random.chance(lease > 0 ? 0.5 : 0.9)) {
+    if (token > 0 && random.chance(lease !== 0 ? 0.5 : 0.9)) {
       const others = random.chance(0.5) ? [] : [`beside ${random.pick(ORDERED_KEYS)}`];
       caller.setUnder({ key: LOCK, token }, others, play.isCalm(), (code) => {
         if (code === Code.LockLost) this.token = 0;
@@ -161,7 +169,7 @@ export class OrderedClient {
       this.ask({ type: 'transact', conditions: [condition], success, failure: [] }, (call) => {
         if (call.answer?.succeeded === false) this.token = 0;
       });
-    } else if (lease > 0) {
+    } else if (lease !== 0) {
       const conditions = [numbered(only(LOCK), Field.Created, Relation.Equal, 0)];
       const success = [{ ...this.put(LOCK), lease }];
       this.ask({ type: 'transact', conditions, success, failure: [] }, ({ answer }) => {
@@ -232,7 +240,7 @@ export class OrderedClient {
     const step = { type: 'add', key, amount: random.pick([1, 1, 0, -3, 100]) } as const;
     if (random.chance(0.5)) return step;
     this.values += 1;
-    const lease = index * ADD_LEASES + this.values;
+    const lease = leaseNumbered(index * ADD_LEASES + this.values);
     return { ...step, ifNew: { lease, ttlMs: random.pick(TTL_MS) } };
   }
 
@@ -257,6 +265,6 @@ export class OrderedClient {
   }
 }
 
-function numbered(range: KeyRange, field: Field, relation: Relation, number: number): Comparison {
+function numbered(range: KeyRange, field: Field, relation: Relation, number: Int64): Comparison {
   return { range, field, relation, number, value: new Uint8Array(0) };
 }

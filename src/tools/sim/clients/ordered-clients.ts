@@ -3,6 +3,7 @@ import type { Prng } from '../../checkers/prng.js';
 import { FIRST_ORDERED, type HistoryLimits, Mode } from '../../../core/view/namespace.js';
 import type { World } from '../world.js';
 import { intrude, INTRUDER_INDEX } from './intruder.js';
+import { LeaseProber } from './lease-prober.js';
 import { LockContender } from './lock-contender.js';
 import { OrderedCaller } from './ordered-caller.js';
 import { ORDERED_KEYS, OrderedClient, type OrderedPlay } from './ordered-client.js';
@@ -56,6 +57,8 @@ export class OrderedClients {
       const own = random.fork(`contender ${index}`);
       this.all.push(new LockContender(this.caller(own), index * LEASES, holders, own, play));
     }
+    const own = random.fork('prober');
+    this.all.push(new LeaseProber(this.caller(own), own, play.isOver));
   }
 
   get idle(): boolean {

@@ -30,7 +30,10 @@ export class OrderedWatcher {
   }
 
   private watch(): void {
-    const { caller, random, range, after } = this;
+    const { caller, random, range } = this;
+    // Skips some revisions, which may not exist yet.
+    if (!this.isOfAll && random.chance(0.1)) this.after += random.whole(1, 10);
+    const { after } = this;
     const { world, history } = caller;
     const { clock } = world;
     const hadAll = this.isOver();
@@ -45,16 +48,30 @@ export class OrderedWatcher {
       if (answer !== null) {
         const watched = { client: caller.name, range, after, previous, answer };
         history.sawChanges(watched, this.isOfAll, clock.now);
-        this.after = answer.revision;
+        this.after = Math.max(after, answer.revision);
         this.silentMs = clock.now;
       }
       if (result?.code === Code.Compacted) {
-        history.checkCompacted(caller.name, after);
-        this.restart();
+        this.onCompacted(result.version);
       } else if (hadAll && this.after >= seen && answer?.changes.length === 0) this.idle = true;
       else if (hadAll && clock.now - this.silentMs > patienceMs) this.giveUp();
       else clock.after(random.between(0, 5), () => this.watch());
     });
+  }
+
+  /** Continues at the compacted revision, or with all keys. */
+  private onCompacted(compacted: Revision): void {
+    const { history, name, world } = this.caller;
+    const start = this.after + 1;
+    history.checkCompacted(name, start);
+    if (compacted <= start) {
+      history.violated('W1', `${name}: a watch from ${start} was refused as before ${compacted}`);
+    }
+    if (this.isOfAll || this.random.chance(0.3)) this.restart();
+    else {
+      this.after = compacted - 1;
+      world.clock.after(1, () => this.watch());
+    }
   }
 
   private giveUp(): void {

@@ -4,6 +4,7 @@ import { ChangeFeed } from '../../../core/ordered/change-feed.js';
 import { Cohort } from '../../../core/watches/cohort.js';
 import { FormerVersions } from '../../../core/ordered/former-versions.js';
 import { HistoryTrimmer } from '../../../core/ordered/history-trimmer.js';
+import { LeaseTimers } from '../../../core/ordered/lease-timers.js';
 import { Leases } from '../../../core/ordered/leases.js';
 import { OrderedSpaces } from '../../../core/ordered/ordered-spaces.js';
 import {
@@ -280,6 +281,21 @@ export const ORDERED: readonly Sabotage[] = [
         const isRecord = rows.length === 0;
         return original(isRecord ? null : operation, space, rows, answer);
       }),
+  },
+  {
+    name: 'revoke-unnumbered',
+    breaks: 'D4: the retry of a revoke that took effect is told that the lease does not exist',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(LeaseTimers.prototype, 'revoke', (original, _, [lease, revoker]) =>
+        original(lease, { ...revoker, client: '' }),
+      ),
+  },
+  {
+    name: 'future-as-progress',
+    breaks: 'W1: a watcher that begins in the future reports that revision as progress',
+    ordered: CLIENTS,
+    install: () => wrap(SpaceRows.prototype, 'atMost', (_, __, [, revision]) => revision),
   },
   {
     name: 'transaction-ignores-lock',

@@ -142,8 +142,12 @@ export enum ResultCode {
   RESULT_CODE_COMPACTED = 17,
   /** RESULT_CODE_LOCK_LOST - The writer's lock is lost, so nothing was written. */
   RESULT_CODE_LOCK_LOST = 18,
-  /** RESULT_CODE_LEASE_ENDED - A write names a lease that has ended, so nothing was written. */
+  /** RESULT_CODE_LEASE_ENDED - A write or a revoke names a lease that has ended or never existed, so nothing was written. */
   RESULT_CODE_LEASE_ENDED = 30,
+  /** RESULT_CODE_LEASE_EXISTS - A grant names a lease that exists. That lease is unchanged. */
+  RESULT_CODE_LEASE_EXISTS = 31,
+  /** RESULT_CODE_FUTURE_REVISION - A read or a compaction names a revision that does not exist yet. `version` is the newest one. */
+  RESULT_CODE_FUTURE_REVISION = 32,
   /** RESULT_CODE_WRONG_CLUSTER - The request metadata `kvs-cluster` names another cluster. Nothing changed. */
   RESULT_CODE_WRONG_CLUSTER = 45,
   /** RESULT_CODE_WRONG_NAMESPACE - The namespace was deleted; a new one with its name has another number. Nothing changed. */
@@ -333,7 +337,7 @@ export interface OperationResult {
    */
   created: number;
   writes: number;
-  lease: number;
+  lease: string;
   /**
    * For a count: the number of records. For a clear or a setr: the existing keys that it deleted.
    * For a scan of a snapshot: see OPERATION_KIND_SCAN.
@@ -1571,7 +1575,7 @@ function createBaseOperationResult(): OperationResult {
     ordered: undefined,
     created: 0,
     writes: 0,
-    lease: 0,
+    lease: "0",
     count: 0,
     log: 0,
     ballot: 0,
@@ -1633,8 +1637,8 @@ export const OperationResult: MessageFns<OperationResult> = {
     if (message.writes !== 0) {
       writer.uint32(136).uint64(message.writes);
     }
-    if (message.lease !== 0) {
-      writer.uint32(144).uint64(message.lease);
+    if (message.lease !== "0") {
+      writer.uint32(144).int64(message.lease);
     }
     if (message.count !== 0) {
       writer.uint32(152).uint64(message.count);
@@ -1808,7 +1812,7 @@ export const OperationResult: MessageFns<OperationResult> = {
               break;
             }
 
-            message.lease = longToNumber(reader.uint64());
+            message.lease = reader.int64().toString();
             continue;
           }
           case 19: {
@@ -1889,7 +1893,7 @@ export const OperationResult: MessageFns<OperationResult> = {
       : undefined;
     message.created = object.created ?? 0;
     message.writes = object.writes ?? 0;
-    message.lease = object.lease ?? 0;
+    message.lease = object.lease ?? "0";
     message.count = object.count ?? 0;
     message.log = object.log ?? 0;
     message.ballot = object.ballot ?? 0;

@@ -46,7 +46,7 @@ export interface KeyVersion {
   /** Number of writes since the key was created. */
   writes: number;
   /** Lease that the key is attached to; 0: none. */
-  lease: number;
+  lease: string;
 }
 
 /**
@@ -57,7 +57,7 @@ export interface Comparison {
   range: KeyRange | undefined;
   field: ComparedField;
   relation: Relation;
-  number: number;
+  number: string;
   /** For COMPARED_FIELD_VALUE. */
   value: Buffer;
 }
@@ -66,7 +66,7 @@ export interface OrderedPut {
   key: Buffer;
   value: Buffer;
   /** The key is deleted when this lease ends; 0: none. */
-  lease: number;
+  lease: string;
   /** If not 0, the step grants the lease with this time to live. */
   ttlMs: number;
 }
@@ -139,7 +139,13 @@ export interface OrderedTransaction {
  * one.
  */
 export interface OrderedWatch {
-  range: KeyRange | undefined;
+  range:
+    | KeyRange
+    | undefined;
+  /**
+   * At least the compacted revision minus 1. If it is in the future, the revision of an empty
+   * answer may be lower.
+   */
   after: number;
   waitMs: number;
   /** The answer also has the versions that each transaction replaced. */
@@ -168,21 +174,33 @@ export interface HashedWatch {
 }
 
 export interface LeaseGrant {
-  /** Chosen by the client. A lease from 2^52 on also ends when its last key leaves it. */
-  lease: number;
+  /**
+   * Chosen by the client: any number but 0. A lease that a step grants also ends when its last key
+   * leaves it.
+   */
+  lease: string;
   ttlMs: number;
 }
 
 /** Restarts the time to live of leases. */
 export interface LeaseRenewal {
-  leases: number[];
+  leases: string[];
+}
+
+/** Returns the state of a lease, without renewing it. */
+export interface LeaseInspection {
+  lease: string;
+  /** The answer lists the keys of the lease. Needs the permission to read all of them. */
+  withKeys: boolean;
 }
 
 export interface RestoredLease {
-  lease: number;
+  lease: string;
   ttlMs: number;
   /** The user that the lease was granted to. */
   owner: string;
+  /** A step has granted the lease, so it ends when its last key leaves it. */
+  endsWithKeys: boolean;
 }
 
 /**
@@ -198,7 +216,7 @@ export interface OrderedRestore {
   oldest: number;
   /** Keys at that revision. */
   keys: KeyVersion[];
-  /** Later transactions, without gaps. */
+  /** Later transactions, without gaps. If that of `oldest` comes first, a watch can start at it. */
   changes: OrderedChange[];
   /** Leases that no part names end when the namespace is opened. */
   leases: RestoredLease[];
@@ -211,21 +229,24 @@ export interface OrderedRequest {
     | { $case: "read"; value: OrderedRead }
     | { $case: "transact"; value: OrderedTransaction }
     | { $case: "changes"; value: OrderedWatch }
-    | { $case: "grant"; value: LeaseGrant }
+    | //
+    /** Refused with LEASE_EXISTS if the id is in use. Changes no revision. */
+    { $case: "grant"; value: LeaseGrant }
     | { $case: "renew"; value: LeaseRenewal }
     | //
-    /** Ends a lease now. */
-    { $case: "revoke"; value: number }
+    /** Ends a lease now. Refused with LEASE_ENDED if it does not exist. */
+    { $case: "revoke"; value: string }
     | //
-    /** Drops the history before a revision. */
+    /**
+     * Drops the history before a revision. Refused with COMPACTED unless that drops more than
+     * before, and with FUTURE_REVISION beyond the newest one.
+     */
     { $case: "compact"; value: number }
     | //
-    /** Lists the leases with higher numbers than this one. */
-    { $case: "leases"; value: number }
+    /** Lists the leases after this one, in the order of their ids as unsigned numbers. */
+    { $case: "leases"; value: string }
     | { $case: "follow"; value: HashedWatch }
-    | //
-    /** Returns the state of this lease, without renewing it. */
-    { $case: "timeToLive"; value: number }
+    | { $case: "timeToLive"; value: LeaseInspection }
     | { $case: "restore"; value: OrderedRestore }
     | undefined;
 }
@@ -241,18 +262,21 @@ export interface OrderedChange {
   versions: KeyVersion[];
   /**
    * Replaced versions of the keys that existed, if the request has `previous`. A version that is
-   * marked as deleted was too large for the answer: read it at the previous revision.
+   * marked as deleted was too large for the answer, or is compacted: read it at the previous
+   * revision.
    */
   previous: KeyVersion[];
 }
 
 export interface LeaseStatus {
-  lease: number;
+  lease: string;
   /** Time to live; 0: the lease has ended. */
   ttlMs: number;
   /** Only for `leases` and `time_to_live`: the time that is left, and the number of keys that the lease holds. */
   remainingMs: number;
   keys: number;
+  /** Only for `with_keys`: these keys, in order. */
+  held: Buffer[];
 }
 
 export interface OrderedAnswer {
@@ -340,7 +364,15 @@ export const KeyRange: MessageFns<KeyRange> = {
 };
 
 function createBaseKeyVersion(): KeyVersion {
-  return { key: Buffer.alloc(0), value: Buffer.alloc(0), deleted: false, created: 0, modified: 0, writes: 0, lease: 0 };
+  return {
+    key: Buffer.alloc(0),
+    value: Buffer.alloc(0),
+    deleted: false,
+    created: 0,
+    modified: 0,
+    writes: 0,
+    lease: "0",
+  };
 }
 
 export const KeyVersion: MessageFns<KeyVersion> = {
@@ -363,8 +395,8 @@ export const KeyVersion: MessageFns<KeyVersion> = {
     if (message.writes !== 0) {
       writer.uint32(48).uint64(message.writes);
     }
-    if (message.lease !== 0) {
-      writer.uint32(56).uint64(message.lease);
+    if (message.lease !== "0") {
+      writer.uint32(56).int64(message.lease);
     }
     return writer;
   },
@@ -435,7 +467,7 @@ export const KeyVersion: MessageFns<KeyVersion> = {
               break;
             }
 
-            message.lease = longToNumber(reader.uint64());
+            message.lease = reader.int64().toString();
             continue;
           }
         }
@@ -461,13 +493,13 @@ export const KeyVersion: MessageFns<KeyVersion> = {
     message.created = object.created ?? 0;
     message.modified = object.modified ?? 0;
     message.writes = object.writes ?? 0;
-    message.lease = object.lease ?? 0;
+    message.lease = object.lease ?? "0";
     return message;
   },
 };
 
 function createBaseComparison(): Comparison {
-  return { range: undefined, field: 0, relation: 0, number: 0, value: Buffer.alloc(0) };
+  return { range: undefined, field: 0, relation: 0, number: "0", value: Buffer.alloc(0) };
 }
 
 export const Comparison: MessageFns<Comparison> = {
@@ -481,8 +513,8 @@ export const Comparison: MessageFns<Comparison> = {
     if (message.relation !== 0) {
       writer.uint32(24).int32(message.relation);
     }
-    if (message.number !== 0) {
-      writer.uint32(32).uint64(message.number);
+    if (message.number !== "0") {
+      writer.uint32(32).int64(message.number);
     }
     if (message.value.length !== 0) {
       writer.uint32(42).bytes(message.value);
@@ -532,7 +564,7 @@ export const Comparison: MessageFns<Comparison> = {
               break;
             }
 
-            message.number = longToNumber(reader.uint64());
+            message.number = reader.int64().toString();
             continue;
           }
           case 5: {
@@ -565,14 +597,14 @@ export const Comparison: MessageFns<Comparison> = {
       : undefined;
     message.field = object.field ?? 0;
     message.relation = object.relation ?? 0;
-    message.number = object.number ?? 0;
+    message.number = object.number ?? "0";
     message.value = object.value ?? Buffer.alloc(0);
     return message;
   },
 };
 
 function createBaseOrderedPut(): OrderedPut {
-  return { key: Buffer.alloc(0), value: Buffer.alloc(0), lease: 0, ttlMs: 0 };
+  return { key: Buffer.alloc(0), value: Buffer.alloc(0), lease: "0", ttlMs: 0 };
 }
 
 export const OrderedPut: MessageFns<OrderedPut> = {
@@ -583,8 +615,8 @@ export const OrderedPut: MessageFns<OrderedPut> = {
     if (message.value.length !== 0) {
       writer.uint32(18).bytes(message.value);
     }
-    if (message.lease !== 0) {
-      writer.uint32(24).uint64(message.lease);
+    if (message.lease !== "0") {
+      writer.uint32(24).int64(message.lease);
     }
     if (message.ttlMs !== 0) {
       writer.uint32(32).uint64(message.ttlMs);
@@ -626,7 +658,7 @@ export const OrderedPut: MessageFns<OrderedPut> = {
               break;
             }
 
-            message.lease = longToNumber(reader.uint64());
+            message.lease = reader.int64().toString();
             continue;
           }
           case 4: {
@@ -656,7 +688,7 @@ export const OrderedPut: MessageFns<OrderedPut> = {
     const message = createBaseOrderedPut();
     message.key = object.key ?? Buffer.alloc(0);
     message.value = object.value ?? Buffer.alloc(0);
-    message.lease = object.lease ?? 0;
+    message.lease = object.lease ?? "0";
     message.ttlMs = object.ttlMs ?? 0;
     return message;
   },
@@ -1461,13 +1493,13 @@ export const HashedWatch: MessageFns<HashedWatch> = {
 };
 
 function createBaseLeaseGrant(): LeaseGrant {
-  return { lease: 0, ttlMs: 0 };
+  return { lease: "0", ttlMs: 0 };
 }
 
 export const LeaseGrant: MessageFns<LeaseGrant> = {
   encode(message: LeaseGrant, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.lease !== 0) {
-      writer.uint32(8).uint64(message.lease);
+    if (message.lease !== "0") {
+      writer.uint32(8).int64(message.lease);
     }
     if (message.ttlMs !== 0) {
       writer.uint32(16).uint64(message.ttlMs);
@@ -1493,7 +1525,7 @@ export const LeaseGrant: MessageFns<LeaseGrant> = {
               break;
             }
 
-            message.lease = longToNumber(reader.uint64());
+            message.lease = reader.int64().toString();
             continue;
           }
           case 2: {
@@ -1521,7 +1553,7 @@ export const LeaseGrant: MessageFns<LeaseGrant> = {
   },
   fromPartial(object: DeepPartial<LeaseGrant>): LeaseGrant {
     const message = createBaseLeaseGrant();
-    message.lease = object.lease ?? 0;
+    message.lease = object.lease ?? "0";
     message.ttlMs = object.ttlMs ?? 0;
     return message;
   },
@@ -1533,12 +1565,8 @@ function createBaseLeaseRenewal(): LeaseRenewal {
 
 export const LeaseRenewal: MessageFns<LeaseRenewal> = {
   encode(message: LeaseRenewal, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.leases.length !== 0) {
-      writer.uint32(10).fork();
-      for (const v of message.leases) {
-        writer.uint64(v);
-      }
-      writer.join();
+    for (const v of message.leases) {
+      writer.uint32(8).int64(v!);
     }
     return writer;
   },
@@ -1558,7 +1586,7 @@ export const LeaseRenewal: MessageFns<LeaseRenewal> = {
         switch (tag >>> 3) {
           case 1: {
             if (tag === 8) {
-              message.leases.push(longToNumber(reader.uint64()));
+              message.leases.push(reader.int64().toString());
 
               continue;
             }
@@ -1566,7 +1594,7 @@ export const LeaseRenewal: MessageFns<LeaseRenewal> = {
             if (tag === 10) {
               const end2 = reader.uint32() + reader.pos;
               while (reader.pos < end2) {
-                message.leases.push(longToNumber(reader.uint64()));
+                message.leases.push(reader.int64().toString());
               }
 
               continue;
@@ -1596,20 +1624,90 @@ export const LeaseRenewal: MessageFns<LeaseRenewal> = {
   },
 };
 
+function createBaseLeaseInspection(): LeaseInspection {
+  return { lease: "0", withKeys: false };
+}
+
+export const LeaseInspection: MessageFns<LeaseInspection> = {
+  encode(message: LeaseInspection, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.lease !== "0") {
+      writer.uint32(8).int64(message.lease);
+    }
+    if (message.withKeys !== false) {
+      writer.uint32(16).bool(message.withKeys);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): LeaseInspection {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLeaseInspection();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.lease = reader.int64().toString();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.withKeys = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<LeaseInspection>): LeaseInspection {
+    return LeaseInspection.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<LeaseInspection>): LeaseInspection {
+    const message = createBaseLeaseInspection();
+    message.lease = object.lease ?? "0";
+    message.withKeys = object.withKeys ?? false;
+    return message;
+  },
+};
+
 function createBaseRestoredLease(): RestoredLease {
-  return { lease: 0, ttlMs: 0, owner: "" };
+  return { lease: "0", ttlMs: 0, owner: "", endsWithKeys: false };
 }
 
 export const RestoredLease: MessageFns<RestoredLease> = {
   encode(message: RestoredLease, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.lease !== 0) {
-      writer.uint32(8).uint64(message.lease);
+    if (message.lease !== "0") {
+      writer.uint32(8).int64(message.lease);
     }
     if (message.ttlMs !== 0) {
       writer.uint32(16).uint64(message.ttlMs);
     }
     if (message.owner !== "") {
       writer.uint32(26).string(message.owner);
+    }
+    if (message.endsWithKeys !== false) {
+      writer.uint32(32).bool(message.endsWithKeys);
     }
     return writer;
   },
@@ -1632,7 +1730,7 @@ export const RestoredLease: MessageFns<RestoredLease> = {
               break;
             }
 
-            message.lease = longToNumber(reader.uint64());
+            message.lease = reader.int64().toString();
             continue;
           }
           case 2: {
@@ -1649,6 +1747,14 @@ export const RestoredLease: MessageFns<RestoredLease> = {
             }
 
             message.owner = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.endsWithKeys = reader.bool();
             continue;
           }
         }
@@ -1668,9 +1774,10 @@ export const RestoredLease: MessageFns<RestoredLease> = {
   },
   fromPartial(object: DeepPartial<RestoredLease>): RestoredLease {
     const message = createBaseRestoredLease();
-    message.lease = object.lease ?? 0;
+    message.lease = object.lease ?? "0";
     message.ttlMs = object.ttlMs ?? 0;
     message.owner = object.owner ?? "";
+    message.endsWithKeys = object.endsWithKeys ?? false;
     return message;
   },
 };
@@ -1813,19 +1920,19 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
         LeaseRenewal.encode(message.request.value, writer.uint32(42).fork()).join();
         break;
       case "revoke":
-        writer.uint32(48).uint64(message.request.value);
+        writer.uint32(48).int64(message.request.value);
         break;
       case "compact":
         writer.uint32(56).uint64(message.request.value);
         break;
       case "leases":
-        writer.uint32(64).uint64(message.request.value);
+        writer.uint32(64).int64(message.request.value);
         break;
       case "follow":
         HashedWatch.encode(message.request.value, writer.uint32(74).fork()).join();
         break;
       case "timeToLive":
-        writer.uint32(80).uint64(message.request.value);
+        LeaseInspection.encode(message.request.value, writer.uint32(82).fork()).join();
         break;
       case "restore":
         OrderedRestore.encode(message.request.value, writer.uint32(90).fork()).join();
@@ -1892,7 +1999,7 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
               break;
             }
 
-            message.request = { $case: "revoke", value: longToNumber(reader.uint64()) };
+            message.request = { $case: "revoke", value: reader.int64().toString() };
             continue;
           }
           case 7: {
@@ -1908,7 +2015,7 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
               break;
             }
 
-            message.request = { $case: "leases", value: longToNumber(reader.uint64()) };
+            message.request = { $case: "leases", value: reader.int64().toString() };
             continue;
           }
           case 9: {
@@ -1920,11 +2027,11 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
             continue;
           }
           case 10: {
-            if (tag !== 80) {
+            if (tag !== 82) {
               break;
             }
 
-            message.request = { $case: "timeToLive", value: longToNumber(reader.uint64()) };
+            message.request = { $case: "timeToLive", value: LeaseInspection.decode(reader, reader.uint32()) };
             continue;
           }
           case 11: {
@@ -2009,7 +2116,7 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
       }
       case "timeToLive": {
         if (object.request?.value !== undefined && object.request?.value !== null) {
-          message.request = { $case: "timeToLive", value: object.request.value };
+          message.request = { $case: "timeToLive", value: LeaseInspection.fromPartial(object.request.value) };
         }
         break;
       }
@@ -2171,13 +2278,13 @@ export const OrderedChange: MessageFns<OrderedChange> = {
 };
 
 function createBaseLeaseStatus(): LeaseStatus {
-  return { lease: 0, ttlMs: 0, remainingMs: 0, keys: 0 };
+  return { lease: "0", ttlMs: 0, remainingMs: 0, keys: 0, held: [] };
 }
 
 export const LeaseStatus: MessageFns<LeaseStatus> = {
   encode(message: LeaseStatus, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.lease !== 0) {
-      writer.uint32(8).uint64(message.lease);
+    if (message.lease !== "0") {
+      writer.uint32(8).int64(message.lease);
     }
     if (message.ttlMs !== 0) {
       writer.uint32(16).uint64(message.ttlMs);
@@ -2187,6 +2294,9 @@ export const LeaseStatus: MessageFns<LeaseStatus> = {
     }
     if (message.keys !== 0) {
       writer.uint32(32).uint64(message.keys);
+    }
+    for (const v of message.held) {
+      writer.uint32(42).bytes(v!);
     }
     return writer;
   },
@@ -2209,7 +2319,7 @@ export const LeaseStatus: MessageFns<LeaseStatus> = {
               break;
             }
 
-            message.lease = longToNumber(reader.uint64());
+            message.lease = reader.int64().toString();
             continue;
           }
           case 2: {
@@ -2236,6 +2346,14 @@ export const LeaseStatus: MessageFns<LeaseStatus> = {
             message.keys = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.held.push(Buffer.from(reader.bytes()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2253,10 +2371,11 @@ export const LeaseStatus: MessageFns<LeaseStatus> = {
   },
   fromPartial(object: DeepPartial<LeaseStatus>): LeaseStatus {
     const message = createBaseLeaseStatus();
-    message.lease = object.lease ?? 0;
+    message.lease = object.lease ?? "0";
     message.ttlMs = object.ttlMs ?? 0;
     message.remainingMs = object.remainingMs ?? 0;
     message.keys = object.keys ?? 0;
+    message.held = object.held?.map((e) => e) || [];
     return message;
   },
 };
