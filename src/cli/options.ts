@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
@@ -6,6 +5,7 @@ import { Command, CommanderError, InvalidArgumentError, Option } from 'commander
 import { parseInt64 } from '../core/common/int64.js';
 import type { LeaseId } from '../core/common/ordered.js';
 import { MOST_SLOW_AFTER_MS } from '../core/view/slow-members.js';
+import { packageVersion } from '../runtime/version.js';
 
 import { CommandError, type Failure } from './exit-code.js';
 
@@ -198,9 +198,4 @@ function parsed(option: Option, file: string, value: unknown): unknown {
     const { message } = error as Error;
     throw CommandError.usage(`${file}: "${option.name()}": ${message}`, 'correct it');
   }
-}
-
-function packageVersion(): string {
-  const manifest = readFileSync(new URL('../../package.json', import.meta.url), 'utf8');
-  return (JSON.parse(manifest) as { version: string }).version;
 }

@@ -14,6 +14,7 @@ import type { Probe } from '../core/election/succession.js';
 import { type FailureDomains, NO_LOCATION } from '../core/view/failure-domains.js';
 import type { View, ViewDelta } from '../core/view/view.js';
 import type { LeaderReply, ViewLeader } from '../core/view-leader/view-leader.js';
+import { Histogram } from '../runtime/histogram.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
 import type { Credentials } from '../transport/security/credentials.js';
@@ -44,6 +45,8 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   driver: LeaderDriver | null = null;
   /** The error of the last call to the store that failed. */
   failure: KvsError | null = null;
+  readonly loopDelay = new Histogram();
+  readonly storeCalls = new Histogram();
   private readonly prober: StandbyProber;
   private readonly ticker: NodeJS.Timeout;
   private readonly calls = new Set<AbortController>();
@@ -66,7 +69,13 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   ) {
     this.election = new Election(settings, this);
     this.prober = new StandbyProber({ ...settings.self, ...settings.location }, credentials);
-    this.ticker = setInterval(() => this.tick(), TICK_MS);
+    let dueMs = performance.now() + TICK_MS;
+    this.ticker = setInterval(() => {
+      const now = performance.now();
+      this.loopDelay.observe(Math.max(0, now - dueMs));
+      dueMs = now + TICK_MS;
+      this.tick();
+    }, TICK_MS);
     this.election.tick(performance.now(), Date.now());
   }
 
@@ -212,12 +221,14 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     const abort = new AbortController();
     const timer = setTimeout(() => abort.abort(), CALL_MS);
     this.calls.add(abort);
+    const beganMs = performance.now();
     const handle = await start(abort.signal).catch((error: unknown) => () => {
       // Stores reject with a `KvsError` if a later call may succeed.
       if (!(error instanceof KvsError)) throw error;
       this.failure = error;
       this.election.onFailed(call, `${error.message}; ${error.hint}`, !error.retryable);
     });
+    this.storeCalls.observe(performance.now() - beganMs);
     clearTimeout(timer);
     this.calls.delete(abort);
     if (this.isStopped) return;

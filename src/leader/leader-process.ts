@@ -2,11 +2,9 @@ import { randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import { performance } from 'node:perf_hooks';
 
-import type { Gauge } from 'prom-client';
-
 import { Shares } from '../core/common/shares.js';
 import type { FailureDomains } from '../core/view/failure-domains.js';
-import { MemberState, type View } from '../core/view/view.js';
+import type { View } from '../core/view/view.js';
 import { ViewLeader } from '../core/view-leader/view-leader.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
@@ -18,8 +16,6 @@ import type { Logger } from '../runtime/logger.js';
 import { Listener } from '../transport/listener.js';
 import { type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import {
-  CERTIFICATE_METRIC,
-  firstEndSeconds,
   type Guard,
   type GuardOptions,
   guardOf,
@@ -31,6 +27,7 @@ import { audited } from './audited-service.js';
 import { LeaderDriver } from './driver.js';
 import { ElectionDriver } from './election-driver.js';
 import { type FoundingOptions, ignoredOptions, parametersOf } from './founding.js';
+import { LeaderMetrics } from './metrics.js';
 import { RecoveryGate } from './recovery-gate.js';
 import { roleLines, type Roles, standbyWarnings } from './roles.js';
 import { LEADER_SERVICE, leaderService } from './service.js';
@@ -134,6 +131,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       foundingDelayMs: standalone === undefined ? foundingDelayMs(options.listen) : 0,
     };
     const watches = new Shares(VIEW_WATCHES);
+    const metrics = new LeaderMetrics({ gate, listener, guard, disk, shares: [watches] });
     const hasRoom = (): boolean => room !== 'none';
     const begin = (view: View | null, isTakeover: boolean): LeaderDriver => {
       logBegin(options, store.name, view);
@@ -142,6 +140,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       const driver = new LeaderDriver(machine, gate.elected!, hasRoom, guard);
       driver.reportUsages(() => [...listener.usages(), ...watches.nearlyFull()]);
       driver.outerWarnings = () => standbyWarnings(roles.list());
+      metrics.follow(driver);
       return driver;
     };
     const started = deferred<Error | null>();
@@ -160,7 +159,6 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const recorded =
       audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
     listener.addService(LEADER_SERVICE, recorded);
-    let metrics: ReturnType<typeof metricsOf> | undefined;
     const http = new HttpListener(guard, {
       readiness: () => ({
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
@@ -169,7 +167,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
           ...(gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : []),
         ],
       }),
-      metrics: async () => (await (metrics ??= metricsOf(gate, guard)))(),
+      metrics: async () => metrics.text(),
     });
     const stopped = async (error: unknown): Promise<never> => {
       listener.cut();
@@ -240,46 +238,4 @@ function logBegin(options: ViewLeaderOptions, store: string, view: View | null):
   log.info(`cluster ${view.clusterId} resumes from epoch ${view.epoch} in ${store}`);
   if (options.recover) log.info({ epoch: view.epoch }, view.reason);
   for (const what of ignoredOptions(given, options, view.parameters)) log.warn(what);
-}
-
-/** The metrics library is loaded on the first request, so that the process starts sooner. */
-async function metricsOf(gate: RecoveryGate, guard: Guard): Promise<() => Promise<string>> {
-  const { Gauge: GaugeOf, Registry } = await import('prom-client');
-  const registry = new Registry();
-  const registers = [registry];
-  const gauge = (name: string, help: string): Gauge => new GaugeOf({ name, help, registers });
-  const epoch = gauge('kvs_epoch', 'Number of the current view');
-  const ready = gauge('kvs_ready', '1 when /readyz answers 200');
-  const active = gauge('kvs_leader_active', '1 for the active view leader, 0 for a standby');
-  const up = gauge('kvs_servers_up', 'Servers that are up');
-  const down = gauge('kvs_servers_down', 'Servers that are silent or cannot be reached');
-  const records = gauge('kvs_records', 'Distinct records');
-  const short = gauge('kvs_buckets_under_replicated', 'Buckets with fewer replicas than wanted');
-  const closed = gauge('kvs_buckets_unavailable', 'Buckets without a replica that serves them');
-  const warnings = gauge('kvs_warnings', 'Warnings of kvs-client status');
-  const ends = gauge(...CERTIFICATE_METRIC);
-  return () => {
-    const status = gate.driver?.status();
-    ready.set(gate.obstacle === '' ? 1 : 0);
-    ends.set(firstEndSeconds(guard));
-    active.set(gate.elected?.election.isActive === true ? 1 : 0);
-    if (status === undefined) {
-      // The figures of a former term must not stay.
-      for (const one of [up, down, records, short, closed, warnings]) one.set(0);
-      epoch.set(gate.view.epoch);
-      return registry.metrics();
-    }
-    const present = status.members.filter(({ member }) => member.state !== MemberState.Replaced);
-    const live = present.filter(({ member, isSilent, isUnreachable }) => {
-      return member.state === MemberState.Up && !isSilent && !isUnreachable;
-    });
-    epoch.set(status.epoch);
-    up.set(live.length);
-    down.set(present.length - live.length);
-    records.set(status.records);
-    short.set(status.underReplicated);
-    closed.set(status.unavailable);
-    warnings.set(status.warnings.length);
-    return registry.metrics();
-  };
 }

@@ -14,7 +14,7 @@ export function connectionLimit(): number {
 }
 
 /** Returns the number of file descriptors that this process may have open. */
-function descriptorLimit(): number {
+export function descriptorLimit(): number {
   try {
     const limits = readFileSync('/proc/self/limits', 'utf8');
     const soft = /^Max open files +(\d+|unlimited)/m.exec(limits)?.[1];

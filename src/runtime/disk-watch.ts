@@ -11,6 +11,8 @@ export type RoomLevel = 'enough' | 'scarce' | 'none';
 
 /** Checks periodically how much room is left on the disk of a directory. */
 export class DiskWatch {
+  /** The file system at the last look; null before the first. */
+  space: { readonly freeBytes: number; readonly sizeBytes: number } | null = null;
   private readonly ticker: NodeJS.Timeout;
   private room: RoomLevel = 'enough';
   private looking = false;
@@ -18,7 +20,7 @@ export class DiskWatch {
   /** The level is `none` when less than `minFreeBytes` are free. */
   constructor(
     private readonly directory: string,
-    private readonly minFreeBytes: number,
+    readonly minFreeBytes: number,
     private readonly onChange: (room: RoomLevel, freeBytes: number) => void,
   ) {
     this.ticker = setInterval(() => void this.look(), LOOK_MS).unref();
@@ -33,8 +35,9 @@ export class DiskWatch {
     if (this.looking) return;
     this.looking = true;
     try {
-      const { bavail, bsize } = await statfs(this.directory);
+      const { bavail, blocks, bsize } = await statfs(this.directory);
       const freeBytes = bavail * bsize;
+      this.space = { freeBytes, sizeBytes: blocks * bsize };
       const { room } = this;
       this.room = this.roomWith(freeBytes);
       if (this.room !== room) this.onChange(this.room, freeBytes);

@@ -72,6 +72,10 @@ export class AuditedOperations implements OperationSink {
     }
   }
 
+  onRefused(operation: Operation | null, code: Code): void {
+    this.inbound.onRefused(operation, code);
+  }
+
   record(operation: Operation, result: Result): void {
     const { code, version, detail } = result;
     const { kind, ordered } = operation;

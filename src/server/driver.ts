@@ -21,6 +21,10 @@ import type { ScanPage } from '../storage/engine/scan.js';
 import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
 import type { RoomLevel } from '../runtime/disk-watch.js';
+import type { Logger } from '../runtime/logger.js';
+import { Monitor } from './metrics/monitor.js';
+import type { RequestCounts } from './metrics/request-counts.js';
+import { ServedRequest } from './metrics/request.js';
 import { ProcessorLoad } from './processor-load.js';
 
 /** Interval of ticks while data moves. Late ticks show that the move must slow down. */
@@ -53,12 +57,15 @@ export interface Network {
   forward(to: Ordinal, operation: Operation, done: (result: Result | null) => void): void;
 }
 
-/** Destination of the answer to a request. */
-class Pending {
-  constructor(
-    readonly answers: Answers,
-    readonly id: number,
-  ) {}
+/** Where a driver reports to. */
+export interface DriverReports {
+  /** The process cannot continue. */
+  readonly fatal: (error: Error) => void;
+  /** Reports an alarm to the operator. */
+  readonly alarm: (alarm: Alarm) => void;
+  readonly deleted: Outbox['deleted'];
+  readonly counts: RequestCounts;
+  readonly log: Logger;
 }
 
 /** Operations that arrived together. `at`: index of the next one to process. */
@@ -66,6 +73,8 @@ interface Arrived {
   readonly operations: readonly Operation[];
   readonly ids: readonly number[];
   readonly answers: Answers;
+  readonly arrivedMs: number;
+  readonly isCounted: boolean;
   at: number;
 }
 
@@ -89,7 +98,15 @@ export function monotonicMs(): number {
  */
 export class Driver implements Outbox {
   readonly machine: StorageServer;
-  private readonly requests = new WindowMap<Pending>();
+  readonly monitor: Monitor;
+  readonly alarm: DriverReports['alarm'];
+  readonly deleted: Outbox['deleted'];
+  private readonly fatal: DriverReports['fatal'];
+  private readonly requests = new WindowMap<ServedRequest>();
+  /** The requests that the present input has answered, as a linked list. */
+  private answered: ServedRequest | null = null;
+  /** The server that the present input is from; this one for a flush; otherwise 0. */
+  private source: Ordinal = 0;
   private nextRequest = 1;
   /** Operations that are not processed yet, by stream and in order. */
   private readonly arrived = new Map<object, Arrived[]>();
@@ -113,14 +130,16 @@ export class Driver implements Outbox {
     recovered: Recovered,
     private readonly storage: Storage,
     private readonly network: Network,
-    private readonly fatal: (error: Error) => void,
-    /** Reports an alarm to the operator. */
-    readonly alarm: (alarm: Alarm) => void,
-    readonly deleted: Outbox['deleted'] = () => undefined,
+    reports: DriverReports,
   ) {
     const now = monotonicMs();
     const { store } = storage;
     this.machine = new StorageServer(identity, settings, store, recovered, now, Date.now() - now);
+    this.fatal = reports.fatal;
+    this.alarm = reports.alarm;
+    this.deleted = reports.deleted;
+    this.monitor = new Monitor(this.machine, this.requests, reports.counts, reports.log);
+    storage.observeFlushes((ms, hasBlocked) => this.monitor.onFlush(ms, hasBlocked));
   }
 
   start(): void {
@@ -159,6 +178,7 @@ export class Driver implements Outbox {
   /** Handles messages of one peer. */
   receive(from: Ordinal, messages: readonly PeerMessage[]): void {
     this.run((now) => {
+      this.source = from;
       for (const message of messages) this.machine.peer(from, message, now, this);
     });
   }
@@ -173,15 +193,19 @@ export class Driver implements Outbox {
     this.run((now) => this.machine.peer(0, update, now, this));
   }
 
-  /** Handles operations that arrived together. Each is answered once, maybe before it returns. */
-  submit(operations: readonly Operation[], ids: readonly number[], answers: Answers): void {
+  /**
+   * Handles operations that arrived together. Each is answered once, maybe before it returns.
+   * `isCounted`: see `Inbound.submit`.
+   */
+  submit(operations: readonly Operation[], ids: readonly number[], answers: Answers, isCounted = true): void {
+    const arrivedMs = monotonicMs();
     // Most writes do not read a record first, but those of ordered namespaces do.
     if (operations.length > 1 && (isRead(operations[0]!.kind) || isOrdered(operations[0]!.key))) {
       this.storage.store.prefetch(operations);
     }
     const isFirst = this.arrived.size === 0;
     const from = answers.from ?? this;
-    const made = { operations, ids, answers, at: 0 };
+    const made = { operations, ids, answers, arrivedMs, isCounted, at: 0 };
     const before = this.arrived.get(from);
     if (before === undefined) this.arrived.set(from, [made]);
     else before.push(made);
@@ -200,12 +224,16 @@ export class Driver implements Outbox {
       let toLook = STEPS;
       for (const [from, batches] of this.arrived) {
         for (let next = batches[0]; next !== undefined; next = batches[0]) {
-          const { operations, ids, answers } = next;
+          const { operations, ids, answers, arrivedMs } = next;
           while (next.at < operations.length) {
             const index = next.at++;
             const request = this.nextRequest++;
-            this.requests.set(request, new Pending(answers, ids[index]!));
-            this.machine.submit(request, operations[index]!, now, this);
+            const operation = operations[index]!;
+            const isCounted = next.isCounted && operation.hops === 0;
+            const served = new ServedRequest(operation, answers, ids[index]!, arrivedMs, isCounted);
+            this.requests.set(request, served);
+            if (operation.ordered !== null) this.monitor.watches.onRequest(operation, now);
+            this.machine.submit(request, operation, now, this);
             toLook -= 1;
             if (toLook > 0) continue;
             toLook = STEPS;
@@ -260,6 +288,7 @@ export class Driver implements Outbox {
     if (this.stopped) return;
     this.run((now) => {
       const { to, messages } = held;
+      this.source = this.machine.self;
       for (let index = 0; index < to.length; index += 1)
         this.say(to[index]!, messages[index]!, now);
     });
@@ -289,14 +318,19 @@ export class Driver implements Outbox {
   }
 
   answer(request: number, result: Result): void {
-    const pending = this.requests.get(request);
-    if (pending === undefined) return;
+    const served = this.requests.get(request);
+    if (served === undefined) return;
     this.requests.delete(request);
-    pending.answers.answer(pending.id, result);
+    served.code = result.code;
+    served.next = this.answered;
+    this.answered = served;
+    served.answers.answer(served.id, result);
   }
 
   forward(to: Ordinal, request: number, operation: Operation): void {
     const deadlineMs = monotonicMs() + operation.timeoutMs;
+    const served = this.requests.get(request);
+    if (served !== undefined) served.forwardedTo = to;
     this.network.forward(to, operation, (result) => {
       if (result === null) this.routeAgain(request, operation, deadlineMs);
       else this.run((now) => this.machine.onForwarded(request, result, now, this));
@@ -376,7 +410,12 @@ export class Driver implements Outbox {
       this.machine.readWall(Date.now(), monotonicMs());
       for (let next = this.later.shift(); next !== undefined; next = this.later.shift()) {
         inputs += 1;
+        this.source = 0;
         next(monotonicMs());
+        const { answered } = this;
+        if (answered === null) continue;
+        this.answered = null;
+        this.monitor.onAnswered(answered, monotonicMs(), this.source);
       }
     } catch (error) {
       this.stopped = true;
@@ -418,13 +457,13 @@ export class Driver implements Outbox {
   private tickSoon(): void {
     const { phase } = this.machine.view.change;
     const isMoving = phase === ChangePhase.Prime || phase === ChangePhase.Move;
-    this.ticker = setTimeout(
-      () => {
-        this.tick();
-        if (!this.stopped) this.tickSoon();
-      },
-      isMoving ? TICK_MS : REST_TICK_MS,
-    );
+    const intervalMs = isMoving ? TICK_MS : REST_TICK_MS;
+    this.monitor.expectTick(monotonicMs(), intervalMs);
+    this.ticker = setTimeout(() => {
+      this.monitor.tick(monotonicMs(), this.nextRequest);
+      this.tick();
+      if (!this.stopped) this.tickSoon();
+    }, intervalMs);
   }
 
   private tick(): void {
@@ -463,9 +502,11 @@ export class Driver implements Outbox {
   /** Routes an operation again after its link broke. Its number prevents a second effect. */
   private routeAgain(request: number, operation: Operation, deadlineMs: number): void {
     // Requests below 0 belong to the state machine itself.
-    if ((request > 0 && this.requests.get(request) === undefined) || this.stopped) return;
+    const served = this.requests.get(request);
+    if ((request > 0 && served === undefined) || this.stopped) return;
     setTimeout(() => {
       this.run((now) => {
+        if (served !== undefined) served.forwardedTo = 0;
         const left = Math.max(0, Math.round(deadlineMs - now));
         const again = readdressed(operation, operation.bucketEpoch, left, operation.hops);
         this.machine.submitAgain(request, again, now, this);

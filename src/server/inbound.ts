@@ -7,6 +7,7 @@ import type { PeerSink } from '../transport/streams/peer-link.js';
 import type { Answers, OperationSink } from '../transport/streams/operation-sink.js';
 import type { WireError } from '../wire/binary.js';
 import type { Driver } from './driver.js';
+import { RequestCounts } from './metrics/request-counts.js';
 
 /**
  * Receives everything from the network. The port must be bound before the server can register, but
@@ -14,6 +15,7 @@ import type { Driver } from './driver.js';
  */
 export class Inbound implements OperationSink, PeerSink {
   private driver: Driver | null = null;
+  readonly counts = new RequestCounts(() => this.view);
   readonly streams = new Map<Ordinal, () => void>();
 
   constructor(
@@ -47,14 +49,20 @@ export class Inbound implements OperationSink, PeerSink {
     return this.view?.parameters.replicaCount === 1;
   }
 
-  submit(operations: readonly Operation[], ids: readonly number[], answers: Answers): void {
+  /** `isCounted`: false if the caller adds the operations to `counts` itself. */
+  submit(operations: readonly Operation[], ids: readonly number[], answers: Answers, isCounted = true): void {
     if (this.driver !== null) {
-      this.driver.submit(operations, ids, answers);
+      this.driver.submit(operations, ids, answers, isCounted);
       return;
     }
     const why = 'this server is starting: it waits for its view leader';
     const refusal = refused(Code.Unavailable, why);
+    if (isCounted) for (const operation of operations) this.onRefused(operation, refusal.code);
     for (const id of ids) answers.answer(id, refusal);
+  }
+
+  onRefused(operation: Operation | null, code: Code): void {
+    this.counts.addRefused(operation, code);
   }
 
   /** Messages that arrive before the driver runs are dropped; the protocol resends them. */

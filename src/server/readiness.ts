@@ -1,7 +1,6 @@
 import {
   bucketsBehind,
   exclusionOf,
-  type Service,
   serviceOf,
   silenceOf,
 } from '../core/server/readiness.js';
@@ -30,14 +29,10 @@ export class ServerReadiness {
     private readonly log: Logger,
   ) {}
 
-  get service(): Service {
-    return serviceOf(this.driver.machine, monotonicMs());
-  }
-
   look(): Readiness {
     const { driver } = this;
     const obstacles = this.obstacles();
-    const limits = [...this.service.limits];
+    const limits = [...serviceOf(driver.machine, monotonicMs()).limits];
     if (driver.isBehind) limits.push('it accepts few operations until its disk has caught up');
     const problem = this.leaderProblem();
     if (problem !== '') {

@@ -1,5 +1,4 @@
 import { randomInt } from 'node:crypto';
-import type { Gauge } from 'prom-client';
 
 import { divideMemory } from '../core/common/cache-budget.js';
 import type { Ordinal } from '../core/common/ids.js';
@@ -19,25 +18,25 @@ import { Listener } from '../transport/listener.js';
 import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
 import {
-  CERTIFICATE_METRIC,
-  firstEndSeconds,
   type Guard,
   type GuardOptions,
   guardOf,
 } from '../transport/security/guard.js';
 import { viewToWire } from '../wire/convert-view.js';
+import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
 import type { View as WireView } from '../wire/gen/kvs/v1/view.js';
 import { type RoomLevel, DiskWatch } from '../runtime/disk-watch.js';
 import { Inbound } from './inbound.js';
 import { recordDeletion } from './audited-operations.js';
-import { Driver, monotonicMs } from './driver.js';
+import { Driver } from './driver.js';
 import { EtcdServer } from './etcd/etcd-server.js';
 import { addEtcdServices } from './etcd/grpc.js';
 import { ETCD_DEFAULTS, type EtcdSettings } from './etcd/settings.js';
 import { Gateway } from './gateway/gateway.js';
 import { leaderRelay } from './leader-relay.js';
 import { LeaderLink, type Registration, type RegistrationRefused } from './leader-link.js';
+import { activityOf, serverMetrics, type ServerState } from './metrics/server-metrics.js';
 import { PeerNetwork } from './peer-network.js';
 import { OwnAddress } from './own-address.js';
 import { ServerReadiness } from './readiness.js';
@@ -137,7 +136,7 @@ export class ServerProcess {
   async start(): Promise<{ listen: string; http: string; id: string }> {
     const { storage, options } = this;
     const readiness = (): Readiness => this.look();
-    this.http = new HttpListener(this.guard, { readiness, metrics: this.metrics() });
+    this.http = new HttpListener(this.guard, { readiness, metrics: async () => serverMetrics(this.state) });
     const http = await this.http.listen(options.http);
     this.addServices();
     const own = await OwnAddress.find(options, this.leaders, options.log);
@@ -273,15 +272,19 @@ export class ServerProcess {
     const { cacheBytes } = divideMemory(this.options.memoryBytes);
     const settings = { ...DEFAULT_SERVER_SETTINGS, heartbeatIntervalMs, digestEveryMs, cacheBytes };
     const { storage, fail } = this;
-    const driver = new Driver(
+    const driver: Driver = new Driver(
       { ordinal, incarnation, secret: [randomInt(1, 2 ** 32), randomInt(2 ** 32)] },
       settings,
       recovered,
       storage,
       network,
-      fail,
-      (alarm) => this.onAlarm(alarm),
-      (deletion) => this.audit && recordDeletion(this.audit, driver.machine.view, deletion),
+      {
+        fatal: fail,
+        alarm: (alarm) => this.onAlarm(alarm),
+        deleted: (one) => this.audit && recordDeletion(this.audit, driver.machine.view, one),
+        counts: this.inbound.counts,
+        log: this.options.log,
+      },
     );
     this.network = network;
     const { log } = this.options;
@@ -333,6 +336,10 @@ export class ServerProcess {
     const { listener } = this;
     const gateway = new Gateway(this.inbound, this.audit);
     listener.addService(KEY_VALUE_METHODS, keyValueService(gateway));
+    const activity: Pick<KeyValueServiceServer, 'getActivity'> = {
+      getActivity: ({ request }, done) => done(null, activityOf(this.state, request.windowMs)),
+    };
+    listener.addService(KEY_VALUE_METHODS, activity);
     const peer: PeerHandlers = {
       send: (call, done) => servePeer(call, done, this.inbound),
       identify: (_call, done) => {
@@ -356,52 +363,10 @@ export class ServerProcess {
     addEtcdServices(listener, this.etcd);
   }
 
-  private metrics(): () => Promise<string> {
-    let gauges: Promise<() => Promise<string>> | null = null;
-    return async () => {
-      gauges ??= this.gauges();
-      return (await gauges)();
-    };
-  }
-
-  /** The metrics library is loaded on the first request, so that the server starts sooner. */
-  private async gauges(): Promise<() => Promise<string>> {
-    const { Gauge: GaugeOf, Registry } = await import('prom-client');
-    const registry = new Registry();
-    const registers = [registry];
-    const gauge = (name: string, help: string): Gauge => new GaugeOf({ name, help, registers });
-    const epoch = gauge('kvs_epoch', 'Number of the view held');
-    const open = gauge('kvs_operations_outstanding', 'Operations not answered yet');
-    const log = gauge('kvs_log_bytes_since_checkpoint', 'Log bytes that a restart replays');
-    const dataBytes = gauge('kvs_disk_data_bytes', 'Disk space of the records and their history');
-    const logBytes = gauge('kvs_disk_log_bytes', 'Disk space of the write-ahead log');
-    const freeBytes = gauge('kvs_disk_free_bytes', 'Free space on the disk of the data directory');
-    const damages = gauge('kvs_damages', 'Times that a bucket was found damaged here');
-    const differences = gauge('kvs_differences', 'Times that a replica differed from us');
-    const uptime = gauge('kvs_uptime_seconds', 'Seconds since the process started');
-    const ready = gauge('kvs_ready', '1 when /readyz answers 200');
-    const led = gauge('kvs_buckets_led', 'Buckets of which this server is the primary');
-    const unreadable = gauge('kvs_buckets_led_unreadable', 'Of these, closed for reads and writes');
-    const ends = gauge(...CERTIFICATE_METRIC);
-    const unwritable = gauge('kvs_buckets_led_unwritable', 'Of these, closed for writes');
-    return () => {
-      const service = this.readiness?.service;
-      ready.set(this.look().obstacles.length === 0 ? 1 : 0);
-      led.set(service?.led ?? 0);
-      unreadable.set(service?.unreadable ?? 0);
-      unwritable.set(service?.unwritable ?? 0);
-      epoch.set(this.driver?.machine.view.epoch ?? 0);
-      open.set(this.driver?.outstanding ?? 0);
-      log.set(this.storage.bytesSinceCheckpoint);
-      const { use } = this.storage;
-      dataBytes.set(use?.dataBytes ?? Number.NaN);
-      logBytes.set(use?.logBytes ?? Number.NaN);
-      freeBytes.set(use?.freeBytes ?? Number.NaN);
-      damages.set(this.damages);
-      differences.set(this.differences);
-      uptime.set(monotonicMs() / 1000);
-      ends.set(firstEndSeconds(this.guard));
-      return registry.metrics();
-    };
+  private get state(): ServerState {
+    const { driver, storage, listener, guard, disk, damages, differences } = this;
+    const parts = { driver, storage, listener, guard, disk, counts: this.inbound.counts };
+    const isReady = this.look().obstacles.length === 0;
+    return { ...parts, isReady, hasViewLeader: this.link?.problem === '', damages, differences };
   }
 }

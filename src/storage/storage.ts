@@ -194,6 +194,11 @@ export class Storage {
     this.log.save(isShort);
   }
 
+  /** See `Log.onFlush`. */
+  observeFlushes(onFlush: Log['onFlush']): void {
+    this.log.onFlush = onFlush;
+  }
+
   /** See `Log.append`. */
   append(record: LogRecord): void {
     this.log.append(record);

@@ -61,6 +61,8 @@ export interface ListenerOptions {
 /** One listening gRPC server with health, reflection and limits. */
 export class Listener implements ServiceHost {
   readonly health: Health;
+  /** Numbers of calls that were refused before they were read, by reason. */
+  readonly refusals = { unauthenticated: 0, not_allowed: 0, wrong_cluster: 0, overloaded: 0 };
   private readonly methods = new Map<string, Method>();
   private readonly connections = new Map<Socket, ServerConnection>();
   /** Connections of known clients, with the first sender of each. Without certificates: all. */
@@ -135,13 +137,17 @@ export class Listener implements ServiceHost {
     }
   }
 
-  /** Returns the shares of the port that `status` warns of. */
-  usages(): Usage[] {
+  get connectionCount(): number {
+    return this.connections.size;
+  }
+
+  /** Returns the shares of the port that are used to `leastPercent` or more. */
+  usages(leastPercent = WARNING_PERCENT): Usage[] {
     const { memory } = this.options;
     const all: Usage[] = [];
     const add = (resource: string, user: string, fraction: number): void => {
       const percent = Math.min(100, Math.floor(100 * fraction));
-      if (percent >= WARNING_PERCENT) all.push({ resource, user, percent });
+      if (percent >= leastPercent) all.push({ resource, user, percent });
     };
     add(MEMORY, UNLIMITED, memory.used / memory.bytes);
     for (const { owner, used, mostBytes } of memory.accounts.values())
@@ -286,7 +292,10 @@ export class Listener implements ServiceHost {
     }
     // Before the guard, because another cluster does not know the user either.
     const misdirected = this.misdirected(head);
-    if (misdirected !== null) return refuse(stream, misdirected);
+    if (misdirected !== null) {
+      this.refusals.wrong_cluster += 1;
+      return refuse(stream, misdirected);
+    }
     const sender = guard.identityOf(peer, fields);
     // A client with a token is known from its first request on.
     if (sender.role !== Role.Unknown && !this.known.has(socket)) {
@@ -296,7 +305,10 @@ export class Listener implements ServiceHost {
       stream.memory.assign(ownerOf(first));
     }
     const refusal = method.refusal(sender);
-    if (refusal !== null) return refuse(stream, statusBlock(refusal, true));
+    if (refusal !== null) {
+      this.refusals[sender.role === Role.Unknown ? 'unauthenticated' : 'not_allowed'] += 1;
+      return refuse(stream, statusBlock(refusal, true));
+    }
     const { requestStream, responseStream } = method.definition;
     const isOfClient = method.rule === Rule.User || method.rule === Rule.Admin;
     const quota = limits === null || !isOfClient ? null : limits.quotaOf(sender, socket);
@@ -305,6 +317,7 @@ export class Listener implements ServiceHost {
     }
     const excess = quota === null ? null : quota.admit();
     if (excess !== null) {
+      this.refusals.overloaded += 1;
       return refuse(stream, statusBlock(serviceError(Code.Overloaded, excess), true));
     }
     return new UnaryCall(stream, method, fields, sender, quota);

@@ -296,6 +296,7 @@ const OPERATIONS = {
   ScanRequest: { namespace: NAME, limit: SMALL, cursor: size(0, 2 * LIMITS.keyBytes) },
   WatchRequest: { namespace: NAME, token: TEXT, progressMs: SMALL },
   GetServerViewRequest: {},
+  GetActivityRequest: { windowMs: SMALL },
   KeyVersion: {
     key: size(0, LIMITS.keyBytes + 4, Code.TooLarge),
     value: size(0, LIMITS.valueBytes, Code.TooLarge),

@@ -6,9 +6,12 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import { DEFAULT_SERVER_SETTINGS } from '../../src/core/protocol/server-context.js';
-import { Operation, OperationKind } from '../../src/core/common/operation.js';
+import { Operation, OperationKind, Result } from '../../src/core/common/operation.js';
 import { LogReplay } from '../../src/core/server/log-replay.js';
+import { Code } from '../../src/core/common/codes.js';
+import { makeLogger } from '../../src/runtime/logger.js';
 import { Driver } from '../../src/server/driver.js';
+import { RequestCounts } from '../../src/server/metrics/request-counts.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../../src/storage/storage.js';
 
 const COUNT = 500;
@@ -26,8 +29,7 @@ test('operations that take long let everything else have its turn, and keep thei
     new LogReplay(storage.metas, storage.view, storage.store, 1).finish(),
     storage,
     network,
-    fail,
-    () => undefined,
+    { fatal: fail, alarm: jest.fn(), deleted: jest.fn(), counts: new RequestCounts(() => null), log: makeLogger('silent', 'json', '') },
   );
   const served: string[] = [];
   // Each reads from a slow disk.
@@ -35,7 +37,7 @@ test('operations that take long let everything else have its turn, and keep thei
     const endMs = performance.now() + 1;
     while (performance.now() < endMs);
     served.push(key);
-    driver.answer(request, null as never);
+    driver.answer(request, Result.of({ code: Code.Ok }));
   });
   const keys = Array.from({ length: COUNT }, (_, index) => String(index));
   const { Get } = OperationKind;

@@ -12,6 +12,7 @@ import { NO_VIEW } from '../../src/core/view/view.js';
 import { Gateway } from '../../src/server/gateway/gateway.js';
 import { serveWatch, type WatchCall } from '../../src/server/gateway/watch-method.js';
 import type { Inbound } from '../../src/server/inbound.js';
+import { RequestCounts } from '../../src/server/metrics/request-counts.js';
 import { Memory } from '../../src/transport/http2/memory.js';
 import { TRUSTED } from '../../src/transport/security/identity.js';
 import type { Answers } from '../../src/transport/streams/operation-sink.js';
@@ -30,7 +31,8 @@ function begin(memory: Memory) {
     answers.answer(0, Result.of({ code: Code.Ok, ordered: { ...answerAt(revision), changes } }));
   };
   const view = { ...NO_VIEW, rows: [{}], namespaces: new Map([[SPACE.number, SPACE]]) };
-  const gateway = new Gateway({ view, clusterId: 'c', submit } as unknown as Inbound, null);
+  const counts = new RequestCounts(() => null);
+  const gateway = new Gateway({ view, clusterId: 'c', submit, counts } as unknown as Inbound, null);
   const call = Object.assign(new EventEmitter(), {
     request: { namespace: 'config', token: '', snapshot: false, previous: false, progressMs: 0 },
     sender: TRUSTED,

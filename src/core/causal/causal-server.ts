@@ -6,6 +6,7 @@ import { Confirmation } from './confirmation.js';
 import { ContextProofs } from './context-proofs.js';
 import { PeerStarts } from './peer-starts.js';
 import type { HashKey } from '../common/keyed-hash.js';
+import type { Shares } from '../common/shares.js';
 import { CausalGossip, holdersOf } from './gossip.js';
 import { Tombstones } from './tombstones.js';
 import { LearnerAdmission } from './learner-admission.js';
@@ -275,6 +276,15 @@ export class CausalServer {
       if (server === self || (isHere && !isGivenUp(view, server))) continue;
       this.change(bucket, { known: new Map([[server, lastOf(bucket.known, server)]]) });
     }
+  }
+
+  get shares(): Shares {
+    return this.writes.unsafe;
+  }
+
+  /** See `CausalGossip.lagsMs`. */
+  lagsMs(): Map<Ordinal, number> {
+    return this.gossip.lagsMs();
   }
 
   /** Call when all writes up to `number` are durable here. */

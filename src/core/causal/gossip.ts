@@ -41,6 +41,9 @@ interface Peer {
   readonly sinceEpoch: Epoch;
   /** True when it has adopted our leaving, and has all that we had for the bucket. */
   released: boolean;
+  /** An own write that it had not acknowledged at a tick, and the time of that tick. */
+  owed: number;
+  owedMs: number;
 }
 
 /** The last batch of pushes to one server. */
@@ -61,6 +64,10 @@ interface Callbacks {
   isConfirmed(bucket: CausalBucket): boolean;
   startsTo(server: Ordinal): Starts;
   markFor(server: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark;
+}
+
+function owes({ owed, acked }: Peer): boolean {
+  return owed > Math.max(0, acked);
 }
 
 /** Returns the servers that hold a bucket, or are about to, by a row of the view. */
@@ -238,6 +245,10 @@ export class CausalGossip {
       }
       for (const other of this.others(id)) {
         const peer = this.peer(id, other);
+        if (!owes(peer)) {
+          peer.owed = bucket.ownLast;
+          peer.owedMs = now;
+        }
         if (this.isDone(bucket, peer) || now - peer.sentMs < this.pauseOf(id, other, peer))
           continue;
         const waits = peer.lost === 0 && peer.sent === peer.acked && this.fresh.has(id);
@@ -250,6 +261,19 @@ export class CausalGossip {
       }
     }
     this.mark(this.host.view.members.keys());
+  }
+
+  /** Returns for each other holder the least age of the oldest own write that it lacks, ms. */
+  lagsMs(): Map<Ordinal, number> {
+    const lags = new Map<Ordinal, number>();
+    for (const [id, peers] of this.peers) {
+      for (const other of this.others(id)) {
+        const peer = peers.get(other);
+        const ms = peer !== undefined && owes(peer) ? this.host.now - peer.owedMs : 0;
+        lags.set(other, Math.max(ms, lags.get(other) ?? 0));
+      }
+    }
+    return lags;
   }
 
   /** Time that an answer may take, ms. */
@@ -461,6 +485,8 @@ export class CausalGossip {
         epoch: 0,
         sinceEpoch: this.host.view.epoch,
         released: false,
+        owed: 0,
+        owedMs: 0,
       };
       peers.set(server, peer);
     }

@@ -61,7 +61,7 @@ export class CausalWrites {
   private first: number | null = null;
   private readonly pending: Pending[] = [];
   /** Bytes of the writes that are not durable yet, in memory and in a checkpoint. */
-  private readonly unsafe: Shares;
+  readonly unsafe: Shares;
 
   constructor(
     private readonly host: ServerContext,

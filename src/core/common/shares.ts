@@ -53,14 +53,15 @@ export const MOST_USAGES = 16;
  * Without certificates all clients are the user '', whose limit is all that the others leave.
  */
 export class Shares {
-  private total = 0;
+  /** Amount that all users hold. Only this class changes it. */
+  total = 0;
   /** Amount of the user '', which is not in `named`, so that it needs no lookup. */
   private unnamed = 0;
   /** Users stay when they hold nothing, because most operations would add and remove them. */
   private readonly named = new Map<string, number>();
 
   constructor(
-    private readonly resource: Resource,
+    readonly resource: Resource,
     private readonly bound = resource.bound,
   ) {}
 
@@ -106,10 +107,20 @@ export class Shares {
     const { name: resource, share } = this.resource;
     if (100 * this.total < WARNING_PERCENT * share * this.bound) return [];
     return ['', ...this.named.keys()].flatMap((user) => {
-      const fraction = this.heldBy(user) / Math.max(1, this.limitOf(user));
-      const percent = Math.min(100, Math.floor(100 * fraction));
+      const percent = Math.floor(100 * this.fullnessOf(user));
       return percent < WARNING_PERCENT ? [] : [{ resource, user, percent }];
     });
+  }
+
+  /** The largest part of its limit that a user holds, from 0 to 1. */
+  get fullness(): number {
+    let most = this.fullnessOf('');
+    for (const user of this.named.keys()) most = Math.max(most, this.fullnessOf(user));
+    return most;
+  }
+
+  private fullnessOf(user: string): number {
+    return Math.min(1, this.heldBy(user) / Math.max(1, this.limitOf(user)));
   }
 
   private limitOf(user: string): number {

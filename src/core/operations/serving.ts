@@ -44,13 +44,14 @@ import { WritePauses } from './write-pauses.js';
 import { Code } from '../common/codes.js';
 import { bucketFor, ENDS, recalled, TOO_FEW, writtenBy } from './answers.js';
 import { NewClients } from './new-clients.js';
-import type { Usage } from '../common/shares.js';
+import type { Shares, Usage } from '../common/shares.js';
 import { ReplacedValues } from './replaced-values.js';
 import { Scans } from './scans.js';
 import { partResult, TOO_MUCH } from './snapshot-reads.js';
 import { LIMITS } from '../common/limits.js';
 import { bucketOf } from '../view/key-location.js';
 import { logOf } from '../view/log-layout.js';
+import { placedPart } from '../view/namespace.js';
 import { fromDecimal, sumOf, toDecimal } from '../common/decimal.js';
 
 const EMPTY = new Uint8Array(0);
@@ -471,6 +472,16 @@ export class Serving {
   /** Returns the shares of this log that are nearly used up. Some have tags for their users. */
   nearlyFull(): Usage[] {
     return [...this.primary.state.dedup.owners.nearlyFull(), ...this.ordered.nearlyFull()];
+  }
+
+  get shares(): Shares[] {
+    return [this.primary.state.dedup.owners, ...this.participant.shares, ...this.ordered.shares];
+  }
+
+  /** Returns the position of the newest change in the feed that a watch reads; 0 if unknown. */
+  newestChangeFor({ kind, key }: Operation): number {
+    if (kind === OperationKind.Follow) return this.primary.state.commitPoint;
+    return this.ordered.rows.knownRevision(placedPart(key));
   }
 
   /** True while a transaction is under way that involves other logs. */

@@ -12,7 +12,7 @@ import {
   type OrderedRequest,
   type Space,
 } from '../common/ordered.js';
-import { Shares, type Usage } from '../common/shares.js';
+import { Shares } from '../common/shares.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { mayRead } from '../view/access.js';
@@ -120,8 +120,8 @@ export class Leases {
     return true;
   }
 
-  nearlyFull(): Usage[] {
-    return Array.from(this.tables.values()).flatMap(({ timers }) => timers.shares.nearlyFull());
+  get shares(): Shares[] {
+    return Array.from(this.tables.values(), ({ timers }) => timers.shares);
   }
 
   /**

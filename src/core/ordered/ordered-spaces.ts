@@ -20,7 +20,7 @@ import {
   type Revision,
   type Space,
 } from '../common/ordered.js';
-import type { Usage } from '../common/shares.js';
+import type { Shares, Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
@@ -205,7 +205,11 @@ export class OrderedSpaces implements SpaceWriter {
   }
 
   nearlyFull(): Usage[] {
-    return this.leases.nearlyFull();
+    return this.leases.shares.flatMap((one) => one.nearlyFull());
+  }
+
+  get shares(): Shares[] {
+    return [this.reader.underWay, ...this.leases.shares];
   }
 
   get quiet(): boolean {

@@ -65,7 +65,7 @@ function startOfDeleted(from: string, isReverse: boolean): string {
 /** Reads rows of ordered namespaces beside everything else, a page at a time. */
 export class RangeReader {
   /** Pages under way. Each belongs to a read that may have gathered 3 MiB. */
-  private readonly underWay: Shares;
+  readonly underWay: Shares;
   private readonly waiting = new Turns<{ user: string; begin: () => void }>(({ user }) => user);
   /** The user whose page has just been read. Its next page takes that place. */
   private continuing: string | null = null;

@@ -134,6 +134,11 @@ export class SpaceRows {
     return state;
   }
 
+  /** Returns the newest committed revision if it is in memory, else 0. */
+  knownRevision(prefix: Key): number {
+    return this.committedStates.get(prefix)?.revision ?? 0;
+  }
+
   /** Returns the key's newest version, or undefined if it does not exist. */
   versionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
     const rowOf = (name: string): Uint8Array | null => this.read(space, name, isCommitted);

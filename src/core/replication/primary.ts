@@ -121,6 +121,17 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     return oldest;
   }
 
+  /** A replica that the next commit waits for, maybe this one; null if all is committed. */
+  get awaitedReplica(): Ordinal | null {
+    const { last, commitPoint } = this.state;
+    if (last === commitPoint) return null;
+    if (this.durable <= commitPoint) return this.host.self;
+    for (const { counted, match, ordinal } of this.followers.values()) {
+      if (counted && match <= commitPoint) return ordinal;
+    }
+    return null;
+  }
+
   /** True when there are enough in-sync replicas for a write (D2). */
   get hasEnough(): boolean {
     return this.row.replicas.length >= this.row.floor;

@@ -80,6 +80,14 @@ export class OpenOperations {
     return this.all().flatMap(([request]) => (request <= last ? [request] : []));
   }
 
+  get shares(): Shares[] {
+    return [this.operations, this.watches, this.reserve];
+  }
+
+  get watchCount(): number {
+    return this.watching.size;
+  }
+
   nearlyFull(): Usage[] {
     return [...this.operations.nearlyFull(), ...this.watches.nearlyFull()];
   }

@@ -89,6 +89,19 @@ export class ParkedOperations {
     }
   }
 
+  /** Returns why the requests wait, for those that are parked. */
+  reasonsOf(requests: Pick<ReadonlySet<number>, 'has'>): Map<number, string> {
+    const reasons = new Map<number, string>();
+    for (const byKey of this.byPlace.values()) {
+      for (const groups of byKey.values()) {
+        for (const group of groups.values()) {
+          for (const { request, why } of group) if (requests.has(request)) reasons.set(request, why);
+        }
+      }
+    }
+    return reasons;
+  }
+
   retryAll(): void {
     for (const { request, operation } of this.takeAll()) this.host.slices.route(request, operation);
   }

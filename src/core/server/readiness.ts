@@ -12,49 +12,62 @@ export type ServerFacts = Pick<
   'view' | 'running' | 'self' | 'lease' | 'room' | 'held'
 >;
 
+/** Why a server refuses requests for a bucket. With the last two, it still serves reads. */
+type Unserved = 'no_primary' | 'comparing_log' | 'no_lease' | 'too_few_replicas' | 'disk_full';
+
 /** The service that clients of one server get. */
 export interface Service {
-  /** Number of buckets of which this server is the primary, and of those it cannot serve. */
+  /** Number of buckets of which this server is the primary. */
   readonly led: number;
-  readonly unreadable: number;
-  readonly unwritable: number;
+  /** Numbers of all buckets, led or not, that it cannot serve. Each counts for one reason. */
+  readonly unserved: Readonly<Record<Unserved, number>>;
   /** What is unavailable to clients of any server, one sentence each. */
   readonly limits: readonly string[];
 }
 
-/** Checks for each bucket that this server leads what an operation would need. */
+/** Checks for each bucket what an operation would need. It needs no view leader. */
 export function serviceOf(server: ServerFacts, now: number): Service {
   const { view, self, lease, room } = server;
   // Without the lease, replicas that answer late still confirm each read (H2).
   const silentMs = Math.max(CUT_OFF_MS, view.parameters.leaseMs);
+  const unheard = new Set(peersOf(server).filter((one) => now - lease.heardMs(one) >= silentMs));
   const silent = new Set<Ordinal>();
   const full = new Set<Ordinal>();
-  let [led, unchecked, unconfirmed, short, crowded] = [0, 0, 0, 0, 0];
-  for (const [bucket, { replicas, floor }] of view.rows.entries()) {
-    if (replicas[0] !== self) continue;
-    led += 1;
-    const mute = replicas.filter((one) => one !== self && !lease.holds(one, now, silentMs));
-    for (const one of mute) silent.add(one);
+  const own = { no_primary: 0, comparing_log: 0, no_lease: 0, too_few_replicas: 0, disk_full: 0 };
+  const unserved = { ...own };
+  const reasonOf = ({ replicas, floor }: LogRow, bucket: BucketId): Unserved | null => {
+    const [primary] = replicas;
     const packed = replicas.filter((one) => room.isFull(one));
-    for (const one of packed) full.add(one);
-    if (!hasCompared(server, bucket)) unchecked += 1;
-    else if (mute.length > 0) unconfirmed += 1;
-    else if (replicas.length < floor) short += 1;
-    else if (packed.length > 0) crowded += 1;
+    if (primary === self) {
+      const mute = replicas.filter((one) => one !== self && !lease.holds(one, now, silentMs));
+      for (const one of mute) silent.add(one);
+      for (const one of packed) full.add(one);
+      if (!hasCompared(server, bucket)) return 'comparing_log';
+      if (mute.length > 0) return 'no_lease';
+    } else if (primary === undefined || !isUp(view, primary) || unheard.has(primary)) {
+      return 'no_primary';
+    }
+    if (replicas.length < floor) return 'too_few_replicas';
+    // A server that is no primary may have an old report of another server's disk.
+    return packed.some((one) => primary === self || one === self) ? 'disk_full' : null;
+  };
+  let led = 0;
+  for (const [bucket, row] of view.rows.entries()) {
+    const reason = reasonOf(row, bucket);
+    if (reason !== null) unserved[reason] += 1;
+    if (row.replicas[0] !== self) continue;
+    led += 1;
+    if (reason !== null) own[reason] += 1;
   }
   const limit = (buckets: number, what: string): string[] =>
     buckets === 0 ? [] : [`${buckets} of the ${led} buckets that this server leads ${what}`];
-  return {
-    led,
-    unreadable: unchecked + unconfirmed,
-    unwritable: unchecked + unconfirmed + short + crowded,
-    limits: [
-      ...limit(unchecked, 'are closed: it compares its log with other servers after its start'),
-      ...limit(unconfirmed, `are closed: server ${list(silent)} does not answer`),
-      ...limit(short, 'take no writes: there are too few in-sync replicas'),
-      ...limit(crowded, `take only deletes: the disk of server ${list(full)} is nearly full`),
-    ],
-  };
+  const limits = [
+    ...limit(own.comparing_log, 'are closed: it compares its log with other servers after its start'),
+    ...limit(own.no_lease, `are closed: server ${list(silent)} does not answer`),
+    ...limit(own.too_few_replicas, 'take no writes: there are too few in-sync replicas'),
+    ...limit(own.disk_full, `take only deletes: the disk of server ${list(full)} is nearly full`),
+  ];
+  return { led, unserved, limits };
 }
 
 /** Returns why other servers serve clients better than this one, or ''. */

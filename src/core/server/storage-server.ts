@@ -44,7 +44,7 @@ import { SnapshotReads } from '../operations/snapshot-reads.js';
 import { AwaitedResults } from './awaited-results.js';
 import { Slices } from '../protocol/slices.js';
 import { OpenOperations } from './open-operations.js';
-import type { Usage } from '../common/shares.js';
+import type { Shares, Usage } from '../common/shares.js';
 import { ParkedOperations } from './parked-operations.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Recovered } from './log-replay.js';
@@ -316,6 +316,21 @@ export class StorageServer implements ReplicationContext {
     return this.replicas.all;
   }
 
+  get primaries(): ReadonlySet<ServedPrimary> {
+    return this.replicas.primaries;
+  }
+
+  /** The shared resources of this server and of the logs that it leads. For metrics. */
+  get shares(): Shares[] {
+    const ofLogs = Array.from(this.primaries).flatMap(({ serving }) => serving.shares);
+    return [...this.open.shares, this.causal.shares, ...ofLogs];
+  }
+
+  /** Number of open requests of watches. */
+  get openWatches(): number {
+    return this.open.watchCount;
+  }
+
   // Implementation of `ReplicationContext`, which the roles use.
 
   get running(): LogTable {
@@ -530,7 +545,7 @@ export class StorageServer implements ReplicationContext {
     }
   }
 
-  private primaryOf(log: LogId): ServedPrimary | null | undefined {
+  primaryOf(log: LogId): ServedPrimary | null | undefined {
     return this.replicas.primaryOf(log);
   }
 

@@ -69,6 +69,10 @@ export class Participant {
     this.waiting = new WaitingVotes(Shares.of('votes', host.settings.bounds));
   }
 
+  get shares(): Shares[] {
+    return [this.prepared, this.waiting.shares];
+  }
+
   /** Takes over the intents of the log. Queries decisions at once: coordinators may be gone. */
   begin(): void {
     for (const [key, intent] of this.primary.state.intents) {

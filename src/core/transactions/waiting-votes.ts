@@ -19,7 +19,7 @@ export function hasLowerLot(transaction: string, other: string): boolean {
 export class WaitingVotes {
   private readonly requests = new Map<string, VoteRequest>();
 
-  constructor(private readonly shares: Shares) {}
+  constructor(readonly shares: Shares) {}
 
   get size(): number {
     return this.requests.size;

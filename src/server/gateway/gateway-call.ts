@@ -97,13 +97,15 @@ export class GatewayCall implements StoreConnection {
     draft.identity = userOf(call.sender) ?? '';
     draft.client = clientSequence === 0 ? '' : clientIdOf(draft.identity, client);
     const ownMs = Math.min(timeoutMs, timeLeftOf(call.sender));
-    const deadlineMs = Math.min(this.deadlineMs, clock.now() + ownMs);
+    const beganMs = clock.now();
+    const deadlineMs = Math.min(this.deadlineMs, beganMs + ownMs);
     const isFirst = this.last === null;
     this.last = operation;
     const refusal = isFirst ? null : await this.turn(deadlineMs);
     let result = refusal ?? (await this.attempt(operation, deadlineMs));
     if (result.code !== Code.Ok) result = await this.retried(operation, result, deadlineMs);
     if (this.router === gateway) gateway.numbering.resolve(clientSequence);
+    gateway.inbound.counts.add(operation, result.code, clock.now() - beganMs);
     if (gateway.audit !== null) {
       new AuditedOperations(gateway.inbound, gateway.audit, call.sender).record(operation, result);
     }
@@ -163,13 +165,13 @@ export class GatewayCall implements StoreConnection {
   }
 
   private attempt(operation: Operation, deadlineMs: number): Promise<Result> {
-    const { inbound } = this.views;
+    const { attempts } = this.views;
     const sent = readdressed(operation, 0, Math.max(1, Math.round(deadlineMs - clock.now())), 0);
     return new Promise((resolve) => {
       const answers = { answer: (_: number, result: Result) => resolve(this.kept(sent, result)) };
-      if (!isOfBucket(sent.kind)) inbound.submit([sent], IDS, answers);
+      if (!isOfBucket(sent.kind)) attempts.submit([sent], IDS, answers);
       else {
-        this.scans ??= new ScanQueue(this.call.memory, inbound, () => 0);
+        this.scans ??= new ScanQueue(this.call.memory, attempts, () => 0);
         this.scans.add(sent, 0, answers);
         this.scans.begin();
       }

@@ -1,10 +1,11 @@
 import { Numbering } from '../../client/numbering.js';
-import { Code } from '../../core/common/codes.js';
+import { Code, CODES } from '../../core/common/codes.js';
 import { DEFAULT_NAMESPACE, type Namespace, namespaceNamed } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { AuditLog } from '../../transport/security/audit-log.js';
+import type { OperationSink } from '../../transport/streams/operation-sink.js';
 import type { Inbound } from '../inbound.js';
 
 /** Interval at which the view is compared with the one before, while calls wait for one, ms. */
@@ -19,6 +20,11 @@ const NAMESPACE_MS = 500;
 export class Gateway {
   /** Numbers the writes that have no idempotency key, so that the gateway can retry them (D4). */
   readonly numbering = new Numbering();
+  /** Takes attempts. The metrics count an operation once, when its last attempt has ended. */
+  readonly attempts: OperationSink = {
+    alone: false,
+    submit: (operations, ids, answers) => this.inbound.submit(operations, ids, answers, false),
+  };
   private readonly listeners = new Set<(view: View) => void>();
   private timer: Timer | null = null;
 
@@ -33,6 +39,13 @@ export class Gateway {
 
   get clusterId(): string {
     return this.inbound.clusterId;
+  }
+
+  /** Counts a call that failed before it had an operation. */
+  countRefusal(error: unknown): void {
+    const name = error instanceof KvsError ? error.code : '';
+    const code = Object.values(Code).find((one) => CODES[one].name === name);
+    this.inbound.onRefused(null, code ?? Code.Invalid);
   }
 
   /** Calls `onView` soon after each new view. Returns the function that stops it. */

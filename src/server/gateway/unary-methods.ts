@@ -30,7 +30,7 @@ const MOST_SPARE_MS = 1000;
 const NO_OPTIONS = {};
 
 type Service = typeof KeyValueServiceService;
-type Name = Exclude<keyof Service, 'exchange' | 'watch' | 'getServerView'>;
+type Name = Exclude<keyof Service, 'exchange' | 'watch' | 'getServerView' | 'getActivity'>;
 
 /** The fields that are the same in all requests that have them. */
 interface Common extends NumberedRequest {
@@ -150,6 +150,7 @@ async function serve(
     );
     answer = await method(session === undefined ? store : inSession(store, session), request);
   } catch (error) {
+    if (!connection?.last) gateway.countRefusal(error);
     done(serviceErrorOf(error));
     return;
   } finally {

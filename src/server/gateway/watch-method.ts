@@ -37,6 +37,7 @@ export async function serveWatch(gateway: Gateway, call: WatchCall): Promise<voi
   try {
     await stream(connection, call);
   } catch (error) {
+    if (connection.last === null) gateway.countRefusal(error);
     call.emit('error', serviceErrorOf(error));
   } finally {
     connection.close();

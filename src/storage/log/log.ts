@@ -54,6 +54,8 @@ const FORGIVEN_MS = 20;
 export class Log {
   /** Position after the last appended record. Positions count bytes since the log was created. */
   end: number;
+  /** Called when a group is durable. `hasBlocked`: the event loop waited for the `ms`. */
+  onFlush: (ms: number, hasBlocked: boolean) => void = () => undefined;
   /** True if the disk is short of space, so only records that this server needs are kept. */
   private isShort = false;
   private durableEnd: number;
@@ -303,17 +305,21 @@ export class Log {
     const { room, writes } = this;
     this.writes = 0;
     let offset = SEGMENT_HEADER_BYTES + this.last.end - this.last.base;
+    const beganMs = performance.now();
+    let hasBlocked = false;
     try {
       if (offset + group.length > room.touched) await room.take();
       if (offset + group.length > this.last.capacity) {
         this.segments.push(await room.nextSegment(group.length));
         offset = SEGMENT_HEADER_BYTES;
       }
-      if (!this.writeLone(group, offset)) await writeFully(this.last.file, group, offset);
+      hasBlocked = this.writeLone(group, offset);
+      if (!hasBlocked) await writeFully(this.last.file, group, offset);
     } catch (error) {
       this.fail(toError(error));
       return;
     }
+    this.onFlush(performance.now() - beganMs, hasBlocked);
     this.finish(groupEnd, writes);
   }
 

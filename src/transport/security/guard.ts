@@ -61,16 +61,6 @@ export interface Guard {
 /** Receives every request that is refused for lack of an identity or a permission. */
 export type OnRefusal = (sender: Identity, method: string, why: Partial<ServiceError>) => void;
 
-/** Name and description of the metric that `firstEndSeconds` fills. */
-export const CERTIFICATE_METRIC = [
-  'kvs_certificate_end_seconds',
-  'When the first certificate in use here ends, Unix time; 0: there is none',
-] as const;
-
-export function firstEndSeconds({ validity }: Guard): number {
-  return validity.length === 0 ? 0 : Math.min(...validity.map(({ endsMs }) => endsMs)) / 1000;
-}
-
 /** Command-line options of both daemons. */
 export interface GuardOptions {
   /** Directory of the certificates; absent if there are none. */

@@ -22,6 +22,7 @@ const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.KeyValueService/Scan': Rule.User,
   '/kvs.v1.KeyValueService/Watch': Rule.User,
   '/kvs.v1.KeyValueService/GetServerView': Rule.User,
+  '/kvs.v1.KeyValueService/GetActivity': Rule.Admin,
   '/kvs.v1.LeaderService/Register': Rule.Server,
   '/kvs.v1.LeaderService/Heartbeat': Rule.Server,
   '/kvs.v1.LeaderService/GetView': Rule.User,

@@ -149,7 +149,7 @@ export class ExchangeServer {
           const isScan = isOfBucket(operation.kind);
           if (isScan) scans += operation.kind === OperationKind.Follow ? WATCH_WEIGHT : 1;
           if (isScan && scans > SCANS_AT_ONCE) {
-            this.refuse(TOO_MANY_SCANS, id);
+            this.refuse(TOO_MANY_SCANS, id, operation);
             return;
           }
           operations.push(operation);
@@ -158,7 +158,7 @@ export class ExchangeServer {
         (why, id) => {
           refusals += 1;
           if (refusals > MOST_REFUSED) throw new WireError(`${why.message}, as many others`);
-          this.refuse(refused(why.code, why.message), id);
+          this.refuse(refused(why.code, why.message), id, null);
         },
       );
     } catch (error) {
@@ -174,6 +174,7 @@ export class ExchangeServer {
     let refusal = this.throttle?.refusalOf(operations[0]!) ?? null;
     if (refusal === null && !this.call.memory.take(bytes)) refusal = OVERLOADED;
     if (refusal !== null) {
+      for (const operation of operations) this.sink.onRefused?.(operation, refusal.code);
       for (const id of ids) this.answer(id, refusal);
       return;
     }
@@ -208,7 +209,8 @@ export class ExchangeServer {
   }
 
   /** Refuses one operation. The others of the frame are carried out. */
-  private refuse(why: Result, id: number): void {
+  private refuse(why: Result, id: number, operation: Operation | null): void {
+    this.sink.onRefused?.(operation, why.code);
     this.outstanding += 1;
     this.answer(id, why);
   }

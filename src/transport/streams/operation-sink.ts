@@ -1,3 +1,4 @@
+import type { Code } from '../../core/common/codes.js';
 import type { Operation, Result } from '../../core/common/operation.js';
 
 /** Receives the answers to operations, under the ids with which they were submitted. */
@@ -12,6 +13,8 @@ export interface OperationSink {
   /** True if no other server takes part in writes, so this one is idle while the client is busy. */
   readonly alone: boolean;
   submit(operations: readonly Operation[], ids: readonly number[], answers: Answers): void;
+  /** Counts an operation that was refused instead of submitted. Null: it could not be read. */
+  onRefused?(operation: Operation | null, code: Code): void;
 }
 
 /** Operations of one frame. Their memory is counted until the last one is answered. */

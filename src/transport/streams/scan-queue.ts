@@ -81,8 +81,10 @@ export class ScanQueue {
       const isLate = performance.now() - first.sinceMs >= first.operation.timeoutMs;
       if (!isLate && !this.takeRoom()) break;
       this.waiting.delete(first);
-      if (isLate) first.answers.answer(first.id, refused(Code.Overloaded, NO_MEMORY));
-      else this.submit(first);
+      if (isLate) {
+        this.sink.onRefused?.(first.operation, Code.Overloaded);
+        first.answers.answer(first.id, refused(Code.Overloaded, NO_MEMORY));
+      } else this.submit(first);
     }
     this.isBeginning = false;
     if (this.waiting.size > 0 && this.underWay === 0) this.beginSoon();

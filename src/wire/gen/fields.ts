@@ -2,6 +2,49 @@
 
 /** Message → field → number, type, and whether there may be several. */
 export const FIELDS = {
+  GetActivityRequest: {
+    windowMs: [1, 'uint32'],
+  },
+  GetActivityResponse: {
+    latencyBoundsMs: [1, 'double', 'repeated'],
+    samples: [2, 'ActivitySample', 'repeated'],
+    slow: [3, 'SlowOperation', 'repeated'],
+    watches: [4, 'OpenWatch', 'repeated'],
+    watchCount: [5, 'uint32'],
+    unserved: [6, 'UnservedBuckets', 'repeated'],
+    hasViewLeader: [7, 'bool'],
+  },
+  ActivitySample: {
+    ageMs: [1, 'double'],
+    uptimeMs: [2, 'double'],
+    reads: [3, 'uint64'],
+    writes: [4, 'uint64'],
+    failures: [5, 'uint64'],
+    readLatency: [6, 'uint64', 'repeated'],
+    writeLatency: [7, 'uint64', 'repeated'],
+  },
+  SlowOperation: {
+    ageMs: [1, 'double'],
+    durationMs: [2, 'double'],
+    operation: [3, 'string'],
+    namespace: [4, 'string'],
+    key: [5, 'bytes'],
+    user: [6, 'string'],
+    code: [7, 'string'],
+    step: [8, 'string'],
+  },
+  OpenWatch: {
+    user: [1, 'string'],
+    namespace: [2, 'string'],
+    start: [3, 'bytes'],
+    end: [4, 'bytes'],
+    lagMs: [5, 'double'],
+    waiting: [6, 'uint32'],
+  },
+  UnservedBuckets: {
+    reason: [1, 'string'],
+    buckets: [2, 'uint32'],
+  },
   Member: {
     ordinal: [1, 'uint32'],
     id: [2, 'string'],
@@ -1327,6 +1370,7 @@ export const REQUESTS = {
   '/kvs.v1.KeyValueService/Scan': 'ScanRequest',
   '/kvs.v1.KeyValueService/Watch': 'WatchRequest',
   '/kvs.v1.KeyValueService/GetServerView': 'GetServerViewRequest',
+  '/kvs.v1.KeyValueService/GetActivity': 'GetActivityRequest',
   '/kvs.v1.LeaderService/Register': 'RegisterRequest',
   '/kvs.v1.LeaderService/Heartbeat': 'HeartbeatRequest',
   '/kvs.v1.LeaderService/GetView': 'GetViewRequest',

@@ -12,6 +12,7 @@ import { Cluster } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 
 const ALL = [1, 2, 3];
+const NONE = { no_primary: 0, comparing_log: 0, no_lease: 0, too_few_replicas: 0, disk_full: 0 };
 
 /** Three servers with one bucket; server 1 is its primary. */
 function begin(view = viewOf(1, rowOf(1, ALL), ALL)): Cluster {
@@ -35,13 +36,25 @@ function limits(cluster: Cluster): readonly string[] {
   return serviceOf(cluster.node(1).machine, cluster.now).limits;
 }
 
+function unserved(cluster: Cluster): object[] {
+  return ALL.map((server) => serviceOf(cluster.node(server).machine, cluster.now).unserved);
+}
+
+test('without a view leader, each server reports the buckets of a dead primary', () => {
+  const cluster = begin();
+  expect(unserved(cluster)).toEqual([NONE, NONE, NONE]);
+  cluster.lost = ({ from, to }) => from === 1 || to === 1;
+  cluster.pass(5000);
+  const orphaned = { ...NONE, no_primary: 1 };
+  expect(unserved(cluster)).toEqual([{ ...NONE, no_lease: 1 }, orphaned, orphaned]);
+});
+
 describe('a server is ready', () => {
   test('while it serves what it leads', () => {
     const cluster = begin();
     expect(serviceOf(cluster.node(1).machine, cluster.now)).toEqual({
       led: 1,
-      unreadable: 0,
-      unwritable: 0,
+      unserved: NONE,
       limits: [],
     });
     expect(excluded(cluster)).toEqual(['', '', '']);
@@ -64,8 +77,7 @@ describe('a server is ready', () => {
     cluster.lost = ({ from, to }) => from === 3 || to === 3;
     cluster.pass(2 * cluster.node(1).machine.view.parameters.leaseMs);
     expect(serviceOf(cluster.node(1).machine, cluster.now)).toMatchObject({
-      unreadable: 0,
-      unwritable: 0,
+      unserved: NONE,
       limits: [],
     });
   });
@@ -73,14 +85,14 @@ describe('a server is ready', () => {
   test('also with too few copies for writes', () => {
     const cluster = begin(viewOf(1, rowOf(1, [1], ALL, 2), ALL));
     expect(limits(cluster)[0]).toMatch(/take no writes: there are too few in-sync replicas/);
-    expect(serviceOf(cluster.node(1).machine, cluster.now)).toMatchObject({ unreadable: 0 });
+    expect(unserved(cluster)).toEqual(ALL.map(() => ({ ...NONE, too_few_replicas: 1 })));
   });
 
   test('also with a full disk: reads and deletes continue', () => {
     const cluster = begin();
     cluster.node(1).machine.room.note(1, true);
     expect(limits(cluster)[0]).toMatch(/take only deletes: the disk of server 1 is nearly full/);
-    expect(serviceOf(cluster.node(1).machine, cluster.now)).toMatchObject({ unreadable: 0 });
+    expect(unserved(cluster)[0]).toEqual({ ...NONE, disk_full: 1 });
   });
 });
 

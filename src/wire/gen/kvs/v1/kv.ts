@@ -22,6 +22,7 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
+import { GetActivityRequest, GetActivityResponse } from "./activity.js";
 import { OrderedAnswer, OrderedRequest } from "./ordered.js";
 import { View } from "./view.js";
 
@@ -4489,6 +4490,16 @@ export const KeyValueServiceService = {
       Buffer.from(GetServerViewResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetServerViewResponse => GetServerViewResponse.decode(value),
   },
+  /** Returns this server's recent load, slowest operations and watches. For administrators. */
+  getActivity: {
+    path: "/kvs.v1.KeyValueService/GetActivity" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: GetActivityRequest): Buffer => Buffer.from(GetActivityRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): GetActivityRequest => GetActivityRequest.decode(value),
+    responseSerialize: (value: GetActivityResponse): Buffer => Buffer.from(GetActivityResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): GetActivityResponse => GetActivityResponse.decode(value),
+  },
 } as const;
 
 export interface KeyValueServiceServer extends UntypedServiceImplementation {
@@ -4522,6 +4533,8 @@ export interface KeyValueServiceServer extends UntypedServiceImplementation {
   watch: handleServerStreamingCall<WatchRequest, WatchResponse>;
   /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView: handleUnaryCall<GetServerViewRequest, GetServerViewResponse>;
+  /** Returns this server's recent load, slowest operations and watches. For administrators. */
+  getActivity: handleUnaryCall<GetActivityRequest, GetActivityResponse>;
 }
 
 export interface KeyValueServiceClient extends Client {
@@ -4697,6 +4710,22 @@ export interface KeyValueServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetServerViewResponse) => void,
+  ): ClientUnaryCall;
+  /** Returns this server's recent load, slowest operations and watches. For administrators. */
+  getActivity(
+    request: GetActivityRequest,
+    callback: (error: ServiceError | null, response: GetActivityResponse) => void,
+  ): ClientUnaryCall;
+  getActivity(
+    request: GetActivityRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: GetActivityResponse) => void,
+  ): ClientUnaryCall;
+  getActivity(
+    request: GetActivityRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: GetActivityResponse) => void,
   ): ClientUnaryCall;
 }
 

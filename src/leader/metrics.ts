@@ -1,0 +1,143 @@
+import type { Shares } from '../core/common/shares.js';
+import { isSlow } from '../core/view/slow-members.js';
+import { isUp, MemberState, type View } from '../core/view/view.js';
+import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
+import type { DiskWatch } from '../runtime/disk-watch.js';
+import type { MetricsPage, Series } from '../runtime/metrics-page.js';
+import { daemonMetrics } from '../transport/daemon-metrics.js';
+import type { Listener } from '../transport/listener.js';
+import type { Guard } from '../transport/security/guard.js';
+import type { LeaderDriver } from './driver.js';
+import type { RecoveryGate } from './recovery-gate.js';
+
+/** The parts of a view leader that its metrics describe. */
+interface Parts {
+  readonly gate: RecoveryGate;
+  readonly listener: Listener;
+  readonly guard: Guard;
+  readonly disk: DiskWatch | null;
+  readonly shares: readonly Shares[];
+}
+
+/** The metrics of a view leader. Only the active one has values for the cluster. */
+export class LeaderMetrics {
+  private failovers = 0;
+  private slowdowns = 0;
+  private moves = 0;
+  private movedBytes = 0;
+
+  constructor(private readonly parts: Parts) {}
+
+  /** Counts the events in the views of a tenure. */
+  follow(driver: LeaderDriver): void {
+    let before = driver.view;
+    driver.watch(() => {
+      this.count(before, driver.view);
+      before = driver.view;
+    });
+  }
+
+  text(): Promise<string> {
+    const { gate } = this.parts;
+    const { elected, driver, view } = gate;
+    const page = daemonMetrics({
+      ...this.parts,
+      role: 'view_leader',
+      isReady: gate.obstacle === '',
+      epoch: view.epoch,
+      loopDelay: elected?.loopDelay ?? null,
+    });
+    page.gauge(
+      'kvs_leader_active',
+      '1 for the active view leader, 0 for a standby',
+      Number(elected?.election.isActive === true),
+    );
+    page.gauge(
+      'kvs_view_store_up',
+      '1 while the view store answers',
+      Number(elected?.election.problem === ''),
+    );
+    page.histogram(
+      'kvs_view_store_duration_seconds',
+      'Time of a read or write of the view store',
+      elected?.storeCalls ?? null,
+    );
+    page.counter(
+      'kvs_failovers_total',
+      'Times that buckets got a new primary because the former one had failed or stopped',
+      this.failovers,
+    );
+    page.counter('kvs_slowdowns_total', 'Times that a server was found slow', this.slowdowns);
+    page.counter('kvs_moves_total', 'Moves of data that have begun', this.moves);
+    page.counter('kvs_moved_bytes_total', 'Bytes of the copies that are complete', this.movedBytes);
+    const status = driver?.status() ?? null;
+    addCluster(page, status, view);
+    addMove(page, status);
+    return page.text();
+  }
+
+  private count(before: View, view: View): void {
+    const hasFailedOver = before.rows.some(({ replicas: [former] }, bucket) => {
+      return former !== undefined && !isUp(view, former) && view.rows[bucket]?.replicas[0] !== former;
+    });
+    if (hasFailedOver) this.failovers += 1;
+    for (const server of view.members.keys()) {
+      if (isSlow(view, server) && !isSlow(before, server)) this.slowdowns += 1;
+    }
+    const isNew = view.change.number !== before.change.number;
+    if (isNew) this.moves += 1;
+    this.movedBytes += Math.max(0, view.change.bytesSent - (isNew ? 0 : before.change.bytesSent));
+  }
+}
+
+function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View): void {
+  // A server that is drained may be stopped.
+  const members = (status?.members ?? []).filter(({ member, buckets }) => {
+    return member.state !== MemberState.Replaced && (!member.drained || buckets > 0);
+  });
+  const byServer = (valueOf: (one: MemberStatus) => number | boolean): Series =>
+    members.map((one) => [{ server: one.member.address, id: one.member.id }, Number(valueOf(one))]);
+  page.gauge(
+    'kvs_server_up',
+    '1 if the server sends heartbeats and can be reached',
+    byServer((one) => isUp(view, one.member.ordinal) && !one.isSilent && !one.isUnreachable),
+  );
+  page.gauge(
+    'kvs_server_slow',
+    '1 while the server counts as slow, so that writes avoid it',
+    byServer(({ member }) => isSlow(view, member.ordinal)),
+  );
+  page.gauge(
+    'kvs_server_records',
+    'Records on the server, with the copies that it holds as a secondary',
+    byServer(({ records }) => records),
+  );
+  const { underReplicated = null, unavailable = null } = status ?? {};
+  page.gauge('kvs_buckets', 'Buckets of the cluster', status && view.rows.length);
+  page.gauge(
+    'kvs_buckets_under_replicated',
+    'Buckets with fewer in-sync replicas than wanted',
+    underReplicated,
+  );
+  page.gauge('kvs_buckets_unavailable', 'Buckets without a replica that serves them', unavailable);
+  page.gauge('kvs_warnings', 'Warnings of kvs-client status', status && status.warnings.length);
+}
+
+function addMove(page: MetricsPage, status: LeaderStatus | null): void {
+  const move = status?.viewChange ?? null;
+  const isActive = move?.phase === 'counting' || move?.phase === 'moving';
+  const left = (planned: number, done: number): number =>
+    isActive ? Math.max(0, planned - done) : 0;
+  page.gauge('kvs_move_active', '1 while replicas are to be copied', move && Number(isActive));
+  page.gauge('kvs_move_paused', '1 while rebalancing is paused', move && Number(move.paused));
+  page.gauge(
+    'kvs_move_remaining_replicas',
+    'Replicas of buckets that the present move has yet to copy',
+    move && left(move.replicasPlanned, move.replicasMoved),
+  );
+  page.gauge(
+    'kvs_move_remaining_bytes',
+    'Bytes that the present move has yet to copy',
+    move && left(move.bytesPlanned, move.bytesMoved),
+  );
+}
