@@ -25,6 +25,7 @@ const FEATURES = [
   'test/e2e/inside.test.ts',
   'test/e2e/library.test.ts',
   'test/e2e/interface/embedded.test.ts',
+  'test/e2e/monitoring/metrics.test.ts',
   'test/e2e/ordered.test.ts',
   'test/e2e/security.test.ts',
   'test/e2e/view-changes/rebalance.test.ts',

@@ -106,15 +106,3 @@ test.each(['kvs-viewleader', 'kvs-server', 'kvs-client'])(
     expect(page).toContain(stdout.trimEnd());
   },
 );
-
-test('docs/metrics.md lists every metric', async () => {
-  const cluster = await startCluster(1);
-  const listed = readFileSync(join(root, 'docs/metrics.md'), 'utf8');
-  for (const { ports } of cluster.daemons) {
-    const answer = await fetch(`http://${ports?.http}/metrics`);
-    const names = Array.from((await answer.text()).matchAll(/^# HELP (\w+) (.*)$/gm));
-    expect(names.length).toBeGreaterThan(5);
-    const missing = names.filter(([, name, help]) => !listed.includes(`| \`${name}\` | ${help} |`));
-    expect(missing.map(([line]) => line)).toEqual([]);
-  }
-});

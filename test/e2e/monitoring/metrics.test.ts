@@ -1,0 +1,115 @@
+// What the daemons count, and what they report as slow.
+import { readFileSync } from 'node:fs';
+
+import { expect, jest, test } from '@jest/globals';
+
+import { internals } from '../../../src/client/internal.js';
+import { type Daemon, type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { GetRequest, SetRequest } from '../../../src/wire/gen/kvs/v1/kv.js';
+import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { callOn, pageOf, samplesIn, sumOf } from './support.js';
+
+jest.setTimeout(180_000);
+
+const key = Buffer.from('secret-key');
+const REQUESTS = 'kvs_requests_total';
+
+/** Starts three servers that stay in the view when they stall. Returns them, the primary first. */
+async function start(): Promise<{ cluster: LocalCluster; servers: [Daemon, Daemon, Daemon] }> {
+  const cluster = newCluster(temporaryDirectory(), ['--down-after', '10m', '--replace-after', '1h']);
+  await cluster.start(3);
+  await cluster.settled(3);
+  const { rows, members } = await internals(await clientOf(cluster)).view();
+  const servers = rows[0]!.replicas.map((ordinal) => {
+    return cluster.servers.find(({ listen }) => listen === members.get(ordinal)?.address)!;
+  });
+  return { cluster, servers: servers as [Daemon, Daemon, Daemon] };
+}
+
+test('each request counts once, however it arrives, and docs/metrics.md lists all metrics', async () => {
+  const { cluster, servers } = await start();
+  const [primary, secondary] = servers;
+  const client = await clientOf(cluster);
+  await client.admin.namespaces.create('config', { kind: 'ordered' });
+  await client.admin.namespaces.create('carts', { kind: 'causal' });
+  await client.namespace('carts').set('k', 'v');
+  const watch = await client.namespace('config').watch({ prefix: 'flags/' });
+  const change = watch[Symbol.asyncIterator]().next();
+
+  await client.set('k', 'v');
+  await expect(client.set('k', 'v', { ifAbsent: true })).rejects.toThrow();
+  // The secondary forwards it.
+  await callOn(secondary, 'set', { ...SetRequest.decode(Buffer.alloc(0)), key });
+  const get = { ...GetRequest.decode(Buffer.alloc(0)), key };
+  await callOn(primary, 'get', get);
+  await expect(callOn(primary, 'get', { ...get, namespace: 'invented' })).rejects.toThrow();
+
+  const sets = { operation: 'set', namespace: 'default', code: 'OK' };
+  expect(await sumOf([primary], REQUESTS, sets)).toBe(1);
+  expect(await sumOf([secondary], REQUESTS, sets)).toBe(1);
+  expect(await sumOf(servers, REQUESTS, { ...sets, code: 'CONDITION_NOT_MET' })).toBe(1);
+  expect(await sumOf(servers, REQUESTS, { ...sets, operation: 'get' })).toBe(1);
+  expect(await sumOf(servers, REQUESTS, { ...sets, namespace: 'carts' })).toBe(1);
+  expect(await sumOf(servers, REQUESTS, { namespace: '(other)', code: 'INVALID' })).toBe(1);
+
+  await waitFor('the watch to wait', 60_000, async () => {
+    const { watches } = await callOn(primary, 'getActivity', { windowMs: 0 });
+    return watches.some(({ namespace, start: from, waiting }) => {
+      return namespace === 'config' && from.toString() === 'flags/' && waiting === 1;
+    });
+  });
+  await client.namespace('config').set('flags/a', 'on');
+  await change;
+  expect(await sumOf(servers, REQUESTS, { operation: 'watch', code: 'OK' })).toBeGreaterThan(0);
+  expect(await sumOf(servers, 'kvs_request_duration_seconds_count', { operation: 'watch' })).toBe(0);
+  const { samples } = await callOn(secondary, 'getActivity', { windowMs: 600_000 });
+  expect(samples.at(-1)!.writes).toBeGreaterThan(samples[0]!.writes);
+
+  const pages = await Promise.all([cluster.leader, primary].map(pageOf));
+  const served = pages.flatMap((page) => {
+    const all = samplesIn(page);
+    return Array.from(page.matchAll(/^# HELP (\w+) (.*)\n# TYPE \w+ (\w+)$/gm), (found) => {
+      const [, name, help, type] = found;
+      const { labels = {} } = all.find((one) => [name, `${name}_sum`].includes(one.name)) ?? {};
+      const names = Object.keys(labels).map((label) => `\`${label}\``);
+      return `| \`${name}\` | ${type} | ${names.join(', ')} | ${help} |`;
+    });
+  });
+  const listed = readFileSync(new URL('../../../docs/metrics.md', import.meta.url), 'utf8');
+  const rows = listed.match(/^\| `\w+` \| (?:gauge|counter|histogram) .*/gm)!;
+  expect(new Set(rows)).toEqual(new Set(served));
+});
+
+test('slow operations name their slowest step, and the log has no key', async () => {
+  const { cluster, servers } = await start();
+  const [primary, secondary, stopped] = servers;
+  const client = await clientOf(cluster, 60_000);
+  await client.set('k', 'v');
+  stopped.signal('SIGSTOP');
+  const write = callOn(secondary, 'set', { ...SetRequest.decode(Buffer.alloc(0)), key });
+  await waitFor('the loss of the lease', 60_000, async () => {
+    return (await sumOf([primary], 'kvs_buckets_unserved', { reason: 'no_lease' })) > 0;
+  });
+  const read = client.get('k');
+  const waitedS = await sumOf([primary], 'kvs_replica_lag_seconds', { peer: stopped.listen });
+  await waitFor('more lag', 60_000, async () => {
+    const lagS = await sumOf([primary], 'kvs_replica_lag_seconds', { peer: stopped.listen });
+    return lagS > waitedS + 2;
+  });
+  stopped.signal('SIGCONT');
+  await Promise.all([write, read]);
+
+  const stepsOf = async (server: Daemon): Promise<string[]> => {
+    const { slow } = await callOn(server, 'getActivity', { windowMs: 0 });
+    return slow.map((one) => `${one.operation} ${one.key.toString()}: ${one.step}`);
+  };
+  expect(await stepsOf(secondary)).toContain(`set secret-key: forwarded to ${primary.listen}`);
+  expect(await stepsOf(primary)).toEqual(
+    expect.arrayContaining([
+      `set secret-key: waiting for replica ${stopped.listen}`,
+      'get k: waiting, because a secondary does not answer the beacons of the primary',
+    ]),
+  );
+  await waitFor('the line', 60_000, () => /slow operation: set took/.test(secondary.logTail()));
+  for (const server of servers) expect(server.logTail()).not.toContain('secret-key');
+});

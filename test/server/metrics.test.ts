@@ -1,0 +1,104 @@
+// The parts that measure the requests of a server, on a cluster without processes.
+import { expect, test } from '@jest/globals';
+
+import { Code } from '../../src/core/common/codes.js';
+import { Operation, OperationKind } from '../../src/core/common/operation.js';
+import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../../src/core/view/namespace.js';
+import { NO_VIEW } from '../../src/core/view/view.js';
+import type { Logger } from '../../src/runtime/logger.js';
+import { NAMED_NAMESPACES } from '../../src/runtime/metrics-page.js';
+import { RequestCounts } from '../../src/server/metrics/request-counts.js';
+import { ServedRequest } from '../../src/server/metrics/request.js';
+import { SlowOperations } from '../../src/server/metrics/slow-operations.js';
+import { WatchLags } from '../../src/server/metrics/watch-lags.js';
+import { threeServers } from '../core/cluster.js';
+
+function getIn(namespace: number): Operation {
+  return Operation.of({ kind: OperationKind.Get, key: keyIn(namespace, 'k') });
+}
+
+test('neither many nor invented namespaces add series, and a deleted one frees its label', () => {
+  const namespaces = new Map<number, Namespace>();
+  for (let number = 1; number <= 3000; number += 1) {
+    namespaces.set(number, { ...DEFAULT_NAMESPACE, number, name: `n${number}` });
+  }
+  const counts = new RequestCounts(() => ({ ...NO_VIEW, namespaces }));
+  for (let number = 65_535; number > 0; number -= 1) counts.add(getIn(number), Code.Ok, 1);
+  const countsByName = (): Map<string | undefined, number> =>
+    new Map(counts.series().map(([{ namespace }, count]) => [namespace, count]));
+  expect(counts.series()).toHaveLength(NAMED_NAMESPACES + 1);
+  expect(countsByName().get('(other)')).toBe(65_535 - NAMED_NAMESPACES);
+  namespaces.set(3000, { ...namespaces.get(3000)!, deleted: true });
+  counts.forgetDeleted();
+  for (const number of [3000, 1]) counts.add(getIn(number), Code.Unavailable, 1);
+  expect([countsByName().get('n3000'), countsByName().get('n1')]).toEqual([undefined, 1]);
+  expect(counts.totals()).toMatchObject({ reads: 65_537, writes: 0, failures: 2 });
+});
+
+function slowOperations() {
+  const cluster = threeServers();
+  const lines: string[] = [];
+  const log = { isLevelEnabled: () => false, info: (_: object, line: string) => lines.push(line) };
+  const slow = new SlowOperations(cluster.node(1).machine, log as unknown as Logger);
+  const write = (arrivedMs: number): ServedRequest =>
+    new ServedRequest(cluster.set('k', 'v'), { answer: () => undefined }, 0, arrivedMs, true);
+  const tick = (now: number): void => slow.tick(() => undefined, 1, now, 50);
+  tick(0);
+  return { slow, lines, write, tick };
+}
+
+test('a stalled event loop and a blocking flush are told apart from a slow replica', () => {
+  const { slow, write, tick } = slowOperations();
+  slow.add(write(0), 900, 2);
+  slow.expectTick(1050);
+  slow.add(write(1000), 1800, 2);
+  tick(1800);
+  slow.expectTick(2050);
+  slow.onBlockingFlush(2690, 680);
+  tick(2700);
+  slow.add(write(2000), 2700, 2);
+  expect(slow.list(3000).map(({ step }) => step)).toEqual([
+    'waiting for replica host:2',
+    'the event loop was busy or stalled',
+    'flushing the log to the disk',
+  ]);
+});
+
+test('slow operations share one line in 10 s, and leave the list after 10 min', () => {
+  const { slow, lines, write, tick } = slowOperations();
+  for (let now = 1000; now <= 11_000; now += 10) {
+    slow.add(write(now - (now === 5000 ? 800 : 300)), now, 1);
+    tick(now);
+  }
+  expect(lines).toEqual([
+    'slow operation: set took 300 ms; slowest step: flushing the log to the disk',
+    expect.stringMatching(/set took 800 ms; .*; 999 more took over 250 ms$/),
+  ]);
+  expect([slow.count, slow.list(11_000).length]).toEqual([1001, 20]);
+  for (const now of [300_000, 600_000]) tick(now);
+  expect(slow.list(600_000)).toEqual([]);
+});
+
+test('the lag of a watch is the age of the first change after its position', () => {
+  const cluster = threeServers();
+  const { machine } = cluster.node(1);
+  const lags = new WatchLags(machine);
+  const newest = (): number => Array.from(machine.primaries)[0]!.state.commitPoint;
+  const ask = (after: number, now: number): void => {
+    const range = { start: 'a', end: '' };
+    const rest = { epoch: 1, waitMs: 0, previous: false, log: 0, server: 0 };
+    const ordered = { type: 'follow', range, after, ...rest } as const;
+    lags.onRequest(Operation.of({ kind: OperationKind.Follow, key: '', ordered }), now);
+  };
+  const first = newest();
+  ask(first, 0);
+  for (let now = 1000; now <= 30_000; now += 1000) {
+    if (now > 10_000) cluster.run(1, cluster.set('k', 'v'));
+    lags.tick(now);
+  }
+  ask(newest(), 30_000);
+  expect(lags.largestMs(30_000)).toBe(0);
+  ask(first, 30_000);
+  expect(lags.list([], 30_000)).toMatchObject([{ namespace: 'default', lagMs: 19_000 }]);
+  expect([lags.largestMs(31_000), lags.largestMs(100_000)]).toEqual([19_000, 0]);
+});
