@@ -15,11 +15,7 @@ import { HttpListener } from '../transport/http-listener.js';
 import type { Logger } from '../runtime/logger.js';
 import { Listener } from '../transport/listener.js';
 import { type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
-import {
-  type Guard,
-  type GuardOptions,
-  guardOf,
-} from '../transport/security/guard.js';
+import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
 import { clientLimitsOf } from '../transport/security/client-limits.js';
 import { decodeRecord } from '../viewstore/record-codec.js';
 import { AddressChecks } from './address-checks.js';

@@ -78,7 +78,9 @@ export class LeaderMetrics {
 
   private count(before: View, view: View): void {
     const hasFailedOver = before.rows.some(({ replicas: [former] }, bucket) => {
-      return former !== undefined && !isUp(view, former) && view.rows[bucket]?.replicas[0] !== former;
+      return (
+        former !== undefined && !isUp(view, former) && view.rows[bucket]?.replicas[0] !== former
+      );
     });
     if (hasFailedOver) this.failovers += 1;
     for (const server of view.members.keys()) {

@@ -22,7 +22,7 @@ import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
 import type { RoomLevel } from '../runtime/disk-watch.js';
 import type { Logger } from '../runtime/logger.js';
-import { Monitor } from './metrics/monitor.js';
+import { RequestMonitor } from './metrics/request-monitor.js';
 import type { RequestCounts } from './metrics/request-counts.js';
 import { ServedRequest } from './metrics/request.js';
 import { ProcessorLoad } from './processor-load.js';
@@ -98,7 +98,7 @@ export function monotonicMs(): number {
  */
 export class Driver implements Outbox {
   readonly machine: StorageServer;
-  readonly monitor: Monitor;
+  readonly monitor: RequestMonitor;
   readonly alarm: DriverReports['alarm'];
   readonly deleted: Outbox['deleted'];
   private readonly fatal: DriverReports['fatal'];
@@ -138,7 +138,7 @@ export class Driver implements Outbox {
     this.fatal = reports.fatal;
     this.alarm = reports.alarm;
     this.deleted = reports.deleted;
-    this.monitor = new Monitor(this.machine, this.requests, reports.counts, reports.log);
+    this.monitor = new RequestMonitor(this.machine, this.requests, reports.counts, reports.log);
     storage.observeFlushes((ms, hasBlocked) => this.monitor.onFlush(ms, hasBlocked));
   }
 
@@ -197,7 +197,12 @@ export class Driver implements Outbox {
    * Handles operations that arrived together. Each is answered once, maybe before it returns.
    * `isCounted`: see `Inbound.submit`.
    */
-  submit(operations: readonly Operation[], ids: readonly number[], answers: Answers, isCounted = true): void {
+  submit(
+    operations: readonly Operation[],
+    ids: readonly number[],
+    answers: Answers,
+    isCounted = true,
+  ): void {
     const arrivedMs = monotonicMs();
     // Most writes do not read a record first, but those of ordered namespaces do.
     if (operations.length > 1 && (isRead(operations[0]!.kind) || isOrdered(operations[0]!.key))) {

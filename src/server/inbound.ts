@@ -50,7 +50,12 @@ export class Inbound implements OperationSink, PeerSink {
   }
 
   /** `isCounted`: false if the caller adds the operations to `counts` itself. */
-  submit(operations: readonly Operation[], ids: readonly number[], answers: Answers, isCounted = true): void {
+  submit(
+    operations: readonly Operation[],
+    ids: readonly number[],
+    answers: Answers,
+    isCounted = true,
+  ): void {
     if (this.driver !== null) {
       this.driver.submit(operations, ids, answers, isCounted);
       return;

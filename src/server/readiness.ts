@@ -1,9 +1,4 @@
-import {
-  bucketsBehind,
-  exclusionOf,
-  serviceOf,
-  silenceOf,
-} from '../core/server/readiness.js';
+import { bucketsBehind, exclusionOf, serviceOf, silenceOf } from '../core/server/readiness.js';
 import type { Readiness } from '../transport/http-listener.js';
 import type { Logger } from '../runtime/logger.js';
 import { type Driver, monotonicMs } from './driver.js';

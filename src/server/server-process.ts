@@ -17,11 +17,7 @@ import { KEY_VALUE_METHODS, PEER_METHODS, type PeerHandlers } from '../transport
 import { Listener } from '../transport/listener.js';
 import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
-import {
-  type Guard,
-  type GuardOptions,
-  guardOf,
-} from '../transport/security/guard.js';
+import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
 import { viewToWire } from '../wire/convert-view.js';
 import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
@@ -136,7 +132,10 @@ export class ServerProcess {
   async start(): Promise<{ listen: string; http: string; id: string }> {
     const { storage, options } = this;
     const readiness = (): Readiness => this.look();
-    this.http = new HttpListener(this.guard, { readiness, metrics: async () => serverMetrics(this.state) });
+    this.http = new HttpListener(this.guard, {
+      readiness,
+      metrics: async () => serverMetrics(this.state),
+    });
     const http = await this.http.listen(options.http);
     this.addServices();
     const own = await OwnAddress.find(options, this.leaders, options.log);

@@ -29,7 +29,9 @@ const installed =
       `--python_out=${generated}`,
       `--plugin=protoc-gen-grpc=${PLUGIN}`,
       `--grpc_out=${generated}`,
-      ...['activity', 'kv', 'ordered', 'view'].map((name) => join(root, 'proto', 'kvs', 'v1', `${name}.proto`)),
+      ...['activity', 'kv', 'ordered', 'view'].map((name) =>
+        join(root, 'proto', 'kvs', 'v1', `${name}.proto`),
+      ),
     ]);
     const cluster = await startCluster(3);
     const script = join(root, 'test', 'e2e', 'client.py');

@@ -29,7 +29,13 @@ test('operations that take long let everything else have its turn, and keep thei
     new LogReplay(storage.metas, storage.view, storage.store, 1).finish(),
     storage,
     network,
-    { fatal: fail, alarm: jest.fn(), deleted: jest.fn(), counts: new RequestCounts(() => null), log: makeLogger('silent', 'json', '') },
+    {
+      fatal: fail,
+      alarm: jest.fn(),
+      deleted: jest.fn(),
+      counts: new RequestCounts(() => null),
+      log: makeLogger('silent', 'json', ''),
+    },
   );
   const served: string[] = [];
   // Each reads from a slow disk.

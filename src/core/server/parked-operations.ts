@@ -95,7 +95,8 @@ export class ParkedOperations {
     for (const byKey of this.byPlace.values()) {
       for (const groups of byKey.values()) {
         for (const group of groups.values()) {
-          for (const { request, why } of group) if (requests.has(request)) reasons.set(request, why);
+          for (const { request, why } of group)
+            if (requests.has(request)) reasons.set(request, why);
         }
       }
     }

@@ -62,7 +62,10 @@ export function serviceOf(server: ServerFacts, now: number): Service {
   const limit = (buckets: number, what: string): string[] =>
     buckets === 0 ? [] : [`${buckets} of the ${led} buckets that this server leads ${what}`];
   const limits = [
-    ...limit(own.comparing_log, 'are closed: it compares its log with other servers after its start'),
+    ...limit(
+      own.comparing_log,
+      'are closed: it compares its log with other servers after its start',
+    ),
     ...limit(own.no_lease, `are closed: server ${list(silent)} does not answer`),
     ...limit(own.too_few_replicas, 'take no writes: there are too few in-sync replicas'),
     ...limit(own.disk_full, `take only deletes: the disk of server ${list(full)} is nearly full`),

@@ -81,7 +81,9 @@ export function operationIndex({ kind, ordered }: Operation): number {
   if (ordered.type === 'transact') return TRANSACTION;
   if (ordered.type === 'read') return ordered.options.countOnly ? COUNT : SCAN;
   if ('waitMs' in ordered) return WATCH;
-  return 'lease' in ordered || 'leases' === ordered.type || 'renew' === ordered.type ? LEASE : OTHER;
+  return 'lease' in ordered || 'leases' === ordered.type || 'renew' === ordered.type
+    ? LEASE
+    : OTHER;
 }
 
 /** Returns a stored key in the operation's namespace. That of a scan's first page may be empty. */

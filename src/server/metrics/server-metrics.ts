@@ -49,7 +49,7 @@ export function serverMetrics(state: ServerState): Promise<string> {
   const leases = shares.filter(({ resource }) => resource === RESOURCES.leases);
   page.gauge(
     'kvs_leases',
-    'Leases in the ordered namespaces that this server leads, with those of locks and expiring keys',
+    'Leases in the ordered namespaces that this server leads, also of locks and expiring keys',
     leases.reduce((sum, { total }) => sum + total, 0),
   );
   addStorage(page, state);

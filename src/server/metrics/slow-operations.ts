@@ -7,7 +7,13 @@ import { plainKey } from '../../core/view/namespace.js';
 import type { Logger } from '../../runtime/logger.js';
 import { fromBinary } from '../../wire/binary.js';
 import type { SlowOperation } from '../../wire/gen/kvs/v1/activity.js';
-import { namespaceNameOf, operationIndex, OPERATIONS, type ServedRequest, WATCH } from './request.js';
+import {
+  namespaceNameOf,
+  operationIndex,
+  OPERATIONS,
+  type ServedRequest,
+  WATCH,
+} from './request.js';
 
 /** An operation that takes this time is logged, ms. */
 const SLOW_MS = 250;

@@ -122,7 +122,8 @@ export class WatchLags {
       watches.set(name, watch);
       return watch;
     };
-    for (const operation of open) if (positionOf(operation) !== null) watchOf(operation).waiting += 1;
+    for (const operation of open)
+      if (positionOf(operation) !== null) watchOf(operation).waiting += 1;
     for (const { operation } of this.recent.since(now - RECENT_MS)) watchOf(operation);
     const lagging = this.lagging.since(now - LAGGING_MS);
     for (const { operation, atMs, lagMs } of lagging.toSorted((a, b) => a.atMs - b.atMs)) {
@@ -137,5 +138,7 @@ export class WatchLags {
 /** Returns the position after which a client requests changes; null for all other operations. */
 function positionOf({ ordered }: Operation): number | null {
   if (ordered?.type === 'changes') return ordered.after;
-  return ordered?.type === 'follow' && ordered.epoch > 0 && ordered.log === 0 ? ordered.after : null;
+  return ordered?.type === 'follow' && ordered.epoch > 0 && ordered.log === 0
+    ? ordered.after
+    : null;
 }

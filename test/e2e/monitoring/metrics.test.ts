@@ -4,7 +4,11 @@ import { readFileSync } from 'node:fs';
 import { expect, jest, test } from '@jest/globals';
 
 import { internals } from '../../../src/client/internal.js';
-import { type Daemon, type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import {
+  type Daemon,
+  type LocalCluster,
+  waitFor,
+} from '../../../src/tools/harness/local-cluster.js';
 import { GetRequest, SetRequest } from '../../../src/wire/gen/kvs/v1/kv.js';
 import { clientOf, newCluster, temporaryDirectory } from '../support.js';
 import { callOn, pageOf, samplesIn, sumOf } from './support.js';
@@ -16,7 +20,12 @@ const REQUESTS = 'kvs_requests_total';
 
 /** Starts three servers that stay in the view when they stall. Returns them, the primary first. */
 async function start(): Promise<{ cluster: LocalCluster; servers: [Daemon, Daemon, Daemon] }> {
-  const cluster = newCluster(temporaryDirectory(), ['--down-after', '10m', '--replace-after', '1h']);
+  const cluster = newCluster(temporaryDirectory(), [
+    '--down-after',
+    '10m',
+    '--replace-after',
+    '1h',
+  ]);
   await cluster.start(3);
   await cluster.settled(3);
   const { rows, members } = await internals(await clientOf(cluster)).view();
@@ -61,7 +70,9 @@ test('each request counts once, however it arrives, and docs/metrics.md lists al
   await client.namespace('config').set('flags/a', 'on');
   await change;
   expect(await sumOf(servers, REQUESTS, { operation: 'watch', code: 'OK' })).toBeGreaterThan(0);
-  expect(await sumOf(servers, 'kvs_request_duration_seconds_count', { operation: 'watch' })).toBe(0);
+  expect(await sumOf(servers, 'kvs_request_duration_seconds_count', { operation: 'watch' })).toBe(
+    0,
+  );
   const { samples } = await callOn(secondary, 'getActivity', { windowMs: 600_000 });
   expect(samples.at(-1)!.writes).toBeGreaterThan(samples[0]!.writes);
 

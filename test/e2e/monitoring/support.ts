@@ -48,10 +48,17 @@ export function callOn<M extends 'get' | 'set' | 'getActivity'>(
   const write = requestSerialize as (request: unknown) => Buffer;
   const options = { deadline: Date.now() + 60_000 };
   return new Promise((resolve, reject) => {
-    client.makeUnaryRequest<unknown, unknown>(path, write, responseDeserialize, request, options, (error, answer) => {
-      client.close();
-      if (error === null) resolve(answer as never);
-      else reject(error);
-    });
+    client.makeUnaryRequest<unknown, unknown>(
+      path,
+      write,
+      responseDeserialize,
+      request,
+      options,
+      (error, answer) => {
+        client.close();
+        if (error === null) resolve(answer as never);
+        else reject(error);
+      },
+    );
   });
 }

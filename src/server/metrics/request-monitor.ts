@@ -19,7 +19,7 @@ const SAMPLES = 120;
 const MOST_LISTED = 10_000;
 
 /** Measures the requests of a running server. Its driver calls it; all times are monotonic ms. */
-export class Monitor {
+export class RequestMonitor {
   readonly slow: SlowOperations;
   readonly watches: WatchLags;
   readonly loopDelay = new Histogram();
@@ -42,7 +42,7 @@ export class Monitor {
   /** Records the requests that one input has answered. `source`: see `SlowOperations.add`. */
   onAnswered(first: ServedRequest, now: number, source: Ordinal): void {
     const { counts, slow } = this;
-    for (let one: ServedRequest | null = first; one !== null; ) {
+    for (let one: ServedRequest | null = first; one !== null;) {
       const { operation, next }: ServedRequest = one;
       const ms = now - one.arrivedMs;
       if (one.isCounted) counts.add(operation, one.code, ms);
