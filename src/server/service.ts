@@ -14,7 +14,9 @@ import { unaryHandlers } from './gateway/unary-methods.js';
 import { serveWatch, type WatchCall } from './gateway/watch-method.js';
 
 /** The key-value service: frames for the library, and the gateway for all other clients. */
-export function keyValueService(gateway: Gateway): Record<Exclude<keyof typeof KEY_VALUE_METHODS, 'getActivity'>, unknown> {
+export function keyValueService(
+  gateway: Gateway,
+): Record<Exclude<keyof typeof KEY_VALUE_METHODS, 'getActivity'>, unknown> {
   const { inbound, audit: log } = gateway;
   return {
     exchange: (call: FrameCall) => {

@@ -1,5 +1,7 @@
 import { type Answered, OrderedStore } from '../../client/ordered/ordered-store.js';
+import { Code } from '../../core/common/codes.js';
 import type { OrderedRequest } from '../../core/common/ordered.js';
+import { STATUS } from '../../transport/grpc/call-error.js';
 import type { MemoryShare } from '../../transport/http2/memory.js';
 import type { Quota } from '../../transport/security/client-limits.js';
 import type { Identity } from '../../transport/security/identity.js';
@@ -13,6 +15,12 @@ import type { ServedStore } from './served-store.js';
 const OPERATION = { timeoutMs: 7000 } as const;
 /** Added to the deadline, so that the client reports its own timeout, as it does with etcd. */
 const LATE_MS = 200;
+/** The codes under which the metrics count refusals, by gRPC status. */
+const REFUSALS: Partial<Record<number, Code>> = {
+  [STATUS.UNAVAILABLE]: Code.Unavailable,
+  [STATUS.PERMISSION_DENIED]: Code.NotAllowed,
+  [STATUS.RESOURCE_EXHAUSTED]: Code.Overloaded,
+};
 
 /** The server's end of a call, over gRPC or JSON. */
 export interface EtcdCaller extends IncomingCall {
@@ -116,7 +124,13 @@ export class EtcdCall implements IncomingCall {
       return await this.untilEnded(() => method.handle(this, input, send));
     } catch (error) {
       // The handler of a waiting call may throw anything because of the signal.
-      throw this.controller?.signal.aborted === true ? this.ended : etcdErrorOf(error);
+      if (this.controller?.signal.aborted === true) throw this.ended;
+      const refusal = etcdErrorOf(error);
+      // Otherwise the metrics have counted its operations.
+      if (method.needsStore && !this.store?.connection.last && !this.cancelled) {
+        server.gateway.inbound.onRefused(null, REFUSALS[refusal.code] ?? Code.Invalid);
+      }
+      throw refusal;
     } finally {
       this.end(ERRORS.cancelled);
       this.store?.connection.close();

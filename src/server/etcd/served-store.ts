@@ -97,7 +97,7 @@ export class ServedStore {
     return this.search;
   }
 
-  /** Reads as this server, so the probe counts for no user. */
+  /** Reads as this server, so the probe counts for no user and in no metric. */
   private async probe(): Promise<boolean> {
     const { inbound } = this;
     const operation = Operation.of({
@@ -108,7 +108,7 @@ export class ServedStore {
       timeoutMs: PROBES * PROBE_MS,
     });
     const { code, ordered } = await new Promise<Result>((resolve) =>
-      inbound.submit([operation], [0], { answer: (_, result) => resolve(result) }),
+      inbound.submit([operation], [0], { answer: (_, result) => resolve(result) }, false),
     );
     this.revision = Math.max(this.revision, ordered?.revision ?? 0);
     const { replicas, floor } = this.row;
