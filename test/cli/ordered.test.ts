@@ -59,6 +59,7 @@ describe('keys', () => {
     [['--if-absent'], { ifAbsent: true }],
     [['--if-version', '2'], { ifVersion: 2 }],
     [['--lease', '7'], { lease: 7 }],
+    [['--lease', '-9223372036854775808'], { lease: -(2n ** 63n) }],
     [['--ttl', '1s'], { ttlMs: 1000 }],
   ])('set %j', async (flags, options) => {
     const set = resolving({ version: 4, previous: 2, origin: ORIGIN });
@@ -304,6 +305,18 @@ describe('one lease', () => {
       { ttl: 2, remaining: 0.5 },
     ]);
     expect((await inConfig(argv, { inspectLease: resolving(null) })).code).toBe(4);
+  });
+
+  test('ttl --keys, with a negative id', async () => {
+    const held = [Buffer.from('a'), Buffer.from('b')];
+    const inspectLease = resolving({ id: -7, ttlMs: 2000, remainingMs: 500, keys: 2, held });
+    const told = await inConfig(['lease', 'ttl', '-7', '--keys'], { inspectLease });
+    expect(inspectLease).toHaveBeenCalledWith(-7, { withKeys: true });
+    expect(told.stdout).toMatch(/\n-7 .* 2\na\nb\n$/);
+  });
+
+  test.each(['0', '9223372036854775808', '0x7'])('%s is no id', async (id) => {
+    expect((await inConfig(['lease', 'grant', '1s', '--id', id], {})).code).toBe(2);
   });
 });
 

@@ -70,22 +70,26 @@ async function keysOf(found: AsyncIterable<{ readonly key: string | Buffer }>): 
 
 test('transactions are numbered, conditional, as large as allowed, and stay in the history', async () => {
   const { config } = await start();
-  expect(await config.set('a', '1')).toMatchObject({ version: 1 });
+  expect(await config.revision()).toBe(1);
+  const future = await config.watch({ key: 'a' }, { after: 2 });
+  expect(await config.set('a', '1')).toMatchObject({ version: 2 });
   const both = await config.transact({
     if: [
-      { key: 'a', version: 1 },
+      { key: 'a', version: 2 },
       { key: 'b', exists: false },
     ],
     do: [{ set: 'b', value: '2' }, { delete: 'a' }, { get: 'b' }],
   });
-  expect(both).toMatchObject({ succeeded: true, version: 2 });
+  expect(both).toMatchObject({ succeeded: true, version: 3 });
   expect(both.results[2]?.[0]?.value.toString()).toBe('2');
+  expect((await future.next()).value?.changes).toMatchObject([{ deleted: true, version: 3 }]);
+  await future.return();
   const conditions: [Condition, boolean][] = [
     [{ prefix: '', exists: true }, true],
     [{ prefix: 'a', exists: true }, false],
     [{ start: 'a', end: 'b', exists: false }, true],
-    [{ prefix: '', version: { greater: 1, less: 3 } }, true],
-    [{ prefix: '', version: { greater: 1, less: 2 } }, false],
+    [{ prefix: '', version: { greater: 2, less: 4 } }, true],
+    [{ prefix: '', version: { greater: 2, less: 3 } }, false],
     [{ key: 'b', value: { greater: '10' }, lease: 0 }, true],
     [{ key: 'b', lease: { not: 0 } }, false],
   ];
@@ -94,8 +98,8 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
     expect([condition, succeeded]).toEqual([condition, holds]);
   }
   const unmet = { if: [{ key: 'a', exists: true }], do: [{ delete: 'b' }], else: [{ get: 'b' }] };
-  expect(await config.transact(unmet)).toMatchObject({ succeeded: false, version: 2 });
-  expect(await keysOf(config.scan({}, { at: 1 }))).toEqual(['a']);
+  expect(await config.transact(unmet)).toMatchObject({ succeeded: false, version: 3 });
+  expect(await keysOf(config.scan({}, { at: 2 }))).toEqual(['a']);
   expect(await keysOf(config.scan())).toEqual(['b']);
 
   // The rows of these are longer, and more, than the keys of other namespaces.
@@ -110,11 +114,16 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   // The removal of all these versions does not hold up the log.
   const { version: revision } = await config.set('c', '3');
   await config.compact(revision);
+  await config.compact(revision);
+  expect(await codeOf(config.compact(revision + 1))).toBe('FUTURE_REVISION');
   const compacted = { code: 'COMPACTED', oldestRevision: revision };
   await expect(config.get('a', { at: 1 })).rejects.toMatchObject(compacted);
   await expect((await config.watch({}, { after: 1 })).next()).rejects.toMatchObject(compacted);
   expect((await config.get('c', { at: revision }))?.value.toString()).toBe('3');
   await new Promise((resolve) => setTimeout(resolve, 3000));
+  const oldest = await config.watch({}, { after: revision - 1 });
+  expect((await oldest.next()).value?.changes).toMatchObject([{ version: revision }]);
+  await oldest.return();
   expect(await config.set('c', '4')).toMatchObject({ version: revision + 1 });
 });
 
@@ -136,11 +145,11 @@ longTest('a watch delivers every change once while its primary is killed', async
     if (at === 100) await (await primaryOf(cluster, kvs)).kill();
     last = (await config.set('n', String(at))).version;
   }
-  expect(last).toBe(300);
-  await waitFor('the last change', 20_000, () => seen.length >= last);
+  expect(last).toBe(301);
+  await waitFor('the last change', 20_000, () => seen.length >= 300);
   stop.abort();
   await watching;
-  expect(seen).toEqual(Array.from({ length: last }, (_, at) => at + 1));
+  expect(seen).toEqual(Array.from({ length: 300 }, (_, at) => at + 2));
 });
 
 test('a lock fences all hashed keys and its own ordered namespace', async () => {
@@ -409,7 +418,7 @@ test('the keys of a lease disappear together when it is not renewed', async () =
   const [first, second] = listed.split('\n').map((line) => JSON.parse(line) as { id: string });
   expect([first, second].find((one) => one?.id === id)).toMatchObject({ ttl_ms: 3000, keys: 2 });
   const { value: change } = await (
-    await detailed(config).watch({ end: 'k' }, { after: 2, previous: true })
+    await detailed(config).watch({ end: 'k' }, { after: 3, previous: true })
   ).next();
   expect(change?.changes[0]?.previous).toMatchObject({ lease: Number(id) });
   expect(performance.now() - startMs).toBeGreaterThan(3000);
@@ -503,12 +512,13 @@ longTest('a reader may read and watch its keys, and a writer may write them', as
   await lease.revoke();
   // The former value is not for those who may only write.
   const { results } = await writer.transact({ do: [{ set: 'web/port', value: '82' }] });
-  expect(results).toMatchObject([[{ version: 1, value: Buffer.alloc(0) }]]);
+  expect(results).toMatchObject([[{ version: 2, value: Buffer.alloc(0) }]]);
 });
 
 longTest('a backup and an export have the history', async () => {
   const { cluster, config } = await start();
-  const lease = await config.lease(60_000);
+  const lease = await config.lease(60_000, { id: -(2n ** 63n) });
+  expect(await codeOf(config.lease(1000, { id: lease.id }))).toBe('LEASE_EXISTS');
   await config.set('service', 'up', { lease: lease.id });
   await config.set('a', 'old');
   await config.transact({
@@ -519,15 +529,15 @@ longTest('a backup and an export have the history', async () => {
     ],
   });
   await config.delete('gone');
-  await config.compact(2);
+  await config.compact(3);
   const exporting = ['--namespace', 'config', 'export', '--history', '-o', 'json'];
   const { stdout } = await cluster.client(exporting);
   const lines = String(stdout).trimEnd().split('\n');
-  const a = { key: 'a', value: 'new', previous: 'old', created: '2', writes: '2' };
+  const a = { key: 'a', value: 'new', previous: 'old', created: '3', writes: '2' };
   expect(lines.map((line) => JSON.parse(line) as unknown)).toMatchObject([
-    { kind: 'change', version: '3', changes: [a, {}, {}] },
-    { kind: 'change', version: '4', changes: [{ type: 'delete', key: 'gone' }] },
-    { kind: 'unchanged', version: '1', changes: [{ key: 'service', lease: String(lease.id) }] },
+    { kind: 'change', version: '4', changes: [a, {}, {}] },
+    { kind: 'change', version: '5', changes: [{ type: 'delete', key: 'gone' }] },
+    { kind: 'unchanged', version: '2', changes: [{ key: 'service', lease: String(lease.id) }] },
   ]);
   const file = join(temporaryDirectory(), 'all.kvs');
   expect(await cluster.client(['backup', file])).toMatchObject({ code: 0 });
@@ -537,8 +547,13 @@ longTest('a backup and an export have the history', async () => {
   expect(await other.client(['restore', file])).toMatchObject({ code: 0 });
   expect(await other.client(exporting)).toMatchObject({ code: 0, stdout });
   const restored = (await clientOf(other)).namespace('config', { kind: 'ordered' });
+  const first = await restored.watch({}, { after: 2 });
+  expect((await first.next()).value?.changes).toMatchObject([{ value: Buffer.from('old') }]);
+  await first.return();
+  const { held } = (await restored.inspectLease(lease.id, { withKeys: true }))!;
+  expect(held).toEqual([Buffer.from('service')]);
   await (await restored.resumeLease(lease.id)).revoke();
-  expect(await restored.revision()).toBe(5);
+  expect(await restored.revision()).toBe(6);
   const found: string[] = [];
   for await (const { key, value } of restored.scan()) found.push(`${key} ${value}`);
   expect(found).toEqual(['a new', 'a\0 z']);

@@ -19,7 +19,7 @@ test('a damaged block of the history is reported', () => {
   const cluster = ordered({ ms: 2000, bytes: 1e9 });
   cluster.run(1, asked(transaction([put('a', '1')])));
   cluster.run(1, asked(transaction([put('a', '2')])));
-  damage(cluster, blockRow(1));
+  damage(cluster, blockRow(2));
   expect(() => cluster.pass(10_000)).not.toThrow();
   expect(alarms(cluster)).toEqual(['damaged']);
 });
@@ -35,21 +35,21 @@ test('a damaged lease is reported', () => {
 test('a damaged version that a write replaces, and a watch wants, is reported', () => {
   const cluster = ordered();
   cluster.run(1, asked(transaction([put('a', 'x'.repeat(2000))])));
-  cluster.submit(1, asked({ type: 'changes', range: ALL, after: 1, waitMs: 1000, previous: true }));
+  cluster.submit(1, asked({ type: 'changes', range: ALL, after: 2, waitMs: 1000, previous: true }));
   cluster.submit(1, asked(transaction([put('a', '2')])));
-  damage(cluster, valueRow('a', 1));
+  damage(cluster, valueRow('a', 2));
   expect(() => cluster.settle()).not.toThrow();
   expect(alarms(cluster)).toEqual(['damaged']);
 });
 
 test.each<[string, OrderedRequest]>([
-  ['read', read(only('a'), 1)],
-  ['watch', { type: 'changes', range: ALL, after: 1, waitMs: 1000, previous: false }],
+  ['read', read(only('a'), 2)],
+  ['watch', { type: 'changes', range: ALL, after: 2, waitMs: 1000, previous: false }],
 ])('a %s reports a block that the store has lost, and gives no wrong answer', (_, request) => {
   const cluster = ordered();
   // Each large value begins a block.
   for (const text of 'xyz') cluster.run(1, asked(transaction([put('a', text.repeat(2000))])));
-  cluster.node(1).store.remove(0, PREFIX + blockRow(2));
+  cluster.node(1).store.remove(0, PREFIX + blockRow(3));
   expect(answerOf(cluster, 1, asked(request))?.code).not.toBe(Code.Ok);
   expect(alarms(cluster)).toEqual(['damaged']);
 });
@@ -58,8 +58,8 @@ test('a watch from the store is passed on if a previous version is damaged', () 
   const cluster = ordered();
   cluster.run(1, asked(transaction([put('a', 'x'.repeat(2000))])));
   cluster.run(1, asked(transaction([put('a', '2')])));
-  damage(cluster, valueRow('a', 1));
-  const watch = asked({ type: 'changes', range: ALL, after: 1, waitMs: 1000, previous: true });
+  damage(cluster, valueRow('a', 2));
+  const watch = asked({ type: 'changes', range: ALL, after: 2, waitMs: 1000, previous: true });
   const request = cluster.submit(1, watch);
   cluster.pass(6000);
   expect(alarms(cluster)).toEqual(['damaged']);

@@ -27,7 +27,7 @@ class Model {
   readonly former = new FormerVersions(this.rows, new CacheBudget(2 ** 24));
   /** By key, the newest one last. */
   readonly versions = new Map<string, KeyVersion[]>();
-  revision: Revision = 0;
+  revision: Revision = 1;
 
   /** `value`: null deletes the key. */
   write(changes: readonly (readonly [key: string, value: string | null])[]): void {
@@ -102,7 +102,7 @@ test('the search for a version reads few blocks, however often the key was chang
     reads += 1;
     return get(...parts);
   };
-  for (const revision of [1, 2, 777, 4999]) {
+  for (const revision of [2, 3, 777, 4999]) {
     reads = 0;
     expect(model.former.at(SPACE, 'hot', revision)?.modified).toBe(revision);
     expect(reads).toBeLessThan(70);
@@ -155,6 +155,6 @@ test('changes after a state are found when the block of that state was removed m
   model.write([['a', '1']]);
   const state = model.rows.stateOf(SPACE, true);
   model.write([['b', 'x'.repeat(2000)]]);
-  model.store.remove(0, PREFIX + blockRow(1));
+  model.store.remove(0, PREFIX + blockRow(2));
   expect(Array.from(model.former.changedSince(SPACE, state))).toEqual(['b']);
 });

@@ -14,9 +14,9 @@ function keysAt(revision: number): string[] {
 }
 
 /** Each transaction has 4 KB, so a block has about eight. */
-function written(transactions: number): Cluster {
+function written(newest: number): Cluster {
   const cluster = ordered();
-  for (let revision = 1; revision <= transactions; revision += 1) {
+  for (let revision = 2; revision <= newest; revision += 1) {
     const steps = keysAt(revision).map((key) => put(key, 'x'.repeat(1000)));
     cluster.run(1, asked(transaction(steps)));
   }
@@ -33,7 +33,7 @@ test('watchers at different positions share the reads, and each gets exactly its
   const scans = jest.spyOn(cluster.node(1), 'scan');
   const watchers = Array.from({ length: 200 }, (_, at) => {
     const range = at % 20 === 0 ? ALL : only(`a${at % KEYS}`);
-    const start = (at * 37 + 150) % newest;
+    const start = 1 + ((at * 37 + 150) % newest);
     return { range, start, after: start, seen: [] as string[] };
   });
   for (let round = 0; round < 10; round += 1) {
@@ -75,14 +75,14 @@ test('a slow read ends in time for its watchers, so that they keep what it has f
   const scan = node.scan.bind(node);
   const held: Parameters<typeof scan>[] = [];
   jest.spyOn(node, 'scan').mockImplementation((...call) => void held.push(call));
-  const requests = [watch(cluster, only('a1'), 0), watch(cluster, only('a2'), 0)];
+  const requests = [watch(cluster, only('a2'), 0), watch(cluster, only('a3'), 0)];
   // Each page takes 100 ms, and the whole history about 2 s.
   for (let page = 0; page < 10; page += 1) {
     cluster.pass(100);
     for (const call of held.splice(0)) scan(...call);
   }
   const found = requests.map((one) => cluster.results.get(one)?.ordered?.changes[0]?.revision);
-  expect(found).toEqual([1, 2]);
+  expect(found).toEqual([2, 3]);
 });
 
 test('a compaction during the read refuses only the watchers before it', () => {

@@ -26,10 +26,10 @@ test('a retry gets the first answer, also if its conditions name large values', 
   const cluster = ordered();
   const keys = ['a', 'b', 'c', 'd'];
   for (const key of keys) cluster.run(1, asked(transaction([put(key, 'x'.repeat(MIB - 8))])));
-  const conditions = keys.map((key, at) => modified(key, at + 1));
+  const conditions = keys.map((key, at) => modified(key, at + 2));
   const twice = asked(transaction([put('e', '1')], conditions));
   const first = cluster.run(1, twice);
-  expect(first?.ordered).toMatchObject({ revision: 5, succeeded: true });
+  expect(first?.ordered).toMatchObject({ revision: 6, succeeded: true });
   expect(answerOf(cluster, 1, twice)).toEqual(first);
 });
 

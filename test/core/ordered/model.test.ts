@@ -22,7 +22,7 @@ interface Known {
 
 class Model {
   /** The keys after each transaction. */
-  readonly states: ReadonlyMap<Key, Known>[] = [new Map()];
+  readonly states: ReadonlyMap<Key, Known>[] = [new Map(), new Map()];
 
   constructor(
     private readonly cluster: Cluster,
@@ -55,14 +55,14 @@ class Model {
   readBack(): void {
     const { cluster, random, states } = this;
     const { revision: newest, compacted } = stateOf(cluster);
-    const revision = random.whole(Math.max(1, compacted), Math.max(1, newest));
+    const revision = random.whole(Math.max(1, compacted), newest);
     const isReverse = random.chance(0.5);
     const limit = random.pick([1, 2, 3, 1000]);
     const [start, end] = [random.pick(KEYS), random.pick(KEYS)].toSorted() as [Key, Key];
     const options = { revision, limit, isReverse, keysOnly: false, countOnly: false };
     const request = { type: 'read', range: { start, end }, options } as const;
     const result = answerOf(cluster, 1, asked(request));
-    if (result?.code === Code.Compacted || newest === 0) return;
+    if (result?.code === Code.Compacted) return;
     const wanted = Array.from(states[revision]!, ([key, known]) => ({ key, ...known }))
       .filter(({ key }) => key >= start && key < end)
       .toSorted((one, other) => (one.key < other.key !== isReverse ? -1 : 1));
@@ -78,7 +78,7 @@ class Model {
   watch(): void {
     const { cluster, random, states } = this;
     const { revision, compacted } = stateOf(cluster);
-    let after = random.whole(compacted, revision);
+    let after = random.whole(Math.max(1, compacted - 1), revision);
     while (after < revision) {
       const watch = { type: 'changes', range: ALL, after, waitMs: 50, previous: true } as const;
       const result = answerOf(cluster, 1, asked(watch));
@@ -90,7 +90,10 @@ class Model {
         const [before, now] = [states[after - 1]!, states[after]!];
         for (const { key, value } of versions) expect(value?.length).toBe(now.get(key)?.size);
         const replaced = versions.flatMap(({ key }) => before.get(key)?.modified ?? []);
-        expect(previous?.map(({ modified }) => modified)).toEqual(replaced);
+        // Of the compacted transaction, the answer only names the keys.
+        const isBare = after <= stateOf(cluster).compacted && previous?.[0]?.value === null;
+        const wanted = isBare ? replaced.map(() => 0) : replaced;
+        expect(previous?.map(({ modified }) => modified)).toEqual(wanted);
       }
     }
   }

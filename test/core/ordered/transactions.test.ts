@@ -21,7 +21,7 @@ test('a late copy of a transaction whose conditions did not hold changes nothing
   const cluster = ordered();
   cluster.run(1, asked(transaction([put('a', '1')])));
   const late = asked(transaction([put('a', '2')], [absent('a')]));
-  const answer = { revision: 1, succeeded: false };
+  const answer = { revision: 2, succeeded: false };
   expect(cluster.run(1, late)?.ordered).toMatchObject(answer);
   answerOf(cluster, 1, asked(transaction([{ type: 'delete', range: ALL }])));
   expect(cluster.run(1, late)?.ordered).toMatchObject(answer);
@@ -33,12 +33,12 @@ test('a retry after a fail-over gets the first answer', () => {
   cluster.run(1, asked(transaction([put('a', '1')])));
   const twice = asked(transaction([{ type: 'read', range: ALL }, put('b', '2')]));
   const first = answerOf(cluster, 1, twice)?.ordered;
-  expect(first).toMatchObject({ revision: 2, results: [{ count: 1 }, { count: 0 }] });
+  expect(first).toMatchObject({ revision: 3, results: [{ count: 1 }, { count: 0 }] });
   const { namespaces } = cluster.node(1).machine.view;
   cluster.adopt({ ...viewOf(3, rowOf(3, [2, 3, 1]), [1, 2, 3]), namespaces });
   cluster.pass(1000);
   expect(answerOf(cluster, 2, twice)?.ordered).toEqual(first);
-  expect(cluster.run(2, asked(transaction([put('c', '3')])))?.ordered?.revision).toBe(3);
+  expect(cluster.run(2, asked(transaction([put('c', '3')])))?.ordered?.revision).toBe(4);
 });
 
 test('a key is not written under a lease that does not exist, also if it is deleted at once', () => {
@@ -56,10 +56,10 @@ test('ranges and watches are answered while there are too few replicas for a wri
   cluster.adopt({ ...viewOf(3, rowOf(3, [1], [1], 2), [1, 2, 3]), namespaces });
   cluster.pass(1000);
   expect(cluster.run(1, asked(read()))).toMatchObject({ code: Code.Ok });
-  const watch = { type: 'changes', range: ALL, after: 1, waitMs: 100, previous: false } as const;
+  const watch = { type: 'changes', range: ALL, after: 2, waitMs: 100, previous: false } as const;
   const request = cluster.submit(1, asked(watch));
   cluster.pass(200);
-  expect(cluster.results.get(request)?.ordered).toMatchObject({ revision: 1, changes: [] });
+  expect(cluster.results.get(request)?.ordered).toMatchObject({ revision: 2, changes: [] });
 });
 
 test('the history has no bytes left when all former versions are removed', () => {
@@ -70,17 +70,17 @@ test('the history has no bytes left when all former versions are removed', () =>
     const deletes = round % 5 === 0 ? [{ type: 'delete', range: ALL } as const] : [];
     answerOf(cluster, 1, asked(transaction([...deletes, ...steps])));
   }
-  expect(stored()).toMatchObject({ revision: 100, compacted: 0 });
+  expect(stored()).toMatchObject({ revision: 101, compacted: 0 });
   expect(stored().historyBytes).toBeGreaterThan(0);
   cluster.pass(30_000);
-  expect(stored()).toMatchObject({ revision: 100, compacted: 100, historyBytes: 0 });
-  expect(cluster.run(1, asked(read(ALL, 99)))?.code).toBe(Code.Compacted);
+  expect(stored()).toMatchObject({ revision: 101, compacted: 101, historyBytes: 0 });
+  expect(cluster.run(1, asked(read(ALL, 100)))?.code).toBe(Code.Compacted);
   const { records } = cluster.node(1).store.page(0, PREFIX, 1000);
   const names = records.map(({ key }) => key.slice(PREFIX.length));
   const count = (kind: string) => names.filter((name) => name.startsWith(kind)).length;
-  expect(count(Row.block)).toBe(0);
-  // The state and the present keys are left.
-  expect(names).toHaveLength(1 + keysOf(cluster.run(1, asked(read()))).length);
+  expect(count(Row.block)).toBe(1);
+  // The state, the kept block and the present keys are left.
+  expect(names).toHaveLength(2 + keysOf(cluster.run(1, asked(read()))).length);
 });
 
 test('a full disk takes deletes, and no values', () => {
@@ -100,7 +100,7 @@ test('under a lost lock neither branch runs, and the refusal waits until the los
     conditions: [absent('a')],
     success: [put('a', '1')],
     failure: [put('b', '1')],
-    under: { key: 'lock', created: 1 },
+    under: { key: 'lock', created: 2 },
   } as const;
   const early = asked(request);
   expect(cluster.run(1, early)?.ordered?.succeeded).toBe(true);

@@ -33,7 +33,7 @@ test('a watch that waited for the lease gets the change of its own namespace', (
   cluster.run(1, asked(transaction([put('a', '1', 7)])));
   const first = cluster.submit(1, watch(0));
   cluster.run(1, inOther(asked(transaction([put('a', '1')]))));
-  expect(cluster.results.get(first)?.ordered?.revision).toBe(1);
+  expect(cluster.results.get(first)?.ordered?.revision).toBe(2);
 
   // The answers of the other servers are late.
   const late: { from: number; message: PeerMessage }[] = [];
@@ -46,7 +46,7 @@ test('a watch that waited for the lease gets the change of its own namespace', (
   const second = cluster.submit(1, inOther(asked(transaction([put('b', '2')]))));
   cluster.submit(1, asked({ type: 'revoke', lease: 7 }));
   cluster.pass(1000);
-  const watched = cluster.submit(1, watch(1));
+  const watched = cluster.submit(1, watch(2));
   const { machine } = cluster.node(1);
   for (const type of ['beaconAnswer', 'prepareAck']) {
     for (const { from, message } of late.filter((one) => one.message.type === type)) {
@@ -58,6 +58,6 @@ test('a watch that waited for the lease gets the change of its own namespace', (
   expect(cluster.results.get(second)?.code).toBe(Code.Ok);
   const { changes, revision } = cluster.results.get(watched)!.ordered!;
   // The watch continues after this revision.
-  expect(revision).toBe(2);
-  expect(changes.map((one) => one.revision)).toEqual([2]);
+  expect(revision).toBe(3);
+  expect(changes.map((one) => one.revision)).toEqual([3]);
 });

@@ -12,9 +12,9 @@ test('a revocation that had no effect by its answer deletes no keys', () => {
   cluster.lost = ({ message }) => message.type === 'prepare';
   const revoked = cluster.submit(1, asked({ type: 'revoke', lease: 7 }));
   cluster.pass(6000);
-  const result = cluster.results.get(revoked)!;
   cluster.lost = () => false;
   cluster.pass(5000);
+  const result = cluster.results.get(revoked)!;
   const isKept = keysOf(cluster.run(1, asked(read()))).length === 1;
   expect({ code: CODES[result.code].name, isKept }).toEqual({
     code: CODES[result.code].name,
