@@ -50,7 +50,7 @@ function source(oldest = 0): Cluster {
   const ask = (request: OrderedRequest): unknown => cluster.run(1, asked(request));
   for (const lease of [7, 8]) ask({ type: 'grant', lease, ttlMs: 1000 });
   ask(transaction([put('\0', 'z'.repeat(2000)), put('held', '', 7), put('gone', '', 8)]));
-  for (let at = 2; at < NEWEST; at += 1) {
+  for (let at = 3; at < NEWEST; at += 1) {
     const value = String(at).repeat(at % 7 === 0 ? 1500 : 1);
     const deleted = { type: 'delete', range: only(`k${at % 5}`) } as const;
     ask(transaction([deleted, put(`k${at % 3}`, value), put('often', value)]));
@@ -127,7 +127,7 @@ test.each([0, 14, 17, NEWEST])('a history from revision %i on is restored', asyn
   expect(left).not.toContain('held');
 });
 
-test.each([blockRow(1), blockRow(14), blockRow(42), Row.state, valueRow('often', 7)])(
+test.each([blockRow(2), blockRow(14), blockRow(42), Row.state, valueRow('often', 7)])(
   'a history without the row %j is not taken to be whole',
   async (row) => {
     const contents = await save(rowsOf(source(), row));

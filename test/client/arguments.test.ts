@@ -43,6 +43,7 @@ const BYTES = {
   right: 'k',
   wrong: [null, 5, true, ['k'], {}, new Uint16Array([1, 300]), new ArrayBuffer(1), 'half \ud83d'],
 };
+const NO_LEASE = [null, '1', 1.5, Number.NaN, 2 ** 53, 2n ** 63n, true];
 /** By type. A parameter of another type needs a row here. */
 const SAMPLES: Readonly<Record<string, Samples>> = {
   Bytes: BYTES,
@@ -60,7 +61,9 @@ const SAMPLES: Readonly<Record<string, Samples>> = {
   '"causal"': KIND,
   E: { right: 'close', wrong: [null, 5, 'error'] },
   'number | Bounds<number>': { right: { less: 1 }, wrong: [...NUMBER.wrong, {}] },
-  'number | Lease': { right: 1, wrong: [...NUMBER.wrong, { id: 1 }] },
+  LeaseId: { right: -(2n ** 63n), wrong: [...NO_LEASE, 0, 0n] },
+  'Lease | LeaseId': { right: 2n ** 62n, wrong: [...NO_LEASE, { id: 1 }] },
+  'Bounds<LeaseId> | LeaseId': { right: { less: -1 }, wrong: [...NO_LEASE, {}] },
   AbortSignal: { right: undefined, wrong: [null, true, {}, new AbortController()] },
   Lock: { right: undefined, wrong: [null, 'reports', {}] },
   'Action<V>': {

@@ -76,7 +76,7 @@ test('changes and refusals are recorded once, without reads and values', async (
   const inConfig = { user: 'alice', namespace: 'config', outcome: 'OK' };
   expect(all.filter((line) => 'namespace' in line && 'keys' in line)).toMatchObject([
     { ...inConfig, method: 'Transact', keys: ['leased'] },
-    { ...inConfig, method: 'RevokeLease', keys: ['leased'], lease: lease.id },
+    { ...inConfig, method: 'RevokeLease', keys: ['leased'], lease: String(lease.id) },
   ]);
   const writes = all.filter((line) => !('namespace' in line));
   expect(writes).toEqual([

@@ -161,7 +161,7 @@ test('a revocation of a lease is recorded, and each namespace of a setr has its 
   const sent = [ordered({ type: 'revoke', lease: 7 }), operation(SetR, 'a', ['a', keyIn(3, 'b')])];
   const lines = recorded(userCalled('a', ''), sent, [resultOf(1), resultOf(2)]);
   expect(lines).toEqual([
-    { method: 'RevokeLease', namespace: 'sessions', lease: 7, outcome: 'OK', version: 1 },
+    { method: 'RevokeLease', namespace: 'sessions', lease: '7', outcome: 'OK', version: 1 },
     { method: 'SetR', namespace: 'sessions', keys: ['b'], outcome: 'OK', version: 2 },
     { method: 'SetR', keys: ['a'], outcome: 'OK', version: 2 },
   ]);

@@ -126,7 +126,8 @@ test.each([1, 2, 3, 4, 5, 6].slice(0, sweep(6)))(
       } else if (what < 95) model.readBack();
       else model.watch();
     }
-    cluster.pass(3000);
+    // Long enough for the last removal from the history to reach all replicas.
+    cluster.pass(10_000);
     expect(stateOf(cluster).revision).toBe(model.states.length - 1);
     const [one, other] = [1, 2].map((at) => cluster.node(at).store.page(0, '', 1e6).records);
     expect(one?.map(({ key, version }) => [key, version])).toEqual(

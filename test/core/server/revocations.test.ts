@@ -135,7 +135,7 @@ test('a transaction shows a writer neither values nor the names of a deleted ran
   // The second attempt is answered from the history.
   for (const answer of [answerOf(cluster, 1, sent), answerOf(cluster, 1, sent)]) {
     expect(answer?.ordered?.results).toMatchObject([
-      { count: 1, versions: [{ key: 'a', value: { length: 0 }, modified: 1 }] },
+      { count: 1, versions: [{ key: 'a', value: { length: 0 }, modified: 2 }] },
       { count: 2, versions: [{ key: 'c', value: { length: 4 } }] },
     ]);
   }
@@ -151,7 +151,7 @@ test('another request with the number of a transaction does not get its values',
   const requests = [transaction([put('a', 'new')]), { type: 'compact', revision: 1 } as const];
   const [, second] = requests.map((one) => cluster.submit(1, as('ann', asked(one, 1e6))));
   cluster.pass(100);
-  expect(cluster.results.get(second!)?.ordered).toMatchObject({ revision: 2, results: [] });
+  expect(cluster.results.get(second!)?.ordered).toMatchObject({ revision: 3, results: [] });
 });
 
 test('a transaction that is refused while it waits to read a range delays no other write', () => {

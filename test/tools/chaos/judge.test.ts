@@ -18,21 +18,21 @@ function valueOf(key: string, value: string, modified: number): DetailedEntry {
   return { key: Buffer.from(key), value: Buffer.from(value), ...numbers, origin };
 }
 
-const FIRST = { revision: 1, changes: [valueOf('00/a', '0.1 1', 1)] };
+const FIRST = { revision: 2, changes: [valueOf('00/a', '0.1 1', 2)] };
 const SECOND = {
-  revision: 2,
+  revision: 3,
   changes: [
-    valueOf('01/b', '0.2 2', 2),
-    valueOf('02/c', '0.2 2', 2),
-    { key: Buffer.from('00/a'), deleted: true as const, version: 2 },
+    valueOf('01/b', '0.2 2', 3),
+    valueOf('02/c', '0.2 2', 3),
+    { key: Buffer.from('00/a'), deleted: true as const, version: 3 },
   ],
 };
-const THIRD = { revision: 3, changes: [valueOf('00/d', '0.3 1', 3)] };
+const THIRD = { revision: 4, changes: [valueOf('00/d', '0.3 1', 4)] };
 
 /** The first two transactions were acknowledged, the third one has an unknown outcome. */
 const WRITTEN: Written = {
   acknowledged: 2,
-  hash: summed(summed(NO_HASH, acknowledgement('0.2', 2, 2, 1)), acknowledgement('0.1', 1, 1, 0)),
+  hash: summed(summed(NO_HASH, acknowledgement('0.2', 3, 2, 1)), acknowledgement('0.1', 2, 1, 0)),
   refused: 0,
   failed: 0,
   unknown: ['0.3', '0.4'],
@@ -74,18 +74,18 @@ describe('the judge finds', () => {
   });
 
   test('a gap', async () => {
-    await expect(judged([FIRST, THIRD], [])).rejects.toThrow('transaction 3 came after 1');
+    await expect(judged([FIRST, THIRD], [])).rejects.toThrow('transaction 4 came after 2');
   });
 
   test('a transaction in part', async () => {
-    const part = { revision: 2, changes: SECOND.changes.slice(1) };
-    await expect(judged([FIRST, part], [])).rejects.toThrow('transaction 2 is not whole');
+    const part = { revision: 3, changes: SECOND.changes.slice(1) };
+    await expect(judged([FIRST, part], [])).rejects.toThrow('transaction 3 is not whole');
   });
 
   test('a transaction at another revision than its writer received', async () => {
     const [first, second] = [
-      { ...SECOND, revision: 1 },
-      { ...FIRST, revision: 2 },
+      { ...SECOND, revision: 2 },
+      { ...FIRST, revision: 3 },
     ];
     await expect(judged([first, second], [])).rejects.toThrow('the history has 2 others');
   });
