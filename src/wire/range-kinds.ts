@@ -38,7 +38,7 @@ export interface Choice {
   readonly isOptional: boolean;
 }
 
-/** Most elements, and the range of each; null for an `int64`, and for messages, which have their own. */
+/** Most elements, and the range of each; null for `int64`, and for messages with their own. */
 export interface Many {
   readonly kind: 'many';
   readonly most: number;

@@ -83,7 +83,7 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   expect(both).toMatchObject({ succeeded: true, version: 3 });
   expect(both.results[2]?.[0]?.value.toString()).toBe('2');
   expect((await future.next()).value?.changes).toMatchObject([{ deleted: true, version: 3 }]);
-  await future.return();
+  await future.return?.();
   const conditions: [Condition, boolean][] = [
     [{ prefix: '', exists: true }, true],
     [{ prefix: 'a', exists: true }, false],
@@ -123,7 +123,7 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   await new Promise((resolve) => setTimeout(resolve, 3000));
   const oldest = await config.watch({}, { after: revision - 1 });
   expect((await oldest.next()).value?.changes).toMatchObject([{ version: revision }]);
-  await oldest.return();
+  await oldest.return?.();
   expect(await config.set('c', '4')).toMatchObject({ version: revision + 1 });
 });
 
@@ -549,7 +549,7 @@ longTest('a backup and an export have the history', async () => {
   const restored = (await clientOf(other)).namespace('config', { kind: 'ordered' });
   const first = await restored.watch({}, { after: 2 });
   expect((await first.next()).value?.changes).toMatchObject([{ value: Buffer.from('old') }]);
-  await first.return();
+  await first.return?.();
   const { held } = (await restored.inspectLease(lease.id, { withKeys: true }))!;
   expect(held).toEqual([Buffer.from('service')]);
   await (await restored.resumeLease(lease.id)).revoke();

@@ -207,8 +207,8 @@ export interface OrderedNamespace<V = Buffer> extends Namespace<V> {
   revision(options?: CallOptions): Promise<number>;
 
   /**
-   * Drops the history before a revision, unless it is dropped already. Needs the permission to write
-   * every key. Fails with `FUTURE_REVISION` if the revision does not exist yet.
+   * Drops the history before a revision, unless it is dropped already. Needs the permission to
+   * write every key. Fails with `FUTURE_REVISION` if the revision does not exist yet.
    */
   compact(revision: number, options?: CallOptions): Promise<void>;
 

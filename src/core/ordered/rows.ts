@@ -58,8 +58,8 @@ export interface SpaceState {
   readonly trimmed: Revision;
   /**
    * First transaction of the block that ends with `trimmed`, if its row is still there; else 0. It
-   * stays until the next block is removed, so that a watch can start at `compacted`. The values that
-   * it replaced may be gone, and `historyBytes` does not count it.
+   * stays until the next block is removed, so that a watch can start at `compacted`. The values
+   * that it replaced may be gone, and `historyBytes` does not count it.
    */
   readonly kept: Revision;
   /** First transaction of the newest block; 0: the next transaction begins one. */

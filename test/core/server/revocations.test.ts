@@ -140,7 +140,7 @@ test('a transaction shows a writer neither values nor the names of a deleted ran
     ]);
   }
   const keys = [`${PREFIX}b`, `${PREFIX}c`];
-  const deletion = { cause: 'DeleteRange', user: 'ann', keys, revision: 2, lease: 0 };
+  const deletion = { cause: 'DeleteRange', user: 'ann', keys, revision: 3, lease: 0 };
   expect(cluster.node(1).deletions).toEqual([deletion]);
 });
 

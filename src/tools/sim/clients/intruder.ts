@@ -1,6 +1,7 @@
 import type { Prng } from '../../checkers/prng.js';
 import { Code } from '../../../core/common/codes.js';
 import type { LeaseId, OrderedRequest } from '../../../core/common/ordered.js';
+import { changesNamespace } from '../../../core/view/validate-operation.js';
 import { CLIENTS } from '../network.js';
 import type { OrderedCaller } from './ordered-caller.js';
 
@@ -26,7 +27,7 @@ export function intrude(caller: OrderedCaller, random: Prng): void {
     () => undefined,
     (result) => {
       const isLive = result?.ordered?.leases.some(({ ttlMs }) => ttlMs > 0) === true;
-      if (result?.code !== Code.Ok || (request.type !== 'transact' && !isLive)) return;
+      if (result?.code !== Code.Ok || !(isLive || changesNamespace(request))) return;
       history.violated('S2', `${INTRUDER} used the lease of another user: ${request.type}`);
     },
   );
@@ -37,7 +38,7 @@ function usesOf(lease: LeaseId): OrderedRequest[] {
   return [
     { type: 'revoke', lease },
     { type: 'renew', leases: [lease] },
-    { type: 'timeToLive', lease, withKeys: true },
+    { type: 'timeToLive', lease, withKeys: false },
     { type: 'transact', conditions: [], success: [put], failure: [] },
   ];
 }
