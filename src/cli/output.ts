@@ -102,13 +102,7 @@ export function count(number: number): string {
   return number.toLocaleString('en-US');
 }
 
-/** Formats a size as `3.1 MiB`. */
-export function size(bytes: number): string {
-  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
-  const power = bytes < 1 ? 0 : Math.min(4, Math.floor(Math.log2(bytes) / 10));
-  const scaled = bytes / 2 ** (10 * power);
-  return `${power === 0 ? scaled : scaled.toFixed(1)} ${units[power]}`;
-}
+export { sizeText as size } from '../core/common/size-text.js';
 
 const UNITS = [
   ['d', 86_400_000],

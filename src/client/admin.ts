@@ -64,6 +64,10 @@ const NAMESPACE_OPTIONS = fields<api.NamespaceOptions>({
   replicas: optional(whole(0, LIMITS.replicas)),
   history: optional(fields<api.History>({ ms: COUNT, bytes: COUNT })),
   previous: IS_SET,
+  maxBytes: COUNT,
+});
+const NAMESPACE_SETTINGS = fields<api.NamespaceSettings>({
+  maxBytes: whole(0, Number.MAX_SAFE_INTEGER),
 });
 const DRAIN_OPTIONS = fields<api.DrainOptions>({ ...CALL, undo: IS_SET });
 const REMOVE_OPTIONS = fields<api.RemoveOptions>({
@@ -142,6 +146,12 @@ export function adminOf(own: Binding): api.Admin {
         'namespaces.create',
         { name: NAME, options: NAMESPACE_OPTIONS },
         (name, options) => createNamespace(views, name, options),
+      ),
+      change: method(
+        'namespaces.change',
+        { name: NAME, settings: NAMESPACE_SETTINGS },
+        async (name, { maxBytes }, options) =>
+          reached(views, await ask('changeNamespace', { name, maxBytes }, options, NAMESPACES)),
       ),
       delete: method('namespaces.delete', { name: NAME }, async (name, options) =>
         reached(views, await ask('deleteNamespace', { name }, options, NAMESPACES)),
@@ -276,7 +286,7 @@ export async function createNamespace(
   const { ms = USUAL_HISTORY.ms, bytes = USUAL_HISTORY.bytes } = limits ?? {};
   const history = kind === 'ordered' ? { ms, bytes } : undefined;
   const mode: number = kind === 'causal' ? Mode.Causal : Mode.Strong;
-  const request = { name, mode, ttlMs, replicas, history, previous };
+  const request = { name, mode, ttlMs, replicas, history, previous, maxBytes: options.maxBytes };
   const { epoch } = await askLeader(views, 'createNamespace', request, options, NAMESPACES);
   return reached(views, { epoch });
 }
@@ -309,11 +319,12 @@ function accessRequest(
 }
 
 function infoOf(space: Namespace, { parameters }: View): api.NamespaceInfo {
-  const { name, mode, ttlMs, history } = space;
+  const { name, mode, ttlMs, history, maxBytes } = space;
   const kind = mode === Mode.Causal ? 'causal' : history === undefined ? 'hashed' : 'ordered';
   const replicas = space.replicas || parameters.replicaCount;
   const previous = kind === 'ordered' || space.previous === true;
-  return { name, kind, ttlMs, replicas, previous, ...(history && { history: { ...history } }) };
+  const limits = { ...(history && { history: { ...history } }), ...(maxBytes && { maxBytes }) };
+  return { name, kind, ttlMs, replicas, previous, ...limits };
 }
 
 function stateOf(state: number): api.ServerStatus['state'] {
@@ -344,6 +355,7 @@ function statusOf(status: GetStatusResponse): api.ClusterStatus {
       active: role === 'active',
     })),
     records,
+    namespaces: status.namespaces,
     underReplicated,
     unavailable,
     rebalance: phase === 'idle' ? null : { paused, replicasPlanned, replicasMoved },

@@ -30,6 +30,7 @@ import { withoutUsers } from '../core/view/view.js';
 import type { Mode } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
+import { unchanged } from '../core/view-leader/operator-refusal.js';
 import { Shares } from '../core/common/shares.js';
 import { ADDRESS_REFUSED } from '../core/view-leader/registration.js';
 import {
@@ -38,6 +39,8 @@ import {
   type ChangeSettingsResponse,
   type ChangeViewRequest,
   type ChangeViewResponse,
+  type ChangeNamespaceRequest,
+  type ChangeNamespaceResponse,
   type CreateNamespaceRequest,
   type CreateNamespaceResponse,
   type DeleteNamespaceRequest,
@@ -156,6 +159,10 @@ export function leaderService(
       const driver = ready(done);
       return driver === null ? undefined : createNamespace(driver, call.request, done);
     },
+    changeNamespace: (call, done) => {
+      const driver = ready(done);
+      return driver === null ? undefined : changeNamespace(driver, call.request, done);
+    },
     steerRebalance: (call, done) => {
       const driver = ready(done);
       return driver === null ? undefined : steer(driver, call.request, done);
@@ -246,11 +253,20 @@ async function changeView(
 
 async function createNamespace(
   driver: LeaderDriver,
-  { name, mode, ttlMs, replicas, history, previous }: CreateNamespaceRequest,
+  { name, mode, ttlMs, replicas, history, previous, maxBytes }: CreateNamespaceRequest,
   done: sendUnaryData<CreateNamespaceResponse>,
 ): Promise<void> {
   const answer = await driver.namespaces(
-    (all) => all.create(name, mode as number as Mode, ttlMs, replicas, history ?? null, previous),
+    (all) =>
+      all.create(
+        name,
+        mode as number as Mode,
+        ttlMs,
+        replicas,
+        history ?? null,
+        previous,
+        maxBytes,
+      ),
     true,
   );
   if (answer.ok) {
@@ -258,6 +274,19 @@ async function createNamespace(
     const told = { ...namespace, mode: namespace.mode as number };
     done(null, { epoch: driver.view.epoch, namespace: told });
   } else done(commandError(answer));
+}
+
+async function changeNamespace(
+  driver: LeaderDriver,
+  { name, maxBytes }: ChangeNamespaceRequest,
+  done: sendUnaryData<ChangeNamespaceResponse>,
+): Promise<void> {
+  const answer =
+    maxBytes === undefined
+      ? unchanged('INVALID', 'the request has no max_bytes')
+      : await driver.namespaces((all) => all.setQuota(name, maxBytes));
+  if (answer.ok) done(null, { epoch: driver.view.epoch });
+  else done(commandError(answer));
 }
 
 async function deleteNamespace(

@@ -13,6 +13,7 @@ export function statusToWire(status: LeaderStatus, roles: LeaderList): GetStatus
     warnings: [...status.warnings],
     leaders: roles.leaders,
     store: roles.store,
+    namespaces: [...status.namespaces],
     poolReplicas: [...status.poolReplicas],
   };
 }

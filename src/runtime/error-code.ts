@@ -43,6 +43,8 @@ export type CallErrorCode =
   | 'OUTCOME_UNKNOWN'
   /** A shared resource, or the user's share of it, was full until the timeout. */
   | 'OVERLOADED'
+  /** The namespace has reached its `maxBytes`. Reads and deletes continue. */
+  | 'QUOTA_EXCEEDED'
   /** A key, a value or a list exceeds a limit. */
   | 'TOO_LARGE'
   /** The certificate or the token is not valid. */

@@ -91,6 +91,7 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   },
   snapshotAck: plain('snapshotAck'),
   digestReport: plain('digestReport'),
+  sizeReport: { ...plain('sizeReport'), toWire: ({ sizes }) => ({ sizes: [...sizes] }) },
   voteRequest: {
     toWire: (message) => ({
       ...message,

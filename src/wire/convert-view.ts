@@ -43,6 +43,10 @@ function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'
   return table;
 }
 
+function parametersFromWire({ defaultMaxBytes, ...more }: wire.ViewParameters): View['parameters'] {
+  return { ...more, ...(defaultMaxBytes ? { defaultMaxBytes } : {}) };
+}
+
 function changeFromWire(change: wire.ViewChange): ViewChange {
   const phase = Object.values(ChangePhase).find((known) => known === (change.phase as number));
   if (phase === undefined) {
@@ -94,9 +98,9 @@ function namespacesFromWire(list: readonly wire.Namespace[]): View['namespaces']
     list.map((one) => {
       const mode = Object.values(Mode).find((known) => known === (one.mode as number));
       if (mode === undefined) throw new WireError(`a namespace has the unknown mode ${one.mode}`);
-      const { history, previous, ...more } = one;
+      const { history, previous, maxBytes, ...more } = one;
       const kept = { ...(history !== undefined && { history }), ...(previous && { previous }) };
-      return [one.number, { ...more, mode, ...kept }];
+      return [one.number, { ...more, mode, ...kept, ...(maxBytes ? { maxBytes } : {}) }];
     }),
   );
 }
@@ -134,7 +138,7 @@ function userFromWire({ name, admin, grants, tokens }: wire.User): User {
 /** Throws WireError if the parts of the view are inconsistent. */
 export function viewFromWire(view: wire.View): View {
   const members = new Map(view.members.map((one) => [one.ordinal, memberFromWire(one)]));
-  const parameters = required(view.parameters, 'view parameters');
+  const parameters = parametersFromWire(required(view.parameters, 'view parameters'));
   const table = tableFromWire(view.logs);
   if (table.rows.length % Math.max(1, parameters.bucketCount) !== 0) {
     throw new WireError(`${table.rows.length} buckets in pools of ${parameters.bucketCount}`);
@@ -181,7 +185,7 @@ function deltaFromWire(delta: wire.ViewDelta): ViewDelta {
     clusterId,
     fromEpoch,
     toEpoch,
-    parameters: delta.parameters ?? null,
+    parameters: delta.parameters === undefined ? null : parametersFromWire(delta.parameters),
     members: delta.members.map(memberFromWire),
     rows: delta.logs.map(rowFromWire),
     change: delta.change === undefined ? null : changeFromWire(delta.change),

@@ -1,4 +1,5 @@
 import { causalHalf } from '../core/protocol/causal-record.js';
+import { MOST_SIZES } from '../core/protocol/namespace-sizes.js';
 import { LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
 import { MAX_EPOCH, MAX_INCARNATION, MAX_ORDINAL } from '../core/common/ids.js';
 import { KEPT_TTL } from '../core/common/operation.js';
@@ -186,11 +187,13 @@ const VIEW = {
     leaseMs: SMALL,
     graceMs: SMALL,
     slowAfterMs: SMALL,
+    defaultMaxBytes: NUMBER,
     rebalanceRateBytes: NUMBER,
     shardCount: whole(0, LIMITS.servers),
     shardSpread: NAME,
   },
   Namespace: {
+    maxBytes: NUMBER,
     number: whole(1, MOST_NAMESPACES),
     name: NAME,
     mode: NAMED,
@@ -342,6 +345,7 @@ const LEADER = {
     damaged: HALVES,
     differences: EACH_BUCKET,
     census: EACH_BUCKET,
+    sizes: many(MOST_SIZES),
     begun: LOGS,
     unverified: LOGS,
     copies: EACH_BUCKET,
@@ -353,6 +357,7 @@ const LEADER = {
   Usage: { resource: size(0, 255), user: size(0, 255), percent: whole(0, 100) },
   HeldCopy: { log: LOG, ballot: NUMBER, last: NUMBER, commitPoint: NUMBER, records: SUM },
   BucketCount: { bucket: BUCKET, records: SUM, bytes: SUM },
+  LogSize: { log: LOG, namespace: whole(0, MOST_NAMESPACES), records: SUM, bytes: SUM },
   Difference: { bucket: BUCKET, sequence: NUMBER, server: SERVER },
   TransferCount: {
     to: SERVER,
@@ -390,7 +395,14 @@ const LEADER = {
   RemoveServerRequest: { id: TEXT },
   ChangeViewRequest: { servers: SERVER_IDS },
   DrainServerRequest: { id: TEXT },
-  CreateNamespaceRequest: { name: NAME, mode: NAMED, ttlMs: TTL, replicas: COUNT_OF_REPLICAS },
+  CreateNamespaceRequest: {
+    name: NAME,
+    mode: NAMED,
+    ttlMs: TTL,
+    replicas: COUNT_OF_REPLICAS,
+    maxBytes: NUMBER,
+  },
+  ChangeNamespaceRequest: { name: NAME, maxBytes: NUMBER },
   DeleteNamespaceRequest: { name: NAME },
   SteerRebalanceRequest: { rateBytes: NUMBER },
   PreviewPlacementRequest: { added: whole(0, LIMITS.servers), without: SERVER_IDS },
@@ -477,6 +489,7 @@ const PEERS = {
   BeaconAnswer: { epoch: EPOCH, sentMs: TIME },
   Pulse: { sentMs: TIME },
   PulseAnswer: { sentMs: TIME },
+  SizeReport: { sizes: many(MOST_SIZES) },
   LearnProbe: ROLE,
   LearnState: {
     ...ROLE,

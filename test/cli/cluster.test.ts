@@ -97,6 +97,7 @@ const status: GetStatusResponse = {
   bucketCount: 2,
   replicaCount: 2,
   poolReplicas: [],
+  namespaces: [],
   records: 1500,
   underReplicated: 1,
   unavailable: 0,

@@ -38,6 +38,7 @@ import { DamagedBucket } from '../../src/core/protocol/outbox.js';
 import { LogReplay, type Recovered, replacementsIn } from '../../src/core/server/log-replay.js';
 import { StorageServer } from '../../src/core/server/storage-server.js';
 import { type View } from '../../src/core/view/view.js';
+import { countsIn } from '../../src/tools/sim/store.js';
 
 import { rowOf, viewOf } from './views.js';
 
@@ -82,6 +83,10 @@ export class MapStore implements StateStore {
 
   counts(bucket: BucketId): RecordCounts {
     return { records: this.buckets.get(bucket)?.size ?? 0, bytes: 0 };
+  }
+
+  countsIn(bucket: BucketId, namespace: number): RecordCounts {
+    return countsIn(this.buckets.get(bucket)?.values() ?? [], namespace);
   }
 
   prefetch(): void {

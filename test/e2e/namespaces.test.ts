@@ -36,6 +36,8 @@ describe.each(KINDS)('a %s namespace', (kind) => {
       ttl_ms: 3_600_000,
       replicas: 3,
       records: 11,
+      bytes: expect.any(Number),
+      max_bytes: 0,
     });
     const selections = [
       { prefix: 'key 1' },

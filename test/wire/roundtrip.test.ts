@@ -69,6 +69,7 @@ describe('to the view leader', () => {
           damaged: some(small),
           differences: some(difference),
           census: some(fc.record({ bucket: small, records: whole, bytes: whole })),
+          sizes: some(fc.record({ log, namespace: small, records: whole, bytes: whole })),
           begun: some(log),
           unverified: some(small),
           copies: some(heldCopy),

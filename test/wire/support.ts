@@ -374,6 +374,9 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
   beaconAnswer: of('beaconAnswer', { epoch, sentMs, isFull: flag }),
   pulse: of('pulse', { sentMs }),
   pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),
+  sizeReport: of('sizeReport', {
+    sizes: some(fc.record({ log, namespace: few, records: small, bytes: small })),
+  }),
   learnProbe: of('learnProbe', role),
   learnState: of('learnState', {
     ...role,

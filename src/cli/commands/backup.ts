@@ -129,7 +129,7 @@ async function restore(
         surroundings.interrupted,
       );
       await run.prepare(contents.namespaces);
-      for (const note of run.notes) session.output.note(note);
+      for (const note of run.notes.splice(0)) session.output.note(note);
       await tellRestore(session, run, file, startMs, progress);
     });
   } finally {
@@ -181,6 +181,7 @@ async function tellRestore(
   }
   const { records, bytes, kept, expired, transactions } = run;
   const seconds = secondsSince(startMs);
+  for (const note of run.notes) output.note(note);
   noteUsers(session);
   await output.result(
     { records, bytes, seconds, kept, expired, transactions },

@@ -1,6 +1,6 @@
 import { open, readFile, rename } from 'node:fs/promises';
 
-import { type Command, Option } from 'commander';
+import { type Command, InvalidArgumentError, Option } from 'commander';
 
 import { type KvsClient, type KvsError, type NamespaceKind } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
@@ -22,11 +22,24 @@ interface CreateOptions {
   readonly history?: number;
   /** In bytes. */
   readonly historySize?: number;
+  /** In bytes; 0: none. */
+  readonly maxSize?: number;
 }
 
-/** Adds `namespace`, which creates, lists and deletes namespaces. */
+function quotaOption(more: string): Option {
+  const what = 'quota: from this size on, only writes that free space are accepted';
+  return new Option('--max-size <size>', `${what}; ${more}`).argParser((text) => {
+    const bytes = text === 'off' ? 0 : parseSize(text);
+    if (bytes > 0 || text === 'off') return bytes;
+    throw new InvalidArgumentError('Write a size above 0, or off for no quota.');
+  });
+}
+
+/** Adds `namespace`, which creates, changes, lists and deletes namespaces. */
 export function addNamespaceCommands(program: Command, session: Session): void {
-  const namespace = program.command('namespace').description('create, list and delete namespaces');
+  const namespace = program
+    .command('namespace')
+    .description('create, change, list and delete namespaces');
   namespace
     .command('create')
     .description('create a namespace; creating the same one again changes nothing')
@@ -63,13 +76,21 @@ export function addNamespaceCommands(program: Command, session: Session): void {
         'remove former values earlier if all values take more; default: 1GiB',
       ).argParser(parseSize),
     )
+    .addOption(quotaOption('default: off'))
     .option('--previous', 'in a hashed namespace: log replaced values, for `watch --previous`')
     .addHelpText('after', '\nExamples:\n  $ kvs-client namespace create sessions')
     .addHelpText('after', '  $ kvs-client namespace create config --kind ordered')
     .action((name: string, options: CreateOptions) => create(session, name, options));
   namespace
+    .command('set')
+    .description('change the quota of a namespace, also of `default`')
+    .argument('<name>')
+    .addOption(quotaOption('off: no quota').makeOptionMandatory())
+    .addHelpText('after', '\nExample:\n  $ kvs-client namespace set sessions --max-size 2GiB')
+    .action((name: string, { maxSize }: { maxSize: number }) => setQuota(session, name, maxSize));
+  namespace
     .command('list')
-    .description('list the namespaces with their numbers of records')
+    .description('list the namespaces with their records, sizes and quotas')
     .action(() => list(session));
   namespace
     .command('delete')
@@ -90,12 +111,13 @@ async function create(session: Session, name: string, options: CreateOptions): P
     throw CommandError.usage('only ordered namespaces have a history', 'add --kind ordered');
   }
   await session.withClient(async (client) => {
-    const { ttl: ttlMs = 0, replicas = 0, previous } = options;
+    const { ttl: ttlMs = 0, replicas = 0, previous, maxSize: maxBytes = 0 } = options;
     const logged = previous && { previous };
     const { epoch } = await client.admin.namespaces.create(name, {
       kind,
       ttlMs,
       replicas,
+      maxBytes,
       ...logged,
       ...(ordered && { history: { ms, bytes } }),
     });
@@ -103,9 +125,34 @@ async function create(session: Session, name: string, options: CreateOptions): P
     const copies = replicas > 0 ? `, ${plural(replicas, 'replica')}` : '';
     const kept = ordered ? `, history of ${durationText(ms)} or ${size(bytes)}` : '';
     const fields = ordered && { history_ms: ms, history_bytes: bytes };
-    const told = { name, kind, ...ttlFields(ttlMs), replicas, ...fields, ...logged, epoch };
+    const quota = maxBytes > 0 && { max_bytes: maxBytes };
+    const told = {
+      name,
+      kind,
+      ...ttlFields(ttlMs),
+      replicas,
+      ...fields,
+      ...logged,
+      ...quota,
+      epoch,
+    };
     const more = `${kept}${previous ? ', with previous values' : ''}${copies}${lives}`;
-    await session.output.result(told, `${name}: ${kind}${more}`);
+    await session.output.result(
+      told,
+      `${name}: ${kind}${more}${quota ? `, ${quotaText(maxBytes)}` : ''}`,
+    );
+  });
+}
+
+function quotaText(maxBytes: number): string {
+  return maxBytes > 0 ? `quota of ${size(maxBytes)}` : 'no quota';
+}
+
+async function setQuota(session: Session, name: string, maxBytes: number): Promise<void> {
+  await session.withClient(async (client) => {
+    const { epoch } = await client.admin.namespaces.change(name, { maxBytes });
+    const told = { name, max_bytes: maxBytes, epoch };
+    await session.output.result(told, `${name}: ${quotaText(maxBytes)}`);
   });
 }
 
@@ -120,22 +167,38 @@ async function list(session: Session): Promise<void> {
   await session.withClient(async (client) => {
     const view = await internals(client).view();
     const { output } = session;
+    const sizes = await sizesOf(client);
     const rows: string[][] = [];
     for (const namespace of liveNamespaces(view)) {
-      const told = await fieldsOf(client, namespace, view.parameters.replicaCount);
+      const { maxBytes = 0 } = namespace;
+      const bytes = sizes.get(namespace.name) ?? null;
+      const fields = await fieldsOf(client, namespace, view.parameters.replicaCount);
+      const told = { ...fields, bytes, max_bytes: maxBytes };
       const { name, kind, history_ms: ms = 0, ttl_ms: ttlMs, replicas, records } = told;
       if (output.json) await output.result(told, '');
       else {
         const lives = ttlMs > 0 ? durationText(ttlMs) : '-';
         const history = kind === 'ordered' ? durationText(ms) : told.previous ? 'previous' : '-';
-        rows.push([name, kind, history, String(replicas), lives, String(records ?? '-')]);
+        const use = [bytes === null ? '-' : size(bytes), maxBytes > 0 ? size(maxBytes) : '-'];
+        rows.push([name, kind, history, String(replicas), lives, String(records ?? '-'), ...use]);
       }
     }
     if (!output.json) await output.result({}, table(HEAD, rows));
   });
 }
 
-const HEAD = ['NAME', 'KIND', 'HISTORY', 'REPLICAS', 'TTL', 'RECORDS'];
+const HEAD = ['NAME', 'KIND', 'HISTORY', 'REPLICAS', 'TTL', 'RECORDS', 'SIZE', 'QUOTA'];
+
+/** Returns the bytes of each namespace by its name; none while there is no view leader. */
+async function sizesOf(client: KvsClient): Promise<Map<string, number>> {
+  try {
+    const { namespaces } = await client.admin.status();
+    return new Map(namespaces.map(({ name, bytes }) => [name, bytes]));
+  } catch (error) {
+    if ((error as Partial<KvsError>).code === 'UNAVAILABLE') return new Map();
+    throw error;
+  }
+}
 
 type NamespaceFields = {
   readonly name: string;

@@ -145,6 +145,7 @@ function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse
       .slice(1)
       .map((pool) => pool.replicaCount),
     records: 0,
+    namespaces: [],
     members: Array.from(view.members.values(), (member) => ({
       ...unknown,
       member,

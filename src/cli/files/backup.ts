@@ -140,10 +140,9 @@ export class Backup {
       throw new CommandError('UNAVAILABLE', what, 'try again', Exit.Unavailable);
     }
     const live = Array.from(this.view.namespaces.values()).filter(({ deleted }) => !deleted);
-    const namespaces = live.map(({ number, name, mode, ttlMs, replicas, history, previous }) => {
-      return { number, name, causal: mode === Mode.Causal, ttlMs, replicas, history, previous };
-    });
-    await this.writer.write({ end: { records: this.records, namespaces } });
+    const namespaces = live.map((one) => ({ ...one, causal: one.mode === Mode.Causal }));
+    const { defaultMaxBytes } = this.view.parameters;
+    await this.writer.write({ end: { records: this.records, namespaces, defaultMaxBytes } });
   }
 
   private async readLog(bucket: number): Promise<boolean> {

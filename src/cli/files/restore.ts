@@ -3,7 +3,7 @@ import type { FileHandle } from 'node:fs/promises';
 
 import { type KvsClient, KvsError, type Namespace } from '../../client/index.js';
 import { internals, type Internals } from '../../client/internal.js';
-import { FIRST_ORDERED, Mode } from '../../core/view/namespace.js';
+import { DEFAULT_NAMESPACE, FIRST_ORDERED, Mode } from '../../core/view/namespace.js';
 import type { BackupHeader, BackupNamespace, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
 import { BadBackup, blocksOf, UNFINISHED } from './backup-file.js';
 import { CommandError, Exit } from '../exit-code.js';
@@ -18,6 +18,8 @@ export type Existing = 'keep' | 'replace';
 
 export interface Contents {
   readonly namespaces: readonly BackupNamespace[];
+  /** The quotas in bytes, by the name of the namespace. */
+  readonly quotas: ReadonlyMap<string, number>;
   readonly records: number;
   /** Identifies the backup, so that no restore continues that of another one. */
   readonly id: number;
@@ -46,7 +48,14 @@ export async function verify(file: FileHandle): Promise<Contents> {
     if (block.end === undefined) continue;
     const { namespaces } = block.end;
     if (block.end.records === records) {
-      return { namespaces, records, id: idOf(header), ordered };
+      const all = [
+        { name: DEFAULT_NAMESPACE.name, maxBytes: block.end.defaultMaxBytes },
+        ...namespaces,
+      ];
+      const quotas = new Map(
+        all.flatMap(({ name, maxBytes }) => (maxBytes ? [[name, maxBytes]] : [])),
+      );
+      return { namespaces, quotas, records, id: idOf(header), ordered };
     }
     throw notOne(`the backup has ${records} records instead of ${block.end.records}`);
   }
@@ -89,7 +98,7 @@ export class Restore {
   expired = 0;
   /** Number of transactions in the restored histories. */
   transactions = 0;
-  /** For the user: which ordered namespaces do not get their history, and why. */
+  /** For the user: which namespaces do not get their history or their quota, and why. */
   readonly notes: string[] = [];
   private readonly histories: History[] = [];
   private failure: unknown = null;
@@ -156,7 +165,29 @@ export class Restore {
     }
     await this.writes.end();
     if (this.failure !== null) throw this.failure;
-    return !this.interrupted.aborted;
+    if (this.interrupted.aborted) return false;
+    await this.setQuotas();
+    return true;
+  }
+
+  /**
+   * Gives the quotas of the backup to namespaces without one. This comes last, because a namespace
+   * may have been above its quota.
+   */
+  private async setQuotas(): Promise<void> {
+    const { quotas } = this.contents;
+    if (quotas.size === 0) return;
+    const { namespaces } = this.client.admin;
+    for (const { name, maxBytes: present } of await namespaces.list()) {
+      const maxBytes = quotas.get(name);
+      if (maxBytes === undefined || present !== undefined) continue;
+      try {
+        await namespaces.change(name, { maxBytes });
+      } catch (error) {
+        if (!(error instanceof KvsError) || error.code !== 'NOT_ALLOWED') throw error;
+        this.notes.push(`namespace ${name} does not get its quota: ${error.message}`);
+      }
+    }
   }
 
   /** Closes an ordered namespace for its history. Returns false if its keys are written instead. */

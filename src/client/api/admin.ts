@@ -5,7 +5,7 @@ import type { Bytes, CallOptions, NamespaceKind } from './calls.js';
  * leader (`UNAVAILABLE`). A refusal changes nothing.
  */
 export interface Admin {
-  /** Creates, deletes and lists namespaces. */
+  /** Creates, changes, deletes and lists namespaces. */
   readonly namespaces: NamespaceAdmin;
   /** Drains, removes and chooses servers. */
   readonly servers: ServerAdmin;
@@ -50,6 +50,8 @@ export interface NamespaceAdmin {
    * with the same settings changes nothing; other settings fail with `EXISTS`.
    */
   create(name: string, options?: NamespaceOptions): Promise<Applied>;
+  /** Changes the quota of a namespace, also of `default`. An unknown one fails: `NOT_FOUND`. */
+  change(name: string, settings: NamespaceSettings, options?: CallOptions): Promise<Applied>;
   /** Deletes a namespace with all its keys. Fails with `NOT_FOUND` if there is none. */
   delete(name: string, options?: CallOptions): Promise<Applied>;
   /** Returns the namespaces, beginning with `default`. */
@@ -76,6 +78,17 @@ export interface NamespaceOptions extends CallOptions {
   readonly history?: History | undefined;
   /** Hashed: logs replaced values, so that a watch can have the option `previous`. */
   readonly previous?: boolean | undefined;
+  /** The quota: see `NamespaceSettings`. Default, or 0: none, and an existing one stays. */
+  readonly maxBytes?: number | undefined;
+}
+
+/** The settings of a namespace that can change. */
+export interface NamespaceSettings {
+  /**
+   * The quota in bytes; 0: none. From this size on, writes that add data fail with
+   * `QUOTA_EXCEEDED`. One copy of the keys and values counts, and the history.
+   */
+  readonly maxBytes: number;
 }
 
 /** A namespace with its settings: see `NamespaceOptions`. */
@@ -92,6 +105,8 @@ export interface NamespaceInfo {
   readonly history?: { readonly ms: number; readonly bytes: number };
   /** True if a watch can have the option `previous`. */
   readonly previous: boolean;
+  /** The quota in bytes, if the namespace has one. `Admin.status` has the size in use. */
+  readonly maxBytes?: number;
 }
 
 /** Servers are named by their `id`. An unknown one fails with `UNKNOWN_SERVER`. */
@@ -336,6 +351,13 @@ export interface ClusterStatus {
   }[];
   /** Number of stored records, without their copies. */
   readonly records: number;
+  /** The keys and bytes of each namespace, without their copies, and its quota; 0: none. */
+  readonly namespaces: readonly {
+    readonly name: string;
+    readonly records: number;
+    readonly bytes: number;
+    readonly maxBytes: number;
+  }[];
   /** Number of buckets with fewer copies in sync than they should have. */
   readonly underReplicated: number;
   /** Number of buckets without a live copy. */

@@ -189,6 +189,7 @@ export class CausalWrites {
       this.host.refuse(request, bucket.id, Code.DiskFull, full);
       return;
     }
+    if (!this.host.quotas.admits(request, operation)) return;
     assert(this.first !== null, 'a process skips the numbers of earlier ones before it writes');
     assert(order.clock > context.clock, 'a write is later than all that its session has seen');
     assert(latest !== null || order.clock >= bucket.horizon, 'no write revives a removed record');

@@ -21,6 +21,7 @@ export const Code = {
   LeaseEnded: 30,
   LeaseExists: 31,
   FutureRevision: 32,
+  QuotaExceeded: 40,
   WrongCluster: 45,
   WrongNamespace: 46,
   StaleClock: 60,
@@ -168,6 +169,14 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     false,
     true,
     'delete records, or free up space there; reads and deletes continue',
+  ),
+  [Code.QuotaExceeded]: row(
+    'QUOTA_EXCEEDED',
+    GRPC.resourceExhausted,
+    1,
+    false,
+    true,
+    'free space in the namespace, or raise its quota: `kvs-client namespace set NAME --max-size`',
   ),
   [Code.Compacted]: row(
     'COMPACTED',

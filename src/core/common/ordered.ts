@@ -287,7 +287,7 @@ export function onlyKeyOf({ start, end }: KeyRange): Key | null {
 }
 
 /** Returns the values that a request may add to the namespace. */
-export function putsOf(request: OrderedRequest): { readonly value: Uint8Array | null }[] {
+export function putsOf(request: OrderedRequest): Pick<KeyVersion, 'key' | 'value'>[] {
   if (request.type === 'restore') return versionsOf(request);
   if (request.type !== 'transact') return [];
   return writesIn([...request.success, ...request.failure]);

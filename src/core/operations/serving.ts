@@ -755,7 +755,7 @@ export class Serving {
     const own = operation.writes === null ? [single] : changesOf(operation);
     const writes = ordered === null ? own : putsOf(ordered);
     const detail = this.primary.noRoomFor(writes);
-    if (detail === '') return true;
+    if (detail === '') return this.host.quotas.admits(request, operation);
     this.host.refuse(request, this.primary.state.id, Code.DiskFull, detail);
     return false;
   }

@@ -5,6 +5,7 @@ import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { changesWith, Effect, summaryOf } from '../records/history-block.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
+import { namespaceOf } from '../view/namespace.js';
 import type { KeptSpace, OrderedLog } from './ordered-log.js';
 import {
   blockRow,
@@ -95,6 +96,12 @@ export class HistoryTrimmer {
     }
     if (next.block === growing && !isGrowing && this.isLong(space, growing)) {
       next = { ...next, block: 0, blockBytes: 0 };
+    }
+    const isIdle = next === state && !isGrowing;
+    if (isIdle && state.kept > 0 && this.host.quotas.isFull(namespaceOf(space.prefix))) {
+      // Only later writes would remove this row, so it could keep the namespace full for ever (Q1).
+      removed.push({ key: blockRow(state.kept), value: null });
+      next = { ...state, kept: 0 };
     }
     if (next === state) return false;
     removed.push({ key: Row.state, value: packState(next) });

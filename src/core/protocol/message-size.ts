@@ -15,6 +15,7 @@ export function messageBytes(message: PeerMessage): number {
     );
   }
   if (message.type === 'voteRequest') return 100 + sizeOf(message.writes);
+  if (message.type === 'sizeReport') return 100 + 20 * message.sizes.length;
   if (isCausal(message)) {
     const {
       records = [],

@@ -323,6 +323,20 @@ export interface ViewUpdate {
   readonly delta: ViewDelta | null;
 }
 
+/** Size of a namespace in one log, as its primary counts: see `StateStore.countsIn`. */
+export interface LogSize {
+  readonly log: LogId;
+  readonly namespace: number;
+  readonly records: number;
+  readonly bytes: number;
+}
+
+/** Primary to all servers: sizes of namespaces that have a quota; see `server/quotas.ts`. */
+export interface SizeReport {
+  readonly type: 'sizeReport';
+  readonly sizes: readonly LogSize[];
+}
+
 export type PeerMessage =
   | Prepare
   | PrepareAck
@@ -343,6 +357,7 @@ export type PeerMessage =
   | DecideAck
   | DecisionQuery
   | DigestReport
+  | SizeReport
   | CausalMessage
   | ViewUpdate;
 
@@ -417,6 +432,8 @@ export class Heartbeat {
   readonly differences: readonly Difference[] = [];
   /** Sizes of the same buckets; empty in most heartbeats. */
   readonly census: readonly BucketCount[] = [];
+  /** Sizes of the namespaces in the same buckets; empty in most heartbeats. */
+  readonly sizes: readonly LogSize[] = [];
   /** Logs whose primary the server is, and whose former logs have ended: see `LogRow.ending`. */
   readonly begun: readonly LogId[] = [];
   /** Logs that the server has not compared with other replicas since it started. */

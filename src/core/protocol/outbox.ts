@@ -224,6 +224,8 @@ export interface StateStore {
   clear(bucket: BucketId): void;
   /** Records held and their size (key and value bytes), exact at every moment. */
   counts(bucket: BucketId): RecordCounts;
+  /** The part of `counts` that a namespace has. Its `records` are only those with `isUserKey`. */
+  countsIn(bucket: BucketId, namespace: number): RecordCounts;
   /** Hints that these records, at most `PREFETCHED`, are needed soon. Changes nothing. */
   prefetch(needed: readonly { readonly key: Key }[]): void;
 }

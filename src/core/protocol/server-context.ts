@@ -72,6 +72,13 @@ export interface ServerContext {
   readonly settings: ServerSettings;
   readonly store: StateStore;
   readonly room: FullDisks;
+  readonly quotas: {
+    /** Call before a new write is logged. Returns false if the write was refused, or waits. */
+    admits(request: number, operation: Operation): boolean;
+    /** Call when a write to the key is applied whose request another server has admitted. */
+    onWritten(key: Key): void;
+    isFull(namespace: number): boolean;
+  };
   /** True while this process has no processor time left. */
   readonly isBusy: boolean;
   readonly view: View;

@@ -6,8 +6,11 @@ import {
   type BucketCount,
   type DiskUse,
   Heartbeat,
+  type LogSize,
   type TransferCount,
 } from '../protocol/messages.js';
+import { logsOf, MOST_SIZES, sizeIn } from '../protocol/namespace-sizes.js';
+import { liveNamespaces } from '../view/namespace.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { Replicas } from './replicas.js';
 import { rowOf } from '../view/log-layout.js';
@@ -34,6 +37,9 @@ export class HeartbeatSender {
   private censusMs = -Infinity;
   /** Size of each bucket as last reported to the view leader. */
   private readonly told = new Map<BucketId, BucketCount>();
+  /** Size of each namespace in each log as last reported, and the epoch then. */
+  private readonly toldSizes = new Map<string, LogSize>();
+  private sizesEpoch = 0;
   private leaving = false;
   /** True while a heartbeat waits for the disk. */
   private waiting = false;
@@ -111,6 +117,7 @@ export class HeartbeatSender {
         damaged: this.scrub.damaged,
         differences: this.scrub.differences,
         census,
+        sizes: census.length > 0 || this.sizesEpoch !== view.epoch ? this.sizes() : [],
         begun,
         unverified: replicas.unverified,
         copies: replicas.copies(),
@@ -143,6 +150,7 @@ export class HeartbeatSender {
     if (now - this.censusMs >= CENSUS_MS) {
       this.censusMs = now;
       this.told.clear();
+      if (this.sizesEpoch > 0) this.toldSizes.clear();
     }
     const news: BucketCount[] = [];
     for (const bucket of Array.from(primaries).flatMap((primary) => primary.state.buckets)) {
@@ -154,6 +162,28 @@ export class HeartbeatSender {
       this.told.set(bucket, count);
       news.push(count);
     }
+    return news;
+  }
+
+  /** Returns the sizes of namespaces that changed since the last report, as `census` does. */
+  private sizes(): LogSize[] {
+    const { view, self, store } = this.host;
+    const news: LogSize[] = [];
+    for (const one of liveNamespaces(view)) {
+      for (const { log, buckets, replicas } of logsOf(one, view)) {
+        if (replicas[0] !== self) continue;
+        const size = { log, namespace: one.number, ...sizeIn(store, one, buckets) };
+        const name = `${log} ${one.number}`;
+        const told = this.toldSizes.get(name);
+        if (told?.records === size.records && told.bytes === size.bytes) continue;
+        this.toldSizes.set(name, size);
+        if (news.push(size) < MOST_SIZES) continue;
+        // The next heartbeat continues.
+        this.sizesEpoch = 0;
+        return news;
+      }
+    }
+    this.sizesEpoch = view.epoch;
     return news;
   }
 

@@ -100,6 +100,7 @@ export class LogReplay {
         if (!isVoid(bucket)) store.clear(bucket);
       },
       counts: (bucket) => store.counts(bucket),
+      countsIn: (bucket, namespace) => store.countsIn(bucket, namespace),
       prefetch: (needed) => store.prefetch(needed),
     };
     for (const [id, meta] of metas) {

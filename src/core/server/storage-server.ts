@@ -53,6 +53,8 @@ import { LIMITS } from '../common/limits.js';
 import { Code } from '../common/codes.js';
 import { OperationRouter } from './operation-router.js';
 import { Revocations } from './revocations.js';
+import { Quotas } from './quotas.js';
+import { type NamespaceSize, namespaceSizes, sizeIn } from '../protocol/namespace-sizes.js';
 import { Replicas } from './replicas.js';
 import { HeartbeatSender } from './heartbeat-sender.js';
 import { Scrub } from './scrub.js';
@@ -84,6 +86,7 @@ export class StorageServer implements ReplicationContext {
   readonly self: Ordinal;
   readonly lease: PrimaryLease;
   readonly room = new FullDisks();
+  readonly quotas = new Quotas(this);
   /** Set it to true while this process has no processor time left. */
   isBusy = false;
   /** Set it to true while this process has a CPU load that explains late answers. */
@@ -259,6 +262,7 @@ export class StorageServer implements ReplicationContext {
     this.multiReads.tick();
     this.guarded(() => this.causal.tick());
     this.scrub.tick(this.replicas.primaries);
+    this.quotas.tick();
     this.reporter.tick();
     this.leave();
   }
@@ -290,6 +294,7 @@ export class StorageServer implements ReplicationContext {
   /** Call at the end of a batch of inputs. */
   flush(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
+    this.quotas.flush();
     this.replicas.flush();
     this.pace.flush();
     this.guarded(() => this.causal.flush());
@@ -329,6 +334,12 @@ export class StorageServer implements ReplicationContext {
   /** Number of open requests of watches. */
   get openWatches(): number {
     return this.open.watchCount;
+  }
+
+  /** Returns what this server holds of each namespace, as a primary or not. */
+  namespaceSizes(): NamespaceSize[] {
+    const buckets = Array.from(this.replicas.all.values()).flatMap(({ state }) => state.buckets);
+    return namespaceSizes(this.view, (one) => sizeIn(this.store, one, buckets));
   }
 
   // Implementation of `ReplicationContext`, which the roles use.
@@ -393,6 +404,7 @@ export class StorageServer implements ReplicationContext {
   answer(request: number, result: Result): void {
     if (result.ordered !== null) this.slices.onAnswer(result.ordered.changes);
     this.parking.forget(request);
+    this.quotas.release(request);
     const doubted = this.doubted.size === 0 ? undefined : this.doubted.get(request);
     if (doubted !== undefined) this.doubted.delete(request);
     const shown = this.revocations.delivered(request, result);
@@ -524,6 +536,9 @@ export class StorageServer implements ReplicationContext {
       case 'digestReport':
         this.scrub.onReport(from, message);
         break;
+      case 'sizeReport':
+        this.quotas.onReport(from, message);
+        break;
       case 'viewUpdate':
         this.views.onView(from, message);
         break;
@@ -577,6 +592,7 @@ export class StorageServer implements ReplicationContext {
 
   forward(to: Ordinal, request: number, operation: Operation, row: LogRow): void {
     this.parking.forget(request);
+    this.quotas.release(request);
     const epoch = Math.max(operation.bucketEpoch, row.epoch);
     const { timeoutMs, hops } = operation;
     this.outbox.forward(to, request, readdressed(operation, epoch, timeoutMs, hops + 1));
@@ -601,6 +617,7 @@ export class StorageServer implements ReplicationContext {
     this.lease.adopted(view.epoch);
     // Servers that got our beacons must learn that we have adopted this view.
     this.beacons.send(this.replicas.primaries);
+    this.quotas.adopt();
     this.replicas.adopt(before);
     this.causal.adopt(before);
     this.pace.adopt();

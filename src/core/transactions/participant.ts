@@ -191,6 +191,7 @@ export class Participant {
     this.held.delete(key);
     this.prepared.add(ownerOf(entry.client), -entryBytes(held.intent));
     const writes = writesOf(held.intent);
+    for (const write of writes) this.host.quotas.onWritten(write.key);
     this.locks.release(writes, key);
     const { client, clientSequence } = entry;
     const { coordinatorBucket = 0 } = entry.transaction ?? {};

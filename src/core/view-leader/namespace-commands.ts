@@ -1,7 +1,7 @@
 import { LIMITS, MOST_BUCKETS } from '../common/limits.js';
+import { sizeText } from '../common/size-text.js';
 import type { NextView } from './next-view.js';
 import {
-  DEFAULT_NAMESPACE,
   FIRST_ORDERED,
   type HistoryLimits,
   Mode,
@@ -29,7 +29,10 @@ export class NamespaceCommands {
     private readonly plan: () => void,
   ) {}
 
-  /** Creates a namespace. Changes nothing if it exists with the same settings. */
+  /**
+   * Creates a namespace. Changes nothing if it exists with the same settings. `maxBytes` 0 matches
+   * any quota, so that a program that creates its namespace still starts after an operator set one.
+   */
   create(
     name: string,
     mode: Mode,
@@ -37,6 +40,7 @@ export class NamespaceCommands {
     replicas: number,
     history: HistoryLimits | null = null,
     previous = false,
+    maxBytes = 0,
   ): NamespaceAnswer {
     const { draft } = this;
     if (!NAME.test(name)) {
@@ -71,6 +75,7 @@ export class NamespaceCommands {
       const isSame =
         present.mode === mode &&
         present.ttlMs === ttlMs &&
+        (maxBytes === 0 || present.maxBytes === maxBytes) &&
         (present.previous ?? false) === previous &&
         present.history?.ms === history?.ms &&
         present.history?.bytes === history?.bytes;
@@ -86,13 +91,35 @@ export class NamespaceCommands {
     }
     const pool = this.poolFor(replicas);
     const kept = { ...(history !== null && { history }), ...(previous && { previous }) };
-    const settings = { ttlMs, replicas, pool, ...kept };
+    const settings = { ttlMs, replicas, pool, ...kept, ...(maxBytes > 0 && { maxBytes }) };
     const namespace = { number, name, mode, ...settings, deleted: false };
     const next = new Map(draft.namespaces).set(number, namespace);
     const isUsed = pool === 0 || this.isUsed(pool);
     draft.setNamespaces(next, `namespace ${name} created`);
     this.found();
     if (!isUsed) this.plan();
+    return { ok: true, namespace };
+  }
+
+  /** Sets the quota of a namespace; 0 removes it. One below the present size deletes nothing. */
+  setQuota(name: string, maxBytes: number): NamespaceAnswer {
+    const { draft } = this;
+    const present = this.find(name);
+    if (present === null) return unchanged('NOT_FOUND', `there is no namespace ${name}`);
+    const { maxBytes: before = 0, ...settings } = present;
+    const namespace = { ...settings, ...(maxBytes > 0 && { maxBytes }) };
+    if (before === maxBytes) return { ok: true, namespace };
+    const quota = maxBytes > 0 ? `a quota of ${sizeText(maxBytes)}` : 'no quota';
+    const reason = `namespace ${name} has ${quota}`;
+    if (present.number > 0) {
+      draft.setNamespaces(new Map(draft.namespaces).set(present.number, namespace), reason);
+    } else {
+      const { defaultMaxBytes: _, ...others } = draft.parameters;
+      draft.setParameters(
+        { ...others, ...(maxBytes > 0 && { defaultMaxBytes: maxBytes }) },
+        reason,
+      );
+    }
     return { ok: true, namespace };
   }
 
@@ -104,7 +131,7 @@ export class NamespaceCommands {
     const { draft } = this;
     const present = this.find(name);
     if (present === null) return unchanged('NOT_FOUND', `there is no namespace ${name}`);
-    if (present === DEFAULT_NAMESPACE) {
+    if (present.number === 0) {
       return unchanged(
         'BAD_NAME',
         'the namespace default cannot be deleted; clear its keys instead',

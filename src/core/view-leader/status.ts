@@ -4,6 +4,9 @@ import type { RebalanceProgress } from './rebalance-progress.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import type { Usage } from '../common/shares.js';
 import type { BucketCount, DiskUse, Heartbeat, TransferCount } from '../protocol/messages.js';
+import { sizeText } from '../common/size-text.js';
+import type { NamespaceSize } from '../protocol/namespace-sizes.js';
+import { namespaceNamed } from '../view/namespace.js';
 import { poolsOf, replicasWanted } from '../view/key-location.js';
 import { logOf, rowOf } from '../view/log-layout.js';
 import { tidied } from '../view/replica-set-changes.js';
@@ -28,6 +31,8 @@ import {
 
 /** Most servers that a warning names. */
 const NAMED = 5;
+/** Part of its quota from which a namespace has a warning. */
+const NEARLY_FULL = 0.8;
 const UNFOUNDED =
   'no server has registered, so there is no place for data: start servers, each with ' +
   '--leader and the address of this view leader';
@@ -86,6 +91,8 @@ export interface LeaderStatus {
   /** Replica count of each further pool; each has another `bucketCount` buckets. */
   readonly poolReplicas: readonly number[];
   readonly records: number;
+  /** Sizes of one copy of each namespace, `default` first. */
+  readonly namespaces: readonly NamespaceSize[];
   readonly underReplicated: number;
   readonly unavailable: number;
   readonly viewChange: ViewChangeStatus;
@@ -105,6 +112,7 @@ export interface StatusInputs {
   readonly defersDrops: boolean;
   /** Size of each bucket, as its primary has last reported it. */
   readonly census: ReadonlyMap<BucketId, BucketCount>;
+  readonly namespaces: readonly NamespaceSize[];
   /** Last epoch in which each server completed or lost a copy. */
   readonly copiesChangedAt: ReadonlyMap<Ordinal, Epoch>;
   readonly change: RebalanceProgress;
@@ -154,6 +162,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     ...inputs.unreachable,
     ...slowServers(view),
     ...fullDisks(view, inputs),
+    ...fullNamespaces(view, inputs),
     ...fullShares(view, inputs),
     ...storageWarnings(view, inputs),
     ...domainWarnings(view, inputs.viewLeaders),
@@ -169,6 +178,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
       .slice(1)
       .map((pool) => pool.replicaCount),
     records,
+    namespaces: inputs.namespaces,
     underReplicated: short.length,
     unavailable: closed.length,
     viewChange: viewChange(view, inputs),
@@ -297,6 +307,22 @@ function fullDisks({ members, rows }: View, { reports, isLive }: StatusInputs): 
     if (buckets === 0) return [`${what}: it gets no buckets; free up disk space`];
     const effect = `its ${buckets} buckets take only deletes`;
     return [`${what}: ${effect}; free up disk space, or delete records`];
+  });
+}
+
+/** Names namespaces that have reached their quota, or nearly (Q1). */
+function fullNamespaces(view: View, { namespaces }: StatusInputs): string[] {
+  return namespaces.flatMap(({ name, bytes, maxBytes }) => {
+    if (maxBytes === 0 || bytes < NEARLY_FULL * maxBytes) return [];
+    const use = `${sizeText(bytes)} of ${sizeText(maxBytes)}`;
+    const what =
+      bytes < maxBytes
+        ? `is nearly full (${use}): at its quota it accepts only deletes`
+        : `is full (${use}): it accepts only deletes`;
+    const isOrdered = namespaceNamed(view, name)?.history !== undefined;
+    const free = isOrdered ? 'delete keys and then compact its history' : 'delete keys';
+    const raise = `kvs-client namespace set ${name} --max-size SIZE`;
+    return [`namespace ${name} ${what}; ${free}, or raise the quota: ${raise}`];
   });
 }
 

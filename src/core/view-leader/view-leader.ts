@@ -14,6 +14,7 @@ import type {
   Reconfigure,
   ViewUpdate,
 } from '../protocol/messages.js';
+import { namespaceSizes, ReportedSizes } from '../protocol/namespace-sizes.js';
 import { NamespaceCommands } from './namespace-commands.js';
 import { OperatorCommands } from './operator-commands.js';
 import type { ConnectFailure, LeaderOutbox } from './outbox.js';
@@ -90,6 +91,7 @@ export class ViewLeader {
   private readonly starts = new Map<Ordinal, number>();
   /** Size of each bucket, as its primary reported it last. */
   private readonly census = new Map<BucketId, BucketCount>();
+  private readonly sizes = new ReportedSizes();
   private readonly leaving = new Set<Ordinal>();
   /** Servers that a broken link leaves as the only replica of a log at their next heartbeat. */
   private readonly remaining = new Set<Ordinal>();
@@ -340,6 +342,7 @@ export class ViewLeader {
       reports: this.reports,
       defersDrops: this.planner.regrouping.defersDrops,
       census: this.census,
+      namespaces: namespaceSizes(this.draft.view, ({ number }) => this.sizes.of(number)),
       copiesChangedAt: this.draft.copiesChangedAt,
       wallMs: now + this.wallOffsetMs,
       change: this.change,
@@ -373,6 +376,7 @@ export class ViewLeader {
     this.deaths.heard(from, now);
     this.detector.strain.note(from, beat.lateMs, now);
     for (const count of beat.census) this.census.set(count.bucket, count);
+    this.sizes.onReport(from, beat.sizes, this.draft.view);
     this.reachability.heard(from, beat.unheard, now);
     this.takeDamaged(from, beat);
     if (this.draft.noteRoom(from, beat.isFull)) this.planSoon(now);

@@ -32,6 +32,8 @@ export interface Namespace {
   readonly history?: HistoryLimits;
   /** True if writes of a hashed namespace log the values that they replace, for watches. */
   readonly previous?: boolean;
+  /** Its quota: from this size on it accepts only writes that free space. Absent: none. */
+  readonly maxBytes?: number;
 }
 
 /** The namespace that always exists. Views do not list it, and its stored keys have no prefix. */
@@ -48,11 +50,14 @@ export const DEFAULT_NAMESPACE: Namespace = {
 /** A view, as far as it has namespaces. */
 interface WithNamespaces {
   readonly namespaces: ReadonlyMap<number, Namespace>;
+  readonly parameters: { readonly defaultMaxBytes?: number };
 }
 
 /** Returns `default`, then the other namespaces that are not deleted. */
-export function liveNamespaces({ namespaces }: WithNamespaces): Namespace[] {
-  return [DEFAULT_NAMESPACE, ...Array.from(namespaces.values()).filter(({ deleted }) => !deleted)];
+export function liveNamespaces({ namespaces, parameters }: WithNamespaces): Namespace[] {
+  const { defaultMaxBytes: maxBytes } = parameters;
+  const first = maxBytes === undefined ? DEFAULT_NAMESPACE : { ...DEFAULT_NAMESPACE, maxBytes };
+  return [first, ...Array.from(namespaces.values()).filter(({ deleted }) => !deleted)];
 }
 
 export function namespaceNamed(view: WithNamespaces, name: string): Namespace | undefined {
@@ -75,6 +80,11 @@ export const FIRST_ORDERED = 2 ** 15;
 /** True when the key belongs to an ordered namespace. */
 export function isOrdered(key: Key): boolean {
   return isNamed(key) && key.charCodeAt(2) >= 0x80;
+}
+
+/** False for the rows that an ordered namespace has beside its keys: see `ordered/rows.ts`. */
+export function isUserKey(key: Key): boolean {
+  return !isOrdered(key) || !key.startsWith('\0\0', SPACE_BYTES);
 }
 
 /** Prefixes of ordered namespaces by number, because V8 hashes and compares each new string. */
@@ -117,6 +127,6 @@ export function plainKey(key: Key): Key {
 }
 
 /** True when the cluster has a causal namespace. */
-export function hasCausal({ namespaces }: WithNamespaces): boolean {
+export function hasCausal({ namespaces }: Pick<WithNamespaces, 'namespaces'>): boolean {
   return Array.from(namespaces.values()).some((one) => one.mode === Mode.Causal && !one.deleted);
 }

@@ -143,6 +143,8 @@ export interface ViewParameters {
   readonly rebalancePaused: boolean;
   /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
   readonly slowAfterMs: number;
+  /** `Namespace.maxBytes` of the namespace `default`, which views do not list. */
+  readonly defaultMaxBytes?: number;
 }
 
 /** Everything that the processes must agree on, at one epoch. Immutable. */

@@ -1,9 +1,10 @@
 import type { Buffer } from 'node:buffer';
 
 import type { BucketId } from '../../core/common/ids.js';
+import type { BucketCounts } from './bucket-counts.js';
 import type { Database } from './open.js';
 import { RowBatch } from './row-batch.js';
-import { ALL_RECORDS, ALL_VOID, bucketOf, type CountsRow, editionOf } from './rows.js';
+import { ALL_RECORDS, ALL_VOID, bucketOf, editionOf } from './rows.js';
 import type { ValueFiles } from './value-files.js';
 
 /** Rows that are read in one turn of the event loop. A step ends when it has as many to delete. */
@@ -42,7 +43,7 @@ export class ClearedBuckets {
   constructor(
     private readonly database: Database,
     private readonly values: ValueFiles,
-    private readonly countsOf: (bucket: BucketId) => CountsRow | undefined,
+    private readonly countsOf: (bucket: BucketId) => BucketCounts | undefined,
     private readonly onFailure: (error: unknown) => void,
   ) {}
 
@@ -67,7 +68,9 @@ export class ClearedBuckets {
   private schedule(): void {
     if (this.timer !== null || this.stopped) return;
     if (!this.isAwake && this.marks.length === 0) return;
-    const isBack = this.marks.some((mark) => (this.countsOf(bucketOf(mark))?.records ?? 0) > 0);
+    const isBack = this.marks.some(
+      (mark) => (this.countsOf(bucketOf(mark))?.total.records ?? 0) > 0,
+    );
     const pauseMs = this.steps < LATER.steps ? PAUSE_MS : LATER.pauseMs;
     const step = async (): Promise<void> => {
       await (this.marks.length === 0 ? this.begin() : this.deleteSome());

@@ -28,7 +28,8 @@ import { digestsOf, Merge, pageOf, type ScanPage } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
-import { Counts, NO_COUNTS, StoredRows } from './stored-rows.js';
+import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
+import { StoredRows } from './stored-rows.js';
 import { ValueFiles } from './value-files.js';
 import { Checkpoint } from './checkpoint.js';
 import { Snapshots, type State } from './snapshots.js';
@@ -127,7 +128,10 @@ export class Engine implements StateStore {
   private largeTaken = 0;
   private waiting: Waiter[] = [];
   /** Counts by bucket. */
-  private readonly current = Array.from({ length: BUCKETS }, (): Counts | undefined => undefined);
+  private readonly current = Array.from(
+    { length: BUCKETS },
+    (): BucketCounts | undefined => undefined,
+  );
   private readonly stored: StoredRows;
   private readonly snapshots: Snapshots;
   /** Resolves when the last bucket that a copy replaces is empty. */
@@ -150,9 +154,9 @@ export class Engine implements StateStore {
     this.stored = new StoredRows(database, values, memory, counts, (error) =>
       this.fail(toError(error)),
     );
-    for (const [bucket, { records, bytes }] of counts) {
-      this.current[bucket] = new Counts(records, bytes);
-      if (records > 0) memory.lacks(bucket);
+    for (const [bucket, stored] of counts) {
+      this.current[bucket] = stored.copy();
+      if (stored.total.records > 0) memory.lacks(bucket);
     }
   }
 
@@ -241,7 +245,7 @@ export class Engine implements StateStore {
       active.bytes += memory.memoryOf(grown);
       active.appendedBytes += memory.memoryOf(grown);
     }
-    this.note(bucket, grown, before);
+    this.note(bucket, key, grown, before);
   }
 
   remove(bucket: BucketId, key: Key): void {
@@ -255,21 +259,21 @@ export class Engine implements StateStore {
     if (place === NOWHERE) {
       const { size, version: before } = this.below(bucket, key);
       if (value !== null || size !== null) {
-        this.note(bucket, memory.add(bucket, key, value, version, size), size);
+        this.note(bucket, key, memory.add(bucket, key, value, version, size), size);
       }
       return before;
     }
     const [size, before] = [memory.size(place), memory.version(place)];
     if (value !== null || size !== null) {
-      this.note(bucket, memory.change(place, key, value, version), size);
+      this.note(bucket, key, memory.change(place, key, value, version), size);
     }
     return before;
   }
 
   /** Counts a write that replaced a record of size `before`, and lists its row. */
-  private note(bucket: BucketId, place: RowPlace, before: number | null): void {
+  private note(bucket: BucketId, key: Key, place: RowPlace, before: number | null): void {
     const { memory } = this;
-    this.countsOf(bucket).change(before, memory.size(place));
+    this.countsOf(bucket).change(key, before, memory.size(place));
     if (memory.list(place)) this.active.add(bucket, place, memory.memoryOf(place));
     this.startDrain();
   }
@@ -277,7 +281,7 @@ export class Engine implements StateStore {
   clear(bucket: BucketId): void {
     this.memory.clear(bucket);
     this.active.clear(bucket);
-    this.current[bucket] = new Counts();
+    this.current[bucket] = new BucketCounts();
     this.startDrain();
   }
 
@@ -287,11 +291,15 @@ export class Engine implements StateStore {
 
   /** Returns the current counts. The object changes with the next write. */
   counts(bucket: BucketId): RecordCounts {
-    return this.current[bucket] ?? NO_COUNTS;
+    return this.current[bucket]?.total ?? NO_COUNTS;
   }
 
-  private countsOf(bucket: BucketId): Counts {
-    return (this.current[bucket] ??= new Counts());
+  countsIn(bucket: BucketId, namespace: number): RecordCounts {
+    return this.current[bucket]?.spaces.get(namespace) ?? NO_COUNTS;
+  }
+
+  private countsOf(bucket: BucketId): BucketCounts {
+    return (this.current[bucket] ??= new BucketCounts());
   }
 
   /**
@@ -302,13 +310,13 @@ export class Engine implements StateStore {
     const { memory, stored } = this;
     const used = first ? [...parts.keys()].filter((bucket) => this.current[bucket]) : [];
     for (const bucket of used) this.clear(bucket);
-    const counted = new Map<BucketId, Counts>();
+    const counted = new Map<BucketId, BucketCounts>();
     for (const [bucket, records] of parts) {
       if (records.length === 0) continue;
       const counts = this.countsOf(bucket);
       counted.set(bucket, counts);
       // Counted before they are here, so that a copy which is given up is cleared.
-      for (const record of records) counts.change(null, sizeOf([record]));
+      for (const record of records) counts.change(record.key, null, sizeOf([record]));
     }
     const isWanted = (bucket: BucketId): boolean => this.current[bucket] === counted.get(bucket);
     if (used.length > 0) this.emptied = this.settled();
@@ -417,7 +425,7 @@ export class Engine implements StateStore {
 
   /** Total bytes of all records. */
   get recordBytes(): number {
-    return this.current.reduce((sum, counts) => sum + (counts?.bytes ?? 0), 0);
+    return this.current.reduce((sum, counts) => sum + (counts?.total.bytes ?? 0), 0);
   }
 
   /** True while a compaction would leave garbage: rows that snapshots need, or void ones. */

@@ -15,10 +15,11 @@ import {
   countsRow,
   decodeCounts,
   editionOf,
+  keyOf,
   recordBytes,
   unusedKeyAfter,
 } from './rows.js';
-import type { CountsRow } from './rows.js';
+import { BucketCounts } from './bucket-counts.js';
 import { bytesIn, freeBytesAt } from '../disk-space.js';
 import { isDamage, remedyFor, StorageError, toError } from '../storage-error.js';
 
@@ -32,7 +33,7 @@ export type Database = ClassicLevel<Buffer, Buffer>;
 export type DatabaseBatch = ReturnType<Database['batch']>;
 
 /** Counts of the rows in the engine by bucket. */
-export type StoredCounts = ReadonlyMap<BucketId, CountsRow>;
+export type StoredCounts = ReadonlyMap<BucketId, BucketCounts>;
 
 /**
  * Opens the engine and returns the counts of its buckets, equal to their contents. While the engine
@@ -160,26 +161,37 @@ function tableStarts(database: Pick<Database, 'getProperty'>): Buffer[] {
 
 /** Counts the records again. Void rows do not count. */
 async function recount(database: Database, before: StoredCounts): Promise<StoredCounts> {
-  const counts = new Map<BucketId, { records: number; bytes: number; edition: number }>();
-  for (const [bucket, { edition }] of before) {
-    counts.set(bucket, { records: 0, bytes: 0, edition });
+  const counts = new Map<BucketId, BucketCounts>();
+  for (const [bucket, { edition, spaces }] of before) {
+    const empty = new BucketCounts(edition);
+    // The row of a namespace without records must be replaced, too.
+    for (const namespace of spaces.keys()) empty.of(namespace);
+    counts.set(bucket, empty);
   }
   for await (const [key, row] of database.iterator(ALL_RECORDS)) {
     const bucket = bucketOf(key);
-    const sum = counts.get(bucket) ?? { records: 0, bytes: 0, edition: 0 };
+    const sum = counts.get(bucket) ?? new BucketCounts();
     if (sum.edition !== editionOf(key)) continue;
     counts.set(bucket, sum);
-    sum.records++;
-    sum.bytes += recordBytes(key, row);
+    sum.change(keyOf(key), null, recordBytes(key, row));
   }
-  const rows = Array.from(counts, ([bucket, sum]) => countsRow(bucket, sum));
+  const rows = Array.from(counts).flatMap(([bucket, sum]) =>
+    [undefined, ...sum.spaces.keys()].map((namespace) => countsRow(bucket, sum, namespace)),
+  );
   await database.batch(rows, { sync: true });
   return counts;
 }
 
 async function loadCounts(database: Database): Promise<StoredCounts> {
-  const rows = await database.iterator(ALL_COUNTS).all();
-  const counts = new Map(rows.map(([key, row]) => decodeCounts(key, row)));
+  const counts = new Map<BucketId, BucketCounts>();
+  for (const [key, row] of await database.iterator(ALL_COUNTS).all()) {
+    const { bucket, namespace, edition, records, bytes } = decodeCounts(key, row);
+    if (namespace === null) counts.set(bucket, new BucketCounts(edition));
+    const sum = counts.get(bucket);
+    // The rows of namespaces stay when their bucket is cleared.
+    if (sum?.edition !== edition) continue;
+    Object.assign(namespace === null ? sum.total : sum.of(namespace), { records, bytes });
+  }
   // A bucket without its counts would seem to be empty.
   for (const key of await database.keys(ALL_WITNESSES).all()) {
     if (!counts.has(key.readUInt16BE(1))) decodeCounts(key, Buffer.alloc(0));

@@ -1,8 +1,9 @@
 import type { Buffer } from 'node:buffer';
 
 import type { BucketId, Version } from '../../core/common/ids.js';
+import type { BucketCounts } from './bucket-counts.js';
 import type { DatabaseBatch, Database } from './open.js';
-import { type CountsRow, countsRow, encodeRecord, linkIn, witnessKey } from './rows.js';
+import { countsKey, countsRow, encodeRecord, linkIn, witnessKey } from './rows.js';
 import { LARGE_BYTES, NewEntries } from './value-entries.js';
 import type { ValueChanges, ValueFiles } from './value-files.js';
 
@@ -54,10 +55,18 @@ export class RowBatch implements ValueChanges {
     this.put(rowKey, null, 0, linkIn(rowKey, row)?.valueBytes ?? 0);
   }
 
-  putCounts(bucket: BucketId, counts: CountsRow, isFirst: boolean): void {
-    const { key, value } = countsRow(bucket, counts);
-    this.batch.put(key, value);
-    if (isFirst) this.batch.put(witnessKey(bucket), key);
+  /** Adds the counts of a bucket, and those of these namespaces in it. */
+  putCounts(
+    bucket: BucketId,
+    counts: BucketCounts,
+    namespaces: Iterable<number>,
+    isFirst: boolean,
+  ): void {
+    for (const namespace of [undefined, ...namespaces]) {
+      const { key, value } = countsRow(bucket, counts, namespace);
+      this.batch.put(key, value);
+    }
+    if (isFirst) this.batch.put(witnessKey(bucket), countsKey(bucket));
   }
 
   write(): Promise<void> {

@@ -8,6 +8,7 @@ import type { PlaceId } from '../../core/protocol/server-context.js';
 import { DamagedBucket, type RecordCounts } from '../../core/protocol/outbox.js';
 import { readNumber } from '../codec/bytes.js';
 import { checksum } from '../codec/checksum.js';
+import type { BucketCounts } from './bucket-counts.js';
 import { damageOf, StorageError } from '../storage-error.js';
 
 /**
@@ -89,8 +90,10 @@ function sectionOf(bucket: BucketId): number {
   return isCausalHalf(bucket) ? CAUSAL : STRONG;
 }
 
-export function countsKey(bucket: BucketId): Buffer {
-  return Buffer.from([COUNTS.charCodeAt(0), bucket >>> 8, bucket]);
+/** Returns the key of the counts of a bucket, or of a namespace in it, which sort after those. */
+export function countsKey(bucket: BucketId, namespace?: number): Buffer {
+  const part = namespace === undefined ? [] : [namespace >>> 8, namespace];
+  return Buffer.from([COUNTS.charCodeAt(0), bucket >>> 8, bucket, ...part]);
 }
 
 /** Returns the key of a row that is written with the first counts, and shows if they vanish. */
@@ -259,16 +262,26 @@ export function decodeRecord(rowKey: Buffer, row: Buffer): StoredRecord {
   };
 }
 
-/** Stored counts of a bucket. Its rows of any other edition are void, and do not count. */
+/** Stored counts of an edition of a bucket. */
 export interface CountsRow extends RecordCounts {
+  readonly bucket: BucketId;
+  /** Null: the counts are of all namespaces. */
+  readonly namespace: number | null;
   readonly edition: number;
 }
 
 /** Throws if this is no intact row of counts. */
-export function decodeCounts(rowKey: Buffer, row: Buffer): [BucketId, CountsRow] {
+export function decodeCounts(rowKey: Buffer, row: Buffer): CountsRow {
   verify(rowKey, row);
   const [records, bytes] = [readNumber(row, 4), readNumber(row, 12)];
-  return [rowKey.readUInt16BE(1), { records, bytes, edition: row.readUInt32BE(20) }];
+  const namespace = rowKey.length > 3 ? rowKey.readUInt16BE(3) : null;
+  return {
+    bucket: rowKey.readUInt16BE(1),
+    namespace,
+    records,
+    bytes,
+    edition: row.readUInt32BE(20),
+  };
 }
 
 export function encodeBytes(rowKey: Buffer, bytes: Uint8Array): Buffer {
@@ -325,11 +338,13 @@ interface Put {
   readonly value: Buffer;
 }
 
-export function countsRow(bucket: BucketId, { records, bytes, edition }: CountsRow): Put {
-  const key = countsKey(bucket);
+/** Returns the row with the counts of a bucket, or of one namespace in it. */
+export function countsRow(bucket: BucketId, counts: BucketCounts, namespace?: number): Put {
+  const { records, bytes } = namespace === undefined ? counts.total : counts.of(namespace);
+  const key = countsKey(bucket, namespace);
   const row = Buffer.allocUnsafe(24);
   row.writeDoubleBE(records, 4);
   row.writeDoubleBE(bytes, 12);
-  row.writeUInt32BE(edition, 20);
+  row.writeUInt32BE(counts.edition, 20);
   return { type: 'put', key, value: sealed(key, row) };
 }

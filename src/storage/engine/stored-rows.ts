@@ -1,10 +1,11 @@
 import type { BucketId } from '../../core/common/ids.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import type { RecordCounts, RecordsByBucket } from '../../core/protocol/outbox.js';
+import { SPACE_BYTES } from '../../core/view/namespace.js';
 import type { Database, StoredCounts } from './open.js';
+import { BucketCounts, Counts } from './bucket-counts.js';
 import { ByteWriter } from '../codec/bytes.js';
 import {
-  type CountsRow,
   countsRow,
   encodeBytes,
   EDITIONS,
@@ -24,36 +25,10 @@ import type { RowMemory } from './row-memory.js';
 
 /** Rows that are encoded before the clock is read again. */
 const ROWS_AT_ONCE = 64;
-export const NO_COUNTS: RecordCounts = { records: 0, bytes: 0 };
-
-/** Counts of a bucket. Changed in place, because every write changes them. */
-export class Counts implements RecordCounts {
-  constructor(
-    public records = 0,
-    public bytes = 0,
-  ) {}
-
-  /** Replaces a record of size `before` by one of size `after`; null: there is none. */
-  change(before: number | null, after: number | null): void {
-    this.records += Number(after !== null) - Number(before !== null);
-    this.bytes += (after ?? 0) - (before ?? 0);
-  }
-}
-
-/** Counts of a bucket's rows in the database. */
-class RowCounts extends Counts implements CountsRow {
-  constructor(
-    readonly edition = 0,
-    records = 0,
-    bytes = 0,
-  ) {
-    super(records, bytes);
-  }
-}
 
 /** The rows of each bucket in the database, after the last batch. */
 export class StoredRows {
-  private readonly counts = new Map<BucketId, RowCounts>();
+  private readonly counts: Map<BucketId, BucketCounts>;
   /** Buckets whose counts this process has written. */
   private readonly witnessed = new Set<BucketId>();
   /** Returns how far the log is durable. */
@@ -70,10 +45,8 @@ export class StoredRows {
     counts: StoredCounts,
     onFailure: (error: unknown) => void,
   ) {
-    for (const [bucket, { edition, records, bytes }] of counts) {
-      this.counts.set(bucket, new RowCounts(edition, records, bytes));
-    }
-    const countsOf = (bucket: BucketId): CountsRow | undefined => this.counts.get(bucket);
+    this.counts = new Map(counts);
+    const countsOf = (bucket: BucketId): BucketCounts | undefined => this.counts.get(bucket);
     this.voided = new ClearedBuckets(database, values, countsOf, onFailure);
     // The last process may have ended before all void rows were deleted.
     this.voided.wake();
@@ -82,9 +55,9 @@ export class StoredRows {
   /** Returns the counts of all buckets together. */
   get total(): RecordCounts {
     const sum = new Counts();
-    for (const { records, bytes } of this.counts.values()) {
-      sum.records += records;
-      sum.bytes += bytes;
+    for (const { total } of this.counts.values()) {
+      sum.records += total.records;
+      sum.bytes += total.bytes;
     }
     return sum;
   }
@@ -96,7 +69,7 @@ export class StoredRows {
 
   /** True if the bucket may have records. */
   has(bucket: BucketId): boolean {
-    return (this.counts.get(bucket)?.records ?? 0) > 0;
+    return (this.counts.get(bucket)?.total.records ?? 0) > 0;
   }
 
   /** Returns the edition of the bucket's rows. Those of any other one must be ignored. */
@@ -123,15 +96,17 @@ export class StoredRows {
     for (const [bucket, { rows: places }] of layer.buckets) {
       if (places.length === 0) continue;
       const counts = this.countsOf(bucket);
+      const changed = new Set<number>();
       for (const place of places) {
-        const isLarge = this.put(batch, bucket, counts, place) >= LARGE_BYTES;
+        const isLarge = this.put(batch, bucket, counts, place, changed) >= LARGE_BYTES;
         if ((isLarge || ++rows % ROWS_AT_ONCE === 0) && pace.isOver) await pace.rest();
         if (!batch.isFull) continue;
-        this.putCounts(batch, bucket);
+        this.putCounts(batch, bucket, changed);
+        changed.clear();
         await batch.write();
         batch = new RowBatch(this.database, this.values);
       }
-      this.putCounts(batch, bucket);
+      this.putCounts(batch, bucket, changed);
     }
     await batch.write();
   }
@@ -155,41 +130,54 @@ export class StoredRows {
     const batch = new RowBatch(this.database, this.values);
     for (const [bucket, records] of parts) {
       const counts = this.countsOf(bucket);
+      const changed = new Set<number>();
       for (const record of records) {
         const { key, value, version } = record;
         batch.put(recordKey(bucket, counts.edition, key), value, version, 0);
-        counts.change(null, sizeOf([record]));
+        changed.add(counts.change(key, null, sizeOf([record])));
       }
-      this.putCounts(batch, bucket);
+      this.putCounts(batch, bucket, changed);
     }
     await batch.write();
   }
 
-  /** Adds the present state of a row to the batch. Returns the size of it in bytes. */
-  private put(batch: RowBatch, bucket: BucketId, counts: RowCounts, listed: RowPlace): number {
+  /**
+   * Adds the present state of a row to the batch, and its namespace to `changed`. Returns the size
+   * of the row in bytes.
+   */
+  private put(
+    batch: RowBatch,
+    bucket: BucketId,
+    counts: BucketCounts,
+    listed: RowPlace,
+    changed: Set<number>,
+  ): number {
     const { memory } = this;
     const place = memory.placeNow(listed);
     if (place === NOWHERE) return 0;
     const stored = memory.storedSize(place);
     const size = memory.size(place);
-    counts.change(stored, size);
+    const key = memory.keyBytes(place);
+    // Counts depend only on the beginning of a key, and most keys are of `default`.
+    const head = key[0] === 0xff ? key.toString('latin1', 0, SPACE_BYTES + 2) : '';
+    changed.add(counts.change(head, stored, size));
     memory.setStoredSize(place, size);
     const value = memory.valueBytes(place);
     if (value === null && stored === null) return 0;
-    const rowKey = recordKeyOf(bucket, counts.edition, memory.keyBytes(place));
+    const rowKey = recordKeyOf(bucket, counts.edition, key);
     batch.put(rowKey, value, memory.version(place), stored ?? 0);
     return rowKey.length + (size ?? 0);
   }
 
-  private putCounts(batch: RowBatch, bucket: BucketId): void {
-    batch.putCounts(bucket, this.countsOf(bucket), !this.witnessed.has(bucket));
+  private putCounts(batch: RowBatch, bucket: BucketId, namespaces: Iterable<number>): void {
+    batch.putCounts(bucket, this.countsOf(bucket), namespaces, !this.witnessed.has(bucket));
     this.witnessed.add(bucket);
   }
 
-  private countsOf(bucket: BucketId): RowCounts {
+  private countsOf(bucket: BucketId): BucketCounts {
     let counts = this.counts.get(bucket);
     if (counts === undefined) {
-      counts = new RowCounts();
+      counts = new BucketCounts();
       this.counts.set(bucket, counts);
     }
     return counts;
@@ -201,7 +189,9 @@ export class StoredRows {
     await this.lastLoad;
     const cleared = [...buckets]
       .filter(([bucket, part]) => part.cleared && this.has(bucket))
-      .map(([bucket]) => [bucket, new RowCounts((this.edition(bucket) + 1) % EDITIONS)] as const);
+      .map(
+        ([bucket]) => [bucket, new BucketCounts((this.edition(bucket) + 1) % EDITIONS)] as const,
+      );
     if (cleared.length === 0) return;
     const marks = cleared.flatMap(([bucket, counts]) => {
       const key = voidKey(bucket, this.edition(bucket));

@@ -180,6 +180,10 @@ export class LeaderProcess implements ElectionOutbox {
   }
 
   /** An operator drains a server, or cancels that. */
+  setQuota(name: string, maxBytes: number): void {
+    this.insist(({ namespaces }) => namespaces.setQuota(name, maxBytes));
+  }
+
   drain(id: string, undo: boolean): void {
     this.insist(({ operator }) => operator.drain(id, undo));
   }

@@ -11,6 +11,7 @@ import {
   type StateStore,
 } from '../../core/protocol/outbox.js';
 import { headOfValue } from '../../core/records/value-head.js';
+import { isUserKey, namespaceOf } from '../../core/view/namespace.js';
 import type { Prng } from '../checkers/prng.js';
 
 /** Longer digests do not fit into a report. */
@@ -59,6 +60,17 @@ function placeOf(keys: readonly Key[], key: Key): number {
     else high = middle;
   }
   return low;
+}
+
+/** Computes `StateStore.countsIn` from the records of a bucket. */
+export function countsIn(held: Iterable<StoredRecord>, namespace: number): RecordCounts {
+  let [records, bytes] = [0, 0];
+  for (const { key, value } of held) {
+    if (namespaceOf(key) !== namespace) continue;
+    if (isUserKey(key)) records += 1;
+    bytes += key.length + value.length;
+  }
+  return { records, bytes };
 }
 
 function copyAll(records: Records): Records {
@@ -147,6 +159,10 @@ export class SimulatedStore implements StateStore {
     if (held === undefined) return { records: 0, bytes: 0 };
     for (const { key, value } of held.values()) bytes += key.length + value.length;
     return { records: held.size, bytes };
+  }
+
+  countsIn(bucket: BucketId, namespace: number): RecordCounts {
+    return countsIn(this.live.get(bucket)?.values() ?? [], namespace);
   }
 
   prefetch(): void {

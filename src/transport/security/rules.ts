@@ -33,6 +33,7 @@ const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.LeaderService/ChangeView': Rule.Admin,
   '/kvs.v1.LeaderService/DrainServer': Rule.Admin,
   '/kvs.v1.LeaderService/CreateNamespace': Rule.Admin,
+  '/kvs.v1.LeaderService/ChangeNamespace': Rule.Admin,
   '/kvs.v1.LeaderService/DeleteNamespace': Rule.Admin,
   '/kvs.v1.LeaderService/SteerRebalance': Rule.Admin,
   '/kvs.v1.LeaderService/ChangeSettings': Rule.Admin,

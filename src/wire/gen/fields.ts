@@ -113,6 +113,7 @@ export const FIELDS = {
     shardCount: [10, 'uint32'],
     shardSpread: [11, 'string'],
     slowAfterMs: [14, 'uint32'],
+    defaultMaxBytes: [15, 'uint64'],
   },
   HistoryLimits: {
     ms: [1, 'uint64'],
@@ -128,6 +129,13 @@ export const FIELDS = {
     pool: [7, 'uint32'],
     history: [8, 'HistoryLimits'],
     previous: [9, 'bool'],
+    maxBytes: [20, 'uint64'],
+  },
+  LogSize: {
+    log: [1, 'uint32'],
+    namespace: [2, 'uint32'],
+    records: [3, 'uint64'],
+    bytes: [4, 'uint64'],
   },
   NamespaceList: {
     namespaces: [1, 'Namespace', 'repeated'],
@@ -198,6 +206,7 @@ export const FIELDS = {
     replicas: [5, 'uint32'],
     history: [6, 'HistoryLimits'],
     previous: [7, 'bool'],
+    maxBytes: [20, 'uint64'],
   },
   BackupPart: {
     buckets: [5, 'uint32', 'repeated'],
@@ -219,6 +228,7 @@ export const FIELDS = {
   BackupEnd: {
     records: [1, 'uint64'],
     namespaces: [2, 'BackupNamespace', 'repeated'],
+    defaultMaxBytes: [3, 'uint64'],
   },
   KeyRange: {
     start: [1, 'bytes'],
@@ -665,10 +675,18 @@ export const FIELDS = {
     replicas: [4, 'uint32'],
     history: [5, 'HistoryLimits'],
     previous: [6, 'bool'],
+    maxBytes: [20, 'uint64'],
   },
   CreateNamespaceResponse: {
     epoch: [1, 'uint64'],
     namespace: [2, 'Namespace'],
+  },
+  ChangeNamespaceRequest: {
+    name: [1, 'string'],
+    maxBytes: [2, 'uint64'],
+  },
+  ChangeNamespaceResponse: {
+    epoch: [1, 'uint64'],
   },
   DeleteNamespaceRequest: {
     name: [1, 'string'],
@@ -845,6 +863,7 @@ export const FIELDS = {
     lateMs: [29, 'uint32'],
     usages: [30, 'Usage', 'repeated'],
     disk: [31, 'DiskUse'],
+    sizes: [50, 'LogSize', 'repeated'],
   },
   DiskUse: {
     dataBytes: [1, 'uint64'],
@@ -1001,6 +1020,13 @@ export const FIELDS = {
     poolReplicas: [13, 'uint32', 'repeated'],
     leaders: [30, 'ViewLeaderStatus', 'repeated'],
     store: [31, 'ViewStoreStatus'],
+    namespaces: [50, 'NamespaceSize', 'repeated'],
+  },
+  NamespaceSize: {
+    name: [1, 'string'],
+    records: [2, 'uint64'],
+    bytes: [3, 'uint64'],
+    maxBytes: [4, 'uint64'],
   },
   IdentifyRequest: {
   },
@@ -1046,6 +1072,10 @@ export const FIELDS = {
     tail: [31, 'Tail'],
     pulse: [32, 'Pulse'],
     pulseAnswer: [33, 'PulseAnswer'],
+    sizeReport: [34, 'SizeReport'],
+  },
+  SizeReport: {
+    sizes: [1, 'LogSize', 'repeated'],
   },
   Entry: {
     kind: [1, 'EntryKind'],
@@ -1351,7 +1381,7 @@ export const ENUMS = {
   Relation: [0, 1, 2, 3, 4],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
   ConditionKind: [0, 1, 2, 3, 4],
-  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 31, 32, 45, 46, 60],
+  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 31, 32, 40, 45, 46, 60],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
 } as const;
 
@@ -1381,6 +1411,7 @@ export const REQUESTS = {
   '/kvs.v1.LeaderService/ChangeView': 'ChangeViewRequest',
   '/kvs.v1.LeaderService/DrainServer': 'DrainServerRequest',
   '/kvs.v1.LeaderService/CreateNamespace': 'CreateNamespaceRequest',
+  '/kvs.v1.LeaderService/ChangeNamespace': 'ChangeNamespaceRequest',
   '/kvs.v1.LeaderService/DeleteNamespace': 'DeleteNamespaceRequest',
   '/kvs.v1.LeaderService/SteerRebalance': 'SteerRebalanceRequest',
   '/kvs.v1.LeaderService/ChangeSettings': 'ChangeSettingsRequest',

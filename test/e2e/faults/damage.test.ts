@@ -25,7 +25,7 @@ const keys = Array.from({ length: 300 }, (_, at) => `key ${at}`);
 type Rows = ClassicLevel<Buffer, Buffer>;
 
 function rowOf(rows: Rows, key: string, bucket = bucketInPool(key, PARAMETERS)): Buffer {
-  const [, { edition }] = decodeCounts(countsKey(bucket), rows.getSync(countsKey(bucket))!);
+  const { edition } = decodeCounts(countsKey(bucket), rows.getSync(countsKey(bucket))!);
   return recordKey(bucket, edition, key);
 }
 

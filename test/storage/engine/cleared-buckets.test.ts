@@ -6,11 +6,11 @@ import { ClassicLevel } from 'classic-level';
 
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import type { Database } from '../../../src/storage/engine/open.js';
+import { BucketCounts } from '../../../src/storage/engine/bucket-counts.js';
 import {
   ALL_RECORDS,
   ALL_VOID,
   bucketOf,
-  type CountsRow,
   recordKey,
   voidKey,
 } from '../../../src/storage/engine/rows.js';
@@ -51,20 +51,20 @@ async function left(database: Database): Promise<number[]> {
 /** Clears buckets as `StoredRows` does. */
 class Clearing {
   readonly rows: ClearedBuckets;
-  private readonly counts = new Map<number, CountsRow>();
+  private readonly counts = new Map<number, BucketCounts>();
 
   constructor(
     private readonly database: Database,
     values: ValueFiles,
     onFailure: (error: unknown) => void = unexpected,
   ) {
-    const countsOf = (bucket: number): CountsRow | undefined => this.counts.get(bucket);
+    const countsOf = (bucket: number): BucketCounts | undefined => this.counts.get(bucket);
     this.rows = new ClearedBuckets(database, values, countsOf, onFailure);
   }
 
   async clear(bucket: number): Promise<void> {
     await this.database.put(voidKey(bucket, 0), Buffer.from('x'));
-    this.counts.set(bucket, { records: 0, bytes: 0, edition: 1 });
+    this.counts.set(bucket, new BucketCounts(1));
     this.rows.wake();
   }
 }

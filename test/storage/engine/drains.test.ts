@@ -169,8 +169,8 @@ test('the rows of one bucket are encoded in several turns of the event loop', as
   await stored.stop();
   done = true;
   clock.mockRestore();
-  // At the end the counts of the bucket, and their witness.
-  expect(written).toEqual([...keys, '', '']);
+  // At the end the counts of the bucket and of its namespace, and their witness.
+  expect(written).toEqual([...keys, '', '', '']);
   expect(Math.max(...inTurn)).toBeLessThan(300);
 });
 

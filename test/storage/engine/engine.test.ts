@@ -8,6 +8,9 @@ import * as fc from 'fast-check';
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { OPEN_KEY, countsKey, countsRow, recordKey } from '../../../src/storage/engine/rows.js';
+import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
+import { countsIn } from '../../../src/tools/sim/store.js';
+import { BucketCounts } from '../../../src/storage/engine/bucket-counts.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 
 import { pageAfter, Child, bytes, meta, noFatal, temporaryDirectory, view } from '../support.js';
@@ -58,13 +61,17 @@ async function expectExactCounts(engine: Engine, buckets: readonly number[]): Pr
     const records = await everything(engine, bucket);
     const size = records.reduce((total, { key, value }) => total + key.length + value.length, 0);
     expect(engine.counts(bucket)).toEqual({ records: records.length, bytes: size });
+    for (const namespace of [0, 1, FIRST_ORDERED]) {
+      expect(engine.countsIn(bucket, namespace)).toEqual(countsIn(records, namespace));
+    }
     sum += records.length;
   }
   return sum;
 }
 
 const BUCKETS = [0, 1, 65_535];
-const KEYS = ['a', 'ab', '\0', '\xff', '\xff\xff', 'b\0c'];
+const NAMED = [keyIn(1, 'a'), keyIn(FIRST_ORDERED, 'a'), keyIn(FIRST_ORDERED, '\0\0s')];
+const KEYS = ['a', 'ab', '\0', '\xff', '\xff\xff', 'b\0c', ...NAMED];
 
 type Step =
   | { readonly do: 'put' | 'append'; bucket: number; key: string; text: string }
@@ -309,7 +316,7 @@ describe('the engine', () => {
     await engine.close();
     await raw(directory, async (rows) => {
       await rows.put(OPEN_KEY, Buffer.from('another boot'));
-      const { key: name, value } = countsRow(1, { records: 0, bytes: 0, edition: 1 });
+      const { key: name, value } = countsRow(1, new BucketCounts(1));
       await rows.put(name, value);
     });
     const again = await open(directory);
@@ -321,15 +328,19 @@ describe('the engine', () => {
   test('counts again when the machine went down while it was open', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
-    await engine.ingest(new Map([[1, [record('a', 'one'), record('b', 'two')]]]), true);
+    const records = ['a', 'b', ...NAMED].map((name) => record(name, 'one'));
+    await engine.ingest(new Map([[1, records]]), true);
     await engine.close();
     await raw(directory, async (rows) => {
       await rows.put(OPEN_KEY, Buffer.from('another boot'));
-      await rows.del(recordKey(1, 0, 'a'));
+      for (const name of ['a', keyIn(1, 'a')]) await rows.del(recordKey(1, 0, name));
     });
-    const again = await open(directory);
-    expect(again.counts(1)).toEqual({ records: 1, bytes: 4 });
-    await again.close();
+    // The second start reads what the first one has counted.
+    for (let start = 0; start < 2; start += 1) {
+      const again = await open(directory);
+      expect(await expectExactCounts(again, [1])).toBe(3);
+      await again.close();
+    }
   });
 
   test('what a scan and a digest read stays as it was, whatever is written meanwhile', async () => {

@@ -41,7 +41,11 @@ export interface BackupNamespace {
     | HistoryLimits
     | undefined;
   /** Writes of a hashed namespace log the values that they replace, for watches. */
-  previous?: boolean | undefined;
+  previous?:
+    | boolean
+    | undefined;
+  /** The quota; absent: none. */
+  maxBytes?: number | undefined;
 }
 
 /**
@@ -80,6 +84,8 @@ export interface BackupEnd {
   records: number;
   /** A namespace that has records in the file but is missing here was deleted during the backup. */
   namespaces: BackupNamespace[];
+  /** The quota of the namespace `default`; absent: none. */
+  defaultMaxBytes?: number | undefined;
 }
 
 function createBaseBackupBlock(): BackupBlock {
@@ -259,7 +265,16 @@ export const BackupHeader: MessageFns<BackupHeader> = {
 };
 
 function createBaseBackupNamespace(): BackupNamespace {
-  return { number: 0, name: "", causal: false, ttlMs: 0, replicas: 0, history: undefined, previous: undefined };
+  return {
+    number: 0,
+    name: "",
+    causal: false,
+    ttlMs: 0,
+    replicas: 0,
+    history: undefined,
+    previous: undefined,
+    maxBytes: undefined,
+  };
 }
 
 export const BackupNamespace: MessageFns<BackupNamespace> = {
@@ -284,6 +299,9 @@ export const BackupNamespace: MessageFns<BackupNamespace> = {
     }
     if (message.previous !== undefined) {
       writer.uint32(56).bool(message.previous);
+    }
+    if (message.maxBytes !== undefined) {
+      writer.uint32(160).uint64(message.maxBytes);
     }
     return writer;
   },
@@ -357,6 +375,14 @@ export const BackupNamespace: MessageFns<BackupNamespace> = {
             message.previous = reader.bool();
             continue;
           }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.maxBytes = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -383,6 +409,7 @@ export const BackupNamespace: MessageFns<BackupNamespace> = {
       ? HistoryLimits.fromPartial(object.history)
       : undefined;
     message.previous = object.previous ?? undefined;
+    message.maxBytes = object.maxBytes ?? undefined;
     return message;
   },
 };
@@ -663,7 +690,7 @@ export const BackupRecord: MessageFns<BackupRecord> = {
 };
 
 function createBaseBackupEnd(): BackupEnd {
-  return { records: 0, namespaces: [] };
+  return { records: 0, namespaces: [], defaultMaxBytes: undefined };
 }
 
 export const BackupEnd: MessageFns<BackupEnd> = {
@@ -673,6 +700,9 @@ export const BackupEnd: MessageFns<BackupEnd> = {
     }
     for (const v of message.namespaces) {
       BackupNamespace.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.defaultMaxBytes !== undefined) {
+      writer.uint32(24).uint64(message.defaultMaxBytes);
     }
     return writer;
   },
@@ -706,6 +736,14 @@ export const BackupEnd: MessageFns<BackupEnd> = {
             message.namespaces.push(BackupNamespace.decode(reader, reader.uint32()));
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.defaultMaxBytes = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -725,6 +763,7 @@ export const BackupEnd: MessageFns<BackupEnd> = {
     const message = createBaseBackupEnd();
     message.records = object.records ?? 0;
     message.namespaces = object.namespaces?.map((e) => BackupNamespace.fromPartial(e)) || [];
+    message.defaultMaxBytes = object.defaultMaxBytes ?? undefined;
     return message;
   },
 };

@@ -149,6 +149,8 @@ export enum ResultCode {
   RESULT_CODE_LEASE_EXISTS = 31,
   /** RESULT_CODE_FUTURE_REVISION - A read or a compaction names a revision that does not exist yet. `version` is the newest one. */
   RESULT_CODE_FUTURE_REVISION = 32,
+  /** RESULT_CODE_QUOTA_EXCEEDED - The namespace has reached its quota, and accepts only writes that free space. Nothing changed. */
+  RESULT_CODE_QUOTA_EXCEEDED = 40,
   /** RESULT_CODE_WRONG_CLUSTER - The request metadata `kvs-cluster` names another cluster. Nothing changed. */
   RESULT_CODE_WRONG_CLUSTER = 45,
   /** RESULT_CODE_WRONG_NAMESPACE - The namespace was deleted; a new one with its name has another number. Nothing changed. */

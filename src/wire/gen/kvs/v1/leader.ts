@@ -22,7 +22,7 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { ConsistencyMode, HistoryLimits, Member, MemberState, Namespace, View, ViewUpdate } from "./view.js";
+import { ConsistencyMode, HistoryLimits, LogSize, Member, MemberState, Namespace, View, ViewUpdate } from "./view.js";
 
 export const protobufPackage = "kvs.v1";
 
@@ -127,12 +127,26 @@ export interface CreateNamespaceRequest {
     | HistoryLimits
     | undefined;
   /** Writes of a hashed namespace log the values that they replace, for watches. */
-  previous?: boolean | undefined;
+  previous?:
+    | boolean
+    | undefined;
+  /** Quota: from this size on it accepts only writes that free space. Absent or 0: none. */
+  maxBytes?: number | undefined;
 }
 
 export interface CreateNamespaceResponse {
   epoch: number;
   namespace: Namespace | undefined;
+}
+
+export interface ChangeNamespaceRequest {
+  name: string;
+  /** The new quota; 0: none. The field is required, so that no quota is removed by mistake. */
+  maxBytes?: number | undefined;
+}
+
+export interface ChangeNamespaceResponse {
+  epoch: number;
 }
 
 export interface DeleteNamespaceRequest {
@@ -407,7 +421,11 @@ export interface Heartbeat {
   lateMs: number;
   /** Shares of the server's resources that users have nearly used up. */
   usages: Usage[];
-  disk: DiskUse | undefined;
+  disk:
+    | DiskUse
+    | undefined;
+  /** Sizes of the namespaces in the logs whose primary the server is; empty if already reported. */
+  sizes: LogSize[];
 }
 
 /** The space of a server's data directory, measured every few seconds. */
@@ -666,7 +684,22 @@ export interface GetStatusResponse {
    */
   poolReplicas: number[];
   leaders: ViewLeaderStatus[];
-  store: ViewStoreStatus | undefined;
+  store:
+    | ViewStoreStatus
+    | undefined;
+  /** All namespaces, beginning with `default`. */
+  namespaces: NamespaceSize[];
+}
+
+/** Size of one copy of a namespace. */
+export interface NamespaceSize {
+  name: string;
+  /** Number of keys. In a causal namespace, deleted keys count until all replicas have the delete. */
+  records: number;
+  /** Size of keys and values, with the history of an ordered namespace. */
+  bytes: number;
+  /** The quota; 0: none. */
+  maxBytes: number;
 }
 
 function createBaseRegisterRequest(): RegisterRequest {
@@ -1480,7 +1513,7 @@ export const DrainServerResponse: MessageFns<DrainServerResponse> = {
 };
 
 function createBaseCreateNamespaceRequest(): CreateNamespaceRequest {
-  return { name: "", mode: 0, ttlMs: 0, replicas: 0, history: undefined, previous: undefined };
+  return { name: "", mode: 0, ttlMs: 0, replicas: 0, history: undefined, previous: undefined, maxBytes: undefined };
 }
 
 export const CreateNamespaceRequest: MessageFns<CreateNamespaceRequest> = {
@@ -1502,6 +1535,9 @@ export const CreateNamespaceRequest: MessageFns<CreateNamespaceRequest> = {
     }
     if (message.previous !== undefined) {
       writer.uint32(48).bool(message.previous);
+    }
+    if (message.maxBytes !== undefined) {
+      writer.uint32(160).uint64(message.maxBytes);
     }
     return writer;
   },
@@ -1567,6 +1603,14 @@ export const CreateNamespaceRequest: MessageFns<CreateNamespaceRequest> = {
             message.previous = reader.bool();
             continue;
           }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.maxBytes = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1592,6 +1636,7 @@ export const CreateNamespaceRequest: MessageFns<CreateNamespaceRequest> = {
       ? HistoryLimits.fromPartial(object.history)
       : undefined;
     message.previous = object.previous ?? undefined;
+    message.maxBytes = object.maxBytes ?? undefined;
     return message;
   },
 };
@@ -1661,6 +1706,128 @@ export const CreateNamespaceResponse: MessageFns<CreateNamespaceResponse> = {
     message.namespace = (object.namespace !== undefined && object.namespace !== null)
       ? Namespace.fromPartial(object.namespace)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseChangeNamespaceRequest(): ChangeNamespaceRequest {
+  return { name: "", maxBytes: undefined };
+}
+
+export const ChangeNamespaceRequest: MessageFns<ChangeNamespaceRequest> = {
+  encode(message: ChangeNamespaceRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.maxBytes !== undefined) {
+      writer.uint32(16).uint64(message.maxBytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ChangeNamespaceRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseChangeNamespaceRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.maxBytes = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ChangeNamespaceRequest>): ChangeNamespaceRequest {
+    return ChangeNamespaceRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ChangeNamespaceRequest>): ChangeNamespaceRequest {
+    const message = createBaseChangeNamespaceRequest();
+    message.name = object.name ?? "";
+    message.maxBytes = object.maxBytes ?? undefined;
+    return message;
+  },
+};
+
+function createBaseChangeNamespaceResponse(): ChangeNamespaceResponse {
+  return { epoch: 0 };
+}
+
+export const ChangeNamespaceResponse: MessageFns<ChangeNamespaceResponse> = {
+  encode(message: ChangeNamespaceResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).uint64(message.epoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ChangeNamespaceResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseChangeNamespaceResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ChangeNamespaceResponse>): ChangeNamespaceResponse {
+    return ChangeNamespaceResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ChangeNamespaceResponse>): ChangeNamespaceResponse {
+    const message = createBaseChangeNamespaceResponse();
+    message.epoch = object.epoch ?? 0;
     return message;
   },
 };
@@ -4199,6 +4366,7 @@ function createBaseHeartbeat(): Heartbeat {
     lateMs: 0,
     usages: [],
     disk: undefined,
+    sizes: [],
   };
 }
 
@@ -4286,6 +4454,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.disk !== undefined) {
       DiskUse.encode(message.disk, writer.uint32(250).fork()).join();
+    }
+    for (const v of message.sizes) {
+      LogSize.encode(v!, writer.uint32(402).fork()).join();
     }
     return writer;
   },
@@ -4521,6 +4692,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             message.disk = DiskUse.decode(reader, reader.uint32());
             continue;
           }
+          case 50: {
+            if (tag !== 402) {
+              break;
+            }
+
+            message.sizes.push(LogSize.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4559,6 +4738,7 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     message.lateMs = object.lateMs ?? 0;
     message.usages = object.usages?.map((e) => Usage.fromPartial(e)) || [];
     message.disk = (object.disk !== undefined && object.disk !== null) ? DiskUse.fromPartial(object.disk) : undefined;
+    message.sizes = object.sizes?.map((e) => LogSize.fromPartial(e)) || [];
     return message;
   },
 };
@@ -6723,6 +6903,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     poolReplicas: [],
     leaders: [],
     store: undefined,
+    namespaces: [],
   };
 }
 
@@ -6776,6 +6957,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.store !== undefined) {
       ViewStoreStatus.encode(message.store, writer.uint32(250).fork()).join();
+    }
+    for (const v of message.namespaces) {
+      NamespaceSize.encode(v!, writer.uint32(402).fork()).join();
     }
     return writer;
   },
@@ -6923,6 +7107,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.store = ViewStoreStatus.decode(reader, reader.uint32());
             continue;
           }
+          case 50: {
+            if (tag !== 402) {
+              break;
+            }
+
+            message.namespaces.push(NamespaceSize.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6959,6 +7151,98 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     message.store = (object.store !== undefined && object.store !== null)
       ? ViewStoreStatus.fromPartial(object.store)
       : undefined;
+    message.namespaces = object.namespaces?.map((e) => NamespaceSize.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseNamespaceSize(): NamespaceSize {
+  return { name: "", records: 0, bytes: 0, maxBytes: 0 };
+}
+
+export const NamespaceSize: MessageFns<NamespaceSize> = {
+  encode(message: NamespaceSize, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.records !== 0) {
+      writer.uint32(16).uint64(message.records);
+    }
+    if (message.bytes !== 0) {
+      writer.uint32(24).uint64(message.bytes);
+    }
+    if (message.maxBytes !== 0) {
+      writer.uint32(32).uint64(message.maxBytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): NamespaceSize {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseNamespaceSize();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.records = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.bytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.maxBytes = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<NamespaceSize>): NamespaceSize {
+    return NamespaceSize.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NamespaceSize>): NamespaceSize {
+    const message = createBaseNamespaceSize();
+    message.name = object.name ?? "";
+    message.records = object.records ?? 0;
+    message.bytes = object.bytes ?? 0;
+    message.maxBytes = object.maxBytes ?? 0;
     return message;
   },
 };
@@ -7071,6 +7355,18 @@ export const LeaderServiceService = {
     responseSerialize: (value: CreateNamespaceResponse): Buffer =>
       Buffer.from(CreateNamespaceResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateNamespaceResponse => CreateNamespaceResponse.decode(value),
+  },
+  /** Sets or removes the quota of a namespace. */
+  changeNamespace: {
+    path: "/kvs.v1.LeaderService/ChangeNamespace" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ChangeNamespaceRequest): Buffer =>
+      Buffer.from(ChangeNamespaceRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ChangeNamespaceRequest => ChangeNamespaceRequest.decode(value),
+    responseSerialize: (value: ChangeNamespaceResponse): Buffer =>
+      Buffer.from(ChangeNamespaceResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ChangeNamespaceResponse => ChangeNamespaceResponse.decode(value),
   },
   /** Deletes a namespace and its records. */
   deleteNamespace: {
@@ -7233,6 +7529,8 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   drainServer: handleUnaryCall<DrainServerRequest, DrainServerResponse>;
   /** Creates a named key space with a consistency mode. Idempotent. */
   createNamespace: handleUnaryCall<CreateNamespaceRequest, CreateNamespaceResponse>;
+  /** Sets or removes the quota of a namespace. */
+  changeNamespace: handleUnaryCall<ChangeNamespaceRequest, ChangeNamespaceResponse>;
   /** Deletes a namespace and its records. */
   deleteNamespace: handleUnaryCall<DeleteNamespaceRequest, DeleteNamespaceResponse>;
   /** Pauses, resumes or cancels a running rebalance, or changes its rate. */
@@ -7400,6 +7698,22 @@ export interface LeaderServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: CreateNamespaceResponse) => void,
+  ): ClientUnaryCall;
+  /** Sets or removes the quota of a namespace. */
+  changeNamespace(
+    request: ChangeNamespaceRequest,
+    callback: (error: ServiceError | null, response: ChangeNamespaceResponse) => void,
+  ): ClientUnaryCall;
+  changeNamespace(
+    request: ChangeNamespaceRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ChangeNamespaceResponse) => void,
+  ): ClientUnaryCall;
+  changeNamespace(
+    request: ChangeNamespaceRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ChangeNamespaceResponse) => void,
   ): ClientUnaryCall;
   /** Deletes a namespace and its records. */
   deleteNamespace(

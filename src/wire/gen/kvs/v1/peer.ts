@@ -21,7 +21,7 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import { Record, ResultCode, Seen, Write } from "./kv.js";
-import { ViewUpdate } from "./view.js";
+import { LogSize, ViewUpdate } from "./view.js";
 
 export const protobufPackage = "kvs.v1";
 
@@ -105,7 +105,13 @@ export interface PeerMessage {
     | { $case: "tail"; value: Tail }
     | { $case: "pulse"; value: Pulse }
     | { $case: "pulseAnswer"; value: PulseAnswer }
+    | { $case: "sizeReport"; value: SizeReport }
     | undefined;
+}
+
+/** From a primary to all servers: the sizes of the namespaces that have a quota. */
+export interface SizeReport {
+  sizes: LogSize[];
 }
 
 /** One entry of a bucket's log. It states effects, so that replaying it needs no condition. */
@@ -897,6 +903,9 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "pulseAnswer":
         PulseAnswer.encode(message.message.value, writer.uint32(266).fork()).join();
         break;
+      case "sizeReport":
+        SizeReport.encode(message.message.value, writer.uint32(274).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1138,6 +1147,14 @@ export const PeerMessage: MessageFns<PeerMessage> = {
             message.message = { $case: "pulseAnswer", value: PulseAnswer.decode(reader, reader.uint32()) };
             continue;
           }
+          case 34: {
+            if (tag !== 274) {
+              break;
+            }
+
+            message.message = { $case: "sizeReport", value: SizeReport.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1324,7 +1341,68 @@ export const PeerMessage: MessageFns<PeerMessage> = {
         }
         break;
       }
+      case "sizeReport": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "sizeReport", value: SizeReport.fromPartial(object.message.value) };
+        }
+        break;
+      }
     }
+    return message;
+  },
+};
+
+function createBaseSizeReport(): SizeReport {
+  return { sizes: [] };
+}
+
+export const SizeReport: MessageFns<SizeReport> = {
+  encode(message: SizeReport, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.sizes) {
+      LogSize.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SizeReport {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSizeReport();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.sizes.push(LogSize.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<SizeReport>): SizeReport {
+    return SizeReport.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<SizeReport>): SizeReport {
+    const message = createBaseSizeReport();
+    message.sizes = object.sizes?.map((e) => LogSize.fromPartial(e)) || [];
     return message;
   },
 };

@@ -174,6 +174,8 @@ export interface ViewParameters {
   shardSpread: string;
   /** Minimum delay at which a replica counts as slow; 0 disables the detection. */
   slowAfterMs: number;
+  /** Quota of the namespace `default`: see Namespace.max_bytes. */
+  defaultMaxBytes?: number | undefined;
 }
 
 /** Retention of an ordered namespace. Old versions are compacted when they exceed either limit. */
@@ -204,7 +206,20 @@ export interface Namespace {
     | HistoryLimits
     | undefined;
   /** Writes of a hashed namespace log the values that they replace, for watches. */
-  previous?: boolean | undefined;
+  previous?:
+    | boolean
+    | undefined;
+  /** Quota: from this size on it accepts only writes that free space. Absent: none. */
+  maxBytes?: number | undefined;
+}
+
+/** Size of a namespace in one log, as its primary counts: see NamespaceSize. */
+export interface LogSize {
+  log: number;
+  /** Number of the namespace; 0: `default`. */
+  namespace: number;
+  records: number;
+  bytes: number;
 }
 
 export interface NamespaceList {
@@ -1186,6 +1201,7 @@ function createBaseViewParameters(): ViewParameters {
     shardCount: 0,
     shardSpread: "",
     slowAfterMs: 0,
+    defaultMaxBytes: undefined,
   };
 }
 
@@ -1223,6 +1239,9 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     }
     if (message.slowAfterMs !== 0) {
       writer.uint32(112).uint32(message.slowAfterMs);
+    }
+    if (message.defaultMaxBytes !== undefined) {
+      writer.uint32(120).uint64(message.defaultMaxBytes);
     }
     return writer;
   },
@@ -1328,6 +1347,14 @@ export const ViewParameters: MessageFns<ViewParameters> = {
             message.slowAfterMs = reader.uint32();
             continue;
           }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.defaultMaxBytes = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1356,6 +1383,7 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     message.shardCount = object.shardCount ?? 0;
     message.shardSpread = object.shardSpread ?? "";
     message.slowAfterMs = object.slowAfterMs ?? 0;
+    message.defaultMaxBytes = object.defaultMaxBytes ?? undefined;
     return message;
   },
 };
@@ -1438,6 +1466,7 @@ function createBaseNamespace(): Namespace {
     pool: 0,
     history: undefined,
     previous: undefined,
+    maxBytes: undefined,
   };
 }
 
@@ -1469,6 +1498,9 @@ export const Namespace: MessageFns<Namespace> = {
     }
     if (message.previous !== undefined) {
       writer.uint32(72).bool(message.previous);
+    }
+    if (message.maxBytes !== undefined) {
+      writer.uint32(160).uint64(message.maxBytes);
     }
     return writer;
   },
@@ -1558,6 +1590,14 @@ export const Namespace: MessageFns<Namespace> = {
             message.previous = reader.bool();
             continue;
           }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.maxBytes = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1586,6 +1626,98 @@ export const Namespace: MessageFns<Namespace> = {
       ? HistoryLimits.fromPartial(object.history)
       : undefined;
     message.previous = object.previous ?? undefined;
+    message.maxBytes = object.maxBytes ?? undefined;
+    return message;
+  },
+};
+
+function createBaseLogSize(): LogSize {
+  return { log: 0, namespace: 0, records: 0, bytes: 0 };
+}
+
+export const LogSize: MessageFns<LogSize> = {
+  encode(message: LogSize, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.log !== 0) {
+      writer.uint32(8).uint32(message.log);
+    }
+    if (message.namespace !== 0) {
+      writer.uint32(16).uint32(message.namespace);
+    }
+    if (message.records !== 0) {
+      writer.uint32(24).uint64(message.records);
+    }
+    if (message.bytes !== 0) {
+      writer.uint32(32).uint64(message.bytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): LogSize {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLogSize();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.log = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.namespace = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.records = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.bytes = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<LogSize>): LogSize {
+    return LogSize.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<LogSize>): LogSize {
+    const message = createBaseLogSize();
+    message.log = object.log ?? 0;
+    message.namespace = object.namespace ?? 0;
+    message.records = object.records ?? 0;
+    message.bytes = object.bytes ?? 0;
     return message;
   },
 };

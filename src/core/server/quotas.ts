@@ -1,0 +1,289 @@
+import { Code } from '../common/codes.js';
+import type { Key, Ordinal } from '../common/ids.js';
+import {
+  changesOf,
+  ConditionKind,
+  type Operation,
+  OperationKind,
+  sizeOf,
+} from '../common/operation.js';
+import { type OrderedRequest, putsOf } from '../common/ordered.js';
+import { sizeText } from '../common/size-text.js';
+import type { LogSize, SizeReport } from '../protocol/messages.js';
+import { logsOf, MOST_SIZES, ReportedSizes, sizeIn } from '../protocol/namespace-sizes.js';
+import type { ServerContext } from '../protocol/server-context.js';
+import { NO_LOG } from '../view/log-layout.js';
+import { liveNamespaces, Mode, type Namespace, namespaceOf } from '../view/namespace.js';
+import { type LogRow, MemberState } from '../view/view.js';
+
+/** Interval at which a primary reports all sizes, changed or not, ms. */
+const REPORT_MS = 500;
+/** Least time between two reports, for each receiver, ms. */
+const PAUSE_MS = 0.1;
+/** Longest time that writes wait for the first report of a log, ms. */
+const FIRST_REPORT_MS = 2 * REPORT_MS;
+/** Part of a quota that may be in flight however little is free, and that may be unreported. */
+const SLACK = 0.01;
+/** Estimate of what the store adds to a key and its value. */
+const RECORD_BYTES = 48;
+
+/** A namespace with a quota, as this server accounts for it. */
+class Quota {
+  namespace!: Namespace;
+  maxBytes = 0;
+  logs: readonly LogRow[] = [];
+  /** The logs for which this server accepts writes, and so counts the records itself. */
+  own: readonly LogRow[] = [];
+  /** Number of servers that accept writes. */
+  writers = 1;
+  /** Size in the whole cluster, and in the own logs; both are out of date if `isStale`. */
+  bytes = 0;
+  ownBytes = 0;
+  isStale = true;
+  /** `ownBytes` at the last report, and whether the namespace was full then. */
+  reportedBytes = 0;
+  wasFull = false;
+  /** Upper estimate of what the admitted writes without an answer add. */
+  inFlightBytes = 0;
+  /** True while writes wait. Later ones queue behind them. */
+  hasQueue = false;
+
+  /** `awaitedMs`: until then writes wait for logs without a report, monotonic ms. */
+  constructor(public awaitedMs: number) {}
+}
+
+/** The part of `Quota.inFlightBytes` that a request has. */
+interface Reservation {
+  readonly quota: Quota;
+  readonly bytes: number;
+  readonly next: Reservation | null;
+}
+
+/**
+ * Enforces the quotas of namespaces (Q1, docs/decisions/0034). Primaries report the sizes of their
+ * logs to all servers, so each has the size in the whole cluster without the view leader. A write
+ * is admitted while that size is below the quota. It reads no stored value.
+ */
+export class Quotas {
+  private all = new Map<number, Quota>();
+  private readonly sizes = new ReportedSizes();
+  private readonly reservations = new Map<number, Reservation>();
+  /** Quotas whose own size may have changed since they were last checked for a report. */
+  private readonly written = new Set<Quota>();
+  private hasQueues = false;
+  /** Times of the last report of all sizes, and of any, monotonic ms. */
+  private allReportedMs = -Infinity;
+  private reportedMs = -Infinity;
+
+  constructor(private readonly host: ServerContext) {}
+
+  /** Call when the server has adopted a view. */
+  adopt(): void {
+    const { view, self, now } = this.host;
+    const before = this.all;
+    this.all = new Map();
+    for (const namespace of liveNamespaces(view)) {
+      const { number, maxBytes, mode } = namespace;
+      if (maxBytes === undefined) continue;
+      const quota = before.get(number) ?? new Quota(now + FIRST_REPORT_MS);
+      const writersOf = ({ replicas }: LogRow): readonly Ordinal[] =>
+        mode === Mode.Causal ? replicas : replicas.slice(0, 1);
+      quota.namespace = namespace;
+      quota.maxBytes = maxBytes;
+      quota.logs = logsOf(namespace, view);
+      quota.own = quota.logs.filter((row) => writersOf(row).includes(self));
+      quota.writers = Math.max(1, new Set(quota.logs.flatMap(writersOf)).size);
+      this.all.set(number, quota);
+    }
+    for (const number of before.keys()) if (!this.all.has(number)) this.sizes.forget(number);
+    this.reportAll();
+  }
+
+  /** Returns the size of a namespace in the whole cluster, in bytes; null if it has no quota. */
+  bytesOf(namespace: number): number | null {
+    const quota = this.all.get(namespace);
+    if (quota === undefined) return null;
+    quota.isStale = true;
+    return this.measured(quota).bytes;
+  }
+
+  /** True while the namespace accepts only writes that free space. */
+  isFull(namespace: number): boolean {
+    const bytes = this.bytesOf(namespace);
+    return bytes !== null && bytes >= this.all.get(namespace)!.maxBytes;
+  }
+
+  admits(request: number, operation: Operation): boolean {
+    if (this.all.size === 0) return true;
+    // A write that waited for something else is admitted again.
+    this.release(request);
+    if (operation.writes === null) {
+      const quota = this.all.get(namespaceOf(operation.key));
+      if (quota === undefined) return true;
+      // An ordered namespace has each value in its history, too.
+      const copies = quota.namespace.history === undefined ? 1 : 2;
+      return this.reserve(request, operation, quota, copies * growthOf(operation));
+    }
+    const growth = new Map<Quota, number>();
+    for (const { key, value, condition } of changesOf(operation)) {
+      const quota = this.all.get(namespaceOf(key));
+      if (quota === undefined) continue;
+      const bytes = condition === ConditionKind.KeepsValue ? 0 : recordBytes(key, value);
+      growth.set(quota, (growth.get(quota) ?? 0) + bytes);
+    }
+    for (const [quota, bytes] of growth) {
+      if (!this.reserve(request, operation, quota, bytes)) return false;
+    }
+    return true;
+  }
+
+  /** Call when a request is answered or forwarded. The store has its effect by then. */
+  release(request: number): void {
+    if (this.reservations.size === 0) return;
+    for (let one = this.reservations.get(request) ?? null; one !== null; one = one.next) {
+      one.quota.inFlightBytes -= one.bytes;
+      this.touch(one.quota);
+    }
+    this.reservations.delete(request);
+  }
+
+  onWritten(key: Key): void {
+    const quota = this.all.get(namespaceOf(key));
+    if (quota !== undefined) this.touch(quota);
+  }
+
+  onReport(from: Ordinal, { sizes }: SizeReport): void {
+    // The view with the quota may come after the report, so all sizes are kept.
+    this.sizes.onReport(from, sizes, this.host.view);
+    for (const { namespace } of sizes) {
+      const quota = this.all.get(namespace);
+      if (quota !== undefined) quota.isStale = true;
+    }
+  }
+
+  /** Notices what no request changes: expiry, compaction, gossip, and lost reports. */
+  tick(): void {
+    if (this.all.size === 0) return;
+    if (this.host.now - this.allReportedMs >= REPORT_MS) this.reportAll();
+    for (const quota of this.all.values()) if (quota.bytes >= quota.maxBytes) this.touch(quota);
+  }
+
+  /** Call at the end of a batch of inputs, before the logs send their entries. */
+  flush(): void {
+    if (this.hasQueues) {
+      this.hasQueues = false;
+      for (const quota of this.all.values()) quota.hasQueue = false;
+      this.host.parking.retry(NO_LOG);
+    }
+    const { now, view } = this.host;
+    if (this.written.size === 0 || now - this.reportedMs < PAUSE_MS * view.members.size) return;
+    const changed = Array.from(this.written).filter((quota) => {
+      const { bytes, ownBytes, reportedBytes, maxBytes, writers, wasFull } = this.measured(quota);
+      const change = Math.abs(ownBytes - reportedBytes);
+      if (change >= (SLACK * maxBytes) / writers) return true;
+      return change > 0 && (wasFull || bytes >= maxBytes);
+    });
+    this.written.clear();
+    this.report(changed);
+  }
+
+  private touch(quota: Quota): void {
+    quota.isStale = true;
+    this.written.add(quota);
+  }
+
+  /** `bytes`: 0 for a write that adds nothing. Returns false if it was refused, or waits. */
+  private reserve(request: number, operation: Operation, quota: Quota, bytes: number): boolean {
+    if (bytes > 0) {
+      const freeBytes = quota.maxBytes - this.measured(quota).bytes;
+      if (freeBytes <= 0) {
+        this.host.refuse(request, NO_LOG, Code.QuotaExceeded, refusalOf(quota));
+        return false;
+      }
+      // Writes in flight may replace values and add nothing, so they are no reason for a refusal.
+      const shareBytes = Math.max(freeBytes, SLACK * quota.maxBytes) / quota.writers;
+      if (quota.hasQueue || quota.inFlightBytes >= shareBytes || this.lacksReport(quota)) {
+        this.release(request);
+        quota.hasQueue = this.hasQueues = true;
+        const why = `writes wait until the size of namespace ${quota.namespace.name} is known`;
+        this.host.parking.add(request, operation, NO_LOG, Code.Unavailable, why);
+        return false;
+      }
+    }
+    quota.inFlightBytes += bytes;
+    this.reservations.set(request, { quota, bytes, next: this.reservations.get(request) ?? null });
+    return true;
+  }
+
+  /** True just after a start or a new quota, while the size of a log is unknown. */
+  private lacksReport(quota: Quota): boolean {
+    if (this.host.now >= quota.awaitedMs) return false;
+    if (!quota.logs.every(({ log }) => this.sizes.has(quota.namespace.number, log))) return true;
+    quota.awaitedMs = -Infinity;
+    return false;
+  }
+
+  private measured(quota: Quota): Quota {
+    if (!quota.isStale) return quota;
+    const { namespace } = quota;
+    quota.ownBytes = 0;
+    for (const row of quota.own) {
+      const counts = sizeIn(this.host.store, namespace, row.buckets);
+      this.sizes.set(namespace.number, row, counts);
+      quota.ownBytes += counts.bytes;
+    }
+    quota.bytes = this.sizes.of(namespace.number).bytes;
+    quota.isStale = false;
+    return quota;
+  }
+
+  private reportAll(): void {
+    this.allReportedMs = this.host.now;
+    for (const quota of this.all.values()) quota.isStale = true;
+    this.report(this.all.values());
+  }
+
+  private report(quotas: Iterable<Quota>): void {
+    const { view, self, store, outbox, now } = this.host;
+    const sizes: LogSize[] = [];
+    for (const quota of quotas) {
+      const { namespace, own, ownBytes, bytes, maxBytes } = this.measured(quota);
+      quota.reportedBytes = ownBytes;
+      quota.wasFull = bytes >= maxBytes;
+      for (const { log, buckets, replicas } of own) {
+        if (replicas[0] !== self) continue;
+        sizes.push({ log, namespace: namespace.number, ...sizeIn(store, namespace, buckets) });
+      }
+    }
+    for (let first = 0; first < sizes.length; first += MOST_SIZES) {
+      this.reportedMs = now;
+      const report = { type: 'sizeReport', sizes: sizes.slice(first, first + MOST_SIZES) } as const;
+      for (const { ordinal, state } of view.members.values()) {
+        if (ordinal !== self && state === MemberState.Up) outbox.send(ordinal, report);
+      }
+    }
+  }
+}
+
+function recordBytes(key: Key, value: Uint8Array | null): number {
+  return value === null ? 0 : key.length + value.length + RECORD_BYTES;
+}
+
+/** Estimates what a write other than a `setr` adds at most; 0 if a full namespace accepts it. */
+function growthOf({ kind, key, value, ordered }: Operation): number {
+  if (ordered !== null) return orderedGrowthOf(ordered);
+  if (kind !== OperationKind.Set && kind !== OperationKind.Add) return 0;
+  return key.length + (value?.length ?? 0) + RECORD_BYTES;
+}
+
+function orderedGrowthOf(request: OrderedRequest): number {
+  if (request.type === 'grant') return RECORD_BYTES;
+  const puts = putsOf(request);
+  return sizeOf(puts) + puts.length * RECORD_BYTES;
+}
+
+function refusalOf({ namespace: { name, history }, bytes, maxBytes }: Quota): string {
+  const use = `it holds ${sizeText(bytes)}, and its quota is ${sizeText(maxBytes)}`;
+  const more = history === undefined ? '' : '; its history counts until it is compacted';
+  return `namespace ${name} is full, so nothing was written: ${use}${more}`;
+}

@@ -1,0 +1,52 @@
+import type { Key } from '../../core/common/ids.js';
+import type { RecordCounts } from '../../core/protocol/outbox.js';
+import { isUserKey, namespaceOf } from '../../core/view/namespace.js';
+
+export const NO_COUNTS: RecordCounts = { records: 0, bytes: 0 };
+
+/** Counts of records. Changed in place, because every write changes them. */
+export class Counts implements RecordCounts {
+  constructor(
+    public records = 0,
+    public bytes = 0,
+  ) {}
+}
+
+/** Counts of a bucket: of all its records, and of each namespace (`StateStore.countsIn`). */
+export class BucketCounts {
+  readonly total = new Counts();
+  private readonly ofDefault = new Counts();
+  readonly spaces = new Map([[0, this.ofDefault]]);
+
+  /** `edition`: rows of the bucket with any other one are void, and do not count. */
+  constructor(readonly edition = 0) {}
+
+  /**
+   * Replaces a record of size `before` by one of size `after`; null: there is none. Returns the
+   * namespace of the key.
+   */
+  change(key: Key, before: number | null, after: number | null): number {
+    const records = Number(after !== null) - Number(before !== null);
+    const bytes = (after ?? 0) - (before ?? 0);
+    this.total.records += records;
+    this.total.bytes += bytes;
+    const namespace = namespaceOf(key);
+    const space = namespace === 0 ? this.ofDefault : this.of(namespace);
+    if (isUserKey(key)) space.records += records;
+    space.bytes += bytes;
+    return namespace;
+  }
+
+  of(namespace: number): Counts {
+    let counts = this.spaces.get(namespace);
+    if (counts === undefined) this.spaces.set(namespace, (counts = new Counts()));
+    return counts;
+  }
+
+  copy(): BucketCounts {
+    const copy = new BucketCounts(this.edition);
+    Object.assign(copy.total, this.total);
+    for (const [namespace, counts] of this.spaces) Object.assign(copy.of(namespace), counts);
+    return copy;
+  }
+}
