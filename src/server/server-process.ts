@@ -9,6 +9,7 @@ import { LogReplay } from '../core/server/log-replay.js';
 import type { Storage } from '../storage/storage.js';
 import { Complaints } from './complaints.js';
 import { deferred } from '../runtime/deferred.js';
+import { parseAddress } from '../transport/address.js';
 import type { Handler } from '../transport/grpc/method.js';
 import { HttpListener, type Readiness } from '../transport/http-listener.js';
 import { servePeer } from '../transport/streams/peer-link.js';
@@ -28,6 +29,7 @@ import { recordDeletion } from './audited-operations.js';
 import { Driver } from './driver.js';
 import { EtcdServer } from './etcd/etcd-server.js';
 import { addEtcdServices } from './etcd/grpc.js';
+import { jsonGateway } from './etcd/json/gateway.js';
 import { ETCD_DEFAULTS, type EtcdSettings } from './etcd/settings.js';
 import { Gateway } from './gateway/gateway.js';
 import { leaderRelay } from './leader-relay.js';
@@ -125,6 +127,10 @@ export class ServerProcess {
         return { id, obstacle: id === '' ? 'this server does not belong to a cluster yet' : '' };
       },
       limits: clientLimitsOf(clientLimits, this.audit),
+      gateway: jsonGateway({
+        problem: (isLocal) => this.healthProblem(isLocal),
+        acceptsHost: (host) => this.acceptsHost(host),
+      }),
       onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
     });
   }
@@ -155,6 +161,20 @@ export class ServerProcess {
     const waits = `it waits for the view leader at ${this.leaders.join(', ')}: ${link?.problem}`;
     const starts = link === null ? 'it starts, and reads its log' : waits;
     return { obstacles: [this.isStopping ? 'it is stopping' : starts], limits: [] };
+  }
+
+  /** Returns the `reason` of etcd's `/health`. */
+  private async healthProblem(isLocal: boolean): Promise<string> {
+    const { obstacles } = this.look();
+    if (obstacles.length > 0 || isLocal) return obstacles.join('; ');
+    return (await this.etcd!.hasLeader()) ? '' : 'RAFT NO LEADER';
+  }
+
+  /** A server that only its own machine may reach accepts no foreign name (DNS rebinding). */
+  private acceptsHost(host: string): boolean {
+    const { insecure, advertise } = this.options;
+    if (insecure || this.guard.tls !== null) return true;
+    return advertise !== undefined && parseAddress(advertise, 0)[0].toLowerCase() === host;
   }
 
   /** Leaves the write path, hands primaries over, then closes. */

@@ -16,12 +16,14 @@ import { statusBlock } from './grpc/status-fields.js';
 import { StreamCall } from './grpc/stream-call.js';
 import { UnaryCall } from './grpc/unary-call.js';
 import { Health } from './health.js';
+import { Http1Connection } from './http1-connection.js';
 import { encodeFields, valueOf } from './http2/hpack.js';
 import { Memory } from './http2/memory.js';
 import type { RequestHead } from './http2/request-head.js';
 import { ServerConnection } from './http2/server-connection.js';
-import type { Stream, StreamOwner } from './http2/stream.js';
+import type { CallStream, ServeCall, StreamOwner } from './http2/stream.js';
 import type { ServiceHost } from './methods.js';
+import { type AcceptedConnection, NewConnection } from './new-connection.js';
 import { Places } from './places.js';
 import { addReflection } from './reflection.js';
 import { serviceError } from './grpc-errors.js';
@@ -42,7 +44,13 @@ const FREE_PART = 1 / 8;
 /** Names of the resources in warnings and in `docs/limits.md`. */
 const MEMORY = 'bytes of requests and answers of a port';
 const CONNECTIONS = 'connections of a port';
-const IGNORES: StreamOwner = { onData: () => undefined, onGone: () => undefined };
+export const IGNORES: StreamOwner = { onData: () => undefined, onGone: () => undefined };
+
+/**
+ * Serves a request that is not gRPC, of HTTP/1.1 or HTTP/2. `call` begins a gRPC call as the same
+ * client, with the checks and limits of every other call.
+ */
+export type HttpGateway = (stream: CallStream, head: RequestHead, call: ServeCall) => StreamOwner;
 
 type Reword = (refusal: Partial<ServiceError>, sender: Identity) => Partial<ServiceError>;
 
@@ -56,6 +64,8 @@ export interface ListenerOptions {
   readonly limits: ClientLimits | null;
   /** Returns the cluster of this process. Null: calls for any cluster are served. */
   readonly cluster: (() => OwnCluster) | null;
+  /** Null: the port speaks only gRPC. */
+  readonly gateway: HttpGateway | null;
 }
 
 /** One listening gRPC server with health, reflection and limits. */
@@ -64,7 +74,7 @@ export class Listener implements ServiceHost {
   /** Numbers of calls that were refused before they were read, by reason. */
   readonly refusals = { unauthenticated: 0, not_allowed: 0, wrong_cluster: 0, overloaded: 0 };
   private readonly methods = new Map<string, Method>();
-  private readonly connections = new Map<Socket, ServerConnection>();
+  private readonly connections = new Map<Socket, AcceptedConnection>();
   /** Connections of known clients, with the first sender of each. Without certificates: all. */
   private readonly known = new Map<Socket, Identity>();
   /** The connections of `known` by their owner (see `ownerOf`), oldest first. */
@@ -84,9 +94,10 @@ export class Listener implements ServiceHost {
       guard: new OpenGuard(false),
       limits: null,
       cluster: null,
+      gateway: null,
       ...options,
     };
-    const { guard, maxConnections } = this.options;
+    const { guard, gateway, maxConnections } = this.options;
     this.health = new Health(services);
     this.health.addTo(this);
     addReflection(this, [
@@ -102,7 +113,8 @@ export class Listener implements ServiceHost {
       // One more, because a new connection may replace an idle one.
       this.server.maxConnections = maxConnections + 1;
     } else {
-      const tls = { ...guard.tls, ALPNProtocols: ['h2'], noDelay: true };
+      const ALPNProtocols = gateway === null ? ['h2'] : ['h2', 'http/1.1'];
+      const tls = { ...guard.tls, ALPNProtocols, noDelay: true };
       this.server = guard.renews(createTlsServer(tls, greet));
       this.mostKnown = maxConnections - Math.ceil(maxConnections * FREE_PART);
       const places = new Places(maxConnections, Math.ceil(maxConnections * UNKNOWN_PART));
@@ -191,7 +203,7 @@ export class Listener implements ServiceHost {
   }
 
   private greet(socket: Socket): void {
-    const { guard, memory, onFault } = this.options;
+    const { guard, gateway, onFault } = this.options;
     socket.on('error', (error: NodeJS.ErrnoException) => {
       // Errors of the network name a system call. All others are faults of this program.
       if (error.syscall === undefined && !isOfTls(error)) onFault(error);
@@ -201,16 +213,27 @@ export class Listener implements ServiceHost {
       socket.destroy();
       return;
     }
-    const serve = (stream: Stream, head: RequestHead): StreamOwner =>
-      this.serve(stream, head, peer, socket);
-    const connection = new ServerConnection(socket, serve, memory);
-    connection.memory.assign(ownerOf(peer));
-    this.connections.set(socket, connection);
+    const begin = (isHttp1: boolean): void => this.begin(socket, peer, isHttp1);
+    if (gateway === null) begin(false);
+    else this.connections.set(socket, new NewConnection(socket, begin));
     socket.once('close', () => {
       this.connections.delete(socket);
       this.dismiss(socket);
     });
-    if (this.isStopping) connection.drain();
+    if (this.isStopping) this.connections.get(socket)!.drain();
+  }
+
+  /** Serves a connection whose protocol is known. */
+  private begin(socket: Socket, peer: Identity, isHttp1: boolean): void {
+    const { gateway, memory } = this.options;
+    const call: ServeCall = (stream, head) => this.serve(stream, head, peer, socket);
+    const serve: ServeCall = (stream, head) => {
+      if (!isHttp1 && isGrpc(head)) return call(stream, head);
+      return gateway === null ? refuse(stream, NOT_GRPC) : gateway(stream, head, call);
+    };
+    const connection = new (isHttp1 ? Http1Connection : ServerConnection)(socket, serve, memory);
+    connection.memory.assign(this.known.has(socket) ? ownerOf(peer) : STRANGERS);
+    this.connections.set(socket, connection);
   }
 
   /** Gives the connection of a known client a place. Returns false if there is none. */
@@ -237,7 +260,7 @@ export class Listener implements ServiceHost {
     own.delete(socket);
     if (own.size === 0) this.owned.delete(ownerOf(sender));
     this.places?.release(socket);
-    this.connections.get(socket)?.memory.assign(STRANGERS);
+    this.connections.get(socket)?.memory?.assign(STRANGERS);
   }
 
   /**
@@ -278,13 +301,9 @@ export class Listener implements ServiceHost {
     return refusal === null ? null : statusBlock(refusal, true);
   }
 
-  private serve(stream: Stream, head: RequestHead, peer: Identity, socket: Socket): StreamOwner {
+  private serve(stream: CallStream, head: RequestHead, peer: Identity, socket: Socket): StreamOwner {
     const { guard, limits } = this.options;
     const { fields, path } = head;
-    const type = valueOf(fields, 'content-type') ?? '';
-    if (head.method !== 'POST' || !type.startsWith('application/grpc')) {
-      return refuse(stream, NOT_GRPC);
-    }
     const method = this.methods.get(path);
     if (method === undefined) {
       const details = `${path} is not served here`;
@@ -324,13 +343,17 @@ export class Listener implements ServiceHost {
   }
 }
 
+function isGrpc({ method, fields }: RequestHead): boolean {
+  return method === 'POST' && (valueOf(fields, 'content-type') ?? '').startsWith('application/grpc');
+}
+
 /** True for an error of the TLS protocol, which the peer causes. */
 function isOfTls({ code = '' }: NodeJS.ErrnoException): boolean {
   return code.startsWith('ERR_SSL_') || code.startsWith('ERR_TLS_');
 }
 
 /** Answers with these fields only and ignores the rest of the request. */
-function refuse(stream: Stream, answer: Buffer): StreamOwner {
+function refuse(stream: CallStream, answer: Buffer): StreamOwner {
   stream.end(answer);
   return IGNORES;
 }

@@ -4,7 +4,7 @@ import { Mode, namespaceNamed, USUAL_HISTORY } from '../../core/view/namespace.j
 import { clock, sleep, type Timer } from '../../runtime/clock.js';
 import type { Handler } from '../../transport/grpc/method.js';
 import type { Guard } from '../../transport/security/guard.js';
-import { type Identity, Role } from '../../transport/security/identity.js';
+import { type Identity, Role, TRUSTED } from '../../transport/security/identity.js';
 import { Rule } from '../../transport/security/rules.js';
 import type { ResponseHeader } from '../../wire/gen/etcd/rpc.js';
 import { CreateNamespaceRequest } from '../../wire/gen/kvs/v1/leader.js';
@@ -85,6 +85,14 @@ export class EtcdServer {
       if (store !== undefined) return store;
       if (clock.now() >= endMs) throw ERRORS.noLeader;
     }
+  }
+
+  /** Resolves to false if the usual namespace exists and has had no primary for about 3 s. */
+  async hasLeader(): Promise<boolean> {
+    const { view } = this.gateway;
+    if (view === null || namespaceNamed(view, USUAL_NAME)?.history === undefined) return true;
+    const store = this.storeOf(TRUSTED) ?? this.tryToOpen(TRUSTED);
+    return store !== undefined && (store.hadLeader || (await store.findLeader()));
   }
 
   /** Ends the call when its store is replaced or has no leader, or when this server stops. */

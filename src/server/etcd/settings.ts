@@ -8,3 +8,6 @@ export interface EtcdSettings {
 
 /** The defaults of etcd. */
 export const ETCD_DEFAULTS: EtcdSettings = { requestBytes: 1.5 * 1024 * 1024, progressMs: 600_000 };
+
+/** The version that servers report. Clients choose features by it, such as progress requests. */
+export const ETCD_VERSION = '3.5.21';

@@ -141,6 +141,48 @@ const GREED: readonly Attack[] = [
   },
 ];
 
+const JSON_PATHS = [
+  ...['range', 'put', 'deleterange', 'txn', 'compaction'].map((name) => `kv/${name}`),
+  ...['grant', 'revoke', 'keepalive', 'timetolive'].map((name) => `lease/${name}`),
+  ...['watch', 'lock/lock', 'election/campaign', 'election/observe', 'auth/authenticate'],
+].map((path) => `/v3/${path}`);
+const JSON_FIELDS = (
+  'key range_end value name lease ID TTL limit revision start_revision sort_order target compare ' +
+  'success request_put request_range request_txn create_request cancel_request __proto__'
+).split(' ');
+
+/** Returns JSON with the fields of etcd's requests, and values of any type. */
+function randomJson(random: Prng, depth = 0): string {
+  const kind = depth === 0 ? 0 : random.whole(depth < 4 ? 0 : 2, 5);
+  const some = (make: () => string): string[] => Array.from({ length: random.whole(0, 3) }, make);
+  const inner = (): string => randomJson(random, depth + 1);
+  if (kind === 0) return `{${some(() => `"${random.pick(JSON_FIELDS)}":${inner()}`).join()}}`;
+  if (kind === 1) return `[${some(inner).join()}]`;
+  if (kind === 2) return `${random.pick(['', '-'])}${random.pick(EXTREMES)}`;
+  if (kind === 3) return random.pick(['null', 'true', '1e999', '"\\ud800"', '"MOD"']);
+  return `"${randomBytes(random, 40).toString('base64')}"`;
+}
+
+/** Returns a request to the JSON gateway over HTTP/1.1, which may be expensive or damaged. */
+function jsonRequest(random: Prng): Buffer {
+  const [start, repeated] = random.pick([
+    ['', '{}'],
+    ['{"a":', '['],
+    ['{"ID":', '9'],
+    ['{"value":"', '\\u0041'],
+    ['{"success":[', '{},'],
+  ] as const);
+  const isLarge = random.chance(0.02);
+  const text = isLarge ? start + repeated.repeat(random.whole(1, 500_000)) : randomJson(random);
+  const framed = random.chance(0.5)
+    ? `content-length: ${text.length}\r\n\r\n${text}`
+    : `transfer-encoding: chunked\r\n\r\n${text.length.toString(16)}\r\n${text}\r\n0\r\n\r\n`;
+  const target = random.chance(0.1) ? 'GET /health' : `POST ${random.pick(JSON_PATHS)}`;
+  const bytes = Buffer.from(`${target} HTTP/1.1\r\n${framed}`);
+  if (random.chance(0.1)) bytes[random.whole(0, bytes.length - 1)] = random.whole(0, 255);
+  return bytes;
+}
+
 /** Attacks that any process on the network can run against a port, by name. */
 export const ATTACKS: Readonly<Record<string, Attack>> = {
   bytes: (random) => parts(random, () => randomBytes(random, 2000)),
@@ -177,5 +219,6 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
     };
     return [HELLO, ...parts(random, call)];
   },
+  json: (random) => parts(random, () => jsonRequest(random)),
   greed: (random) => random.pick(GREED)(random),
 };

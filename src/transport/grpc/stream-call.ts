@@ -9,7 +9,7 @@ import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { refusalOf } from '../checked.js';
 import type { HeaderFields } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
-import type { Stream, StreamOwner, OnWritten } from '../http2/stream.js';
+import type { CallStream, StreamOwner, OnWritten } from '../http2/stream.js';
 import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
 import { serviceError } from '../grpc-errors.js';
 import { frameFor } from './frame-for.js';
@@ -73,7 +73,7 @@ export class StreamCall extends EventEmitter implements StreamOwner {
   private ownBytes = 0;
 
   constructor(
-    private readonly stream: Stream,
+    private readonly stream: CallStream,
     private readonly method: Method,
     fields: HeaderFields,
     readonly sender: Identity,

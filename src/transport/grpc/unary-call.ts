@@ -8,7 +8,7 @@ import { refusalOf } from '../checked.js';
 import { HEAD_BYTES } from '../http2/frame.js';
 import type { HeaderFields } from '../http2/hpack.js';
 import type { MemoryShare } from '../http2/memory.js';
-import type { Stream, StreamOwner } from '../http2/stream.js';
+import type { CallStream, StreamOwner } from '../http2/stream.js';
 import { MESSAGE_BYTES, NO_MEMORY, OBJECT_BYTES } from '../limits.js';
 import { serviceError } from '../grpc-errors.js';
 import type { Quota } from '../security/client-limits.js';
@@ -47,7 +47,7 @@ export class UnaryCall implements StreamOwner {
   private counted = 0;
 
   constructor(
-    private readonly stream: Stream,
+    private readonly stream: CallStream,
     private readonly method: Method,
     fields: HeaderFields,
     readonly sender: Identity,

@@ -192,6 +192,11 @@ export function encodeFields(fields: HeaderFields): Buffer {
   return Buffer.concat(parts);
 }
 
+/** Decodes a block that `encodeFields` has made. */
+export function decodeFields(block: Buffer): HeaderFields {
+  return new HpackDecoder().decode(block);
+}
+
 /** Encodes length and bytes, without Huffman coding. */
 function encodeText(text: string): Buffer {
   const most = 127;

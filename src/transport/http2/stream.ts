@@ -11,6 +11,7 @@ import {
 } from './frame.js';
 import { OBJECT_BYTES } from '../limits.js';
 import type { MemoryShare } from './memory.js';
+import type { RequestHead } from './request-head.js';
 
 /** Called once when the system has taken the bytes, or with an error if it never will. */
 export type OnWritten = (error?: Error | null) => void;
@@ -28,6 +29,15 @@ export interface StreamOwner {
   /** The server is about to stop: a request without an end of its own should end now. */
   onDrain?(): void;
 }
+
+/** What a call uses of its stream. A request of HTTP/1.1 and a gateway provide the same. */
+export type CallStream = Pick<
+  Stream,
+  'id' | 'memory' | 'head' | 'write' | 'end' | 'pause' | 'resume' | 'finish'
+>;
+
+/** Returns the owner that serves a request. */
+export type ServeCall = (stream: CallStream, head: RequestHead) => StreamOwner;
 
 /** A DATA frame that waits for the peer's windows. `at`: number of its bytes that have left. */
 interface Waiting {

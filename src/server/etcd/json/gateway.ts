@@ -1,0 +1,110 @@
+import { isIP } from 'node:net';
+
+import { status } from '@grpc/grpc-js';
+
+import { type HeaderField, type HeaderFields, valueOf } from '../../../transport/http2/hpack.js';
+import type { RequestHead } from '../../../transport/http2/request-head.js';
+import type { CallStream, ServeCall, StreamOwner } from '../../../transport/http2/stream.js';
+import { NO_MEMORY, OBJECT_BYTES } from '../../../transport/limits.js';
+import { type HttpGateway, IGNORES } from '../../../transport/listener.js';
+import { BEARER } from '../../../transport/security/guard.js';
+import { ETCD_VERSION } from '../settings.js';
+import { errorText, NO_TRAILERS, sendHead, sendText } from './answers.js';
+import { JsonCall } from './call.js';
+import { ROUTES } from './routes.js';
+
+/** Older clients, such as etcd3gw 2.0, use the earlier prefixes unless they are configured. */
+const PREFIX = /^\/v3(?:alpha|beta)?\//;
+const METADATA = 'grpc-metadata-';
+const VERSION = JSON.stringify({
+  etcdserver: ETCD_VERSION,
+  etcdcluster: ETCD_VERSION.replace(/\d+$/, '0'),
+});
+
+export interface JsonGatewayOptions {
+  /**
+   * Resolves to why the server is not healthy; '' if it is. `isLocal`: only the server itself is
+   * judged, and not whether the store has a primary.
+   */
+  readonly problem: (isLocal: boolean) => Promise<string>;
+  /** Returns true if requests may name this host, which is neither an address nor `localhost`. */
+  readonly acceptsHost: (host: string) => boolean;
+}
+
+/** Returns etcd's JSON gateway: `/version`, `/health`, and each gRPC method below `/v3/`. */
+export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
+  let codecs: Promise<typeof import('./codec.js')> | null = null;
+  return (stream, head, call: ServeCall): StreamOwner => {
+    const objection = objectionTo(head.fields, options);
+    if (objection !== '') return refuse(stream, head, 403, status.PERMISSION_DENIED, objection);
+    const [path = '', query] = head.path.split('?', 2);
+    if (path === '/version' || path === '/health') {
+      if (head.method !== 'GET') return refuse(stream, head, 405, status.UNIMPLEMENTED, 'use GET');
+      if (path === '/version') sendText(stream, 200, VERSION);
+      else void sendHealth(stream, options, new URLSearchParams(query));
+      return IGNORES;
+    }
+    const method = PREFIX.test(path) ? ROUTES.get(path.replace(PREFIX, '')) : undefined;
+    if (method === undefined) {
+      const why = "Not Found: this port serves gRPC, and etcd's /v3/…, /version and /health";
+      return refuse(stream, head, 404, status.NOT_FOUND, why);
+    }
+    if (head.method !== 'POST') return refuse(stream, head, 501, status.UNIMPLEMENTED, 'use POST');
+    codecs ??= import('./codec.js');
+    const inner = { ...head, path: method, fields: metadataOf(head.fields) };
+    const codec = codecs.then(({ codecOf }) => codecOf(method));
+    return new JsonCall(stream, codec, (own) => call(own, inner));
+  };
+}
+
+/**
+ * Returns why a request is taken for that of a web page; '' if it is not. A page can make a browser
+ * send requests to the user's own machine or network, and with the user's client certificate.
+ */
+function objectionTo(fields: HeaderFields, { acceptsHost }: JsonGatewayOptions): string {
+  // Browsers send the field with every POST, also to a name that was rebound to this server.
+  if (valueOf(fields, 'origin') !== undefined) {
+    return 'requests of web pages are refused; send no Origin header';
+  }
+  const authority = valueOf(fields, ':authority') ?? valueOf(fields, 'host') ?? '';
+  const host = authority.replace(/:\d*$/, '').replace(/^\[|\]$/g, '').toLowerCase();
+  if (host === '' || host === 'localhost' || isIP(host) !== 0 || acceptsHost(host)) return '';
+  return 'the Host header names another server; use an IP address or localhost, or certificates';
+}
+
+/** Returns the gRPC metadata that the header of a request stands for. */
+function metadataOf(fields: HeaderFields): HeaderFields {
+  return fields.flatMap(([field, value]): HeaderField[] => {
+    if (field === 'grpc-timeout') return [[field, value]];
+    if (field.startsWith(METADATA)) return [[field.slice(METADATA.length), value]];
+    if (field !== 'authorization' || value === '') return [];
+    return [[field, value.startsWith(BEARER) ? value : BEARER + value]];
+  });
+}
+
+async function sendHealth(
+  stream: CallStream,
+  { problem }: JsonGatewayOptions,
+  query: URLSearchParams,
+): Promise<void> {
+  let reason = NO_MEMORY;
+  // The answer can take seconds, and the client needs no identity.
+  if (stream.memory.take(OBJECT_BYTES)) {
+    reason = await problem(query.get('serializable') === 'true').catch(String);
+    stream.memory.add(-OBJECT_BYTES);
+  }
+  sendText(stream, reason ? 503 : 200, JSON.stringify({ health: String(!reason), reason }));
+}
+
+function refuse(
+  stream: CallStream,
+  { method }: RequestHead,
+  httpStatus: number,
+  ...error: [code: status, message: string]
+): StreamOwner {
+  if (method === 'HEAD') {
+    sendHead(stream, httpStatus, null);
+    stream.end(NO_TRAILERS);
+  } else sendText(stream, httpStatus, errorText(...error));
+  return IGNORES;
+}
