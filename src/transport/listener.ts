@@ -301,7 +301,12 @@ export class Listener implements ServiceHost {
     return refusal === null ? null : statusBlock(refusal, true);
   }
 
-  private serve(stream: CallStream, head: RequestHead, peer: Identity, socket: Socket): StreamOwner {
+  private serve(
+    stream: CallStream,
+    head: RequestHead,
+    peer: Identity,
+    socket: Socket,
+  ): StreamOwner {
     const { guard, limits } = this.options;
     const { fields, path } = head;
     const method = this.methods.get(path);
@@ -344,7 +349,9 @@ export class Listener implements ServiceHost {
 }
 
 function isGrpc({ method, fields }: RequestHead): boolean {
-  return method === 'POST' && (valueOf(fields, 'content-type') ?? '').startsWith('application/grpc');
+  return (
+    method === 'POST' && (valueOf(fields, 'content-type') ?? '').startsWith('application/grpc')
+  );
 }
 
 /** True for an error of the TLS protocol, which the peer causes. */

@@ -144,7 +144,11 @@ const GREED: readonly Attack[] = [
 const JSON_PATHS = [
   ...['range', 'put', 'deleterange', 'txn', 'compaction'].map((name) => `kv/${name}`),
   ...['grant', 'revoke', 'keepalive', 'timetolive'].map((name) => `lease/${name}`),
-  ...['watch', 'lock/lock', 'election/campaign', 'election/observe', 'auth/authenticate'],
+  'watch',
+  'lock/lock',
+  'election/campaign',
+  'election/observe',
+  'auth/authenticate',
 ].map((path) => `/v3/${path}`);
 const JSON_FIELDS = (
   'key range_end value name lease ID TTL limit revision start_revision sort_order target compare ' +

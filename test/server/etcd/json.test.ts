@@ -60,7 +60,13 @@ async function open(options: Partial<ListenerOptions> = {}) {
       done(null, rpc.PutResponse.create({ prevKv: call.request as rpc.PutRequest }));
     },
     txn: (_: UnaryCall, done: Done) => {
-      done(null, rpc.TxnResponse.create({ succeeded: true, responses: [{ response: { $case: 'responseRange', value: port.range } }] }));
+      done(
+        null,
+        rpc.TxnResponse.create({
+          succeeded: true,
+          responses: [{ response: { $case: 'responseRange', value: port.range } }],
+        }),
+      );
     },
     compact: (_: UnaryCall, done: Done) => done({ code: 11, details: 'too "old" 100 %' }),
   });
@@ -155,7 +161,9 @@ describe.each(Object.entries(CLIENTS))('over %s', (_, ask) => {
     );
     expect(await ask(address, '/version')).toMatch(/^200 .*"3\.5\.\d+","etcdcluster":"3\.5\.0"\}$/);
     expect(await ask(address, '/health')).toBe('503 {"health":"false","reason":"RAFT NO LEADER"}');
-    expect(await ask(address, '/health?serializable=true')).toBe('200 {"health":"true","reason":""}');
+    expect(await ask(address, '/health?serializable=true')).toBe(
+      '200 {"health":"true","reason":""}',
+    );
     expect(await ask(address, '/v3/kv/put')).toMatch(/^501 .*"code":12/);
     expect(await ask(address, '/kvs.v1.KeyValueService/Get', '{}')).toMatch(/^404 .*"code":5/);
   });
@@ -180,7 +188,9 @@ describe.each(Object.entries(CLIENTS))('over %s', (_, ask) => {
     const invalid = ['{', '[]', 'null', '3', 'x', '{"key":"!"}', '{"key":"a', '{"prev_kv":"true"}'];
     const numbers = ['9223372036854775808', '1.5', '9'.repeat(MiB), `"${'9'.repeat(MiB)}"`];
     for (const body of [...invalid, ...numbers.map((number) => `{"lease":${number}}`)]) {
-      expect(await ask(address, '/v3/kv/put', body)).toMatch(/^400 .{0,400}"message":.*"code":3\}$/);
+      expect(await ask(address, '/v3/kv/put', body)).toMatch(
+        /^400 .{0,400}"message":.*"code":3\}$/,
+      );
     }
     const { bytes, tokens, depth } = JSON_LIMITS;
     for (const [value, limit] of [
@@ -278,7 +288,10 @@ describe('a connection of HTTP/1.1', () => {
     let aheadMs = 0;
     const spy = jest.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs);
     const hurry = setInterval(() => (aheadMs += HTTP1_TIMES.idleMs), 100);
-    undo.push(() => spy.mockRestore(), () => clearInterval(hurry));
+    undo.push(
+      () => spy.mockRestore(),
+      () => clearInterval(hurry),
+    );
     expect([await silent, await head, await body, await idle]).toEqual([
       '',
       expect.stringContaining(' 200 '),
@@ -351,7 +364,9 @@ describe('a connection of HTTP/1.1', () => {
     const closed = said(first, put(1));
     await once(first, 'data');
     second.write(put(2));
-    expect(String(await once(second, 'data'))).toMatch(/ 429 [^]*grpc-metadata-kvs-code: OVERLOADED/);
+    expect(String(await once(second, 'data'))).toMatch(
+      / 429 [^]*grpc-metadata-kvs-code: OVERLOADED/,
+    );
     socketTo(address);
     expect(await closed).toMatch(/ 200 /);
   });
@@ -386,7 +401,10 @@ describe('with certificates', () => {
   test('the sender is the user of the certificate or the token, with and without ALPN', async () => {
     const { secure, ann, puts, address } = await openSecure();
     const statusOf = async (socket: Socket, ...fields: string[]): Promise<string> =>
-      (await said(socket, requestOf('/v3/kv/put', '{}', 'connection: close', ...fields))).slice(9, 12);
+      (await said(socket, requestOf('/v3/kv/put', '{}', 'connection: close', ...fields))).slice(
+        9,
+        12,
+      );
     expect([
       await statusOf(secure(ann), 'grpc-metadata-kvs-user: root'),
       await statusOf(secure({ ALPNProtocols: ['http/1.1'] }), `authorization: Bearer ${TOKEN}`),

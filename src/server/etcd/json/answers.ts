@@ -23,7 +23,13 @@ export function errorText(code: number, message: string): string {
 /** Returns the last line of a failed stream. Builds of etcd 3.5 differ in the name of the code. */
 export function errorLine(code: number, message: string): string {
   const http = httpStatusOf(code);
-  const error = { grpc_code: code, http_code: http, message, http_status: STATUS_CODES[http], code };
+  const error = {
+    grpc_code: code,
+    http_code: http,
+    message,
+    http_status: STATUS_CODES[http],
+    code,
+  };
   return `${JSON.stringify({ error })}\n`;
 }
 

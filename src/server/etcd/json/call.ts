@@ -79,13 +79,12 @@ export class JsonCall implements StreamOwner, CallStream {
     begin: (stream: CallStream) => StreamOwner,
   ) {
     this.call = begin(this);
-    codec.then(
-      (loaded) => {
-        this.codec = loaded;
-        this.schedule();
-      },
-      (error: unknown) => this.fail(error),
-    );
+    codec.then((loaded) => this.onLoaded(loaded)).catch((error: unknown) => this.fail(error));
+  }
+
+  private onLoaded(codec: JsonCodec): void {
+    this.codec = codec;
+    this.schedule();
   }
 
   // The owner of the client's stream
@@ -138,7 +137,9 @@ export class JsonCall implements StreamOwner, CallStream {
     const { memory, outputs } = this;
     const isSmall = outputs.size + this.sending.size === 0 && frame.length <= WAITING_BYTES;
     if (!isSmall && !memory.hasRoom(frame.length + OBJECT_BYTES)) {
-      this.abort(serviceError(Code.OutcomeUnknown, 'this server has no memory left for the answer'));
+      this.abort(
+        serviceError(Code.OutcomeUnknown, 'this server has no memory left for the answer'),
+      );
     }
     if (this.isOver || this.trailers !== null) {
       written?.(CLOSED);
@@ -240,7 +241,8 @@ export class JsonCall implements StreamOwner, CallStream {
     if (this.unsentBytes > WAITING_BYTES) return false;
     const [output] = this.outputs;
     if (output === undefined) {
-      if (this.trailers !== null && this.unsentBytes === 0) this.conclude(decodeFields(this.trailers));
+      if (this.trailers !== null && this.unsentBytes === 0)
+        this.conclude(decodeFields(this.trailers));
       return false;
     }
     if (this.pieces === null) {
@@ -259,7 +261,8 @@ export class JsonCall implements StreamOwner, CallStream {
     const frame = frameOfText(this.text);
     const isWhole = this.pieces === null;
     this.text = '';
-    if (!this.hasHead) sendHead(this.stream, 200, isWhole && !this.codec!.isStreamed ? frame : null);
+    if (!this.hasHead)
+      sendHead(this.stream, 200, isWhole && !this.codec!.isStreamed ? frame : null);
     this.hasHead = true;
     const isLast = isWhole && output.at === output.frame.length;
     if (isLast && this.outputs.delete(output)) this.sending.add(output);

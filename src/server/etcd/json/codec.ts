@@ -70,14 +70,15 @@ function* piecesOf(schema: DescMessage, bytes: Uint8Array): Generator<string, vo
   let last: DescField | undefined;
   const close = (): string => (last?.fieldKind === 'list' ? ']' : '');
   const open = (): string => (last === undefined ? '{' : `${close()},`);
-  for (const reader = new BinaryReader(bytes); reader.pos < reader.len; ) {
+  for (const reader = new BinaryReader(bytes); reader.pos < reader.len;) {
     const [number, type] = reader.tag();
     const field = schema.fields.find((one) => one.number === number)!;
     if (field.message === undefined && field.scalar !== ScalarType.BYTES) {
       others.tag(number, type).raw(reader.skip(type));
       continue;
     }
-    yield field === last ? ',' : `${open()}"${field.name}":${field.fieldKind === 'list' ? '[' : ''}`;
+    const bracket = field.fieldKind === 'list' ? '[' : '';
+    yield field === last ? ',' : `${open()}"${field.name}":${bracket}`;
     last = field;
     const inner = reader.bytes();
     if (field.message !== undefined) yield* piecesOf(field.message, inner);

@@ -4,13 +4,14 @@ import { status } from '@grpc/grpc-js';
 
 import { type HeaderField, type HeaderFields, valueOf } from '../../../transport/http2/hpack.js';
 import type { RequestHead } from '../../../transport/http2/request-head.js';
-import type { CallStream, ServeCall, StreamOwner } from '../../../transport/http2/stream.js';
+import type { CallStream, StreamOwner } from '../../../transport/http2/stream.js';
 import { NO_MEMORY, OBJECT_BYTES } from '../../../transport/limits.js';
 import { type HttpGateway, IGNORES } from '../../../transport/listener.js';
 import { BEARER } from '../../../transport/security/guard.js';
 import { ETCD_VERSION } from '../settings.js';
 import { errorText, NO_TRAILERS, sendHead, sendText } from './answers.js';
 import { JsonCall } from './call.js';
+import type { JsonCodec } from './codec.js';
 import { ROUTES } from './routes.js';
 
 /** Older clients, such as etcd3gw 2.0, use the earlier prefixes unless they are configured. */
@@ -33,8 +34,8 @@ export interface JsonGatewayOptions {
 
 /** Returns etcd's JSON gateway: `/version`, `/health`, and each gRPC method below `/v3/`. */
 export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
-  let codecs: Promise<typeof import('./codec.js')> | null = null;
-  return (stream, head, call: ServeCall): StreamOwner => {
+  let codecs: Promise<{ codecOf(path: string): JsonCodec }> | null = null;
+  return (stream, head, call) => {
     const objection = objectionTo(head.fields, options);
     if (objection !== '') return refuse(stream, head, 403, status.PERMISSION_DENIED, objection);
     const [path = '', query] = head.path.split('?', 2);
@@ -52,7 +53,7 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     if (head.method !== 'POST') return refuse(stream, head, 501, status.UNIMPLEMENTED, 'use POST');
     codecs ??= import('./codec.js');
     const inner = { ...head, path: method, fields: metadataOf(head.fields) };
-    const codec = codecs.then(({ codecOf }) => codecOf(method));
+    const codec = codecs.then((loaded) => loaded.codecOf(method));
     return new JsonCall(stream, codec, (own) => call(own, inner));
   };
 }
@@ -67,7 +68,10 @@ function objectionTo(fields: HeaderFields, { acceptsHost }: JsonGatewayOptions):
     return 'requests of web pages are refused; send no Origin header';
   }
   const authority = valueOf(fields, ':authority') ?? valueOf(fields, 'host') ?? '';
-  const host = authority.replace(/:\d*$/, '').replace(/^\[|\]$/g, '').toLowerCase();
+  const host = authority
+    .replace(/:\d*$/, '')
+    .replace(/^\[|\]$/g, '')
+    .toLowerCase();
   if (host === '' || host === 'localhost' || isIP(host) !== 0 || acceptsHost(host)) return '';
   return 'the Host header names another server; use an IP address or localhost, or certificates';
 }
