@@ -10,7 +10,14 @@ import {
   type Result,
   stamped,
 } from '../core/common/operation.js';
-import { isInRange, type KeyRange, onlyKeyOf, rangeOfStep } from '../core/common/ordered.js';
+import {
+  conditionsIn,
+  isInRange,
+  type KeyRange,
+  onlyKeyOf,
+  rangeOfStep,
+  stepsIn,
+} from '../core/common/ordered.js';
 import { bothOf, type Context } from '../core/common/session-context.js';
 import { storedRange } from '../core/view/namespace.js';
 import { KeyTable } from './key-table.js';
@@ -389,9 +396,8 @@ function scopeOf(operation: Operation): KeyScope | null {
     if (only === null) ranges.push(storedRange(key, range));
     else keys.push(key + only);
   };
-  for (const { range } of ordered.conditions) add(range);
-  for (const step of ordered.success) add(rangeOfStep(step));
-  for (const step of ordered.failure) add(rangeOfStep(step));
+  for (const { range } of conditionsIn(ordered)) add(range);
+  for (const step of stepsIn(ordered)) add(rangeOfStep(step));
   return { keys, ranges };
 }
 

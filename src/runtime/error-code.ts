@@ -23,10 +23,14 @@ export type CallErrorCode =
   | 'DAMAGED'
   /** A server has no free space. Reads and deletes continue. */
   | 'DISK_FULL'
+  /** Two steps of a transaction that can run together write the same key. */
+  | 'DUPLICATE_KEY'
   /** The revision of a read or of `compact` does not exist yet. */
   | 'FUTURE_REVISION'
   /** An argument is wrong, or the namespace does not exist or is of another kind. */
   | 'INVALID'
+  /** A step of a transaction keeps the value or the lease of a key that does not exist. */
+  | 'KEY_NOT_FOUND'
   /** The lease was not renewed in time, or was revoked. */
   | 'LEASE_ENDED'
   /** A lease with this id exists. */
@@ -47,6 +51,8 @@ export type CallErrorCode =
   | 'QUOTA_EXCEEDED'
   /** A key, a value or a list exceeds a limit. */
   | 'TOO_LARGE'
+  /** A transaction has too many conditions or steps. */
+  | 'TOO_MANY_STEPS'
   /** The certificate or the token is not valid. */
   | 'UNAUTHENTICATED'
   /** The servers cannot be reached. */

@@ -17,7 +17,14 @@ import {
   OperationKind,
   type Result,
 } from '../core/common/operation.js';
-import { onlyKeyOf, type OrderedRequest, versionsOf } from '../core/common/ordered.js';
+import {
+  onlyKeyOf,
+  type OrderedRequest,
+  type Step,
+  stepsIn,
+  stepsThatRan,
+  versionsOf,
+} from '../core/common/ordered.js';
 import type { IndirectDeletion } from '../core/protocol/outbox.js';
 import { namespaceOf, plainKey } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
@@ -130,8 +137,7 @@ function writtenBy(operation: Operation, result: Result): readonly Key[] {
 
 function keysOfSteps(request: OrderedRequest, { ordered: answer }: Result): Key[] {
   if (request.type !== 'transact') return [];
-  const { success, failure } = request;
-  const steps = answer === null ? [...success, ...failure] : answer.succeeded ? success : failure;
+  const steps: readonly Step[] = answer === null ? stepsIn(request) : stepsThatRan(request, answer);
   return steps.flatMap((step, at) => {
     if ('key' in step) return step.key;
     const isChange = step.type === 'delete' && answer?.results[at]?.count !== 0;

@@ -1,11 +1,14 @@
 import { int64Of } from '../core/common/int64.js';
 import {
+  type Branches,
   Field,
   type KeyRange,
   type KeyVersion,
   type LeaseId,
   type OrderedAnswer,
   type OrderedRequest,
+  PLAIN_READ,
+  type ReadOptions,
   Relation,
   type Step,
 } from '../core/common/ordered.js';
@@ -39,10 +42,90 @@ function known<T extends number>(names: Readonly<Record<string, T>>, number: num
   return found;
 }
 
-function stepToWire(step: Step): wire.OrderedStep {
+function readToWire(range: KeyRange, options: ReadOptions): wire.OrderedRead {
+  const {
+    isReverse: reverse,
+    withTotal = false,
+    sortBy = 0,
+    filter,
+    after = '',
+    ...more
+  } = options;
+  const sorting = { sortBy: sortBy as number, filter, after: fromBinary(after) };
+  return { range: rangeToWire(range), reverse, withTotal, ...sorting, ...more };
+}
+
+function readFromWire(read: wire.OrderedRead): Extract<OrderedRequest, { type: 'read' }> {
+  const { range, reverse: isReverse, withTotal, sortBy, filter, after, ...more } = read;
+  const options = {
+    ...more,
+    isReverse,
+    ...(withTotal && { withTotal }),
+    ...((sortBy as number) !== 0 && { sortBy: known(Field, sortBy) }),
+    ...(filter && { filter }),
+    ...(after.length > 0 && { after: toBinary(after) }),
+  };
+  return { type: 'read', range: rangeFromWire(range), options };
+}
+
+/** Adds the transactions that are nested in this one to `nested`. */
+function branchesToWire(
+  { conditions, success, failure }: Branches,
+  nested: wire.NestedTransaction[],
+): wire.NestedTransaction {
+  return {
+    conditions: conditions.map(({ range, field, relation, value, number }) => ({
+      range: rangeToWire(range),
+      field: field as number,
+      relation: relation as number,
+      number: String(number),
+      value: asBuffer(value),
+    })),
+    success: success.map((step) => stepToWire(step, nested)),
+    failure: failure.map((step) => stepToWire(step, nested)),
+  };
+}
+
+/** `unused`: the nested transactions. Each is taken out when a step names it, so they form a tree. */
+function branchesFromWire(
+  { conditions, success, failure }: wire.NestedTransaction,
+  unused: (wire.NestedTransaction | undefined)[],
+): Branches {
+  return {
+    conditions: conditions.map(({ range, field, relation, number, value }) => ({
+      range: rangeFromWire(range),
+      field: known(Field, field),
+      relation: known(Relation, relation),
+      number: int64Of(number),
+      value,
+    })),
+    success: success.map((step) => stepFromWire(step, unused)),
+    failure: failure.map((step) => stepFromWire(step, unused)),
+  };
+}
+
+function stepToWire(step: Step, nested: wire.NestedTransaction[]): wire.OrderedStep {
+  if (step.type === 'transact') {
+    return { step: { $case: 'nested', value: nested.push(branchesToWire(step, nested)) - 1 } };
+  }
+  if (step.type === 'read') {
+    return { step: { $case: 'read', value: readToWire(step.range, step.options ?? PLAIN_READ) } };
+  }
+  if (step.type === 'delete') {
+    const { range, countOnly = false } = step;
+    return { step: { $case: 'delete', value: { range: rangeToWire(range), countOnly } } };
+  }
   if (step.type === 'put') {
     const { key, value, lease, ttlMs = 0 } = step;
-    const put = { key: fromBinary(key), value: asBuffer(value), lease: String(lease), ttlMs };
+    const { keepsValue = false, keepsLease = false, countOnly = false } = step;
+    const flags = { keepsValue, keepsLease, countOnly };
+    const put = {
+      key: fromBinary(key),
+      value: asBuffer(value),
+      lease: String(lease),
+      ttlMs,
+      ...flags,
+    };
     return { step: { $case: 'put', value: put } };
   }
   if (step.type === 'add') {
@@ -57,8 +140,23 @@ function stepToWire(step: Step): wire.OrderedStep {
   return { step: { $case: step.type, value: rangeToWire(step.range) } };
 }
 
-function stepFromWire({ step }: wire.OrderedStep): Step {
+function stepFromWire(
+  { step }: wire.OrderedStep,
+  unused: (wire.NestedTransaction | undefined)[],
+): Step {
   const { $case: type, value: part } = required(step, 'step');
+  if (type === 'nested') {
+    const own = unused[part];
+    if (own === undefined)
+      throw new WireError(`nested transaction ${part} is missing, or used twice`);
+    unused[part] = undefined;
+    return { type: 'transact', ...branchesFromWire(own, unused) };
+  }
+  if (type === 'read') return readFromWire(part);
+  if (type === 'delete') {
+    const { range, countOnly } = part;
+    return { type, range: rangeFromWire(range), ...(countOnly && { countOnly }) };
+  }
   if (type === 'add') {
     const { key, amount, ifNew } = part;
     return { type, key: toBinary(key), amount, ...(ifNew && { ifNew: leasedFromWire(ifNew) }) };
@@ -68,32 +166,21 @@ function stepFromWire({ step }: wire.OrderedStep): Step {
     return { type, key: toBinary(key), ...(grant && { grant: leasedFromWire(grant) }) };
   }
   if (type !== 'put') return { type, range: rangeFromWire(part) };
-  const { key, value, lease, ttlMs } = part;
-  return { type, key: toBinary(key), value, lease: int64Of(lease), ...(ttlMs > 0 && { ttlMs }) };
+  const { key, value, lease, ttlMs, keepsValue, keepsLease, countOnly } = part;
+  const kept = { ...(keepsValue && { keepsValue }), ...(keepsLease && { keepsLease }) };
+  const more = { ...(ttlMs > 0 && { ttlMs }), ...(countOnly && { countOnly }) };
+  return { type, key: toBinary(key), value, lease: int64Of(lease), ...kept, ...more };
 }
 
 export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
   switch (ordered.type) {
-    case 'read': {
-      const { range, options } = ordered;
-      const { isReverse, ...more } = options;
-      const value = { range: rangeToWire(range), reverse: isReverse, ...more };
-      return { request: { $case: 'read', value } };
-    }
+    case 'read':
+      return { request: { $case: 'read', value: readToWire(ordered.range, ordered.options) } };
     case 'transact': {
-      const { conditions, success, failure, under } = ordered;
-      const value = {
-        conditions: conditions.map(({ range, field, relation, value: wanted, number }) => ({
-          range: rangeToWire(range),
-          field: field as number,
-          relation: relation as number,
-          number: String(number),
-          value: asBuffer(wanted),
-        })),
-        success: success.map(stepToWire),
-        failure: failure.map(stepToWire),
-        under: under && { ...under, key: fromBinary(under.key) },
-      };
+      const { under, isPaged: paged = false } = ordered;
+      const nested: wire.NestedTransaction[] = [];
+      const lock = under && { ...under, key: fromBinary(under.key) };
+      const value = { ...branchesToWire(ordered, nested), under: lock, nested, paged };
       return { request: { $case: 'transact', value } };
     }
     case 'changes': {
@@ -143,24 +230,15 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
 export function orderedFromWire({ request }: wire.OrderedRequest): OrderedRequest {
   const asked = required(request, 'request');
   switch (asked.$case) {
-    case 'read': {
-      const { range, reverse: isReverse, ...more } = asked.value;
-      return { type: 'read', range: rangeFromWire(range), options: { ...more, isReverse } };
-    }
+    case 'read':
+      return readFromWire(asked.value);
     case 'transact': {
-      const { conditions, success, failure, under } = asked.value;
+      const { under, nested, paged: isPaged } = asked.value;
       return {
         type: 'transact',
-        conditions: conditions.map(({ range, field, relation, number, value }) => ({
-          range: rangeFromWire(range),
-          field: known(Field, field),
-          relation: known(Relation, relation),
-          number: int64Of(number),
-          value,
-        })),
-        success: success.map(stepFromWire),
-        failure: failure.map(stepFromWire),
+        ...branchesFromWire(asked.value, [...nested]),
         ...(under && { under: { ...under, key: toBinary(under.key) } }),
+        ...(isPaged && { isPaged }),
       };
     }
     case 'changes': {
@@ -207,17 +285,17 @@ function versionFromWire({ key, value, deleted, ...numbers }: wire.KeyVersion): 
 }
 
 export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
-  const { results, changes, leases, buckets, ...more } = answer;
+  const { results, changes, leases, buckets, newest = 0, ...more } = answer;
   return {
     ...more,
+    newest,
     buckets: [...buckets],
     leases: leases.map(({ lease, ttlMs, remainingMs = 0, keys = 0, held = [] }) => {
       return { lease: String(lease), ttlMs, remainingMs, keys, held: held.map(fromBinary) };
     }),
-    results: results.map(({ versions, count }) => ({
-      versions: versions.map(versionToWire),
-      count,
-    })),
+    results: results.map(({ versions, count, hasMore = false, restAt = 0, succeeded = false }) => {
+      return { versions: versions.map(versionToWire), count, more: hasMore, restAt, succeeded };
+    }),
     changes: changes.map(({ revision, versions, previous = [] }) => {
       return {
         revision,
@@ -228,20 +306,21 @@ export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
   };
 }
 
-export function answerFromWire({
-  results,
-  changes,
-  leases,
-  ...more
-}: wire.OrderedAnswer): OrderedAnswer {
+export function answerFromWire(answer: wire.OrderedAnswer): OrderedAnswer {
+  const { results, changes, leases, newest, ...more } = answer;
   return {
     ...more,
+    ...(newest > 0 && { newest }),
     leases: leases.map(({ held, ...status }) => {
       return { ...leasedFromWire(status), ...(held.length > 0 && { held: held.map(toBinary) }) };
     }),
-    results: results.map(({ versions, count }) => {
-      return { versions: versions.map(versionFromWire), count };
-    }),
+    results: results.map(({ versions, count, more: hasMore, restAt, succeeded }) => ({
+      versions: versions.map(versionFromWire),
+      count,
+      ...(hasMore && { hasMore }),
+      ...(restAt > 0 && { restAt }),
+      ...(succeeded && { succeeded }),
+    })),
     changes: changes.map(({ revision, versions, previous }) => {
       return {
         revision,

@@ -22,7 +22,7 @@ import { CLIENT_ID_BYTES, decoded, fromBinary, WireError } from './binary.js';
 import { checkNext, OutOfRange } from './check.js';
 import { clientIdOf } from './client-id.js';
 import * as wire from './gen/kvs/v1/kv.js';
-import { readOrdered, writeOrdered } from './ordered-codec.js';
+import { isHotRequest, readOrdered, writeOrdered } from './ordered-codec.js';
 import { ProtobufReader } from './protobuf-reader.js';
 import type { ProtobufWriter } from './protobuf-writer.js';
 import { RANGES } from './ranges.js';
@@ -71,7 +71,7 @@ export function writeOperation(
 ): void {
   const { key, kind, writes, identity } = operation;
   const { ordered } = operation;
-  const isHot = ordered === null || ordered.type === 'read' || ordered.type === 'changes';
+  const isHot = ordered === null || isHotRequest(ordered);
   const hasRange = operation.prefix !== '' || operation.end !== '';
   const isRare = operation.snapshot > 0 || hasRange || operation.keysOnly || !isHot;
   const isPlain = operation.reads === null && operation.stamp === null && !operation.isReverse;

@@ -2,13 +2,14 @@ import { Buffer } from 'node:buffer';
 
 import { type KeptRun, RunsResult } from '../core/common/kept-run.js';
 import { KeptVersion } from '../core/common/kept-version.js';
-import type {
-  KeyRange,
-  KeyVersion,
-  LeaseId,
-  OrderedAnswer,
-  OrderedRequest,
-  StepResult,
+import {
+  isUnsorted,
+  type KeyRange,
+  type KeyVersion,
+  type OrderedAnswer,
+  type OrderedRequest,
+  type StepResult,
+  type LeaseId,
 } from '../core/common/ordered.js';
 import type { ProtobufReader } from './protobuf-reader.js';
 import { ProtobufWriter } from './protobuf-writer.js';
@@ -30,12 +31,20 @@ const Version = {
   writes: 48,
   lease: 56,
 };
-const Result = { versions: 10, count: 16 };
+const Result = { versions: 10, count: 16, more: 24, restAt: 32, succeeded: 40 };
 const Change = { revision: 8, versions: 18, previous: 26 };
-const Answer = { revision: 8, succeeded: 16, results: 26, changes: 34, buckets: 50 };
+const Answer = { revision: 8, succeeded: 16, results: 26, changes: 34, buckets: 50, newest: 56 };
 const Request = { read: 10, changes: 26 };
 const Range = { start: 10, end: 18 };
-const Read = { range: 10, revision: 16, limit: 24, reverse: 32, keysOnly: 40, countOnly: 48 };
+const Read = {
+  range: 10,
+  revision: 16,
+  limit: 24,
+  reverse: 32,
+  keysOnly: 40,
+  countOnly: 48,
+  withTotal: 56,
+};
 const Watch = { range: 10, after: 16, waitMs: 24, previous: 32 };
 
 /** Upper limit for all fields of a message except bytes and nested messages. */
@@ -78,13 +87,17 @@ export function writeAnswer(
   out.number(Answer.revision, revision);
   out.boolean(Answer.succeeded, succeeded);
   for (const step of results) {
+    const { count, hasMore = false, restAt = 0, succeeded: isMet = false } = step;
     const inner = guessOfStep(step);
     out.reserve(OVERHEAD_BYTES);
     const result = out.begin(Answer.results, inner);
     if (step instanceof RunsResult) writeRuns(out, step);
     else writeVersions(out, Result.versions, step.versions);
     out.reserve(OVERHEAD_BYTES);
-    out.number(Result.count, step.count);
+    out.number(Result.count, count);
+    out.boolean(Result.more, hasMore);
+    out.number(Result.restAt, restAt);
+    out.boolean(Result.succeeded, isMet);
     out.end(result, inner);
   }
   for (const { revision: changed, versions, previous } of changes) {
@@ -98,6 +111,7 @@ export function writeAnswer(
   }
   out.reserve(OVERHEAD_BYTES + BUCKET_BYTES * buckets.length);
   out.packed(Answer.buckets, buckets);
+  out.number(Answer.newest, answer.newest ?? 0);
   out.end(start, guess);
 }
 
@@ -186,12 +200,14 @@ export function readAnswer(input: ProtobufReader): OrderedAnswer | null {
   const { end } = input;
   let revision = 0;
   let succeeded = false;
+  let newest = 0;
   const results: OrderedAnswer['results'][number][] = [];
   const changes: OrderedAnswer['changes'][number][] = [];
   while (input.at < end) {
     const tag = input.varint();
     if (tag === Answer.revision) revision = input.varint();
     else if (tag === Answer.succeeded) succeeded = input.varint() !== 0;
+    else if (tag === Answer.newest) newest = input.varint();
     else if (tag === Answer.results) {
       input.end = input.lengthEnd();
       input.share();
@@ -226,7 +242,8 @@ export function readAnswer(input: ProtobufReader): OrderedAnswer | null {
       input.end = end;
     } else return null;
   }
-  return { revision, succeeded, results, changes, leases: [], buckets: [] };
+  const answer = { revision, succeeded, results, changes, leases: [], buckets: [] };
+  return newest > 0 ? { ...answer, newest } : answer;
 }
 
 /**
@@ -280,9 +297,15 @@ function readVersion(input: ProtobufReader): KeyVersion | null {
   return { key, value: isDeleted ? null : value, created, modified, writes, lease };
 }
 
+/** True for a request that `writeOrdered` can write. */
+export function isHotRequest(request: OrderedRequest): boolean {
+  return request.type === 'changes' || (request.type === 'read' && isUnsorted(request.options));
+}
+
 /** Writes a read or a watch. Returns false if the generated code must write the request. */
 export function writeOrdered(out: ProtobufWriter, field: number, request: OrderedRequest): boolean {
-  if (request.type !== 'read' && request.type !== 'changes') return false;
+  if ((request.type !== 'read' && request.type !== 'changes') || !isHotRequest(request))
+    return false;
   const { range } = request;
   const guess = range.start.length + range.end.length + 24;
   out.reserve(guess + OVERHEAD_BYTES);
@@ -299,6 +322,7 @@ export function writeOrdered(out: ProtobufWriter, field: number, request: Ordere
     out.boolean(Read.reverse, isReverse);
     out.boolean(Read.keysOnly, keysOnly);
     out.boolean(Read.countOnly, countOnly);
+    out.boolean(Read.withTotal, request.options.withTotal === true);
   } else {
     out.number(Watch.after, request.after);
     out.number(Watch.waitMs, request.waitMs);
@@ -318,7 +342,7 @@ export function readOrdered(input: ProtobufReader): OrderedRequest | null {
   if (innerEnd !== end) return null;
   let range: KeyRange | null = null;
   // The fields of both requests have the same numbers; those of a watch are fewer.
-  const numbers = [0, 0, 0, 0, 0];
+  const numbers = [0, 0, 0, 0, 0, 0];
   while (input.at < end) {
     const field = input.varint();
     if (field === Read.range) {
@@ -326,14 +350,14 @@ export function readOrdered(input: ProtobufReader): OrderedRequest | null {
       range = readRange(input);
       input.end = end;
       if (range === null) return null;
-    } else if (field >= 16 && field <= 48 && field % 8 === 0) {
+    } else if (field >= 16 && field <= Read.withTotal && field % 8 === 0) {
       numbers[field / 8 - 2] = input.varint();
     } else return null;
   }
   if (range === null) return null;
-  const [first = 0, second = 0, third = 0, keysOnly = 0, countOnly = 0] = numbers;
+  const [first = 0, second = 0, third = 0, keysOnly = 0, countOnly = 0, withTotal = 0] = numbers;
   if (tag === Request.changes) {
-    if (second > MOST.waitMs || keysOnly > 0 || countOnly > 0) return null;
+    if (second > MOST.waitMs || keysOnly + countOnly + withTotal > 0) return null;
     return { type: 'changes', range, after: first, waitMs: second, previous: third > 0 };
   }
   if (second > MOST.limit) return null;
@@ -346,6 +370,7 @@ export function readOrdered(input: ProtobufReader): OrderedRequest | null {
       isReverse: third > 0,
       keysOnly: keysOnly > 0,
       countOnly: countOnly > 0,
+      ...(withTotal > 0 && { withTotal: true }),
     },
   };
 }

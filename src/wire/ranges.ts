@@ -122,6 +122,8 @@ const HALVES = many(2 * MOST_BUCKETS, whole(0, causalHalf(MOST_BUCKETS)));
 const EACH_BUCKET = many(MOST_BUCKETS);
 const RECORDS = many(65_536);
 const WRITES = many(LIMITS.setrWrites, null, Code.TooLarge);
+const STEPS = many(LIMITS.setrWrites, null, Code.TooManySteps);
+const BRANCHES = { conditions: STEPS, success: STEPS, failure: STEPS } as const;
 /** A lock comes before the writes that depend on it. */
 const WRITES_UNDER_LOCK = many(LIMITS.setrWrites + 1, null, Code.TooLarge);
 /** At most six rows for each key that a transaction of an ordered namespace changes. */
@@ -274,9 +276,20 @@ const OPERATIONS = {
   OrderedExpire: { key: KEY },
   OrderedAdd: { key: KEY, amount: SIGNED },
   HeldLock: { key: KEY, created: NUMBER },
-  OrderedStep: {},
-  OrderedRead: { revision: NUMBER, limit: whole(0, LIMITS.scanRecords) },
-  OrderedTransaction: { conditions: WRITES, success: WRITES, failure: WRITES },
+  OrderedDelete: {},
+  OrderedStep: { nested: whole(0, LIMITS.nestedTransactions - 1) },
+  RevisionFilter: {
+    minCreated: NUMBER,
+    maxCreated: NUMBER,
+    minModified: NUMBER,
+    maxModified: NUMBER,
+  },
+  OrderedRead: { revision: NUMBER, limit: SMALL, sortBy: NAMED_OR_NONE, after: KEY },
+  NestedTransaction: BRANCHES,
+  OrderedTransaction: {
+    ...BRANCHES,
+    nested: many(LIMITS.nestedTransactions, null, Code.TooManySteps),
+  },
   OrderedWatch: { after: NUMBER, waitMs: WAIT },
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
   LeaseGrant: { ttlMs: LEASE_TTL },

@@ -324,6 +324,10 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     if (new Set(writes.map(({ key }) => key)).size < writes.length) {
       throw KvsError.ofCode(Code.Invalid, 'a key appears twice in the setr');
     }
+    if (writes.length > LIMITS.setrWrites) {
+      const why = `the setr has ${writes.length} keys; the limit is ${LIMITS.setrWrites}`;
+      throw KvsError.ofCode(Code.TooLarge, why);
+    }
     const parts = { conditions: writes.flatMap(conditionsOf), success: writes.map(stepOf) };
     const result = await this.transact(parts, options);
     if (result.ordered.succeeded) return result;

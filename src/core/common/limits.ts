@@ -16,6 +16,14 @@ export const LIMITS = {
   clearedKeys: 512,
   /** Keys that a transaction of an ordered namespace may change, and that a lease may hold. */
   orderedKeys: 10_000,
+  /** Keys in one page of a range of an ordered namespace. */
+  rangeKeys: 10_000,
+  /** Keys that the ranges of a transaction that writes may have, because other writes wait. */
+  judgedKeys: 250_000,
+  /** Conditions and steps of a transaction of an ordered namespace, with the nested ones. */
+  transactionParts: 1024,
+  /** Transactions that are nested in one, at any depth. */
+  nestedTransactions: 256,
   /** Leases that one request renews. */
   renewedLeases: 1024,
   /** All rows that a transaction writes, in one message between servers. */

@@ -1,4 +1,4 @@
-import type { Lineage, OrderedAnswer, OrderedRequest } from './ordered.js';
+import { type Lineage, type OrderedAnswer, type OrderedRequest, stepsIn } from './ordered.js';
 import type { Context } from './session-context.js';
 import { LIMITS } from './limits.js';
 import type { Ballot, BucketId, ClientId, Epoch, Key, LogId, Ordinal, Version } from './ids.js';
@@ -251,8 +251,10 @@ export function isRead(kind: OperationKind): boolean {
 /** True when the operation logs a stored value again, with another time to live. */
 export function keepsValue({ kind, writes, ordered }: Operation): boolean {
   if (writes !== null) return writes.at(-1)?.condition === ConditionKind.KeepsValue;
-  if (ordered?.type === 'transact') return ordered.success[0]?.type === 'expire';
-  return kind === OperationKind.Expire;
+  if (ordered?.type !== 'transact') return kind === OperationKind.Expire;
+  return stepsIn(ordered).some(
+    (step) => step.type === 'expire' || (step.type === 'put' && step.keepsValue === true),
+  );
 }
 
 export function isScan(kind: OperationKind): boolean {

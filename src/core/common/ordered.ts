@@ -82,9 +82,20 @@ export interface HeldLock {
   readonly created: Revision;
 }
 
+/** Runs `success` if all conditions hold in the state before the transaction, else `failure`. */
+export interface Branches {
+  readonly conditions: readonly Comparison[];
+  readonly success: readonly Step[];
+  readonly failure: readonly Step[];
+}
+
 /** One part of a transaction. */
-export type Step =
-  | { readonly type: 'read'; readonly range: KeyRange }
+export type Step = KeyStep | ({ readonly type: 'transact' } & Branches);
+
+/** A step that reads or writes keys. The result of a write has the versions that it replaced. */
+export type KeyStep =
+  /** Sees the earlier steps, unless the options name a revision. Default: `PLAIN_READ`. */
+  | { readonly type: 'read'; readonly range: KeyRange; readonly options?: ReadOptions }
   | {
       readonly type: 'put';
       readonly key: Key;
@@ -92,6 +103,11 @@ export type Step =
       readonly lease: LeaseId;
       /** If set, the step grants the lease with this time to live. */
       readonly ttlMs?: number;
+      /** The key must exist, and keeps its value or its lease. */
+      readonly keepsValue?: boolean;
+      readonly keepsLease?: boolean;
+      /** The result has no versions. */
+      readonly countOnly?: boolean;
     }
   /**
    * Gives an existing key the lease that it grants, or none. The result has no value. It is the
@@ -111,29 +127,60 @@ export type Step =
       /** Granted for the key if the step creates it. An existing key keeps its lease. */
       readonly ifNew?: LeaseGrant;
     }
-  | { readonly type: 'delete'; readonly range: KeyRange };
+  /** With `countOnly`, the result has no versions, and no large value is read. */
+  | { readonly type: 'delete'; readonly range: KeyRange; readonly countOnly?: boolean };
+
+/** Inclusive bounds of the revisions of the keys that a read returns; 0: none. */
+export interface RevisionFilter {
+  readonly minCreated: Revision;
+  readonly maxCreated: Revision;
+  readonly minModified: Revision;
+  readonly maxModified: Revision;
+}
 
 export interface ReadOptions {
   /** The state that this transaction left; 0: the newest one. */
   readonly revision: Revision;
+  /** 0: none. One page has at most `LIMITS.rangeKeys` keys and 3 MiB in any case. */
   readonly limit: number;
   readonly isReverse: boolean;
   readonly keysOnly: boolean;
+  /** The result has no versions, and its count is that of `withTotal`. */
   readonly countOnly: boolean;
+  /** The count is that of all keys in the range, whatever the other options leave out. */
+  readonly withTotal?: boolean;
+  /** Default: by key. Keys with equal fields are in ascending order, also with `isReverse`. */
+  readonly sortBy?: Field;
+  readonly filter?: RevisionFilter;
+  /** Continues after this key: the last one of the previous page, at the same revision. */
+  readonly after?: Key;
+}
+
+/** Reads the newest versions of all keys of a range, in key order. */
+export const PLAIN_READ: ReadOptions = {
+  revision: 0,
+  limit: 0,
+  isReverse: false,
+  keysOnly: false,
+  countOnly: false,
+};
+
+/** True if a read takes the keys as they come from one end of its range. */
+export function isUnsorted({ sortBy, filter, after }: ReadOptions): boolean {
+  return sortBy === undefined && filter === undefined && after === undefined;
 }
 
 export type OrderedRequest =
   /** Reads a range of keys in order. */
   | { readonly type: 'read'; readonly range: KeyRange; readonly options: ReadOptions }
-  /** Carries out `success` if all conditions hold, else `failure`, in one step. */
-  | {
+  /** Carries out one of two branches atomically. */
+  | (Branches & {
       readonly type: 'transact';
-      readonly conditions: readonly Comparison[];
-      readonly success: readonly Step[];
-      readonly failure: readonly Step[];
       /** If this lock is lost, the transaction is refused and neither branch runs. */
       readonly under?: HeldLock;
-    }
+      /** Results that exceed the answer end early: see `restAt`. Otherwise they are refused. */
+      readonly isPaged?: boolean;
+    })
   /**
    * Returns the transactions after a revision that changed keys of the range; waits for one. If
    * `after` is in the future, the revision of an empty answer may be lower.
@@ -212,10 +259,16 @@ export interface Follow {
 
 /** The keys that a step read or deleted. */
 export interface StepResult {
-  /** In key order, without deleted keys. */
+  /** In the order of the read, without deleted keys. */
   readonly versions: readonly KeyVersion[];
-  /** Number of keys, also if `versions` is limited. */
+  /** Number of `versions`, of the keys that a write replaced, or see `withTotal`. */
   readonly count: number;
+  /** In a transaction: further keys follow. The answer to a read has `Result.more` instead. */
+  readonly hasMore?: boolean;
+  /** Set if the result ends before its limit: a read at this revision has the rest. */
+  readonly restAt?: Revision;
+  /** True if the conditions of a nested transaction held. The results of its steps follow. */
+  readonly succeeded?: boolean;
 }
 
 /** A transaction, as a watcher sees it. */
@@ -254,6 +307,8 @@ export interface OrderedAnswer {
   readonly leases: readonly LeaseStatus[];
   /** The buckets of hashed keys that the answer to a `follow` covers. */
   readonly buckets: readonly BucketId[];
+  /** For a read at a former revision: the newest one. */
+  readonly newest?: Revision;
 }
 
 const NONE: readonly never[] = [];
@@ -275,8 +330,48 @@ export function only(key: Key): KeyRange {
 }
 
 /** Returns the keys that a step reads or writes. */
-export function rangeOfStep(step: Step): KeyRange {
+export function rangeOfStep(step: KeyStep): KeyRange {
   return 'key' in step ? only(step.key) : step.range;
+}
+
+/** Returns the transaction and all that are nested in it. */
+export function nestedIn(transaction: Branches): Branches[] {
+  const all = [transaction];
+  for (const { success, failure } of all) {
+    for (const step of success) if (step.type === 'transact') all.push(step);
+    for (const step of failure) if (step.type === 'transact') all.push(step);
+  }
+  return all;
+}
+
+/** Returns the conditions of a transaction, with the nested ones. */
+export function conditionsIn(transaction: Branches): Comparison[] {
+  return nestedIn(transaction).flatMap(({ conditions }) => conditions);
+}
+
+/** Returns the steps of all branches of a transaction, with the nested ones. */
+export function stepsIn(transaction: Branches): KeyStep[] {
+  const steps: KeyStep[] = [];
+  for (const { success, failure } of nestedIn(transaction)) {
+    for (const step of success) if (step.type !== 'transact') steps.push(step);
+    for (const step of failure) if (step.type !== 'transact') steps.push(step);
+  }
+  return steps;
+}
+
+/** Returns the step of each result of the answer to a transaction. */
+export function stepsThatRan(
+  { success, failure }: Branches,
+  { succeeded, results }: Pick<OrderedAnswer, 'succeeded' | 'results'>,
+): Step[] {
+  const steps: Step[] = [];
+  const left = (succeeded ? success : failure).toReversed();
+  for (let step = left.pop(); step !== undefined; step = left.pop()) {
+    const isMet = results[steps.length]?.succeeded === true;
+    steps.push(step);
+    if (step.type === 'transact') left.push(...(isMet ? step.success : step.failure).toReversed());
+  }
+  return steps;
 }
 
 /** Returns the key if the range has only this one, else null. */
@@ -290,7 +385,7 @@ export function onlyKeyOf({ start, end }: KeyRange): Key | null {
 export function putsOf(request: OrderedRequest): Pick<KeyVersion, 'key' | 'value'>[] {
   if (request.type === 'restore') return versionsOf(request);
   if (request.type !== 'transact') return [];
-  return writesIn([...request.success, ...request.failure]);
+  return writesIn(stepsIn(request));
 }
 
 /**

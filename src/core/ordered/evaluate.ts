@@ -1,180 +1,250 @@
+import { Code } from '../common/codes.js';
 import { sumOf, toDecimal } from '../common/decimal.js';
 import type { Key } from '../common/ids.js';
-import type { Int64 } from '../common/int64.js';
 import { LIMITS } from '../common/limits.js';
 import {
+  type Branches,
   type Comparison,
   Field,
   isInRange,
   type KeyRange,
+  type KeyStep,
   type KeyVersion,
   type LeaseGrant,
   type LeaseId,
-  only,
   type OrderedRequest,
+  PLAIN_READ,
   rangeOfStep,
   Relation,
   type Revision,
   type Step,
   type StepResult,
 } from '../common/ordered.js';
-import { sizeOfResults } from './page.js';
-
-const NO_BYTES = new Uint8Array(0);
+import { compared, numberOf, Page, Room, signOf } from './page.js';
+import { type Base, Keys, NO_CURSOR, type Reading, select } from './select.js';
 
 export type TransactRequest = Extract<OrderedRequest, { type: 'transact' }>;
+type StepOf<T extends Step['type']> = Extract<Step, { type: T }>;
 
-/** The keys of a range in key order, without deleted ones, before the transaction. */
-export type Present = (range: KeyRange) => readonly KeyVersion[];
+const NO_VERSIONS: readonly KeyVersion[] = [];
+const WITHOUT_VALUES = { limit: 0, keysOnly: true } as const;
+const READS_TOO_MUCH = 'the transaction reads more than 3 MiB';
+const CANNOT_CONTINUE =
+  `${READS_TOO_MUCH} or ${LIMITS.rangeKeys} keys of a range as no revision has it; ` +
+  'read the range before the steps that change it, or after all of them';
+export const CHANGES_TOO_MUCH =
+  `the transaction changes more than ${LIMITS.orderedKeys} keys, or fewer large ones; ` +
+  'nothing was changed; delete a large range in parts';
 
-/** What a transaction does, given the state before it. */
-export interface Evaluation {
-  readonly succeeded: boolean;
-  readonly results: readonly StepResult[];
+/** What a transaction does, given the state before it. Each step sees the changes before it. */
+export class Evaluation {
+  succeeded = false;
+  /** The steps that ran, and one result for each. A nested transaction precedes its steps. */
+  readonly steps: Step[] = [];
+  readonly results: StepResult[] = [];
   /** New versions, one for each changed key. */
-  readonly changed: ReadonlyMap<Key, KeyVersion>;
+  readonly changed = new Map<Key, KeyVersion>();
+  /** See `Changes`. */
+  readonly grown = new Map<Key, number>();
   /** The leases that the steps grant for their keys. */
-  readonly grants: readonly LeaseGrant[];
-}
+  readonly grants: LeaseGrant[] = [];
+  /** If set, the transaction must have no effect, and the other fields are incomplete. */
+  refusal: { readonly code: Code; readonly detail: string } | null = null;
+  private readonly before: Keys;
+  private readonly now: Keys;
+  private readonly room: Room;
+  /** Indexes of the steps that have changed keys. */
+  private readonly writers: number[] = [];
 
-/** A range that a transaction may read. */
-export interface NeededRange extends KeyRange {
-  /** Only the numbers of its keys are compared. */
-  readonly isBare?: boolean;
-  /** Only this number of its first keys is needed. */
-  readonly limit?: number;
-}
+  constructor(
+    private readonly transaction: TransactRequest,
+    readonly base: Base,
+  ) {
+    this.before = new Keys(base);
+    this.now = new Keys(base, 0, this);
+    this.room = new Room(transaction.isPaged === true ? LIMITS.rangeKeys : Infinity);
+  }
 
-/** Identifies a range. */
-export function nameOf({ start, end }: KeyRange): string {
-  return `${start.length} ${start}${end}`;
-}
-
-function isValue({ field }: Comparison): boolean {
-  return field === Field.Value;
-}
-
-/** Returns the ranges that the transaction may read, in any case. Those that are bare come last. */
-export function rangesOf({ conditions, success, failure }: TransactRequest): NeededRange[] {
-  const steps = [...success, ...failure].map((step): NeededRange => {
-    if (step.type !== 'clear') return rangeOfStep(step);
-    return { ...step.range, isBare: true, limit: LIMITS.clearedKeys };
-  });
-  const bare = conditions.filter((one) => !isValue(one));
-  return [
-    ...steps,
-    ...conditions.filter(isValue).map(({ range }) => range),
-    ...bare.map(({ range }) => ({ ...range, isBare: true })),
-  ];
-}
-
-/** True if a branch of the transaction changes keys. */
-export function mayWrite({ success, failure }: TransactRequest): boolean {
-  return [...success, ...failure].some(({ type }) => type !== 'read');
-}
-
-/**
- * Returns what the transaction does as `revision`. Each step sees the changes before it. Ends early
- * if the results or the changes are too large. `judged`: like `present`, for conditions.
- */
-export function evaluate(
-  { conditions, success, failure }: TransactRequest,
-  present: Present,
-  revision: Revision,
-  judged = present,
-): Evaluation {
-  const succeeded = conditions.every((condition) => holds(condition, judged(condition.range)));
-  const changed = new Map<Key, KeyVersion>();
-  const grants: LeaseGrant[] = [];
-  /** Deleted keys that a step before had written. */
-  const ownDeleted = new Set<Key>();
-  const now = (range: KeyRange): KeyVersion[] => {
-    const others = present(range).filter(({ key }) => !changed.has(key));
-    const own = Array.from(changed.values()).filter(({ key }) => isInRange(key, range));
-    if (own.length === 0) return others;
-    const all = [...others, ...own.filter(({ value }) => value !== null)];
-    return all.toSorted((left, right) => (left.key < right.key ? -1 : 1));
-  };
-  const carryOut = (step: Step): StepResult => {
-    const versions = now(rangeOfStep(step));
-    if (step.type === 'add') {
-      const { key, amount, ifNew } = step;
-      const [before] = versions;
-      const sum = sumOf(before?.value ?? null, amount);
-      const { lease = 0 } = before ?? ifNew ?? {};
-      if (before === undefined && ifNew !== undefined) grants.push(ifNew);
-      if (typeof sum === 'number') {
-        changed.set(key, nextVersion(before, key, toDecimal(sum), lease, revision));
+  /** Reads only what the conditions and the steps that run need. */
+  *run(): Reading<Evaluation> {
+    /** The next step is the last. */
+    const left: Step[] = [];
+    this.succeeded = yield* this.choose(this.transaction, left);
+    let hasShort = false;
+    for (let step = left.pop(); step !== undefined; step = left.pop()) {
+      const result = yield* this.carryOut(step, left);
+      if (result === null) return this;
+      this.steps.push(step);
+      this.results.push(result);
+      hasShort ||= isShort(step, result);
+      if (hasShort && this.transaction.isPaged !== true) {
+        this.refuse(Code.TooLarge, READS_TOO_MUCH);
+        return this;
       }
     }
-    if (step.type === 'put') {
-      const { key, value, lease, ttlMs = 0 } = step;
-      if (lease !== 0 && ttlMs > 0) grants.push({ lease, ttlMs });
-      changed.set(key, nextVersion(versions[0], key, value, lease, revision));
+    if (hasShort) this.placeRests();
+    return this;
+  }
+
+  /** Adds the steps of the branch that runs. Returns true if the conditions hold. */
+  private *choose({ conditions, success, failure }: Branches, left: Step[]): Reading<boolean> {
+    let isMet = true;
+    for (const condition of conditions) {
+      let isEmpty = true;
+      const visit = (version: KeyVersion): boolean => {
+        isEmpty = false;
+        isMet = holds(
+          condition,
+          condition.field === Field.Value ? this.base.whole(version) : version,
+        );
+        return isMet;
+      };
+      yield* this.before.walk(condition.range, visit);
+      if (isEmpty) isMet = holds(condition, undefined);
+      if (!isMet) break;
     }
-    if (step.type === 'expire' && versions.length > 0) {
-      const { key, grant } = step;
-      const before = versions[0]!;
-      if (grant !== undefined) grants.push(grant);
-      changed.set(key, nextVersion(before, key, before.value!, grant?.lease ?? 0, revision));
-    }
-    if (step.type === 'delete' || step.type === 'clear') {
-      for (const { key, created } of versions) {
-        if (created === revision) ownDeleted.add(key);
-        changed.set(key, { key, value: null, created: 0, modified: revision, writes: 0, lease: 0 });
+    left.push(...(isMet ? success : failure).toReversed());
+    return isMet;
+  }
+
+  /** Returns null if the transaction is refused. */
+  private *carryOut(step: Step, left: Step[]): Reading<StepResult | null> {
+    switch (step.type) {
+      case 'transact': {
+        const succeeded = yield* this.choose(step, left);
+        return { versions: NO_VERSIONS, count: 0, ...(succeeded && { succeeded }) };
       }
+      case 'read': {
+        const { range, options = PLAIN_READ } = step;
+        const keys = options.revision > 0 ? new Keys(this.base, options.revision) : this.now;
+        const result = yield* select(keys, range, options, this.room);
+        return result ?? this.refuse(Code.Invalid, NO_CURSOR);
+      }
+      case 'delete':
+      case 'clear':
+        return yield* this.delete(step);
+      case 'put':
+        return this.put(step, yield* this.now.get(step.key));
+      case 'add':
+        return this.add(step, yield* this.now.get(step.key));
+      case 'expire':
+        return this.expire(step, yield* this.now.get(step.key));
+    }
+  }
+
+  private put(step: StepOf<'put'>, before: KeyVersion | undefined): StepResult | null {
+    const { key, ttlMs = 0, keepsValue = false, keepsLease = false } = step;
+    if (before === undefined && (keepsValue || keepsLease)) {
+      const why = 'a put keeps the value or the lease of a key that does not exist';
+      return this.refuse(Code.KeyNotFound, why);
+    }
+    const value = keepsValue ? this.base.whole(before!).value! : step.value;
+    const lease = keepsLease ? before!.lease : step.lease;
+    if (step.lease !== 0 && ttlMs > 0) this.grants.push({ lease, ttlMs });
+    this.write(before, key, value, lease);
+    return this.resultOf(step, before === undefined ? NO_VERSIONS : [before]);
+  }
+
+  private add(step: StepOf<'add'>, found: KeyVersion | undefined): StepResult {
+    const { key, amount, ifNew } = step;
+    const before = found && this.base.whole(found);
+    const sum = sumOf(before?.value ?? null, amount);
+    const { lease = 0 } = before ?? ifNew ?? {};
+    if (before === undefined && ifNew !== undefined) this.grants.push(ifNew);
+    if (typeof sum === 'number') this.write(before, key, toDecimal(sum), lease);
+    return this.resultOf(step, before === undefined ? NO_VERSIONS : [before]);
+  }
+
+  private expire(step: StepOf<'expire'>, before: KeyVersion | undefined): StepResult {
+    if (before === undefined) return this.resultOf(step, NO_VERSIONS);
+    const { key, grant } = step;
+    if (grant !== undefined) this.grants.push(grant);
+    this.write(before, key, this.base.whole(before).value!, grant?.lease ?? 0);
+    return this.resultOf(step, [before]);
+  }
+
+  private *delete(step: StepOf<'delete' | 'clear'>): Reading<StepResult | null> {
+    const { changed, grown } = this;
+    const most = step.type === 'clear' ? LIMITS.clearedKeys : LIMITS.orderedKeys + 1;
+    const versions: KeyVersion[] = [];
+    yield* this.now.walk(step.range, (version) => versions.push(version) < most);
+    const modified = this.base.revision + 1;
+    for (const { key } of versions) {
+      // A key that the transaction itself has created was never there.
+      if (grown.delete(key)) changed.delete(key);
+      else {
+        grown.set(key, -1);
+        changed.set(key, { key, value: null, created: 0, modified, writes: 0, lease: 0 });
+      }
+    }
+    if (Math.max(changed.size, versions.length) > LIMITS.orderedKeys) {
+      return this.refuse(Code.TooLarge, CHANGES_TOO_MUCH);
+    }
+    if (versions.length > 0) this.writers.push(this.steps.length);
+    return this.resultOf(step, versions);
+  }
+
+  private write(before: KeyVersion | undefined, key: Key, value: Uint8Array, lease: LeaseId): void {
+    const modified = this.base.revision + 1;
+    const { created = modified, writes = 0 } = before ?? {};
+    this.changed.set(key, { key, value, created, modified, writes: writes + 1, lease });
+    if (before === undefined && !this.grown.delete(key)) this.grown.set(key, 1);
+    this.writers.push(this.steps.length);
+  }
+
+  /** Returns the result of a write that has replaced these versions. */
+  private resultOf(step: KeyStep, versions: readonly KeyVersion[]): StepResult {
+    const { length: count } = versions;
+    if (count === 0 || ('countOnly' in step && step.countOnly)) {
+      return { versions: NO_VERSIONS, count };
     }
     const isBare = step.type === 'expire' || step.type === 'clear';
-    const shown = isBare ? versions.map((one) => ({ ...one, value: NO_BYTES })) : versions;
-    return { versions: shown, count: versions.length };
-  };
-  const results: StepResult[] = [];
-  let bytes = 0;
-  for (const step of succeeded ? success : failure) {
-    const result = carryOut(step);
-    results.push(result);
-    bytes += sizeOfResults([result]);
-    if (bytes > LIMITS.getrBytes || changed.size > 2 * LIMITS.orderedKeys) break;
+    const page = new Page(isBare ? WITHOUT_VALUES : PLAIN_READ, this.room, this.base.whole);
+    versions.every((version) => page.take(version));
+    return page.resultWith(count);
   }
-  // A key that the transaction itself created and deleted was never there.
-  for (const key of ownDeleted) {
-    const isDeleted = changed.get(key)?.value === null;
-    if (isDeleted && present(only(key)).length === 0) changed.delete(key);
+
+  /** Names, for each short result, a revision that has its range as the step saw it. */
+  private placeRests(): void {
+    const { steps, results, writers, base } = this;
+    const rangeAt = (at: number): KeyRange => rangeOfStep(steps[at] as KeyStep);
+    for (const [at, step] of steps.entries()) {
+      if (!isShort(step, results[at]!)) continue;
+      const range = rangeAt(at);
+      const others = writers.filter((writer) => meet(range, rangeAt(writer)));
+      let restAt: Revision = step.type === 'read' ? (step.options?.revision ?? 0) : 0;
+      if (restAt === 0 && others.every((writer) => writer >= at)) restAt = base.revision;
+      if (restAt === 0 && others.every((writer) => writer < at)) {
+        restAt = base.revision + Math.sign(this.changed.size);
+      }
+      if (restAt === 0) this.refuse(Code.TooLarge, CANNOT_CONTINUE);
+      results[at] = { ...results[at]!, restAt };
+    }
   }
-  return { succeeded, results, changed, grants };
+
+  private refuse(code: Code, detail: string): null {
+    this.refusal = { code, detail };
+    return null;
+  }
 }
 
-function nextVersion(
-  before: KeyVersion | undefined,
-  key: Key,
-  value: Uint8Array,
-  lease: LeaseId,
-  modified: Revision,
-): KeyVersion {
-  const { created = modified, writes = 0 } = before ?? {};
-  return { key, value, created, modified, writes: writes + 1, lease };
+/** True if the room of the answer, and not the limit of the step, has ended the result. */
+function isShort(step: Step, { hasMore = false, versions }: StepResult): boolean {
+  const limit = step.type === 'read' ? (step.options?.limit ?? 0) : 0;
+  return hasMore && (limit === 0 || versions.length < limit);
 }
 
-/** True if the condition holds for all keys of its range; an absent key has the number 0. */
-function holds(condition: Comparison, versions: readonly KeyVersion[]): boolean {
+function meet(one: KeyRange, other: KeyRange): boolean {
+  return isInRange(one.start, other) || isInRange(other.start, one);
+}
+
+/** True if the condition holds for a key. An absent key has the number 0, and no value. */
+function holds(condition: Comparison, version: KeyVersion | undefined): boolean {
   const { field, relation, number, value } = condition;
   if (field === Field.Value) {
-    const isThere = versions.length > 0;
-    return isThere && versions.every((one) => isSo(relation, compared(one.value!, value)));
+    return version !== undefined && isSo(relation, compared(version.value!, value));
   }
-  if (versions.length === 0) return isSo(relation, signOf(0, number));
-  return versions.every((one) => isSo(relation, signOf(numberOf(one, field), number)));
-}
-
-function signOf(left: Int64, right: Int64): number {
-  return Number(left > right) - Number(left < right);
-}
-
-function numberOf(version: KeyVersion, field: Field): Int64 {
-  const { created, modified, writes, lease } = version;
-  if (field === Field.Created) return created;
-  if (field === Field.Modified) return modified;
-  return field === Field.Writes ? writes : lease;
+  return isSo(relation, signOf(version === undefined ? 0 : numberOf(version, field), number));
 }
 
 /** `sign`: -1, 0 or 1 for less, equal and greater. */
@@ -189,12 +259,4 @@ function isSo(relation: Relation, sign: number): boolean {
     case Relation.Less:
       return sign < 0;
   }
-}
-
-function compared(left: Uint8Array, right: Uint8Array): number {
-  const length = Math.min(left.length, right.length);
-  for (let at = 0; at < length; at += 1) {
-    if (left[at] !== right[at]) return left[at]! < right[at]! ? -1 : 1;
-  }
-  return Math.sign(left.length - right.length);
 }

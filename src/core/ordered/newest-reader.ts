@@ -1,6 +1,12 @@
 import type { CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
-import type { Change, KeyRange, KeyVersion, Space } from '../common/ordered.js';
+import {
+  type Change,
+  FIRST_REVISION,
+  type KeyRange,
+  type KeyVersion,
+  type Space,
+} from '../common/ordered.js';
 import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
 import type { RangeReader } from './range-reader.js';
 import { APART, beforeNewest, keyOfNewest, unpackVersion } from './rows.js';
@@ -36,15 +42,20 @@ export class NewestReader {
     return keys === undefined ? range.start : keys.read(range, visit);
   }
 
+  /** False for a new namespace, because a restore adds keys without transactions. */
+  mayLoad(space: Space): boolean {
+    return this.rows.stateOf(space, true).revision > FIRST_REVISION;
+  }
+
   /** See `NewestKeys.runs`. */
   runs({ prefix }: Space, range: KeyRange, limit: number): Runs<KeyVersion> | null {
     return this.known.get(prefix)?.runs(range, limit) ?? null;
   }
 
   /**
-   * Takes the keys from `start` on into memory, up to `AT_ONCE`. `onLoaded` gets false if that is
-   * not possible, because values are large or records are damaged. Calls with the same `start`
-   * share one read of the store.
+   * Takes the keys from `start` on into memory, up to `AT_ONCE` or the first large value. `onLoaded`
+   * gets false if there are none before that value, or if records are damaged. Calls with the same
+   * `start` share one read of the store.
    */
   load(space: Space, start: Key, onLoaded: (isLoaded: boolean) => void): void {
     const id = space.prefix + start;
@@ -62,17 +73,18 @@ export class NewestReader {
       // False after the end of the role.
       const isCurrent = this.loads.get(id) === load && this.loads.delete(id);
       const versions = new Map<Key, KeyVersion>();
+      const last = found?.at(-1);
+      let end = hasMore && last !== undefined ? `${keyOfNewest(last.name)}\0` : '';
       for (const { name, bytes } of found ?? []) {
         const key = keyOfNewest(name);
         const version = unpackVersion(key, bytes);
+        if (key < start || version.value === null) continue;
         if (version.value === APART) {
-          done(false);
-          return;
+          end = key;
+          break;
         }
-        if (key >= start && version.value !== null) versions.set(key, version);
+        versions.set(key, version);
       }
-      const last = found?.at(-1);
-      const end = hasMore && last !== undefined ? `${keyOfNewest(last.name)}\0` : '';
       if (found === null || !isCurrent || (end !== '' && end <= start)) {
         done(false);
         return;

@@ -30,12 +30,14 @@ import { isOrdered, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import { ChangeFeed } from './change-feed.js';
 import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
+import { KeyCounts } from './key-counts.js';
 import { KeyOperations } from './key-operations.js';
 import { Leases } from './leases.js';
 import type { KeptSpace, OrderedLog } from './ordered-log.js';
 import { NewestReader } from './newest-reader.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
+import { Readings } from './readings.js';
 import { Reservations } from './reservations.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
@@ -68,6 +70,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly transactions: OrderedTransactions;
   private readonly keys: KeyOperations;
   private readonly newest: NewestReader;
+  private readonly counts: KeyCounts;
   private readonly reads: RangeReads;
   private readonly logged = new WindowMap<Logged>();
   private readonly feed: ChangeFeed;
@@ -96,11 +99,17 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
-    this.transactions = new OrderedTransactions(this, log, host, this.reader, this.leases);
+    this.counts = new KeyCounts(this.rows, this.reader, host, (space) => {
+      return this.restores.isUnderWay(space);
+    });
+    const { newest, former, counts } = this;
+    const readings = new Readings(this, host, this.reader, { newest, former, counts });
     this.keys = new KeyOperations(this, log, host, this.former, this.leases);
-    this.reads = new RangeReads(this, log, host, this.reader, this.newest, this.former);
+    this.reads = new RangeReads(this, log, host, readings, { newest, former });
+    this.transactions = new OrderedTransactions(this, log, host, this.reads, this.leases);
     this.restores = new Restores(this, log, host, (space) => {
       this.leases.suspend(space);
+      this.counts.forget(space.prefix);
       // Routes the waiting watchers anew, which refuses those of this namespace.
       this.feed.end();
     });
@@ -174,10 +183,12 @@ export class OrderedSpaces implements SpaceWriter {
     const logged = this.logged.get(entry.sequence);
     if (logged === undefined) return;
     const { prefix, change } = logged;
-    this.rows.onCommitted(entry.transaction?.writes ?? [entry]);
+    const writes = entry.transaction?.writes ?? [entry];
+    this.rows.onCommitted(writes);
     if (change !== null) {
       assert(this.rows.isAt(prefix, change.revision), 'revisions are committed one by one');
       this.newest.onCommitted(prefix, change);
+      this.counts.onCommitted(prefix, change.revision, writes[0]!);
       this.feed.onCommitted(prefix, change);
     }
     this.host.guarded(() => this.leases.onCommitted(prefix));
@@ -237,6 +248,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.rows.clear();
     this.former.forget();
     this.newest.end();
+    this.counts.end();
     this.reservations.clear();
     this.logged.clear();
   }
@@ -288,6 +300,22 @@ export class OrderedSpaces implements SpaceWriter {
     const { revision } = this.rows.stateOf(space, false);
     const entry = this.logRows(operation, space, [], answerAt(revision));
     this.log.awaits(entry.sequence, request, operation, 'written');
+  }
+
+  uncommittedIn(space: Space, most: number): ReadonlyMap<Key, KeyVersion> | undefined {
+    const { rows, log } = this;
+    const versions = new Map<Key, KeyVersion>();
+    const last = rows.pendingIn(space);
+    let { revision } = rows.stateOf(space, true);
+    let left = most - Math.max(0, last - log.commitPoint);
+    for (let sequence = log.commitPoint + 1; sequence <= last && left >= 0; sequence += 1) {
+      const logged = this.logged.get(sequence);
+      if (logged?.prefix !== space.prefix || logged.change === null) continue;
+      revision += 1;
+      left -= logged.change.versions.length;
+      for (const version of logged.change.versions) versions.set(version.key, version);
+    }
+    return revision === rows.stateOf(space, false).revision && left >= 0 ? versions : undefined;
   }
 
   release(space: Space, holder: number): void {

@@ -1,13 +1,5 @@
-import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
-import { nameOf, type NeededRange, type Present } from './evaluate.js';
-import {
-  type KeyRange,
-  type KeyVersion,
-  onlyKeyOf,
-  type Revision,
-  type Space,
-} from '../common/ordered.js';
+import { type KeyRange, type KeyVersion, type Revision, type Space } from '../common/ordered.js';
 import { Shares } from '../common/shares.js';
 import { Turns } from '../common/turns.js';
 import type { Completion } from '../protocol/outbox.js';
@@ -27,27 +19,16 @@ import {
 import type { SpaceRows } from './space-rows.js';
 
 const PAGE_BYTES = 512 * 1024;
-const NO_BYTES = new Uint8Array(0);
 /** Rows of the first page of a range. Each further one has four times as many, up to the limit. */
 const FIRST_ROWS = 32;
 /** A former version of each of them may have to be read from the history. */
 const MOST_ROWS = 256;
-/**
- * Bounds the work of one transaction, which is judged in one step: the bytes of its ranges, each as
- * often as it is named, and `VERSION_BYTES` for each of their keys.
- */
-const JUDGED_BYTES = 64 * 1024 * 1024;
-const VERSION_BYTES = 256;
 
 /** A row without the prefix of its namespace. */
 export interface NamedRow {
   readonly name: string;
   readonly bytes: Uint8Array;
 }
-
-/** What `RangeReader.readAll` found. */
-export type ReadRanges =
-  { readonly type: 'read'; readonly present: Present } | { readonly type: 'tooLarge' | 'damaged' };
 
 /** The keys that a page begins after. In reverse: see `RangeReader.page`. */
 interface PageOfKeys {
@@ -140,11 +121,11 @@ export class RangeReader {
 
   /**
    * Visits the keys of the range in order, as transaction `revision` left them, until `visit`
-   * returns false. `done` gets false if records are damaged.
+   * returns false. Large values are left out as `APART`. `done` gets false if records are damaged.
    */
   read(
     space: Space,
-    { start, end, isBare = false }: NeededRange,
+    { start, end }: KeyRange,
     revision: Revision,
     visit: (version: KeyVersion) => boolean,
     done: (isWhole: boolean) => void,
@@ -153,7 +134,7 @@ export class RangeReader {
     const visitRow = ({ name, bytes }: NamedRow): boolean => {
       const key = keyOfNewest(name);
       const isInside = key >= start && (end === '' || key < end);
-      const version = isInside ? this.former.at(space, key, revision, bytes, isBare) : undefined;
+      const version = isInside ? this.former.at(space, key, revision, bytes, true) : undefined;
       return version === undefined || visit(version);
     };
     const isBeyond = ({ name }: NamedRow): boolean => {
@@ -236,75 +217,6 @@ export class RangeReader {
     };
     this.page(space, from, onPresent, limit, isReverse);
   }
-
-  /**
-   * Reads ranges as of a revision, if they have at most 3 MiB. If all are single keys, they are
-   * read at once, which throws DamagedBucket: a scan for each would let retries overload a server.
-   */
-  readAll(
-    space: Space,
-    ranges: readonly NeededRange[],
-    revision: Revision,
-    done: (read: ReadRanges) => void,
-  ): void {
-    const found = new Map<string, KeyVersion[]>();
-    const areKeys = ranges.every((range) => onlyKeyOf(range) !== null);
-    const uses = new Map<string, number>();
-    for (const name of ranges.map(nameOf)) uses.set(name, (uses.get(name) ?? 0) + 1);
-    let bytes = 0;
-    let judged = 0;
-    const isTooLarge = (): boolean =>
-      bytes > LIMITS.getrBytes || (judged > JUDGED_BYTES && !areKeys);
-    const next = (at: number): void => {
-      const range = ranges[at];
-      if (range === undefined) {
-        const present: Present = (one) => found.get(nameOf(one)) ?? within(found, one);
-        done({ type: 'read', present });
-        return;
-      }
-      if (found.has(nameOf(range))) {
-        next(at + 1);
-        return;
-      }
-      const versions: KeyVersion[] = [];
-      found.set(nameOf(range), versions);
-      const times = uses.get(nameOf(range))!;
-      const visit = (version: KeyVersion): boolean => {
-        const needed = range.isBare === true ? { ...version, value: NO_BYTES } : version;
-        versions.push(needed);
-        const own = needed.key.length + (needed.value?.length ?? 0);
-        bytes += own;
-        judged += times * (own + VERSION_BYTES);
-        return !isTooLarge() && versions.length !== range.limit;
-      };
-      const onRead = (isWhole: boolean): void => {
-        if (!isWhole) done({ type: 'damaged' });
-        else if (isTooLarge()) done({ type: 'tooLarge' });
-        else next(at + 1);
-      };
-      if (areKeys) {
-        const version = this.former.at(space, range.start, revision);
-        if (version !== undefined) visit(version);
-        onRead(true);
-      } else this.read(space, range, revision, visit, onRead);
-    };
-    next(0);
-  }
-}
-
-/** Returns the keys of a range that lies within one that was read. */
-function within(
-  found: ReadonlyMap<string, readonly KeyVersion[]>,
-  { start, end }: KeyRange,
-): readonly KeyVersion[] {
-  const all = new Map<Key, KeyVersion>();
-  for (const versions of found.values()) {
-    // Those without values come last.
-    for (const one of versions) if (!all.has(one.key)) all.set(one.key, one);
-  }
-  return Array.from(all.values())
-    .filter(({ key }) => key >= start && (end === '' || key < end))
-    .toSorted((left, right) => (left.key < right.key ? -1 : 1));
 }
 
 function isBefore(one: string, other: string): boolean {

@@ -1,29 +1,34 @@
 import {
   type Space,
   answerAt,
-  FIRST_REVISION,
   isInFuture,
-  type KeyVersion,
+  isUnsorted,
   onlyKeyOf,
   type OrderedRequest,
   type Revision,
+  type StepResult,
 } from '../common/ordered.js';
 import { Code } from '../common/codes.js';
 import { RunsResult } from '../common/kept-run.js';
+import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
 import { LATE_SCAN } from '../records/scan-pages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { FormerVersions } from './former-versions.js';
 import type { NewestReader } from './newest-reader.js';
 import type { OrderedLog } from './ordered-log.js';
-import { Page } from './page.js';
-import type { RangeReader } from './range-reader.js';
+import { mostOf, Page, Room } from './page.js';
+import type { Outcome, Readings } from './readings.js';
+import { type Base, Keys, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 
 type Read = Extract<OrderedRequest, { type: 'read' }>;
 
 /** Times that a read takes keys into memory. After that it is carried out without that. */
 const MOST_LOADS = 8;
+const PASSES_TOO_MUCH =
+  `the ranges of a transaction that writes have more than ${LIMITS.judgedKeys} keys in all; ` +
+  'nothing was changed; read them with a limit, or in a request of their own';
 
 /** Reads of ranges, as the newest committed transaction or a former one left them (O1). */
 export class RangeReads {
@@ -31,80 +36,128 @@ export class RangeReads {
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
-    private readonly reader: RangeReader,
-    private readonly newest: NewestReader,
-    private readonly former: FormerVersions,
+    readonly readings: Readings,
+    private readonly sources: { readonly newest: NewestReader; readonly former: FormerVersions },
   ) {}
 
   /** `loads`: times that this read has taken keys into memory. */
   read(request: number, operation: Operation, space: Space, asked: Read, loads = 0): void {
     const { range, options } = asked;
+    const { newest, former } = this.sources;
     const state = this.spaces.rows.stateOf(space, true);
     const revision = options.revision === 0 ? state.revision : options.revision;
     if (!this.isReadable(request, operation, space, revision)) return;
     const key = onlyKeyOf(range);
-    // A new namespace is not taken into memory, because a restore adds keys without transactions.
-    const isNewest = revision === state.revision && revision > FIRST_REVISION;
+    const isPlain = isUnsorted(options) && !options.countOnly;
+    const isInMemory = revision === state.revision && loads < MOST_LOADS && newest.mayLoad(space);
+    if (!isPlain || (key === null && (!isInMemory || options.isReverse))) {
+      this.search(request, operation, space, asked, revision);
+      return;
+    }
+    const runs =
+      key !== null || options.keysOnly ? null : newest.runs(space, range, mostOf(options.limit));
     const page = new Page(options);
     if (key !== null) {
-      const version = this.former.at(space, key, revision);
+      const version = former.at(space, key, revision, undefined, options.keysOnly);
       if (version !== undefined) page.take(version);
-    } else if (isNewest && !options.countOnly && !options.isReverse && loads < MOST_LOADS) {
-      const runs = options.keysOnly ? null : this.newest.runs(space, range, options.limit);
-      if (runs !== null) {
-        const results = [new RunsResult(runs.parts)];
-        this.spaces.answer(request, space, answerAt(revision, { results }), runs.hasMore);
-        return;
-      }
-      const missing = this.newest.read(space, range, (one) => page.take(one));
+    } else if (runs === null) {
+      const missing = newest.read(space, range, (one) => page.take(one));
       if (missing !== null) {
-        this.newest.load(space, missing, (isLoaded) => {
+        newest.load(space, missing, (isLoaded) => {
           this.read(request, operation, space, asked, isLoaded ? loads + 1 : MOST_LOADS);
         });
         return;
       }
-    } else {
-      this.search(request, operation, space, asked, revision);
+    }
+    const { versions } = page;
+    const result =
+      runs === null ? { versions, count: versions.length } : new RunsResult(runs.parts);
+    const { hasMore } = runs ?? page;
+    if (!hasMore || options.withTotal !== true) {
+      this.answer(request, space, { asked, revision, result, hasMore });
       return;
     }
-    this.spaces.answer(
+    this.inPages(
       request,
-      space,
-      answerAt(revision, { results: [page.result] }),
-      page.hasMore,
+      operation,
+      { space, revision },
+      (base) => new Keys(base).count(range),
+      (count) => {
+        this.answer(request, space, {
+          asked,
+          revision,
+          result: { versions: result.versions, count },
+          hasMore,
+        });
+      },
     );
   }
 
-  /** Reads the versions of a range from the store. */
+  /** Reads a range that is sorted, filtered or counted, or that is not in memory. */
   private search(
     request: number,
     operation: Operation,
     space: Space,
-    { range, options }: Read,
+    asked: Read,
     revision: Revision,
   ): void {
-    const page = new Page(options);
-    const endMs = this.host.now + operation.timeoutMs;
-    const visit = (version: KeyVersion): boolean => this.host.now < endMs && page.take(version);
-    const onRead = (isWhole: boolean): void => {
-      if (this.host.now >= endMs) {
-        this.host.refuse(request, this.log.id, Code.Unavailable, LATE_SCAN);
-        return;
-      }
-      if (!isWhole) {
-        this.host.onDamaged(request, operation, this.log.id);
-        return;
-      }
-      const { compacted } = this.spaces.rows.stateOf(space, true);
-      // Versions may have been removed while they were read.
-      if (compacted > revision || !this.log.mayAnswer(request)) this.host.route(request, operation);
+    const { range, options } = asked;
+    const begin = (base: Base) => select(new Keys(base), range, options, new Room());
+    const onRead = (found: StepResult | null): void => {
+      if (found === null) this.host.refuse(request, this.log.id, Code.Invalid, NO_CURSOR);
       else {
-        const answer = answerAt(revision, { results: [page.result] });
-        this.spaces.answer(request, space, answer, page.hasMore);
+        const { hasMore = false, ...result } = found;
+        this.answer(request, space, { asked, revision, result, hasMore });
       }
     };
-    const needed = { ...range, isBare: options.countOnly || options.keysOnly };
-    this.reader.read(space, needed, revision, visit, onRead, options.isReverse);
+    // Each lock and election reads its few keys in the order of their creation.
+    const isNewest = revision === this.spaces.rows.stateOf(space, true).revision;
+    const isSorted = options.sortBy !== undefined && !options.countOnly;
+    const found = isNewest && isSorted ? this.readings.atOnce(space, true, begin) : undefined;
+    if (found === undefined) this.inPages(request, operation, { space, revision }, begin, onRead);
+    else onRead(found);
+  }
+
+  private inPages<T>(
+    request: number,
+    operation: Operation,
+    at: { readonly space: Space; readonly revision: Revision },
+    begin: (base: Base) => Reading<T>,
+    onRead: (value: T) => void,
+  ): void {
+    const run = { ...at, untilMs: this.host.now + operation.timeoutMs, isBounded: false };
+    this.readings.inPages(run, begin, (outcome) => {
+      if (outcome.type !== 'read') this.onFailed(request, operation, at.space, outcome);
+      else if (this.log.mayAnswer(request)) onRead(outcome.value);
+      else this.host.route(request, operation);
+    });
+  }
+
+  private answer(
+    request: number,
+    space: Space,
+    page: { asked: Read; revision: Revision; result: StepResult; hasMore: boolean },
+  ): void {
+    const { asked, revision, result, hasMore } = page;
+    const answer = answerAt(revision, { results: [result] });
+    const newest =
+      asked.options.revision === 0 ? 0 : this.spaces.rows.stateOf(space, true).revision;
+    this.spaces.answer(request, space, newest > revision ? { ...answer, newest } : answer, hasMore);
+  }
+
+  /** Refuses a request whose reading has not ended, or routes it again. */
+  onFailed(request: number, operation: Operation, space: Space, outcome: Outcome<unknown>): void {
+    const { host, log } = this;
+    if (outcome.type === 'damaged') host.onDamaged(request, operation, log.id);
+    else if (outcome.type === 'late') host.refuse(request, log.id, Code.Unavailable, LATE_SCAN);
+    else if (outcome.type === 'tooLarge')
+      host.refuse(request, log.id, Code.TooLarge, PASSES_TOO_MUCH);
+    else if (
+      outcome.type !== 'unreadable' ||
+      this.isReadable(request, operation, space, outcome.revision)
+    ) {
+      host.route(request, operation);
+    }
   }
 
   /** Returns false if the request waits, or was refused because of its revision. */

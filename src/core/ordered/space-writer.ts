@@ -1,4 +1,5 @@
 import type { Space, KeyVersion, OrderedAnswer } from '../common/ordered.js';
+import type { Key } from '../common/ids.js';
 import type { Former } from './rows.js';
 import type { Operation } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
@@ -9,6 +10,8 @@ import type { SpaceRows } from './space-rows.js';
 export interface SpaceWriter {
   readonly rows: SpaceRows;
   readonly reservations: Reservations;
+  /** Returns the newest versions that are logged and not committed; undefined if more than `most`. */
+  uncommittedIn(space: Space, most: number): ReadonlyMap<Key, KeyVersion> | undefined;
   /** Ends a reservation, if the holder has one, and goes on with what waited for it. */
   release(space: Space, holder: number): void;
   /** Goes on with what waits for reservations of the namespace, unless there is another one. */

@@ -2,46 +2,26 @@ import {
   type Space,
   answerAt,
   type HeldLock,
-  type KeyRange,
   type LeaseId,
   type LeaseStatus,
   onlyKeyOf,
   type OrderedAnswer,
-  type Revision,
   type Step,
 } from '../common/ordered.js';
 import { newestRow } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
-import { LOCK_LOST, type Operation } from '../common/operation.js';
+import { LOCK_LOST, type Operation, OperationKind, Result } from '../common/operation.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import {
-  evaluate,
-  type Evaluation,
-  mayWrite,
-  type Present,
-  rangesOf,
-  type TransactRequest,
-} from './evaluate.js';
+import { CHANGES_TOO_MUCH, Evaluation, type TransactRequest } from './evaluate.js';
 import { attachObjection } from './lease-access.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
-import { sizeOfResults } from './page.js';
-import type { RangeReader, ReadRanges } from './range-reader.js';
+import type { RangeReads } from './range-reads.js';
+import type { Base } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
-
-const READS_TOO_MUCH =
-  'the transaction reads more than 3 MiB, or its conditions and steps name too many keys in all';
-
-/** The state that a transaction is judged by. */
-interface Base {
-  readonly revision: Revision;
-  readonly present: Present;
-  /** Like `present`, but its values are only valid until the next write. */
-  readonly compared?: Present;
-}
 
 /**
  * The transactions of ordered namespaces (O1). Each is judged when it arrives, against the newest
@@ -49,19 +29,19 @@ interface Base {
  * cannot take effect after the client was told that the conditions did not hold (D4).
  */
 export class OrderedTransactions {
-  /** Ranges that were just read for a request, while it is routed again. */
-  private fetched: (Base & { readonly request: number }) | null = null;
+  /** Set while a request is routed again after its ranges were read from the store. */
+  private fetched: { readonly request: number; readonly evaluation: Evaluation } | null = null;
 
   constructor(
     private readonly spaces: SpaceWriter,
     private readonly log: OrderedLog,
     private readonly host: ReplicationContext,
-    private readonly reader: RangeReader,
+    private readonly reads: RangeReads,
     private readonly leases: Leases,
   ) {}
 
   submit(request: number, operation: Operation, space: Space, transaction: TransactRequest): void {
-    const isWrite = mayWrite(transaction);
+    const isWrite = operation.kind === OperationKind.OrderedWrite;
     const { log, spaces } = this;
     if (isWrite ? !log.admitWrite(request, operation) : log.unleased(request, operation)) {
       spaces.release(space, request);
@@ -77,23 +57,38 @@ export class OrderedTransactions {
       spaces.release(space, request);
       return;
     }
-    const base = this.baseOf(request, operation, space, transaction, isWrite);
-    if (base === null) return;
-    const evaluation = evaluate(transaction, base.present, base.revision + 1, base.compared);
-    const { succeeded, results, changed } = evaluation;
-    if (this.isRefused(request, operation, space, transaction, evaluation)) return;
+    const evaluation = this.evaluationOf(request, space, transaction, isWrite);
+    if (evaluation === undefined) {
+      this.fetch(request, operation, space, transaction, isWrite);
+      return;
+    }
+    if (!this.isRefused(request, operation, space, evaluation)) {
+      this.carryOut(request, operation, space, evaluation, isWrite);
+    }
+    spaces.release(space, request);
+  }
+
+  private carryOut(
+    request: number,
+    operation: Operation,
+    space: Space,
+    evaluation: Evaluation,
+    isWrite: boolean,
+  ): void {
+    const { log, spaces } = this;
+    const { base, succeeded, steps, results, changed } = evaluation;
     if (!isWrite) {
       spaces.answer(request, space, answerAt(base.revision, { succeeded, results }));
       return;
     }
     for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
-    const answer = this.answerOf(space, transaction, evaluation);
+    const answer = this.answerOf(space, evaluation);
     const entry =
       changed.size > 0
         ? spaces.write(operation, space, Array.from(changed.values()), answer)
         : spaces.logRows(operation, space, [], answerAt(base.revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
-    this.reportRanges(operation, succeeded ? transaction.success : transaction.failure, changed);
+    this.reportRanges(operation, steps, changed);
     if (evaluation.grants.length > 0) this.leases.keepPace(space);
   }
 
@@ -106,37 +101,36 @@ export class OrderedTransactions {
     { previous: revision, committed: hasChanged }: DedupResult,
   ): void {
     if (this.log.unleased(request, operation)) return;
+    const { host, log, reads } = this;
     const base = hasChanged ? revision - 1 : revision;
-    this.reader.readAll(space, rangesOf(transaction), base, (read) => {
-      if (read.type === 'damaged') {
-        this.host.onDamaged(request, operation, this.log.id);
-        return;
+    const run = {
+      space,
+      revision: base,
+      untilMs: host.now + operation.timeoutMs,
+      isBounded: false,
+    };
+    reads.readings.inPages(run, evaluating(transaction), (outcome) => {
+      if (outcome.type === 'damaged' || outcome.type === 'late') {
+        reads.onFailed(request, operation, space, outcome);
+      } else if (!log.mayAnswer(request)) {
+        // A former primary may have dropped its records while they were read.
+        host.route(request, operation);
+      } else if (outcome.type === 'read' && outcome.value.refusal === null) {
+        this.spaces.answer(request, space, answerAt(revision, this.answerOf(space, outcome.value)));
+      } else {
+        const why = 'the transaction took effect, but what it read is not in the history any more';
+        host.refuse(request, log.id, Code.AlreadyResolved, why);
       }
-      // A former primary may have dropped its records while they were read.
-      if (!this.log.mayAnswer(request)) {
-        this.host.route(request, operation);
-        return;
-      }
-      const isKept = this.spaces.rows.stateOf(space, true).compacted <= base;
-      if (read.type === 'read' && isKept) {
-        const evaluation = evaluate(transaction, read.present, base + 1);
-        const answer = answerAt(revision, this.answerOf(space, transaction, evaluation));
-        this.spaces.answer(request, space, answer);
-        return;
-      }
-      const why = 'the transaction took effect, but what it read is not in the history any more';
-      this.host.refuse(request, this.log.id, Code.AlreadyResolved, why);
     });
   }
 
   /** The answer has the time left for the leases of the keys that the transaction adds to. */
   private answerOf(
     space: Space,
-    { success, failure }: TransactRequest,
-    { succeeded, results, changed }: Evaluation,
+    { succeeded, steps, results, changed }: Evaluation,
   ): Partial<OrderedAnswer> {
     const leases: LeaseStatus[] = [];
-    for (const step of succeeded ? success : failure) {
+    for (const step of steps) {
       const lease = step.type === 'add' ? (changed.get(step.key)?.lease ?? 0) : 0;
       if (lease === 0) continue;
       const { ttlMs = 0 } = this.spaces.rows.leaseOf(space, lease) ?? {};
@@ -180,13 +174,15 @@ export class OrderedTransactions {
     request: number,
     operation: Operation,
     space: Space,
-    { success, failure }: TransactRequest,
-    { succeeded, results, changed, grants }: Evaluation,
+    { refusal, steps, changed, grants }: Evaluation,
   ): boolean {
+    if (refusal !== null) {
+      this.refuse(request, operation, space, refusal);
+      return true;
+    }
     const bytes = loggedBytes(changed.values());
-    let why = sizeOfResults(results) > LIMITS.getrBytes ? 'reads more than 3 MiB' : '';
-    if (bytes > LIMITS.orderedBytes) why = `changes more than ${LIMITS.orderedKeys} keys or 3 MiB`;
-    for (const step of succeeded ? success : failure) {
+    let why = bytes > LIMITS.orderedBytes ? CHANGES_TOO_MUCH : '';
+    for (const step of steps) {
       const named = leaseNamedBy(step);
       const grant = grants.find((one) => one.lease === named);
       const lease = step.type === 'put' ? step.lease : (grant?.lease ?? 0);
@@ -204,50 +200,53 @@ export class OrderedTransactions {
       }
       // One entry must be able to delete all of its keys.
       const { heldBytes = 0 } = row ?? {};
-      if (heldBytes + bytes > LIMITS.orderedBytes) why = `gives lease ${lease} too many keys`;
+      if (heldBytes + bytes > LIMITS.orderedBytes)
+        why = `the transaction gives lease ${lease} too many keys`;
     }
     if (why === '') return grants.length > 0 && this.leases.refusesNew(request, operation, space);
-    this.host.refuse(request, this.log.id, Code.TooLarge, `the transaction ${why}`);
+    this.host.refuse(request, this.log.id, Code.TooLarge, why);
     return true;
   }
 
-  /** Returns the state that a transaction is judged by. Null if ranges must be read before. */
-  private baseOf(
+  /** Refuses a transaction because of the state that it was judged by, once that is committed. */
+  private refuse(
+    request: number,
+    operation: Operation,
+    space: Space,
+    { code, detail }: NonNullable<Evaluation['refusal']>,
+  ): void {
+    const { host, log } = this;
+    const result = Result.from(host, space.bucket, code);
+    result.detail = detail;
+    const pending = this.spaces.rows.pendingIn(space);
+    if (pending > 0) log.awaits(pending, request, operation, result);
+    else if (!log.unleased(request, operation)) host.answer(request, result);
+  }
+
+  /** Returns undefined if ranges must be read from the store before. */
+  private evaluationOf(
+    request: number,
+    space: Space,
+    transaction: TransactRequest,
+    isWrite: boolean,
+  ): Evaluation | undefined {
+    const { fetched } = this;
+    if (fetched?.request === request) {
+      const { revision } = this.spaces.rows.stateOf(space, false);
+      if (!isWrite || fetched.evaluation.base.revision === revision) return fetched.evaluation;
+    }
+    return this.reads.readings.atOnce(space, !isWrite, evaluating(transaction));
+  }
+
+  /** Evaluates a transaction with the store, then routes it again. Other writes wait for it. */
+  private fetch(
     request: number,
     operation: Operation,
     space: Space,
     transaction: TransactRequest,
     isWrite: boolean,
-  ): Base | null {
-    const { rows } = this.spaces;
-    const { revision } = rows.stateOf(space, !isWrite);
-    const ranges = rangesOf(transaction);
-    if (ranges.every((range) => onlyKeyOf(range) !== null)) {
-      const present: Present = ({ start }) => {
-        const version = rows.versionOf(space, start, !isWrite);
-        return version === undefined ? [] : [version];
-      };
-      const compared: Present = ({ start }) => {
-        const version = rows.peek(space, start, !isWrite);
-        return version === undefined ? [] : [version];
-      };
-      return { present, revision, compared };
-    }
-    const { fetched } = this;
-    if (fetched?.request === request && (!isWrite || fetched.revision === revision)) return fetched;
-    this.fetch(request, operation, space, ranges, isWrite);
-    return null;
-  }
-
-  /** Reads the ranges of a transaction, then routes it again. Other writes wait for it. */
-  private fetch(
-    request: number,
-    operation: Operation,
-    space: Space,
-    ranges: readonly KeyRange[],
-    isWrite: boolean,
   ): void {
-    const { log, spaces } = this;
+    const { host, log, reads, spaces } = this;
     if (isWrite) spaces.reservations.take(space, request);
     const pending = isWrite ? spaces.rows.pendingIn(space) : 0;
     if (pending > 0) {
@@ -255,34 +254,22 @@ export class OrderedTransactions {
       return;
     }
     const { revision } = spaces.rows.stateOf(space, true);
-    this.reader.readAll(space, ranges, revision, (read) => {
-      this.continue(request, operation, space, revision, read);
+    const run = { space, revision, untilMs: host.now + operation.timeoutMs, isBounded: isWrite };
+    reads.readings.inPages(run, evaluating(transaction), (outcome) => {
+      // The operation reserves the namespace again if it must read again.
+      spaces.reservations.end(space, request);
+      if (outcome.type === 'read') {
+        this.fetched = { request, evaluation: outcome.value };
+        host.route(request, operation);
+        this.fetched = null;
+      } else reads.onFailed(request, operation, space, outcome);
+      spaces.onFree(space);
     });
   }
+}
 
-  private continue(
-    request: number,
-    operation: Operation,
-    space: Space,
-    revision: Revision,
-    read: ReadRanges,
-  ): void {
-    const { host, log, spaces } = this;
-    if (read.type === 'read') {
-      // Versions may have been removed while they were read.
-      const isWhole = spaces.rows.stateOf(space, true).compacted <= revision;
-      this.fetched = isWhole ? { request, revision, present: read.present } : null;
-      // The operation reserves the namespace anew if it must read again.
-      spaces.reservations.end(space, request);
-      host.route(request, operation);
-      this.fetched = null;
-      spaces.onFree(space);
-      return;
-    }
-    spaces.release(space, request);
-    if (read.type === 'damaged') host.onDamaged(request, operation, log.id);
-    else host.refuse(request, log.id, Code.TooLarge, READS_TOO_MUCH);
-  }
+function evaluating(transaction: TransactRequest): (base: Base) => ReturnType<Evaluation['run']> {
+  return (base) => new Evaluation(transaction, base).run();
 }
 
 /** Returns the lease that a step may give its key; 0: none. */

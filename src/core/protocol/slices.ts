@@ -1,5 +1,5 @@
 import { type Operation, sizeOf } from '../common/operation.js';
-import type { Change, KeyVersion } from '../common/ordered.js';
+import { type Change, conditionsIn, type KeyVersion, stepsIn } from '../common/ordered.js';
 import { Turns } from '../common/turns.js';
 
 // Work is counted in bytes of answers, and other work as the bytes that take as long to send.
@@ -81,7 +81,7 @@ function workOf({ writes, reads, ordered }: Operation): number {
   if (ordered !== null && 'waitMs' in ordered) return WATCH_BYTES;
   let parts = writes?.length ?? reads?.keys.length ?? 0;
   if (ordered?.type === 'transact') {
-    parts = ordered.conditions.length + ordered.success.length + ordered.failure.length;
+    parts = conditionsIn(ordered).length + stepsIn(ordered).length;
   }
   return ROUTED_BYTES * (1 + parts);
 }

@@ -1,6 +1,13 @@
 import { LIMITS } from '../common/limits.js';
 import { isWrite, type Operation, sizeOf } from '../common/operation.js';
-import { type KeyRange, type OrderedRequest, type Step, versionsOf } from '../common/ordered.js';
+import {
+  type KeyRange,
+  type OrderedRequest,
+  type KeyStep,
+  conditionsIn,
+  stepsIn,
+  versionsOf,
+} from '../common/ordered.js';
 import { type ResourceBounds, Shares, type Usage } from '../common/shares.js';
 import { WindowMap } from '../common/window-map.js';
 
@@ -113,15 +120,14 @@ function memoryOfRequest(request: OrderedRequest): number {
   if (request.type === 'restore') return sizeOf(versionsOf(request));
   if (request.type !== 'transact') return 0;
   let bytes = 0;
-  for (const { range, value } of request.conditions) {
+  for (const { range, value } of conditionsIn(request)) {
     bytes += PART_BYTES + bytesOf(range) + value.length;
   }
-  for (const step of request.success) bytes += memoryOfStep(step);
-  for (const step of request.failure) bytes += memoryOfStep(step);
+  for (const step of stepsIn(request)) bytes += memoryOfStep(step);
   return bytes;
 }
 
-function memoryOfStep(step: Step): number {
+function memoryOfStep(step: KeyStep): number {
   if ('range' in step) return PART_BYTES + bytesOf(step.range);
   return PART_BYTES + step.key.length + (step.type === 'put' ? step.value.length : 0);
 }

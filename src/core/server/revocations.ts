@@ -1,6 +1,12 @@
 import { Code, CODES } from '../common/codes.js';
 import { isWrite, keysOf, type Operation, refused, type Result } from '../common/operation.js';
-import { type KeyVersion, onlyKeyOf, rangeOfStep, type StepResult } from '../common/ordered.js';
+import {
+  type KeyVersion,
+  onlyKeyOf,
+  rangeOfStep,
+  type StepResult,
+  stepsThatRan,
+} from '../common/ordered.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import { accessObjection, hasLostToken, mayRead, type Users } from '../view/access.js';
 import { namespaceOf } from '../view/namespace.js';
@@ -118,15 +124,16 @@ function withoutSecrets(operation: Operation, result: Result, users: Users): Res
   const { identity, key: space, ordered: request } = operation;
   const { ordered: answer } = result;
   if (identity === '' || request?.type !== 'transact' || answer === null) return result;
-  const steps = answer.succeeded ? request.success : request.failure;
-  const shown = ({ versions, count }: StepResult, at: number): StepResult => {
+  const steps = stepsThatRan(request, answer);
+  const shown = (whole: StepResult, at: number): StepResult => {
     const step = steps[at];
-    const named = step === undefined ? null : onlyKeyOf(rangeOfStep(step));
-    const visible = versions.flatMap((version): KeyVersion[] => {
+    const named =
+      step === undefined || step.type === 'transact' ? null : onlyKeyOf(rangeOfStep(step));
+    const visible = whole.versions.flatMap((version): KeyVersion[] => {
       if (mayRead(users, identity, space + version.key)) return [version];
       return version.key === named ? [{ ...version, value: NO_BYTES, lease: 0 }] : [];
     });
-    return { versions: visible, count };
+    return { ...whole, versions: visible };
   };
   const ordered = { ...answer, results: answer.results.map(shown) };
   return Object.assign(refused(result.code, ''), result, { ordered });

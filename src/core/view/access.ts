@@ -2,11 +2,13 @@ import type { Key } from '../common/ids.js';
 import { LIMITS } from '../common/limits.js';
 import { isRead, isScan, type Operation, OperationKind } from '../common/operation.js';
 import {
+  conditionsIn,
   type KeyRange,
   only,
   onlyKeyOf,
   type OrderedRequest,
   rangeOfStep,
+  stepsIn,
 } from '../common/ordered.js';
 import { isNamed, type Namespace, namespaceOf, plainKey, SPACE_BYTES } from './namespace.js';
 
@@ -196,11 +198,11 @@ function forbiddenRange(
     case 'changes':
       return isFree(Right.Read, ordered.range) ? null : space + ordered.range.start;
     case 'transact': {
-      const { conditions, success, failure, under } = ordered;
+      const { under } = ordered;
       if (under !== undefined && !isFree(Right.Read, only(under.key))) return space + under.key;
-      const read = conditions.find(({ range }) => !isFree(Right.Read, range));
+      const read = conditionsIn(ordered).find(({ range }) => !isFree(Right.Read, range));
       if (read !== undefined) return space + read.range.start;
-      for (const step of [...success, ...failure]) {
+      for (const step of stepsIn(ordered)) {
         const range = rangeOfStep(step);
         const right = step.type === 'read' ? Right.Read : Right.Write;
         if (!isFree(right, range)) return space + range.start;

@@ -13,12 +13,19 @@ import {
 } from '../common/operation.js';
 import { isNamed, isOrdered, plainKey, SPACE_BYTES } from './namespace.js';
 import {
-  FIRST_REVISION,
+  type Branches,
+  isInRange,
+  type KeyRange,
+  type KeyStep,
   type KeyVersion,
+  nestedIn,
+  FIRST_REVISION,
   type LeaseGrant,
   type OrderedRequest,
+  type ReadOptions,
   type RestorePart,
   type Step,
+  stepsIn,
   writesIn,
 } from '../common/ordered.js';
 import { Code } from '../common/codes.js';
@@ -158,23 +165,66 @@ function orderedObjection({
   if (ordered.type === 'revoke' && client === '') {
     return invalid('a revoke needs a client id and a request number');
   }
+  if (ordered.type === 'read') return readObjection(ordered.range, ordered.options);
   if (ordered.type !== 'transact') return null;
   if (kind === OperationKind.OrderedWrite && client === '') {
     return invalid('a transaction needs a client id and a request number');
   }
+  const tooMany = sizeObjection(nestedIn(ordered));
+  if (tooMany !== null) return tooMany;
   const { conditions, success, failure } = ordered;
-  // Each write of a setr may have a condition.
-  if (Math.max(conditions.length, success.length + failure.length) > LIMITS.setrWrites) {
-    return tooLarge(`a transaction has at most ${LIMITS.setrWrites} conditions, and as many steps`);
-  }
   const isSingle = conditions.length + failure.length === 0 && success.length === 1;
-  if (
-    !isSingle &&
-    [...success, ...failure].some(({ type }) => type === 'expire' || type === 'clear')
-  ) {
-    return invalid('an expire or a clear is the only part of its transaction');
+  for (const step of stepsIn(ordered)) {
+    if ((step.type === 'expire' || step.type === 'clear') && !(isSingle && step === success[0])) {
+      return invalid('an expire or a clear is the only part of its transaction');
+    }
+    const problem = stepObjection(key, step);
+    if (problem !== null) return problem;
   }
-  return stepsObjection(key, success) ?? stepsObjection(key, failure);
+  return branchObjection(success) ?? branchObjection(failure);
+}
+
+/** `all`: a transaction and those that are nested in it. */
+function sizeObjection(all: readonly Branches[]): { code: Code; detail: string } | null {
+  const { setrWrites, nestedTransactions, transactionParts } = LIMITS;
+  let [parts, longest] = [0, 0];
+  for (const { conditions, success, failure } of all) {
+    parts += conditions.length + success.length + failure.length;
+    longest = Math.max(longest, conditions.length, success.length, failure.length);
+  }
+  // Each write of a setr may have a condition.
+  if (longest <= setrWrites && parts <= transactionParts && all.length - 1 <= nestedTransactions) {
+    return null;
+  }
+  const detail =
+    `a transaction has at most ${setrWrites} conditions, as many steps in each branch, ` +
+    `${nestedTransactions} nested transactions, and ${transactionParts} conditions and steps in all`;
+  return { code: Code.TooManySteps, detail };
+}
+
+/** Permissions are checked for the range, and a sorted read looks at the key `after` (S2). */
+function readObjection(
+  range: KeyRange,
+  options?: ReadOptions,
+): { code: Code; detail: string } | null {
+  if (options?.after === undefined || isInRange(options.after, range)) return null;
+  return invalid('a read continues after a key of its range');
+}
+
+function stepObjection(space: string, step: KeyStep): { code: Code; detail: string } | null {
+  if (step.type === 'read') return readObjection(step.range, step.options);
+  if (!('key' in step)) return null;
+  if (step.type !== 'put') {
+    const grant = step.type === 'add' ? step.ifNew : step.grant;
+    return keyObjection(space + step.key) ?? (grant ? grantObjection(grant) : null);
+  }
+  if (step.keepsValue === true && step.value.length > 0) {
+    return invalid('a put that keeps the value of its key names no value');
+  }
+  if (step.keepsLease === true && step.lease !== 0) {
+    return invalid('a put that keeps the lease of its key names no lease');
+  }
+  return keyObjection(space + step.key) ?? valueObjection(step.value);
 }
 
 /** Returns the kind of the operation that carries the request. */
@@ -187,27 +237,29 @@ export function changesNamespace(ordered: OrderedRequest): boolean {
   if (ordered.type === 'grant' || ordered.type === 'compact') return true;
   if (ordered.type === 'restore' || ordered.type === 'revoke') return true;
   if (ordered.type !== 'transact') return false;
-  return [...ordered.success, ...ordered.failure].some(({ type }) => type !== 'read');
+  return stepsIn(ordered).some(({ type }) => type !== 'read');
 }
 
-function stepsObjection(
-  space: string,
-  steps: readonly Step[],
-): { code: Code; detail: string } | null {
-  for (const step of steps) {
-    const grant = step.type === 'add' ? step.ifNew : step.type === 'expire' ? step.grant : null;
-    const problem = grant ? grantObjection(grant) : null;
-    if (problem !== null) return problem;
-  }
-  const puts = writesIn(steps);
+/** Returns the keys that the steps may write, or null if they may write one of them twice. */
+function writtenBy(steps: readonly Step[]): Set<string> | null {
   const keys = new Set<string>();
-  for (const { key, value } of puts) {
-    const problem = keyObjection(space + key) ?? valueObjection(value);
-    if (problem !== null) return problem;
-    if (keys.has(key)) return invalid('a key is written twice in the transaction');
-    keys.add(key);
+  for (const step of steps) {
+    let own: Iterable<string> = 'key' in step ? [step.key] : [];
+    if (step.type === 'transact') {
+      const [success, failure] = [writtenBy(step.success), writtenBy(step.failure)];
+      if (success === null || failure === null) return null;
+      own = new Set([...success, ...failure]);
+    }
+    for (const key of own) if (keys.size === keys.add(key).size) return null;
   }
-  const bytes = sizeOf(puts);
+  return keys;
+}
+
+function branchObjection(steps: readonly Step[]): { code: Code; detail: string } | null {
+  if (writtenBy(steps) === null) {
+    return { code: Code.DuplicateKey, detail: 'a key is written twice in the transaction' };
+  }
+  const bytes = sizeOf(writesIn(stepsIn({ conditions: [], success: steps, failure: [] })));
   if (bytes <= LIMITS.setrBytes) return null;
   return tooLarge(`the transaction has ${bytes} bytes; the limit is ${LIMITS.setrBytes} (3 MiB)`);
 }

@@ -1,4 +1,11 @@
-import type { Change, LeaseId, OrderedRequest, Revision, Step } from '../../core/common/ordered.js';
+import {
+  type Change,
+  type LeaseId,
+  type OrderedRequest,
+  type Revision,
+  type Step,
+  stepsIn,
+} from '../../core/common/ordered.js';
 import type { OrderedCall, State } from './ordered-model.js';
 
 /** What clients know of a lease. */
@@ -125,5 +132,5 @@ export class OrderedLeases {
 }
 
 function stepsOf(request: OrderedRequest): Step[] {
-  return request.type === 'transact' ? [...request.success, ...request.failure] : [];
+  return request.type === 'transact' ? stepsIn(request) : [];
 }

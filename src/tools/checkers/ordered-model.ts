@@ -1,13 +1,16 @@
 import type { Key } from '../../core/common/ids.js';
 import {
+  type Branches,
   type Change,
   type Comparison,
   Field,
   type KeyRange,
+  type KeyStep,
   type KeyVersion,
   type LeaseId,
   type OrderedAnswer,
   type OrderedRequest,
+  PLAIN_READ,
   type ReadOptions,
   Relation,
   type Revision,
@@ -50,13 +53,15 @@ export interface KeyRead {
   readonly version: KeyVersion | null;
 }
 
-type Transaction = Extract<OrderedRequest, { type: 'transact' }>;
-
 /** What a transaction must do, and what it must answer. */
 interface Expected {
   readonly succeeded: boolean;
   readonly results: readonly StepResult[];
   readonly changed: readonly KeyVersion[];
+  /** True if it must be refused, because a put keeps a part of an absent key. */
+  readonly lacksKey: boolean;
+  /** False if a step reads a former state that is unknown. */
+  readonly isKnown: boolean;
 }
 
 /** Returns the keys of a range in order. */
@@ -69,23 +74,45 @@ export function within(state: State, { start, end }: KeyRange): KeyVersion[] {
 
 /** Carries out a transaction on a copy of the whole state, one step after the other. */
 export function carriedOut(
-  { conditions, success, failure }: Transaction,
+  transaction: Branches,
   state: State,
   revision: Revision,
+  former: ReadonlyMap<Revision, State> = new Map(),
 ): Expected {
-  const succeeded = conditions.every((condition) => isMet(condition, state));
   const next = new Map(state);
-  const results = (succeeded ? success : failure).map((step) => {
+  const results: StepResult[] = [];
+  let [lacksKey, isKnown] = [false, true];
+  const write = (step: KeyStep): StepResult => {
     const versions = within(next, rangeOf(step));
+    const [before] = versions;
     if (step.type === 'delete') for (const { key } of versions) next.delete(key);
-    const put = step.type === 'add' ? putFor(step, versions[0]) : step;
+    const put = step.type === 'add' ? putFor(step, before) : step;
     if (put?.type === 'put') {
-      const { key, value, lease } = put;
-      const { created = revision, writes = 0 } = next.get(key) ?? {};
+      const { key, keepsValue = false, keepsLease = false } = put;
+      const { created = revision, writes = 0 } = before ?? {};
+      const { value } = (keepsValue && before) || put;
+      const { lease } = (keepsLease && before) || put;
+      lacksKey ||= before === undefined && (keepsValue || keepsLease);
       next.set(key, { key, value, created, modified: revision, writes: writes + 1, lease });
     }
-    return { versions, count: versions.length };
-  });
+    const isShown = !('countOnly' in step && step.countOnly);
+    return { versions: isShown ? versions : [], count: versions.length };
+  };
+  const holds = ({ conditions }: Branches): boolean => conditions.every((one) => isMet(one, state));
+  const run = (branches: Branches): void => {
+    for (const step of holds(branches) ? branches.success : branches.failure) {
+      if (step.type === 'transact') {
+        results.push({ versions: [], count: 0, succeeded: holds(step) });
+        run(step);
+      } else if (step.type === 'read') {
+        const { range, options = PLAIN_READ } = step;
+        const seen = options.revision === 0 ? next : former.get(options.revision);
+        isKnown &&= seen !== undefined;
+        results.push(readOf(seen ?? next, range, options));
+      } else results.push(write(step));
+    }
+  };
+  run(transaction);
   const keys = Array.from(new Set([...state.keys(), ...next.keys()]));
   const changed = keys
     .filter((key) => state.get(key) !== next.get(key))
@@ -93,7 +120,7 @@ export function carriedOut(
       const none = { key, value: null, created: 0, modified: revision, writes: 0, lease: 0 };
       return next.get(key) ?? none;
     });
-  return { succeeded, results, changed };
+  return { succeeded: holds(transaction), results, changed, lacksKey, isKnown };
 }
 
 /** Returns the put that an add amounts to; null if the value is no whole number. */
@@ -107,19 +134,33 @@ function putFor(
   return { type: 'put', key, value: toBytes(String(Number(text) + amount)), lease };
 }
 
-/** Returns what a read of the state must return, and whether there are more keys. */
-export function readOf(
-  state: State,
-  range: KeyRange,
-  { limit, isReverse, keysOnly, countOnly }: ReadOptions,
-): { readonly versions: readonly KeyVersion[]; readonly hasMore: boolean } {
-  if (countOnly) return { versions: [], hasMore: false };
+/** Returns what a read of the state must return, if one page can have it. */
+export function readOf(state: State, range: KeyRange, options: ReadOptions): StepResult {
+  const { limit, isReverse, keysOnly, countOnly, withTotal = false, sortBy, filter } = options;
   const all = within(state, range);
-  const sorted = isReverse ? all.toReversed() : all;
-  const versions = sorted.slice(0, limit).map((version) => {
+  if (countOnly) return { versions: [], count: all.length };
+  const sorted = all.toSorted((one, other) => {
+    const [left, right] = [fieldOf(one, sortBy), fieldOf(other, sortBy)];
+    return left === right ? 0 : left < right === isReverse ? 1 : -1;
+  });
+  const rest = sorted.slice(sorted.findIndex(({ key }) => key === options.after) + 1);
+  const { minCreated = 0, maxCreated = 0, minModified = 0, maxModified = 0 } = filter ?? {};
+  const wanted = rest
+    .filter(({ created }) => created >= minCreated && (maxCreated === 0 || created <= maxCreated))
+    .filter(
+      ({ modified }) => modified >= minModified && (maxModified === 0 || modified <= maxModified),
+    );
+  const versions = wanted.slice(0, limit || Infinity).map((version) => {
     return keysOnly ? { ...version, value: new Uint8Array(0) } : version;
   });
-  return { versions, hasMore: all.length > limit };
+  const count = withTotal ? all.length : versions.length;
+  return { versions, count, hasMore: versions.length < wanted.length };
+}
+
+/** Returns the key if there is no field. */
+function fieldOf(version: KeyVersion, field: Field | undefined): string | LeaseId {
+  const { key, value, created, modified, writes, lease } = version;
+  return [key, toText(value)!, created, modified, writes, lease][field ?? 0]!;
 }
 
 export function after(state: State, { versions }: Change): State {
@@ -138,8 +179,8 @@ export function textOf(versions: readonly KeyVersion[]): string {
 
 /** Returns the same text for equal results. */
 export function textOfResults(results: readonly StepResult[]): string {
-  const parts = results.map(({ versions, count }) => {
-    return `${count}: ${versions.map(textOfOne).join(' ')}`;
+  const parts = results.map(({ versions, count, hasMore = false, succeeded = false }) => {
+    return `${count}${hasMore ? '+' : ''}${succeeded ? ' held' : ''}: ${versions.map(textOfOne).join(' ')}`;
   });
   return parts.join('; ');
 }
@@ -149,7 +190,7 @@ export function textOfOne({ key, value, created, modified, writes, lease }: KeyV
   return `${JSON.stringify(key)}=${toText(value)}@${numbers}`;
 }
 
-function rangeOf(step: Step): KeyRange {
+function rangeOf(step: KeyStep): KeyRange {
   return 'key' in step ? { start: step.key, end: `${step.key}\0` } : step.range;
 }
 

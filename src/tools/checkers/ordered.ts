@@ -7,7 +7,7 @@ import type {
   OrderedRequest,
   Revision,
 } from '../../core/common/ordered.js';
-import { answerAt, FIRST_REVISION, isInRange } from '../../core/common/ordered.js';
+import { answerAt, FIRST_REVISION, isInRange, stepsIn } from '../../core/common/ordered.js';
 import { toText, type Violation } from './history.js';
 import { LockQueue } from './lock-queue.js';
 import { LockedWrites } from './locked-writes.js';
@@ -71,6 +71,8 @@ export class OrderedHistory {
   private readonly changes = new Map<Revision, Change>();
   /** The whole state at some revisions, read after a part of the history was missed. */
   private readonly states = new Map<Revision, State>([[FIRST_REVISION, new Map()]]);
+  /** The states that `judge` has replayed, for steps that read at a revision. */
+  private readonly replayed = new Map<Revision, State>();
   private readonly watched: Watched[] = [];
   private readonly gets: KeyRead[] = [];
   /** Changes with the versions that they replaced, by revision. */
@@ -129,11 +131,11 @@ export class OrderedHistory {
     const { request, client } = call;
     if (code === Code.LeaseEnded) this.leases.refused(call);
     if (code === Code.LockLost) this.under.refused(call);
-    const read = request.type === 'read' ? request.options.revision : 0;
+    const read = revisionsIn(request).toSorted((one, other) => one - other);
     if (code === Code.Compacted && request.type === 'compact')
       this.checkRepeated(call, request.revision);
-    else if (code === Code.Compacted) this.checkCompacted(client, read);
-    const named = request.type === 'compact' ? request.revision : read;
+    else if (code === Code.Compacted) this.checkCompacted(client, read[0] ?? 0);
+    const named = request.type === 'compact' ? request.revision : (read.at(-1) ?? 0);
     if (code === Code.FutureRevision && named <= call.floor) {
       this.violated('O1', `${client}: revision ${named} was seen, and then refused as future`);
     }
@@ -227,6 +229,7 @@ export class OrderedHistory {
         gets = gets.filter(({ floor }) => floor > revision);
         continue;
       }
+      this.replayed.set(revision, state);
       this.queue.judge(revision, state);
       this.locked.judgeAt(revision, state);
       const present = state;
@@ -294,7 +297,7 @@ export class OrderedHistory {
     const writers = new Map<string, OrderedCall>();
     for (const call of this.calls) {
       if (call.request.type !== 'transact') continue;
-      for (const step of [...call.request.success, ...call.request.failure]) {
+      for (const step of stepsIn(call.request)) {
         if (step.type === 'put') writers.set(toText(step.value)!, call);
       }
     }
@@ -338,7 +341,7 @@ export class OrderedHistory {
     this.leases.used(change);
     if (state === null) return;
     this.under.carriedOut(call, state);
-    const expected = carriedOut(call.request, state, revision);
+    const expected = carriedOut(call.request, state, revision, this.replayed);
     this.compare('O1', `${client}: transaction ${revision}`, versions, expected.changed);
     if (call.replaced !== null) this.checkSet(call, expected);
     else if (answer !== null) this.compareAnswers(client, answer, expected);
@@ -360,7 +363,7 @@ export class OrderedHistory {
     if (answer === null || took === answer.revision) return;
     if (request.type === 'transact') {
       this.under.carriedOut(call, state);
-      const expected = carriedOut(request, state, answer.revision + 1);
+      const expected = carriedOut(request, state, answer.revision + 1, this.replayed);
       this.compareAnswers(client, answer, expected);
       if (expected.changed.length === 0) return;
       const what = `a request was answered as of ${answer.revision} and had no effect`;
@@ -384,25 +387,24 @@ export class OrderedHistory {
       }
     } else if (request.type === 'read') {
       const { range, options } = request;
-      const expected = readOf(state, range, options);
-      const [result] = answer.results;
-      const what = `${client}: a read at ${answer.revision}`;
-      const got = result?.versions.map(textOfOne).join(' ');
-      const wanted = expected.versions.map(textOfOne).join(' ');
-      if (got !== wanted) this.violated('O1', `${what} returned [${got}] instead of [${wanted}]`);
-      const count = within(state, range).length;
-      if (options.countOnly && result?.count !== count) {
-        this.violated('O1', `${what} counted ${result?.count} keys instead of ${count}`);
-      }
-      if (hasMore !== expected.hasMore) this.violated('O1', `${what} said hasMore=${hasMore}`);
+      const wanted = textOfResults([readOf(state, range, options)]);
+      const got = textOfResults(
+        answer.results.map(({ versions, count }) => ({ versions, count, hasMore })),
+      );
+      if (got === wanted) return;
+      const what = `a read at ${answer.revision} returned [${got}] instead of [${wanted}]`;
+      this.violated('O1', `${client}: ${what}`);
     }
   }
 
   private compareAnswers(
     client: string,
     { revision, succeeded, results }: OrderedAnswer,
-    expected: Pick<OrderedAnswer, 'succeeded' | 'results'>,
+    expected: ReturnType<typeof carriedOut>,
   ): void {
+    if (expected.lacksKey)
+      this.violated('O1', `${client} kept a part of an absent key at ${revision}`);
+    if (!expected.isKnown) return;
     const got = `${succeeded}: ${textOfResults(results)}`;
     const wanted = `${expected.succeeded}: ${textOfResults(expected.results)}`;
     if (got === wanted) return;
@@ -422,6 +424,7 @@ export class OrderedHistory {
       const what = `${request.type} was answered as of ${answer.revision}, after ${floor} was seen`;
       this.violated('O1', `${client}: ${what}`);
     }
+    if (revisionsIn(request).length > 0) return;
     for (const { lease, key } of answer.results.flatMap(({ versions }) => versions)) {
       if (!gone.has(lease)) continue;
       this.violated('L1', `${client} read ${JSON.stringify(key)} of lease ${lease}, which ended`);
@@ -465,6 +468,13 @@ export class OrderedHistory {
     if (textOf(got) === textOf(wanted)) return;
     this.violated(promise, `${what} was [${textOf(got)}] instead of [${textOf(wanted)}]`);
   }
+}
+
+/** Returns the revisions that a request reads at. */
+function revisionsIn(request: OrderedRequest): Revision[] {
+  const parts = request.type === 'transact' ? stepsIn(request) : [request];
+  const named = parts.map((part) => (part.type === 'read' ? (part.options?.revision ?? 0) : 0));
+  return named.filter((revision) => revision > 0);
 }
 
 function isAsRead({ key, version }: KeyRead, state: State): boolean {

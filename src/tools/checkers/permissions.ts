@@ -7,6 +7,12 @@ import {
   OperationKind,
   type Result,
 } from '../../core/common/operation.js';
+import {
+  conditionsIn,
+  type KeyRange,
+  type OrderedRequest,
+  stepsIn,
+} from '../../core/common/ordered.js';
 import { keyOfNewest } from '../../core/ordered/rows.js';
 import type { CausalRecord } from '../../core/protocol/causal-record.js';
 import { type Entry, EntryKind, type EntryWrite } from '../../core/protocol/entry.js';
@@ -167,8 +173,12 @@ function revealedBy(operation: Operation, { records, ordered: answer }: Result):
   const read = answer.results.flatMap(({ versions }) => versions);
   // A writer may learn the revisions of a key that it names.
   const shown = request.type === 'read' ? read : read.filter(({ value }) => value?.length !== 0);
-  const ranges =
-    request.type === 'transact' ? request.conditions : 'range' in request ? [request] : [];
   const keys = [...changed, ...shown].map((one) => one.key);
-  return [...keys, ...ranges.map(({ range }) => range.start)].map((one) => key + one);
+  return [...keys, ...readBy(request).map(({ range }) => range.start)].map((one) => key + one);
+}
+
+/** Returns the ranges that an answer depends on, if only by a count, an order or a branch. */
+function readBy(request: OrderedRequest): { readonly range: KeyRange }[] {
+  if (request.type !== 'transact') return 'range' in request ? [request] : [];
+  return [...conditionsIn(request), ...stepsIn(request).filter((step) => step.type === 'read')];
 }

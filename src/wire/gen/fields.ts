@@ -255,6 +255,13 @@ export const FIELDS = {
     value: [2, 'bytes'],
     lease: [3, 'int64'],
     ttlMs: [4, 'uint64'],
+    keepsValue: [5, 'bool'],
+    keepsLease: [6, 'bool'],
+    countOnly: [7, 'bool'],
+  },
+  OrderedDelete: {
+    range: [1, 'KeyRange'],
+    countOnly: [2, 'bool'],
   },
   OrderedExpire: {
     key: [1, 'bytes'],
@@ -266,12 +273,19 @@ export const FIELDS = {
     ifNew: [3, 'LeaseGrant'],
   },
   OrderedStep: {
-    read: [1, 'KeyRange'],
+    read: [1, 'OrderedRead'],
     put: [2, 'OrderedPut'],
-    delete: [3, 'KeyRange'],
+    delete: [3, 'OrderedDelete'],
     add: [4, 'OrderedAdd'],
     expire: [5, 'OrderedExpire'],
     clear: [6, 'KeyRange'],
+    nested: [7, 'uint32'],
+  },
+  RevisionFilter: {
+    minCreated: [1, 'uint64'],
+    maxCreated: [2, 'uint64'],
+    minModified: [3, 'uint64'],
+    maxModified: [4, 'uint64'],
   },
   OrderedRead: {
     range: [1, 'KeyRange'],
@@ -280,16 +294,27 @@ export const FIELDS = {
     reverse: [4, 'bool'],
     keysOnly: [5, 'bool'],
     countOnly: [6, 'bool'],
+    withTotal: [7, 'bool'],
+    sortBy: [8, 'ComparedField'],
+    filter: [9, 'RevisionFilter'],
+    after: [10, 'bytes'],
   },
   HeldLock: {
     key: [1, 'bytes'],
     created: [2, 'uint64'],
+  },
+  NestedTransaction: {
+    conditions: [1, 'Comparison', 'repeated'],
+    success: [2, 'OrderedStep', 'repeated'],
+    failure: [3, 'OrderedStep', 'repeated'],
   },
   OrderedTransaction: {
     conditions: [1, 'Comparison', 'repeated'],
     success: [2, 'OrderedStep', 'repeated'],
     failure: [3, 'OrderedStep', 'repeated'],
     under: [4, 'HeldLock'],
+    nested: [5, 'NestedTransaction', 'repeated'],
+    paged: [6, 'bool'],
   },
   OrderedWatch: {
     range: [1, 'KeyRange'],
@@ -347,6 +372,9 @@ export const FIELDS = {
   StepResult: {
     versions: [1, 'KeyVersion', 'repeated'],
     count: [2, 'uint64'],
+    more: [3, 'bool'],
+    restAt: [4, 'uint64'],
+    succeeded: [5, 'bool'],
   },
   OrderedChange: {
     revision: [1, 'uint64'],
@@ -367,6 +395,7 @@ export const FIELDS = {
     changes: [4, 'OrderedChange', 'repeated'],
     leases: [5, 'LeaseStatus', 'repeated'],
     buckets: [6, 'uint32', 'repeated'],
+    newest: [7, 'uint64'],
   },
   Write: {
     key: [1, 'bytes'],
@@ -1381,7 +1410,7 @@ export const ENUMS = {
   Relation: [0, 1, 2, 3, 4],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
   ConditionKind: [0, 1, 2, 3, 4],
-  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 30, 31, 32, 40, 45, 46, 60],
+  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 30, 31, 32, 40, 45, 46, 60],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
 } as const;
 

@@ -2,16 +2,8 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import {
-  type Comparison,
-  Field,
-  type KeyVersion,
-  only,
-  Relation,
-  type Step,
-} from '../../../src/core/common/ordered.js';
+import { type Comparison, Field, only, Relation } from '../../../src/core/common/ordered.js';
 import { ALL, answerOf, asked, ordered, put, transaction } from './namespace.js';
-import { evaluate, type TransactRequest } from '../../../src/core/ordered/evaluate.js';
 import type { Operation } from '../../../src/core/common/operation.js';
 import type { Cluster } from '../cluster.js';
 
@@ -31,31 +23,6 @@ test('a retry gets the first answer, also if its conditions name large values', 
   const first = cluster.run(1, twice);
   expect(first?.ordered).toMatchObject({ revision: 6, succeeded: true });
   expect(answerOf(cluster, 1, twice)).toEqual(first);
-});
-
-test('a transaction whose answer is too large is given up soon', () => {
-  // Together 3 MiB, so that the ranges of a transaction may have them.
-  const value = new Uint8Array(0);
-  const versions = Array.from({ length: 300_000 }, (_, at): KeyVersion => {
-    return {
-      key: `k${String(at).padStart(9, '0')}`,
-      value,
-      created: 1,
-      modified: 1,
-      writes: 1,
-      lease: 0,
-    };
-  });
-  const read: Step = { type: 'read', range: ALL };
-  const success = [put('a', '1'), ...Array.from({ length: 25 }, () => read)];
-  const repeated: TransactRequest = { type: 'transact', conditions: [], success, failure: [] };
-  let reads = 0;
-  const present = (): readonly KeyVersion[] => {
-    reads += 1;
-    return versions;
-  };
-  evaluate(repeated, present, 2);
-  expect(reads).toBeLessThan(5);
 });
 
 const KEYS = Array.from({ length: 40 }, (_, at) => `k${at}`);
@@ -145,7 +112,10 @@ test('few reads of the store are under way at once, and those end before others 
   const options = { revision: 0, limit: 200, isReverse: true, keysOnly: false, countOnly: false };
   const requests = Array.from({ length: 100 }, (_, at) => {
     const range = { type: 'read', range: ALL } as const;
-    return cluster.submit(1, asked(at % 2 === 0 ? { ...range, options } : transaction([range])));
+    return cluster.submit(
+      1,
+      asked(at % 2 === 0 ? { ...range, options } : transaction([{ ...range, options }])),
+    );
   });
   expect(scans.mock.calls.length).toBe(32);
   // Each read has three pages.

@@ -100,6 +100,15 @@ export function answerOf(cluster: Cluster, at: number, operation: Operation): Re
   return cluster.results.get(request);
 }
 
+/** Like `answerOf` at server 1, but no time passes. */
+export function settled(cluster: Cluster, operation: Operation): Result | undefined {
+  const request = cluster.submit(1, operation);
+  cluster.settle();
+  // A transaction is logged after its ranges were read.
+  cluster.settle();
+  return cluster.results.get(request);
+}
+
 /** Returns the committed state of the namespace in the store of server 1. */
 export function stateOf(cluster: Cluster): SpaceState {
   const { store } = cluster.node(1);

@@ -5,7 +5,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { type Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
-import { type KeyRange, only } from '../../../src/core/common/ordered.js';
+import { type KeyRange, only, Relation } from '../../../src/core/common/ordered.js';
 import {
   type ResourceBounds,
   type ResourceName,
@@ -22,7 +22,16 @@ import { clientIdOf } from '../../../src/wire/client-id.js';
 import { Carts, Session } from '../causal/carts.js';
 import { Cluster } from '../cluster.js';
 import { LeaderHarness } from '../leader-harness.js';
-import { ALL, absent, asked, ordered, put, read, transaction } from '../ordered/namespace.js';
+import {
+  ALL,
+  absent,
+  asked,
+  ordered,
+  put,
+  read,
+  settled,
+  transaction,
+} from '../ordered/namespace.js';
 import { write } from '../transactions/two-logs.js';
 import { viewOfTwo } from '../views.js';
 
@@ -340,15 +349,19 @@ describe('work that grows with the input of one user', () => {
     expect(ofEve.filter((one) => cluster.results.get(one)?.code === Code.Ok)).toHaveLength(60);
   });
 
-  test('a transaction may not compare a large range again and again', () => {
+  test('a transaction that writes may not compare a large range again and again', () => {
     const cluster = clusterWith({});
     for (let round = 0; round < 5; round += 1) {
       const steps = Array.from({ length: 256 }, (_, at) => put(`${round}/${at}`, ''));
       cluster.run(1, asked(transaction(steps)));
     }
     const codes = [4, 256].map((length) => {
-      const conditions = Array.from({ length }, () => ({ ...absent(''), range: ALL }));
-      return cluster.run(1, asked(transaction([], conditions)))?.code;
+      const conditions = Array.from({ length }, () => ({
+        ...absent(''),
+        range: ALL,
+        relation: Relation.Greater,
+      }));
+      return settled(cluster, asked(transaction([put('a', '')], conditions)))?.code;
     });
     expect(codes).toEqual([Code.Ok, Code.TooLarge]);
   });

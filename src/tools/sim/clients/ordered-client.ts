@@ -9,6 +9,7 @@ import {
   type LeaseId,
   only,
   type OrderedRequest,
+  type ReadOptions,
   Relation,
   type Revision,
   type Step,
@@ -77,8 +78,8 @@ export class OrderedClient {
     const draw = random.real();
     if (draw < 0.1) this.useKey();
     else if (draw < 0.4) this.ask(this.perhapsUnderLock(this.transaction()));
-    else if (draw < 0.5) this.ask(this.read(0));
-    else if (draw < 0.65) this.ask(this.read(this.past()));
+    else if (draw < 0.5) this.list(0);
+    else if (draw < 0.65) this.list(this.past());
     else if (draw < 0.78) this.useLease();
     else if (draw < 0.79) this.ask({ type: 'leases', after: 0 });
     else if (draw < 0.81 && play.compacts) {
@@ -88,13 +89,16 @@ export class OrderedClient {
 
   private ask(request: OrderedRequest, done: (call: OrderedCall) => void = () => undefined): void {
     this.caller.call(request, this.play.isCalm(), (call) => {
-      const { answer } = call;
-      this.revision = Math.max(this.revision, answer?.revision ?? 0);
-      const seen = answer?.results.flatMap(({ versions }) => versions) ?? [];
-      if (seen.length > 0) this.known = seen;
+      this.learn(call.answer);
       done(call);
       this.next();
     });
+  }
+
+  private learn(answer: OrderedCall['answer']): void {
+    this.revision = Math.max(this.revision, answer?.revision ?? 0);
+    const seen = answer?.results.flatMap(({ versions }) => versions) ?? [];
+    if (seen.length > 0) this.known = seen;
   }
 
   /** Reads or writes a single key, as clients of other namespaces do. */
@@ -180,17 +184,40 @@ export class OrderedClient {
     } else this.next();
   }
 
-  private read(revision: Revision): OrderedRequest {
+  private read(revision: Revision): Extract<OrderedRequest, { type: 'read' }> {
     const { random } = this;
     const range = random.chance(0.4) ? only(random.pick(ORDERED_KEYS)) : this.range();
-    const options = {
+    const bound = (): Revision => (random.chance(0.3) ? this.past() : 0);
+    const options: ReadOptions = {
       revision,
-      limit: random.pick([1, 2, 1024]),
+      limit: random.pick([0, 1, 2, 1024]),
       isReverse: random.chance(0.3),
       keysOnly: random.chance(0.2),
-      countOnly: random.chance(0.1),
+      countOnly: random.chance(0.15),
+      withTotal: random.chance(0.5),
+      ...(random.chance(0.3) && { sortBy: random.pick(Object.values(Field)) }),
+      ...(random.chance(0.2) && {
+        filter: {
+          minCreated: bound(),
+          maxCreated: bound(),
+          minModified: bound(),
+          maxModified: bound(),
+        },
+      }),
     };
     return { type: 'read', range, options };
+  }
+
+  /** Reads a range, and then its next page at the same revision. */
+  private list(revision: Revision): void {
+    const { caller, play } = this;
+    const first = this.read(revision);
+    caller.call(first, play.isCalm(), ({ answer, hasMore }) => {
+      const after = answer?.results[0]?.versions.at(-1)?.key;
+      this.learn(answer);
+      if (answer === null || after === undefined || !hasMore) this.next();
+      else this.ask({ ...first, options: { ...first.options, revision: answer.revision, after } });
+    });
   }
 
   private range(): KeyRange {
@@ -220,19 +247,38 @@ export class OrderedClient {
 
   private branch(isWrite: boolean): Step[] {
     const { random } = this;
-    const steps = Array.from({ length: random.whole(0, 2) }, (): Step => {
-      const range = random.chance(0.6) ? only(random.pick(ORDERED_KEYS)) : this.range();
-      return { type: isWrite && random.chance(0.6) ? 'delete' : 'read', range };
-    });
-    if (!isWrite) return steps;
-    const key = random.pick(ORDERED_KEYS);
-    const other = random.pick(ORDERED_KEYS);
-    const counter = random.pick(random.chance(0.8) ? COUNTERS : ORDERED_KEYS);
-    if (counter !== key && counter !== other && random.chance(0.4)) {
-      steps.splice(random.whole(0, steps.length), 0, this.add(counter));
-    }
+    if (!isWrite) return this.steps(null, 0);
+    const [key, other] = [random.pick(ORDERED_KEYS), random.pick(ORDERED_KEYS)];
+    const free = new Set(
+      [...ORDERED_KEYS, ...COUNTERS].filter((one) => one !== key && one !== other),
+    );
     const first = other === key ? [] : [this.put(other)];
-    return [...first, ...steps, this.put(key)];
+    const last = { ...this.put(key), countOnly: random.chance(0.3) };
+    return [...first, ...this.steps(free, 0), last];
+  }
+
+  /** `free`: the keys that no other step writes; null if the steps only read. */
+  private steps(free: Set<Key> | null, depth: number): Step[] {
+    const { random } = this;
+    return Array.from({ length: random.whole(0, 3 - depth) }, (): Step => {
+      if (random.chance(0.15)) {
+        const [success, failure] = [this.steps(free, depth + 1), this.steps(free, depth + 1)];
+        return { type: 'transact', conditions: [this.condition()], success, failure };
+      }
+      if (free === null || random.chance(0.35))
+        return this.read(random.chance(0.1) ? this.past() : 0);
+      const key = random.pick(random.chance(0.7) ? COUNTERS : ORDERED_KEYS);
+      if (random.chance(0.45) && free.delete(key)) return this.update(key);
+      const range = random.chance(0.6) ? only(random.pick(ORDERED_KEYS)) : this.range();
+      return { type: 'delete', range, countOnly: random.chance(0.5) };
+    });
+  }
+
+  /** Only counters keep their value, because other values identify their request. */
+  private update(key: Key): Step {
+    if (this.random.chance(0.7)) return this.add(key);
+    if (!COUNTERS.includes(key)) return { ...this.put(key), lease: 0, keepsLease: true };
+    return { ...this.put(key), value: new Uint8Array(0), keepsValue: true };
   }
 
   private add(key: Key): Step {

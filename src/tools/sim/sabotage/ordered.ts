@@ -14,6 +14,7 @@ import {
   unpackFormer,
   type SpaceState,
 } from '../../../core/ordered/rows.js';
+import { KeyCounts } from '../../../core/ordered/key-counts.js';
 import { SpaceRows } from '../../../core/ordered/space-rows.js';
 import { OrderedTransactions } from '../../../core/ordered/transactions.js';
 import { Watchers } from '../../../core/watches/watchers.js';
@@ -270,6 +271,18 @@ export const ORDERED: readonly Sabotage[] = [
         const anew = { ...known, previous, committed: false };
         return original(request, operation, space, transaction, anew);
       }),
+  },
+  {
+    name: 'count-stale',
+    breaks: 'O1: the count of a range misses keys that were created or deleted since the last one',
+    ordered: CLIENTS,
+    install: () => wrap(KeyCounts.prototype, 'onCommitted', () => undefined),
+  },
+  {
+    name: 'range-misses-logged',
+    breaks: 'O1: a range in a transaction lacks the writes that are logged and not committed',
+    ordered: CLIENTS,
+    install: () => wrap(OrderedSpaces.prototype, 'uncommittedIn', () => new Map()),
   },
   {
     name: 'refusal-unrecorded',

@@ -143,6 +143,12 @@ export enum ResultCode {
   RESULT_CODE_COMPACTED = 17,
   /** RESULT_CODE_LOCK_LOST - The writer's lock is lost, so nothing was written. */
   RESULT_CODE_LOCK_LOST = 18,
+  /** RESULT_CODE_KEY_NOT_FOUND - A put keeps the value or the lease of a key that does not exist. Nothing changed. */
+  RESULT_CODE_KEY_NOT_FOUND = 19,
+  /** RESULT_CODE_DUPLICATE_KEY - Two steps of a transaction that can run together write the same key. Nothing changed. */
+  RESULT_CODE_DUPLICATE_KEY = 20,
+  /** RESULT_CODE_TOO_MANY_STEPS - A transaction has too many conditions or steps. Nothing changed. */
+  RESULT_CODE_TOO_MANY_STEPS = 21,
   /** RESULT_CODE_LEASE_ENDED - A write or a revoke names a lease that has ended or never existed, so nothing was written. */
   RESULT_CODE_LEASE_ENDED = 30,
   /** RESULT_CODE_LEASE_EXISTS - A grant names a lease that exists. That lease is unchanged. */

@@ -69,6 +69,22 @@ export interface OrderedPut {
   lease: string;
   /** If not 0, the step grants the lease with this time to live. */
   ttlMs: number;
+  /**
+   * The key keeps its value, or its lease, and the step names none. If the key does not exist, the
+   * transaction is refused with KEY_NOT_FOUND.
+   */
+  keepsValue: boolean;
+  keepsLease: boolean;
+  /** The result does not have the previous version. */
+  countOnly: boolean;
+}
+
+export interface OrderedDelete {
+  range:
+    | KeyRange
+    | undefined;
+  /** The result does not have the previous versions, so the size of their values does not matter. */
+  countOnly: boolean;
 }
 
 /**
@@ -94,9 +110,11 @@ export interface OrderedAdd {
 
 export interface OrderedStep {
   step:
-    | { $case: "read"; value: KeyRange }
+    | //
+    /** Sees the earlier steps, unless it names a revision. */
+    { $case: "read"; value: OrderedRead }
     | { $case: "put"; value: OrderedPut }
-    | { $case: "delete"; value: KeyRange }
+    | { $case: "delete"; value: OrderedDelete }
     | { $case: "add"; value: OrderedAdd }
     | //
     /** This step and the next one must be the only part of their transaction. */
@@ -104,19 +122,45 @@ export interface OrderedStep {
     | //
     /** Deletes the first 512 keys of the range. The result has them without their values. */
     { $case: "clear"; value: KeyRange }
+    | //
+    /** Runs the transaction with this index in `OrderedTransaction.nested`. */
+    { $case: "nested"; value: number }
     | undefined;
 }
 
+/** Inclusive bounds of the revisions of the keys that a read returns; 0: none. */
+export interface RevisionFilter {
+  minCreated: number;
+  maxCreated: number;
+  minModified: number;
+  maxModified: number;
+}
+
+/**
+ * Reads one page of a range: at most 10,000 keys and 3 MiB. If `OperationResult.more` is set, read
+ * again with the `revision` of the answer, and its last key as `after`.
+ */
 export interface OrderedRead {
   range:
     | KeyRange
     | undefined;
   /** Revision to read at; 0: the newest one. */
   revision: number;
+  /** 0: none. */
   limit: number;
   reverse: boolean;
   keysOnly: boolean;
+  /** The result has no versions, and its count is that of `with_total`. */
   countOnly: boolean;
+  /** The count is that of all keys in the range, whatever the other fields leave out. */
+  withTotal: boolean;
+  /** Default: by key. Keys with equal fields are in ascending order, also with `reverse`. */
+  sortBy: ComparedField;
+  filter:
+    | RevisionFilter
+    | undefined;
+  /** Continues after this key of the range, in the order of the read. */
+  after: Buffer;
 }
 
 /** A lock is held as long as its key has this create revision. */
@@ -125,13 +169,26 @@ export interface HeldLock {
   created: number;
 }
 
+/** A transaction that is a step of another one. Its conditions also see the state before all steps. */
+export interface NestedTransaction {
+  conditions: Comparison[];
+  success: OrderedStep[];
+  failure: OrderedStep[];
+}
+
 /** Atomically runs `success` if all conditions hold, and otherwise `failure`. */
 export interface OrderedTransaction {
   conditions: Comparison[];
   success: OrderedStep[];
   failure: OrderedStep[];
   /** If this lock of the namespace is lost, the transaction is refused and neither branch runs. */
-  under: HeldLock | undefined;
+  under:
+    | HeldLock
+    | undefined;
+  /** The transactions that steps name, at any depth. Only one step may name each of them. */
+  nested: NestedTransaction[];
+  /** Results that exceed the answer end early: see `rest_at`. Otherwise the transaction is refused. */
+  paged: boolean;
 }
 
 /**
@@ -253,8 +310,14 @@ export interface OrderedRequest {
 
 export interface StepResult {
   versions: KeyVersion[];
-  /** Number of keys, also where `versions` is limited. */
+  /** Number of `versions`, of the keys that a write replaced, or see `with_total`. */
   count: number;
+  /** In a transaction: further keys follow. */
+  more: boolean;
+  /** If not 0, the result ends before its limit, and a read at this revision has the rest. */
+  restAt: number;
+  /** The conditions of a nested transaction held. The results of its steps follow this one. */
+  succeeded: boolean;
 }
 
 export interface OrderedChange {
@@ -294,6 +357,8 @@ export interface OrderedAnswer {
   leases: LeaseStatus[];
   /** For a watch of hashed keys: the answer has the changes of these buckets up to `revision`. */
   buckets: number[];
+  /** For a read at a former revision: the newest one. Otherwise 0. */
+  newest: number;
 }
 
 function createBaseKeyRange(): KeyRange {
@@ -604,7 +669,15 @@ export const Comparison: MessageFns<Comparison> = {
 };
 
 function createBaseOrderedPut(): OrderedPut {
-  return { key: Buffer.alloc(0), value: Buffer.alloc(0), lease: "0", ttlMs: 0 };
+  return {
+    key: Buffer.alloc(0),
+    value: Buffer.alloc(0),
+    lease: "0",
+    ttlMs: 0,
+    keepsValue: false,
+    keepsLease: false,
+    countOnly: false,
+  };
 }
 
 export const OrderedPut: MessageFns<OrderedPut> = {
@@ -620,6 +693,15 @@ export const OrderedPut: MessageFns<OrderedPut> = {
     }
     if (message.ttlMs !== 0) {
       writer.uint32(32).uint64(message.ttlMs);
+    }
+    if (message.keepsValue !== false) {
+      writer.uint32(40).bool(message.keepsValue);
+    }
+    if (message.keepsLease !== false) {
+      writer.uint32(48).bool(message.keepsLease);
+    }
+    if (message.countOnly !== false) {
+      writer.uint32(56).bool(message.countOnly);
     }
     return writer;
   },
@@ -669,6 +751,30 @@ export const OrderedPut: MessageFns<OrderedPut> = {
             message.ttlMs = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.keepsValue = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.keepsLease = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.countOnly = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -690,6 +796,78 @@ export const OrderedPut: MessageFns<OrderedPut> = {
     message.value = object.value ?? Buffer.alloc(0);
     message.lease = object.lease ?? "0";
     message.ttlMs = object.ttlMs ?? 0;
+    message.keepsValue = object.keepsValue ?? false;
+    message.keepsLease = object.keepsLease ?? false;
+    message.countOnly = object.countOnly ?? false;
+    return message;
+  },
+};
+
+function createBaseOrderedDelete(): OrderedDelete {
+  return { range: undefined, countOnly: false };
+}
+
+export const OrderedDelete: MessageFns<OrderedDelete> = {
+  encode(message: OrderedDelete, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.range !== undefined) {
+      KeyRange.encode(message.range, writer.uint32(10).fork()).join();
+    }
+    if (message.countOnly !== false) {
+      writer.uint32(16).bool(message.countOnly);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): OrderedDelete {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseOrderedDelete();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.range = KeyRange.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.countOnly = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<OrderedDelete>): OrderedDelete {
+    return OrderedDelete.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<OrderedDelete>): OrderedDelete {
+    const message = createBaseOrderedDelete();
+    message.range = (object.range !== undefined && object.range !== null)
+      ? KeyRange.fromPartial(object.range)
+      : undefined;
+    message.countOnly = object.countOnly ?? false;
     return message;
   },
 };
@@ -852,13 +1030,13 @@ export const OrderedStep: MessageFns<OrderedStep> = {
   encode(message: OrderedStep, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     switch (message.step?.$case) {
       case "read":
-        KeyRange.encode(message.step.value, writer.uint32(10).fork()).join();
+        OrderedRead.encode(message.step.value, writer.uint32(10).fork()).join();
         break;
       case "put":
         OrderedPut.encode(message.step.value, writer.uint32(18).fork()).join();
         break;
       case "delete":
-        KeyRange.encode(message.step.value, writer.uint32(26).fork()).join();
+        OrderedDelete.encode(message.step.value, writer.uint32(26).fork()).join();
         break;
       case "add":
         OrderedAdd.encode(message.step.value, writer.uint32(34).fork()).join();
@@ -868,6 +1046,9 @@ export const OrderedStep: MessageFns<OrderedStep> = {
         break;
       case "clear":
         KeyRange.encode(message.step.value, writer.uint32(50).fork()).join();
+        break;
+      case "nested":
+        writer.uint32(56).uint32(message.step.value);
         break;
     }
     return writer;
@@ -891,7 +1072,7 @@ export const OrderedStep: MessageFns<OrderedStep> = {
               break;
             }
 
-            message.step = { $case: "read", value: KeyRange.decode(reader, reader.uint32()) };
+            message.step = { $case: "read", value: OrderedRead.decode(reader, reader.uint32()) };
             continue;
           }
           case 2: {
@@ -907,7 +1088,7 @@ export const OrderedStep: MessageFns<OrderedStep> = {
               break;
             }
 
-            message.step = { $case: "delete", value: KeyRange.decode(reader, reader.uint32()) };
+            message.step = { $case: "delete", value: OrderedDelete.decode(reader, reader.uint32()) };
             continue;
           }
           case 4: {
@@ -934,6 +1115,14 @@ export const OrderedStep: MessageFns<OrderedStep> = {
             message.step = { $case: "clear", value: KeyRange.decode(reader, reader.uint32()) };
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.step = { $case: "nested", value: reader.uint32() };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -954,7 +1143,7 @@ export const OrderedStep: MessageFns<OrderedStep> = {
     switch (object.step?.$case) {
       case "read": {
         if (object.step?.value !== undefined && object.step?.value !== null) {
-          message.step = { $case: "read", value: KeyRange.fromPartial(object.step.value) };
+          message.step = { $case: "read", value: OrderedRead.fromPartial(object.step.value) };
         }
         break;
       }
@@ -966,7 +1155,7 @@ export const OrderedStep: MessageFns<OrderedStep> = {
       }
       case "delete": {
         if (object.step?.value !== undefined && object.step?.value !== null) {
-          message.step = { $case: "delete", value: KeyRange.fromPartial(object.step.value) };
+          message.step = { $case: "delete", value: OrderedDelete.fromPartial(object.step.value) };
         }
         break;
       }
@@ -988,13 +1177,121 @@ export const OrderedStep: MessageFns<OrderedStep> = {
         }
         break;
       }
+      case "nested": {
+        if (object.step?.value !== undefined && object.step?.value !== null) {
+          message.step = { $case: "nested", value: object.step.value };
+        }
+        break;
+      }
     }
     return message;
   },
 };
 
+function createBaseRevisionFilter(): RevisionFilter {
+  return { minCreated: 0, maxCreated: 0, minModified: 0, maxModified: 0 };
+}
+
+export const RevisionFilter: MessageFns<RevisionFilter> = {
+  encode(message: RevisionFilter, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.minCreated !== 0) {
+      writer.uint32(8).uint64(message.minCreated);
+    }
+    if (message.maxCreated !== 0) {
+      writer.uint32(16).uint64(message.maxCreated);
+    }
+    if (message.minModified !== 0) {
+      writer.uint32(24).uint64(message.minModified);
+    }
+    if (message.maxModified !== 0) {
+      writer.uint32(32).uint64(message.maxModified);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RevisionFilter {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRevisionFilter();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.minCreated = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.maxCreated = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.minModified = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.maxModified = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<RevisionFilter>): RevisionFilter {
+    return RevisionFilter.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RevisionFilter>): RevisionFilter {
+    const message = createBaseRevisionFilter();
+    message.minCreated = object.minCreated ?? 0;
+    message.maxCreated = object.maxCreated ?? 0;
+    message.minModified = object.minModified ?? 0;
+    message.maxModified = object.maxModified ?? 0;
+    return message;
+  },
+};
+
 function createBaseOrderedRead(): OrderedRead {
-  return { range: undefined, revision: 0, limit: 0, reverse: false, keysOnly: false, countOnly: false };
+  return {
+    range: undefined,
+    revision: 0,
+    limit: 0,
+    reverse: false,
+    keysOnly: false,
+    countOnly: false,
+    withTotal: false,
+    sortBy: 0,
+    filter: undefined,
+    after: Buffer.alloc(0),
+  };
 }
 
 export const OrderedRead: MessageFns<OrderedRead> = {
@@ -1016,6 +1313,18 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     }
     if (message.countOnly !== false) {
       writer.uint32(48).bool(message.countOnly);
+    }
+    if (message.withTotal !== false) {
+      writer.uint32(56).bool(message.withTotal);
+    }
+    if (message.sortBy !== 0) {
+      writer.uint32(64).int32(message.sortBy);
+    }
+    if (message.filter !== undefined) {
+      RevisionFilter.encode(message.filter, writer.uint32(74).fork()).join();
+    }
+    if (message.after.length !== 0) {
+      writer.uint32(82).bytes(message.after);
     }
     return writer;
   },
@@ -1081,6 +1390,38 @@ export const OrderedRead: MessageFns<OrderedRead> = {
             message.countOnly = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.withTotal = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.sortBy = reader.int32() as any;
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.filter = RevisionFilter.decode(reader, reader.uint32());
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.after = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1106,6 +1447,12 @@ export const OrderedRead: MessageFns<OrderedRead> = {
     message.reverse = object.reverse ?? false;
     message.keysOnly = object.keysOnly ?? false;
     message.countOnly = object.countOnly ?? false;
+    message.withTotal = object.withTotal ?? false;
+    message.sortBy = object.sortBy ?? 0;
+    message.filter = (object.filter !== undefined && object.filter !== null)
+      ? RevisionFilter.fromPartial(object.filter)
+      : undefined;
+    message.after = object.after ?? Buffer.alloc(0);
     return message;
   },
 };
@@ -1177,8 +1524,87 @@ export const HeldLock: MessageFns<HeldLock> = {
   },
 };
 
+function createBaseNestedTransaction(): NestedTransaction {
+  return { conditions: [], success: [], failure: [] };
+}
+
+export const NestedTransaction: MessageFns<NestedTransaction> = {
+  encode(message: NestedTransaction, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.conditions) {
+      Comparison.encode(v!, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.success) {
+      OrderedStep.encode(v!, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.failure) {
+      OrderedStep.encode(v!, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): NestedTransaction {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseNestedTransaction();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.conditions.push(Comparison.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.success.push(OrderedStep.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.failure.push(OrderedStep.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<NestedTransaction>): NestedTransaction {
+    return NestedTransaction.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NestedTransaction>): NestedTransaction {
+    const message = createBaseNestedTransaction();
+    message.conditions = object.conditions?.map((e) => Comparison.fromPartial(e)) || [];
+    message.success = object.success?.map((e) => OrderedStep.fromPartial(e)) || [];
+    message.failure = object.failure?.map((e) => OrderedStep.fromPartial(e)) || [];
+    return message;
+  },
+};
+
 function createBaseOrderedTransaction(): OrderedTransaction {
-  return { conditions: [], success: [], failure: [], under: undefined };
+  return { conditions: [], success: [], failure: [], under: undefined, nested: [], paged: false };
 }
 
 export const OrderedTransaction: MessageFns<OrderedTransaction> = {
@@ -1194,6 +1620,12 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     }
     if (message.under !== undefined) {
       HeldLock.encode(message.under, writer.uint32(34).fork()).join();
+    }
+    for (const v of message.nested) {
+      NestedTransaction.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.paged !== false) {
+      writer.uint32(48).bool(message.paged);
     }
     return writer;
   },
@@ -1243,6 +1675,22 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
             message.under = HeldLock.decode(reader, reader.uint32());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.nested.push(NestedTransaction.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.paged = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1266,6 +1714,8 @@ export const OrderedTransaction: MessageFns<OrderedTransaction> = {
     message.under = (object.under !== undefined && object.under !== null)
       ? HeldLock.fromPartial(object.under)
       : undefined;
+    message.nested = object.nested?.map((e) => NestedTransaction.fromPartial(e)) || [];
+    message.paged = object.paged ?? false;
     return message;
   },
 };
@@ -2132,7 +2582,7 @@ export const OrderedRequest: MessageFns<OrderedRequest> = {
 };
 
 function createBaseStepResult(): StepResult {
-  return { versions: [], count: 0 };
+  return { versions: [], count: 0, more: false, restAt: 0, succeeded: false };
 }
 
 export const StepResult: MessageFns<StepResult> = {
@@ -2142,6 +2592,15 @@ export const StepResult: MessageFns<StepResult> = {
     }
     if (message.count !== 0) {
       writer.uint32(16).uint64(message.count);
+    }
+    if (message.more !== false) {
+      writer.uint32(24).bool(message.more);
+    }
+    if (message.restAt !== 0) {
+      writer.uint32(32).uint64(message.restAt);
+    }
+    if (message.succeeded !== false) {
+      writer.uint32(40).bool(message.succeeded);
     }
     return writer;
   },
@@ -2175,6 +2634,30 @@ export const StepResult: MessageFns<StepResult> = {
             message.count = longToNumber(reader.uint64());
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.more = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.restAt = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.succeeded = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2194,6 +2677,9 @@ export const StepResult: MessageFns<StepResult> = {
     const message = createBaseStepResult();
     message.versions = object.versions?.map((e) => KeyVersion.fromPartial(e)) || [];
     message.count = object.count ?? 0;
+    message.more = object.more ?? false;
+    message.restAt = object.restAt ?? 0;
+    message.succeeded = object.succeeded ?? false;
     return message;
   },
 };
@@ -2381,7 +2867,7 @@ export const LeaseStatus: MessageFns<LeaseStatus> = {
 };
 
 function createBaseOrderedAnswer(): OrderedAnswer {
-  return { revision: 0, succeeded: false, results: [], changes: [], leases: [], buckets: [] };
+  return { revision: 0, succeeded: false, results: [], changes: [], leases: [], buckets: [], newest: 0 };
 }
 
 export const OrderedAnswer: MessageFns<OrderedAnswer> = {
@@ -2407,6 +2893,9 @@ export const OrderedAnswer: MessageFns<OrderedAnswer> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    if (message.newest !== 0) {
+      writer.uint32(56).uint64(message.newest);
     }
     return writer;
   },
@@ -2482,6 +2971,14 @@ export const OrderedAnswer: MessageFns<OrderedAnswer> = {
 
             break;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.newest = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2505,6 +3002,7 @@ export const OrderedAnswer: MessageFns<OrderedAnswer> = {
     message.changes = object.changes?.map((e) => OrderedChange.fromPartial(e)) || [];
     message.leases = object.leases?.map((e) => LeaseStatus.fromPartial(e)) || [];
     message.buckets = object.buckets?.map((e) => e) || [];
+    message.newest = object.newest ?? 0;
     return message;
   },
 };

@@ -1,0 +1,205 @@
+import type { Key } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
+import type { KeyRange, KeyVersion, Revision, Space } from '../common/ordered.js';
+import type { ServerContext } from '../protocol/server-context.js';
+import { restOf } from '../records/scan-pages.js';
+import type { FormerVersions } from './former-versions.js';
+import type { KeyCounts } from './key-counts.js';
+import type { NewestReader } from './newest-reader.js';
+import type { RangeReader } from './range-reader.js';
+import { APART, newestRow, unpackVersion, valueRow } from './rows.js';
+import { type Base, type Need, overlay, type Reading, type Visit } from './select.js';
+import type { SpaceRows } from './space-rows.js';
+import type { SpaceWriter } from './space-writer.js';
+
+/** Work of passing one key, in bytes of values that take as long to read. */
+const KEY_BYTES = 2048;
+/** Work of one reading in one turn of the event loop: 4,096 keys, or 8 MiB of values. */
+const TURN_BYTES = 4096 * KEY_BYTES;
+const NO_BYTES = new Uint8Array(0);
+const NO_VERSIONS: ReadonlyMap<Key, KeyVersion> = new Map();
+
+/** How a reading from the store has ended. */
+export type Outcome<T> =
+  | { readonly type: 'read'; readonly value: T }
+  /** It names a revision that is compacted, or later than its base. */
+  | { readonly type: 'unreadable'; readonly revision: Revision }
+  /** `compacted`: versions were removed while they were read. */
+  | { readonly type: 'compacted' | 'damaged' | 'late' | 'tooLarge' };
+
+/** Where and for how long a reading from the store runs. */
+export interface Run {
+  readonly space: Space;
+  /** A committed one. */
+  readonly revision: Revision;
+  /** When the client stops waiting, monotonic ms. */
+  readonly untilMs: number;
+  /** True if writes wait for it. Then it may pass at most `LIMITS.judgedKeys`. */
+  readonly isBounded: boolean;
+}
+
+class MeteredBase implements Base {
+  workBytes = 0;
+  private turnEnd = TURN_BYTES;
+
+  constructor(
+    private readonly rows: SpaceRows,
+    private readonly space: Space,
+    readonly revision: Revision,
+    readonly get: Base['get'],
+  ) {}
+
+  get isUsedUp(): boolean {
+    return this.workBytes > this.turnEnd;
+  }
+
+  spend(bytes: number): void {
+    this.workBytes += bytes;
+  }
+
+  beginTurn(): void {
+    this.turnEnd = this.workBytes + TURN_BYTES;
+  }
+
+  /** A value is only missing after a compaction, which makes the whole reading void. */
+  readonly whole = (version: KeyVersion): KeyVersion => {
+    const { rows, space } = this;
+    let whole = version;
+    if (version.value === APART) {
+      const name = valueRow(version.key, version.modified);
+      whole = {
+        ...version,
+        value: rows.committed(space, name) ?? rows.newest(space, name) ?? NO_BYTES,
+      };
+    }
+    this.spend(whole.value!.length);
+    return whole;
+  };
+}
+
+/** Runs reads and transactions: at once if their keys are in memory, and otherwise in pages. */
+export class Readings {
+  constructor(
+    private readonly spaces: Pick<SpaceWriter, 'rows' | 'uncommittedIn'>,
+    private readonly host: Pick<ServerContext, 'now'>,
+    private readonly reader: RangeReader,
+    private readonly sources: {
+      readonly newest: NewestReader;
+      readonly former: FormerVersions;
+      readonly counts: KeyCounts;
+    },
+  ) {}
+
+  /**
+   * Runs a reading on the newest committed or logged state. Returns undefined if it needs the
+   * store, or more than one turn. Throws DamagedBucket.
+   */
+  atOnce<T>(space: Space, isCommitted: boolean, begin: (base: Base) => Reading<T>): T | undefined {
+    const { rows } = this.spaces;
+    const base = new MeteredBase(rows, space, rows.stateOf(space, isCommitted).revision, (key) => {
+      const name = newestRow(key);
+      const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
+      return row === null ? undefined : unpackVersion(key, row);
+    });
+    const reading = begin(base);
+    let logged = isCommitted ? NO_VERSIONS : undefined;
+    for (let count = 0; ;) {
+      const next = reading.next(count);
+      if (next.done === true) return next.value;
+      const need = next.value;
+      logged ??= this.spaces.uncommittedIn(space, TURN_BYTES / KEY_BYTES);
+      if (logged === undefined || need.revision > 0) return undefined;
+      base.spend(KEY_BYTES * (logged.size >> 4));
+      count = 0;
+      const merged = overlay(logged, need, need.visit ?? (() => (count += 1) > 0));
+      if (!this.fromMemory(space, base, need, merged.visit)) return undefined;
+      merged.end();
+    }
+  }
+
+  /** Walks committed keys. Returns false if some are not in memory, or if they are too many. */
+  private fromMemory(space: Space, base: Base, need: Need, visit: Visit): boolean {
+    const { newest } = this.sources;
+    const ascending: KeyVersion[] = [];
+    const missing = newest.read(space, need.range, (version) => {
+      base.spend(KEY_BYTES);
+      if (base.isUsedUp) return false;
+      return need.isReverse ? ascending.push(version) > 0 : visit(version);
+    });
+    if (base.isUsedUp) return false;
+    if (missing === null) {
+      ascending.findLast((version) => base.isUsedUp || !visit(version));
+      return !base.isUsedUp;
+    }
+    // For the next request, because a lock reads the same few keys again and again.
+    if (need.visit !== null && !need.isReverse && newest.mayLoad(space)) {
+      newest.load(space, missing, () => undefined);
+    }
+    return false;
+  }
+
+  /** Runs a reading beside everything else. Single keys are read at once. Throws DamagedBucket. */
+  inPages<T>(
+    run: Run,
+    begin: (base: Base) => Reading<T>,
+    done: (outcome: Outcome<T>) => void,
+  ): void {
+    const { space, revision: newest, untilMs } = run;
+    const { rows } = this.spaces;
+    const { former, counts } = this.sources;
+    const base = new MeteredBase(rows, space, newest, (key) => {
+      return former.at(space, key, newest, undefined, true);
+    });
+    const reading = begin(base);
+    let oldest = newest;
+    const resume = (count: number | null): void => {
+      const { compacted } = rows.stateOf(space, true);
+      const stop = count === null ? 'damaged' : this.objection(run, base);
+      if (stop !== null || compacted > oldest) {
+        done({ type: stop ?? 'compacted' });
+        return;
+      }
+      const next = reading.next(count!);
+      if (next.done === true) {
+        done({ type: 'read', value: next.value });
+        return;
+      }
+      const { range, visit, isReverse } = next.value;
+      const revision = next.value.revision || newest;
+      oldest = Math.min(oldest, revision);
+      if (revision > newest || revision < compacted) done({ type: 'unreadable', revision });
+      else if (visit === null) counts.count(space, { range, revision, untilMs }, resume);
+      else this.walk(run, base, { range, revision, isReverse, visit }, resume);
+    };
+    resume(0);
+  }
+
+  private objection({ untilMs, isBounded }: Run, base: MeteredBase): 'late' | 'tooLarge' | null {
+    if (isBounded && base.workBytes > LIMITS.judgedKeys * KEY_BYTES) return 'tooLarge';
+    return this.host.now > untilMs ? 'late' : null;
+  }
+
+  /** `done` gets null if records are damaged. */
+  private walk(
+    run: Run,
+    base: MeteredBase,
+    need: Need & { readonly visit: Visit },
+    done: (count: number | null) => void,
+  ): void {
+    const { range, revision, isReverse } = need;
+    let rest: KeyRange | null = null;
+    const visit = (version: KeyVersion): boolean => {
+      base.spend(KEY_BYTES);
+      if (this.objection(run, base) !== null || !need.visit(version)) return false;
+      // One page of rows may name hundreds of large values.
+      if (base.isUsedUp) rest = restOf(range, version.key, isReverse);
+      return rest === null;
+    };
+    const onRead = (isWhole: boolean): void => {
+      if (isWhole && rest !== null) this.walk(run, base, { ...need, range: rest }, done);
+      else done(isWhole ? 0 : null);
+    };
+    base.beginTurn();
+    this.reader.read(run.space, range, revision, visit, onRead, isReverse);
+  }
+}

@@ -1,0 +1,194 @@
+import type { Key } from '../common/ids.js';
+import {
+  Field,
+  isInRange,
+  type KeyRange,
+  type KeyVersion,
+  only,
+  onlyKeyOf,
+  type ReadOptions,
+  type Revision,
+  type StepResult,
+} from '../common/ordered.js';
+import { COMPARED_BYTES } from '../protocol/slices.js';
+import { restOf } from '../records/scan-pages.js';
+import { mostOf, orderOf, Page, passes, Ranking, type Room } from './page.js';
+
+/** Returns false to end a walk. A large value is missing until `Base.whole` reads it. */
+export type Visit = (version: KeyVersion) => boolean;
+
+/** A range that a reading must walk or count before it continues. */
+export interface Need {
+  readonly range: KeyRange;
+  /** 0: that of the base. */
+  readonly revision: Revision;
+  readonly isReverse: boolean;
+  /** Null: the reading needs the number of keys. */
+  readonly visit: Visit | null;
+}
+
+/** A computation that yields the ranges that it reads. `Readings` runs it. */
+export type Reading<T> = Generator<Need, T, number>;
+
+/** The state of a namespace that a reading sees. */
+export interface Base {
+  readonly revision: Revision;
+  /** True if the reading has used up its time in this turn of the event loop. */
+  readonly isUsedUp: boolean;
+  /** Returns an existing key, perhaps without its large value. */
+  get(key: Key): KeyVersion | undefined;
+  /** Returns the version with its value. */
+  readonly whole: (version: KeyVersion) => KeyVersion;
+  /** Counts work, in the unit of `Slices`. */
+  spend(bytes: number): void;
+}
+
+/** The changes of a transaction so far. */
+export interface Changes {
+  /** New versions, one for each changed key. */
+  readonly changed: ReadonlyMap<Key, KeyVersion>;
+  /** 1 for each key that the base lacks, and -1 for each key of the base that is deleted. */
+  readonly grown: ReadonlyMap<Key, number>;
+}
+
+const NO_CHANGES: Changes = { changed: new Map(), grown: new Map() };
+
+/** The keys of a base, of a former revision, or of a base with changes. */
+export class Keys {
+  constructor(
+    readonly base: Base,
+    private readonly revision: Revision = 0,
+    private readonly changes = NO_CHANGES,
+  ) {}
+
+  *walk(range: KeyRange, visit: Visit, isReverse = false): Reading<void> {
+    const { base, revision } = this;
+    const { changed } = this.changes;
+    const key = onlyKeyOf(range);
+    if (key !== null && revision === 0 && !base.isUsedUp) {
+      const version = changed.get(key) ?? base.get(key);
+      if (version !== undefined && version.value !== null) visit(version);
+      return;
+    }
+    base.spend(COMPARED_BYTES * changed.size);
+    const merged = overlay(changed, { range, isReverse }, visit);
+    yield { range, revision, isReverse, visit: merged.visit };
+    merged.end();
+  }
+
+  /** Returns the key if it exists. */
+  *get(key: Key): Reading<KeyVersion | undefined> {
+    let found: KeyVersion | undefined;
+    yield* this.walk(only(key), (version) => {
+      found = version;
+      return false;
+    });
+    return found;
+  }
+
+  *count(range: KeyRange): Reading<number> {
+    const key = onlyKeyOf(range);
+    if (key !== null) return (yield* this.get(key)) === undefined ? 0 : 1;
+    const { grown } = this.changes;
+    this.base.spend(COMPARED_BYTES * grown.size);
+    let count = yield { range, revision: this.revision, isReverse: false, visit: null };
+    for (const [one, sign] of grown) if (isInRange(one, range)) count += sign;
+    return count;
+  }
+}
+
+/** Merges newer versions into a walk. Call `end` after the last key of that walk. */
+export function overlay(
+  changed: ReadonlyMap<Key, KeyVersion>,
+  { range, isReverse }: Pick<Need, 'range' | 'isReverse'>,
+  visit: Visit,
+): { readonly visit: Visit; end(): void } {
+  const order = orderOf({ isReverse });
+  /** The next one is the last. */
+  const own: KeyVersion[] = [];
+  for (const one of changed.values()) {
+    if (one.value !== null && isInRange(one.key, range)) own.push(one);
+  }
+  own.sort((one, other) => order(other, one));
+  let goesOn = true;
+  return {
+    visit: (version) => {
+      while (goesOn && own.length > 0 && order(own.at(-1)!, version) < 0) {
+        goesOn = visit(own.pop()!);
+      }
+      if (goesOn && !changed.has(version.key)) goesOn = visit(version);
+      return goesOn;
+    },
+    end: () => {
+      while (goesOn && own.length > 0) goesOn = visit(own.pop()!);
+    },
+  };
+}
+
+/** Reason for users why `select` has no result. */
+export const NO_CURSOR =
+  'the key that a sorted read continues after does not exist at that revision; ' +
+  'name the revision and the last key of the previous page';
+
+/** Reads one page of a range. Returns null if it cannot continue `after` that key. */
+export function* select(
+  keys: Keys,
+  range: KeyRange,
+  options: ReadOptions,
+  room: Room,
+): Reading<StepResult | null> {
+  if (options.countOnly) return { versions: [], count: yield* keys.count(range) };
+  const page = new Page(options, room, keys.base.whole);
+  const seen = yield* (options.sortBy === undefined ? inKeyOrder : sorted)(
+    keys,
+    range,
+    options,
+    page,
+  );
+  if (seen === null) return null;
+  if (options.withTotal !== true) return page.resultWith(page.versions.length);
+  return page.resultWith(seen ?? (yield* keys.count(range)));
+}
+
+/** Fills the page. Returns the number of keys in the range, if the walk has passed all of them. */
+function* inKeyOrder(
+  keys: Keys,
+  range: KeyRange,
+  { after, filter, isReverse }: ReadOptions,
+  page: Page,
+): Reading<number | undefined> {
+  let seen = 0;
+  const visit = (version: KeyVersion): boolean => {
+    seen += 1;
+    return (filter !== undefined && !passes(version, filter)) || page.take(version);
+  };
+  yield* keys.walk(after === undefined ? range : restOf(range, after, isReverse), visit, isReverse);
+  return after === undefined && !page.hasMore ? seen : undefined;
+}
+
+/** Fills the page. Returns the number of keys in the range, or null without the key `after`. */
+function* sorted(
+  keys: Keys,
+  range: KeyRange,
+  options: ReadOptions,
+  page: Page,
+): Reading<number | null> {
+  const { after, filter, limit, sortBy } = options;
+  const hasValues = sortBy === Field.Value;
+  const comparable = (one: KeyVersion): KeyVersion => (hasValues ? keys.base.whole(one) : one);
+  const last = after === undefined ? null : yield* keys.get(after);
+  if (last === undefined) return null;
+  const cursor = last && comparable(last);
+  const order = orderOf(options);
+  const ranking = new Ranking(order, mostOf(limit), hasValues);
+  let seen = 0;
+  yield* keys.walk(range, (found) => {
+    seen += 1;
+    if (filter !== undefined && !passes(found, filter)) return true;
+    const version = comparable(found);
+    if (cursor === null || order(version, cursor) > 0) ranking.add(version);
+    return true;
+  });
+  ranking.fill(page);
+  return seen;
+}
