@@ -35,6 +35,7 @@ import {
   isRecord,
   listOf,
   MS,
+  oneOf,
   optional,
   refused,
   TEXT,
@@ -216,10 +217,15 @@ function conditionWith(compare: ArgumentCheck): ArgumentCheck {
 /** The fields of each action, by the one that names it. */
 const ACTIONS = Object.entries({
   get: { get: BYTES },
-  read: { read: range },
+  read: {
+    read: range,
+    limit: optional(whole(1, LIMITS.rangeKeys)),
+    sortBy: optional(oneOf('key', 'value', 'version', 'created', 'writes')),
+    reverse: IS_SET,
+  },
   set: { set: BYTES, value: ANY, lease, ttlMs: TTL_MS },
   delete: { delete: BYTES },
-  deleteAll: { deleteAll: defined(range, 'to delete all keys, use an empty object') },
+  deleteAll: { deleteAll: defined(range, 'to delete all keys, use an empty object'), previous: IS_SET },
 }).map(([name, kinds]) => [name, fenced(fields<object>(kinds))] as const);
 
 const ACTION: ArgumentCheck = (value) => {

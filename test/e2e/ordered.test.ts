@@ -108,7 +108,13 @@ test('transactions are numbered, conditional, as large as allowed, and stay in t
   await config.set(Buffer.alloc(4096), 'v');
   await config.set('big', Buffer.alloc(2 ** 20));
   expect(await config.count({ prefix: 'many/' })).toBe(256);
-  await config.transact({ do: [{ deleteAll: { prefix: 'many/' } }] });
+  const { results } = await config.transact({
+    do: [
+      { read: {}, sortBy: 'created', reverse: true, limit: 1 },
+      { deleteAll: { prefix: 'many/' }, previous: false },
+    ],
+  });
+  expect(results.map((entries) => entries.map(({ key }) => String(key)))).toEqual([['big'], []]);
   expect(await config.count()).toBe(3);
 
   // The removal of all these versions does not hold up the log.

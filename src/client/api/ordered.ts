@@ -122,19 +122,35 @@ export interface Condition<V = Buffer> extends Range {
   readonly lease?: LeaseId | Bounds<LeaseId>;
 }
 
-/** One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. */
+/** Selects the first entries of a range in an order. */
+export interface Selection {
+  /** The most entries: 1 to 10,000. Default: all. */
+  readonly limit?: number | undefined;
+  /** What the entries are sorted by. Equal ones are in key order. Default: `key`. */
+  readonly sortBy?: 'key' | 'value' | 'version' | 'created' | 'writes' | undefined;
+  /** Sorts in descending order. */
+  readonly reverse?: boolean | undefined;
+}
+
+/**
+ * One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. With
+ * `previous: false`, the result of `deleteAll` is empty, and the deleted values may have any size.
+ */
 export type Action<V = Buffer> =
   | { readonly get: Bytes }
-  | { readonly read: Range }
+  | (Selection & { readonly read: Range })
   | (WithLease & {
       readonly set: Bytes;
       readonly value: Input<V>;
       readonly ttlMs?: number | undefined;
     })
   | { readonly delete: Bytes }
-  | { readonly deleteAll: Range };
+  | { readonly deleteAll: Range; readonly previous?: boolean | undefined };
 
-/** At most 256 conditions and 256 steps, which read and write 3 MiB and change 10,000 keys. */
+/**
+ * At most 256 conditions, and 256 steps in each branch. The steps read and write at most 3 MiB, and
+ * change fewer than 10,000 keys.
+ */
 export interface Transaction<V = Buffer> {
   /** The conditions. Default: none. */
   readonly if?: readonly Condition<V>[];

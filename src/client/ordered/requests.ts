@@ -1,5 +1,5 @@
 import { type Int64, int64Of } from '../../core/common/int64.js';
-import { type Comparison, Field, Relation, type Step } from '../../core/common/ordered.js';
+import { type Comparison, Field, PLAIN_READ, Relation, type Step } from '../../core/common/ordered.js';
 import type { TransactRequest } from '../../core/ordered/evaluate.js';
 import type { Action, Bounds, Condition, Transaction } from '../api/ordered.js';
 import { isRecord } from '../arguments.js';
@@ -13,6 +13,7 @@ const NUMBERS = [
   ['writes', Field.Writes],
   ['lease', Field.Lease],
 ] as const;
+const FIELDS = new Map<string, Field>([...NUMBERS, ['value', Field.Value]]);
 const RELATIONS = [
   ['greater', Relation.Greater],
   ['less', Relation.Less],
@@ -68,9 +69,17 @@ function relationsOf(wanted: unknown, isValue = false): [Relation, unknown, path
 
 function actionStep(action: Action<unknown>, format: HandleFormat, name: string): Step {
   if ('get' in action) return { type: 'read', range: rangeOfKey(format.key(action.get)) };
-  if ('read' in action) return { type: 'read', range: format.range(action.read) };
+  if ('read' in action) {
+    const { limit = 0, reverse: isReverse = false } = action;
+    const sortBy = FIELDS.get(action.sortBy ?? 'key');
+    const options = { ...PLAIN_READ, limit, isReverse, ...(sortBy && { sortBy }) };
+    return { type: 'read', range: format.range(action.read), options };
+  }
   if ('delete' in action) return stepOf({ key: format.key(action.delete), value: null });
-  if ('deleteAll' in action) return { type: 'delete', range: format.range(action.deleteAll) };
+  if ('deleteAll' in action) {
+    const countOnly = action.previous === false;
+    return { type: 'delete', range: format.range(action.deleteAll), countOnly };
+  }
   return stepOf({
     ...action,
     key: format.key(action.set),

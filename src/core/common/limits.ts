@@ -18,7 +18,7 @@ export const LIMITS = {
   orderedKeys: 10_000,
   /** Keys in one page of a range of an ordered namespace. */
   rangeKeys: 10_000,
-  /** Keys that the ranges of a transaction that writes may have, because other writes wait. */
+  /** Keys in all ranges of a transaction that writes, because other writes wait for them. */
   judgedKeys: 250_000,
   /** Conditions and steps of a transaction of an ordered namespace, with the nested ones. */
   transactionParts: 1024,

@@ -3,11 +3,13 @@ import { describe, expect, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { type Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { Field, only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right } from '../../../src/core/view/access.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
 import { type Cluster, text, threeServers } from '../cluster.js';
 import {
+  absent,
   ALL,
   answerOf,
   asked,
@@ -142,6 +144,33 @@ test('a transaction shows a writer neither values nor the names of a deleted ran
   const keys = [`${PREFIX}b`, `${PREFIX}c`];
   const deletion = { cause: 'DeleteRange', user: 'ann', keys, revision: 3, lease: 0 };
   expect(cluster.node(1).deletions).toEqual([deletion]);
+});
+
+test('nested steps, counts, orders and kept values show a writer nothing of other keys', () => {
+  const cluster = ordered();
+  cluster.run(1, asked(transaction([put('a', 'secret'), put('c', 'open')])));
+  const writer = { namespace: FIRST_ORDERED, prefix: 'a', right: Right.Write };
+  setUsers(cluster, { ann: [writer, ...both(FIRST_ORDERED, 'c')] });
+  const nested = (steps: Step[], conditions = [absent('c')]) => {
+    const inner = { type: 'transact', conditions, success: [], failure: steps } as const;
+    return answerOf(cluster, 1, as('ann', asked(transaction([inner, put('c2', '')]))));
+  };
+  const counted = { ...PLAIN_READ, countOnly: true };
+  const continued = { ...PLAIN_READ, sortBy: Field.Value, after: 'a' };
+  const refused = [
+    nested([], [absent('a')]),
+    nested([put('b', '')]),
+    nested([{ type: 'read', range: only('a'), options: counted }]),
+    nested([{ type: 'read', range: only('c'), options: continued }]),
+  ];
+  const { Invalid, NotAllowed } = Code;
+  expect(refused.map((one) => one?.code)).toEqual([NotAllowed, NotAllowed, NotAllowed, Invalid]);
+  const kept = { type: 'put', key: 'a', value: new Uint8Array(0), lease: 0, keepsValue: true } as const;
+  expect(nested([kept])?.ordered?.results).toMatchObject([
+    { versions: [] },
+    { versions: [{ key: 'a', value: { length: 0 } }] },
+    { versions: [] },
+  ]);
 });
 
 test('another request with the number of a transaction does not get its values', () => {
