@@ -225,7 +225,10 @@ const ACTIONS = Object.entries({
   },
   set: { set: BYTES, value: ANY, lease, ttlMs: TTL_MS },
   delete: { delete: BYTES },
-  deleteAll: { deleteAll: defined(range, 'to delete all keys, use an empty object'), previous: IS_SET },
+  deleteAll: {
+    deleteAll: defined(range, 'to delete all keys, use an empty object'),
+    previous: IS_SET,
+  },
 }).map(([name, kinds]) => [name, fenced(fields<object>(kinds))] as const);
 
 const ACTION: ArgumentCheck = (value) => {

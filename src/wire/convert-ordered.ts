@@ -86,7 +86,7 @@ function branchesToWire(
   };
 }
 
-/** `unused`: the nested transactions. Each is taken out when a step names it, so they form a tree. */
+/** `unused`: the nested transactions that no step has named yet. So they form a tree. */
 function branchesFromWire(
   { conditions, success, failure }: wire.NestedTransaction,
   unused: (wire.NestedTransaction | undefined)[],

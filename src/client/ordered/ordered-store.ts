@@ -21,7 +21,7 @@ import {
   type Revision,
   type Step,
 } from '../../core/common/ordered.js';
-import type { TransactRequest } from '../../core/ordered/evaluate.js';
+import type { TransactRequest } from '../../core/ordered/evaluation.js';
 import { keyIn, type Namespace } from '../../core/view/namespace.js';
 import { keyObjection, kindOf } from '../../core/view/validate-operation.js';
 import type { ErrorCode } from '../../runtime/error-code.js';

@@ -1,6 +1,12 @@
 import { type Int64, int64Of } from '../../core/common/int64.js';
-import { type Comparison, Field, PLAIN_READ, Relation, type Step } from '../../core/common/ordered.js';
-import type { TransactRequest } from '../../core/ordered/evaluate.js';
+import {
+  type Comparison,
+  Field,
+  PLAIN_READ,
+  Relation,
+  type Step,
+} from '../../core/common/ordered.js';
+import type { TransactRequest } from '../../core/ordered/evaluation.js';
 import type { Action, Bounds, Condition, Transaction } from '../api/ordered.js';
 import { isRecord } from '../arguments.js';
 import type { HandleFormat } from '../handle-format.js';

@@ -53,9 +53,9 @@ export class NewestReader {
   }
 
   /**
-   * Takes the keys from `start` on into memory, up to `AT_ONCE` or the first large value. `onLoaded`
-   * gets false if there are none before that value, or if records are damaged. Calls with the same
-   * `start` share one read of the store.
+   * Takes the keys from `start` on into memory, up to `AT_ONCE` or the first large value.
+   * `onLoaded` gets false if there are none before that value, or if records are damaged. Calls
+   * with the same `start` share one read of the store.
    */
   load(space: Space, start: Key, onLoaded: (isLoaded: boolean) => void): void {
     const id = space.prefix + start;

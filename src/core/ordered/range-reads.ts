@@ -19,7 +19,7 @@ import type { NewestReader } from './newest-reader.js';
 import type { OrderedLog } from './ordered-log.js';
 import { mostOf, Page, Room } from './page.js';
 import type { Outcome, Readings } from './readings.js';
-import { type Base, Keys, NO_CURSOR, type Reading, select } from './select.js';
+import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 
 type Read = Extract<OrderedRequest, { type: 'read' }>;
@@ -81,7 +81,7 @@ export class RangeReads {
       request,
       operation,
       { space, revision },
-      (base) => new Keys(base).count(range),
+      (base) => new KeyState(base).count(range),
       (count) => {
         this.answer(request, space, {
           asked,
@@ -102,7 +102,7 @@ export class RangeReads {
     revision: Revision,
   ): void {
     const { range, options } = asked;
-    const begin = (base: Base) => select(new Keys(base), range, options, new Room());
+    const begin = (base: Base) => select(new KeyState(base), range, options, new Room());
     const onRead = (found: StepResult | null): void => {
       if (found === null) this.host.refuse(request, this.log.id, Code.Invalid, NO_CURSOR);
       else {

@@ -8,7 +8,7 @@ import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import type { RangeReader } from './range-reader.js';
 import { APART, newestRow, unpackVersion, valueRow } from './rows.js';
-import { type Base, type Need, overlay, type Reading, type Visit } from './select.js';
+import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
 
@@ -118,7 +118,7 @@ export class Readings {
   }
 
   /** Walks committed keys. Returns false if some are not in memory, or if they are too many. */
-  private fromMemory(space: Space, base: Base, need: Need, visit: Visit): boolean {
+  private fromMemory(space: Space, base: Base, need: Need, visit: VisitKey): boolean {
     const { newest } = this.sources;
     const ascending: KeyVersion[] = [];
     const missing = newest.read(space, need.range, (version) => {
@@ -183,7 +183,7 @@ export class Readings {
   private walk(
     run: Run,
     base: MeteredBase,
-    need: Need & { readonly visit: Visit },
+    need: Need & { readonly visit: VisitKey },
     done: (count: number | null) => void,
   ): void {
     const { range, revision, isReverse } = need;

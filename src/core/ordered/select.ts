@@ -15,7 +15,7 @@ import { restOf } from '../records/scan-pages.js';
 import { mostOf, orderOf, Page, passes, Ranking, type Room } from './page.js';
 
 /** Returns false to end a walk. A large value is missing until `Base.whole` reads it. */
-export type Visit = (version: KeyVersion) => boolean;
+export type VisitKey = (version: KeyVersion) => boolean;
 
 /** A range that a reading must walk or count before it continues. */
 export interface Need {
@@ -24,7 +24,7 @@ export interface Need {
   readonly revision: Revision;
   readonly isReverse: boolean;
   /** Null: the reading needs the number of keys. */
-  readonly visit: Visit | null;
+  readonly visit: VisitKey | null;
 }
 
 /** A computation that yields the ranges that it reads. `Readings` runs it. */
@@ -54,14 +54,14 @@ export interface Changes {
 const NO_CHANGES: Changes = { changed: new Map(), grown: new Map() };
 
 /** The keys of a base, of a former revision, or of a base with changes. */
-export class Keys {
+export class KeyState {
   constructor(
     readonly base: Base,
     private readonly revision: Revision = 0,
     private readonly changes = NO_CHANGES,
   ) {}
 
-  *walk(range: KeyRange, visit: Visit, isReverse = false): Reading<void> {
+  *walk(range: KeyRange, visit: VisitKey, isReverse = false): Reading<void> {
     const { base, revision } = this;
     const { changed } = this.changes;
     const key = onlyKeyOf(range);
@@ -101,8 +101,8 @@ export class Keys {
 export function overlay(
   changed: ReadonlyMap<Key, KeyVersion>,
   { range, isReverse }: Pick<Need, 'range' | 'isReverse'>,
-  visit: Visit,
-): { readonly visit: Visit; end(): void } {
+  visit: VisitKey,
+): { readonly visit: VisitKey; end(): void } {
   const order = orderOf({ isReverse });
   /** The next one is the last. */
   const own: KeyVersion[] = [];
@@ -132,7 +132,7 @@ export const NO_CURSOR =
 
 /** Reads one page of a range. Returns null if it cannot continue `after` that key. */
 export function* select(
-  keys: Keys,
+  keys: KeyState,
   range: KeyRange,
   options: ReadOptions,
   room: Room,
@@ -152,7 +152,7 @@ export function* select(
 
 /** Fills the page. Returns the number of keys in the range, if the walk has passed all of them. */
 function* inKeyOrder(
-  keys: Keys,
+  keys: KeyState,
   range: KeyRange,
   { after, filter, isReverse }: ReadOptions,
   page: Page,
@@ -168,7 +168,7 @@ function* inKeyOrder(
 
 /** Fills the page. Returns the number of keys in the range, or null without the key `after`. */
 function* sorted(
-  keys: Keys,
+  keys: KeyState,
   range: KeyRange,
   options: ReadOptions,
   page: Page,

@@ -10,7 +10,7 @@ import type { SpaceRows } from './space-rows.js';
 export interface SpaceWriter {
   readonly rows: SpaceRows;
   readonly reservations: Reservations;
-  /** Returns the newest versions that are logged and not committed; undefined if more than `most`. */
+  /** Returns the newest versions that are not committed; undefined if more than `most`. */
   uncommittedIn(space: Space, most: number): ReadonlyMap<Key, KeyVersion> | undefined;
   /** Ends a reservation, if the holder has one, and goes on with what waited for it. */
   release(space: Space, holder: number): void;

@@ -14,7 +14,7 @@ import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, OperationKind, Result } from '../common/operation.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { CHANGES_TOO_MUCH, Evaluation, type TransactRequest } from './evaluate.js';
+import { CHANGES_TOO_MUCH, Evaluation, type TransactRequest } from './evaluation.js';
 import { attachObjection } from './lease-access.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';

@@ -198,7 +198,7 @@ function sizeObjection(all: readonly Branches[]): { code: Code; detail: string }
   }
   const detail =
     `a transaction has at most ${setrWrites} conditions, as many steps in each branch, ` +
-    `${nestedTransactions} nested transactions, and ${transactionParts} conditions and steps in all`;
+    `${nestedTransactions} nested ones, and ${transactionParts} conditions and steps in all`;
   return { code: Code.TooManySteps, detail };
 }
 

@@ -180,7 +180,8 @@ export function textOf(versions: readonly KeyVersion[]): string {
 /** Returns the same text for equal results. */
 export function textOfResults(results: readonly StepResult[]): string {
   const parts = results.map(({ versions, count, hasMore = false, succeeded = false }) => {
-    return `${count}${hasMore ? '+' : ''}${succeeded ? ' held' : ''}: ${versions.map(textOfOne).join(' ')}`;
+    const marks = `${hasMore ? '+' : ''}${succeeded ? ' held' : ''}`;
+    return `${count}${marks}: ${versions.map(textOfOne).join(' ')}`;
   });
   return parts.join('; ');
 }

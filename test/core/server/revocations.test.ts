@@ -163,9 +163,15 @@ test('nested steps, counts, orders and kept values show a writer nothing of othe
     nested([{ type: 'read', range: only('a'), options: counted }]),
     nested([{ type: 'read', range: only('c'), options: continued }]),
   ];
-  const { Invalid, NotAllowed } = Code;
+  const { Invalid } = Code;
   expect(refused.map((one) => one?.code)).toEqual([NotAllowed, NotAllowed, NotAllowed, Invalid]);
-  const kept = { type: 'put', key: 'a', value: new Uint8Array(0), lease: 0, keepsValue: true } as const;
+  const kept = {
+    type: 'put',
+    key: 'a',
+    value: new Uint8Array(0),
+    lease: 0,
+    keepsValue: true,
+  } as const;
   expect(nested([kept])?.ordered?.results).toMatchObject([
     { versions: [] },
     { versions: [{ key: 'a', value: { length: 0 } }] },

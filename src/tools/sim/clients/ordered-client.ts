@@ -14,7 +14,7 @@ import {
   type Revision,
   type Step,
 } from '../../../core/common/ordered.js';
-import type { TransactRequest } from '../../../core/ordered/evaluate.js';
+import type { TransactRequest } from '../../../core/ordered/evaluation.js';
 import { toBytes } from '../../checkers/history.js';
 import type { OrderedCall } from '../../checkers/ordered-model.js';
 import type { Prng } from '../../checkers/prng.js';

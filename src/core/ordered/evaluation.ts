@@ -21,7 +21,7 @@ import {
   type StepResult,
 } from '../common/ordered.js';
 import { compared, numberOf, Page, Room, signOf } from './page.js';
-import { type Base, Keys, NO_CURSOR, type Reading, select } from './select.js';
+import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 
 export type TransactRequest = Extract<OrderedRequest, { type: 'transact' }>;
 type StepOf<T extends Step['type']> = Extract<Step, { type: T }>;
@@ -50,8 +50,8 @@ export class Evaluation {
   readonly grants: LeaseGrant[] = [];
   /** If set, the transaction must have no effect, and the other fields are incomplete. */
   refusal: { readonly code: Code; readonly detail: string } | null = null;
-  private readonly before: Keys;
-  private readonly now: Keys;
+  private readonly before: KeyState;
+  private readonly now: KeyState;
   private readonly room: Room;
   /** Indexes of the steps that have changed keys. */
   private readonly writers: number[] = [];
@@ -60,8 +60,8 @@ export class Evaluation {
     private readonly transaction: TransactRequest,
     readonly base: Base,
   ) {
-    this.before = new Keys(base);
-    this.now = new Keys(base, 0, this);
+    this.before = new KeyState(base);
+    this.now = new KeyState(base, 0, this);
     this.room = new Room(transaction.isPaged === true ? LIMITS.rangeKeys : Infinity);
   }
 
@@ -116,7 +116,7 @@ export class Evaluation {
       }
       case 'read': {
         const { range, options = PLAIN_READ } = step;
-        const keys = options.revision > 0 ? new Keys(this.base, options.revision) : this.now;
+        const keys = options.revision > 0 ? new KeyState(this.base, options.revision) : this.now;
         const result = yield* select(keys, range, options, this.room);
         return result ?? this.refuse(Code.Invalid, NO_CURSOR);
       }
