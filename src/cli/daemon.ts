@@ -36,6 +36,8 @@ export interface Running {
   readonly id: string;
   /** Connection URL, if the process is a whole cluster. It replaces the usual ready line. */
   readonly url?: string;
+  /** Address of its server, if the process is a whole cluster. */
+  readonly server?: string;
   /** Stops gracefully, within a deadline of its own. */
   stop(): Promise<void>;
   /** Resolves when the process cannot continue. */
@@ -240,15 +242,16 @@ async function removePorts({ portsFile }: CommonOptions): Promise<void> {
 }
 
 async function ready(running: Running, options: CommonOptions): Promise<void> {
-  const { listen, http, id, url } = running;
+  const { listen, http, id, url, server } = running;
   if (options.portsFile !== undefined) {
     // Written atomically, so that no reader sees a partial file.
     const temporary = `${options.portsFile}.${process.pid}`;
-    await writeFile(temporary, `${JSON.stringify({ listen, http, id, pid: process.pid })}\n`);
+    const ports = { listen, http, id, server, pid: process.pid };
+    await writeFile(temporary, `${JSON.stringify(ports)}\n`);
     await chmod(temporary, 0o644);
     await rename(temporary, options.portsFile);
   }
-  const json = JSON.stringify({ event: 'ready', listen, http, id, url });
+  const json = JSON.stringify({ event: 'ready', listen, http, id, url, server });
   const text =
     url === undefined ? `ready listen=${listen} http=${http} id=${id}` : `KVS_URL=${url}`;
   process.stdout.write(`${options.logFormat === 'json' ? json : text}\n`);

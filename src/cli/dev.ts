@@ -1,5 +1,6 @@
 // `kvs-server --dev`: a view leader and one server in one process.
 import { mkdtempSync, rmSync } from 'node:fs';
+import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import process from 'node:process';
@@ -15,6 +16,8 @@ import { CommandError } from './exit-code.js';
 const DEV_PORT = 7400;
 /** The address that clients use by default. */
 export const DEV_ADDRESS = `127.0.0.1:${DEV_PORT}`;
+/** The port that clients of etcd use by default. */
+const ETCD_PORT = 2379;
 /** Options that only a server of a cluster has. */
 const NOT_FOR_DEV = ['leader', 'advertise', 'certs-dir', 'audit-log'];
 const USE_DAEMONS = 'run kvs-viewleader and kvs-server without --dev';
@@ -22,12 +25,16 @@ const USE_DAEMONS = 'run kvs-viewleader and kvs-server without --dev';
 export interface DevSettings extends Omit<StandaloneOptions, 'addresses' | 'dataDir' | 'log'> {
   readonly dev: true;
   readonly listen: string;
+  /** Address of the server. Null: etcd's port if it is free, else any. */
+  readonly etcdListen: string | null;
   /** Null: a temporary one. */
   readonly dataDir: string | null;
 }
 
 /** Checks the options, and returns those whose defaults differ. Also lowers the log level. */
-export function devSettings(program: Command): Pick<DevSettings, 'dev' | 'listen' | 'dataDir'> {
+export function devSettings(
+  program: Command,
+): Pick<DevSettings, 'dev' | 'listen' | 'etcdListen' | 'dataDir'> {
   const sourceOf = (name: string): string => program.getOptionValueSource(name) ?? 'default';
   for (const option of program.options.filter((one) => NOT_FOR_DEV.includes(one.name()))) {
     const source = sourceOf(option.attributeName());
@@ -36,22 +43,43 @@ export function devSettings(program: Command): Pick<DevSettings, 'dev' | 'listen
     const name = source === 'env' ? option.envVar : option.long;
     throw CommandError.usage(`--dev does not take ${name}`, `leave it out, or ${USE_DAEMONS}`);
   }
-  const { listen = DEV_ADDRESS, dataDir } = program.opts();
-  const [host, port] = parseAddress(listen, DEV_PORT);
-  if (!isLoopback(host) || isSocketPath(host)) {
-    const hint = `give an address such as ${DEV_ADDRESS}, or ${USE_DAEMONS}`;
-    throw CommandError.usage(`--dev listens only on loopback, not on ${listen}`, hint);
-  }
+  const { listen = DEV_ADDRESS, etcdListen, dataDir } = program.opts();
   if (sourceOf('logLevel') === 'default') program.setOptionValue('logLevel', 'warn');
   const kept = sourceOf('dataDir') === 'default' ? null : dataDir;
-  return { dev: true, listen: formatAddress(host, port), dataDir: kept };
+  return {
+    dev: true,
+    listen: loopback(listen, DEV_PORT),
+    etcdListen: etcdListen === undefined ? null : loopback(etcdListen, ETCD_PORT),
+    dataDir: kept,
+  };
+}
+
+/** Returns the address with its port. Throws if other machines could reach it. */
+function loopback(address: string, usualPort: number): string {
+  const [host, port] = parseAddress(address, usualPort);
+  if (isLoopback(host) && !isSocketPath(host)) return formatAddress(host, port);
+  const hint = `give an address such as 127.0.0.1:${usualPort}, or ${USE_DAEMONS}`;
+  throw CommandError.usage(`--dev listens only on loopback, not on ${address}`, hint);
+}
+
+/** Tests take free ports, and must not occupy that of etcd. */
+async function serverAddress(listen: string): Promise<string> {
+  const [host, port] = parseAddress(listen, null);
+  const isFree =
+    port !== 0 &&
+    port !== ETCD_PORT &&
+    (await new Promise((settle) => {
+      const trial = createServer().on('error', () => settle(false));
+      trial.listen(ETCD_PORT, host, () => trial.close(() => settle(true)));
+    }));
+  return formatAddress(host, isFree ? ETCD_PORT : 0);
 }
 
 export async function startDev(settings: DevSettings, log: Logger): Promise<Running> {
   const { startStandalone } = await import('../embedded/standalone.js');
   const { listen } = settings;
   const dataDir = settings.dataDir ?? temporaryDirectory();
-  const server = formatAddress(parseAddress(listen, null)[0], 0);
+  const server = settings.etcdListen ?? (await serverAddress(listen));
   const addresses = () => ({ leader: listen, server });
   const running = await startStandalone({ ...settings, dataDir, addresses, log });
   const note =
@@ -59,7 +87,9 @@ export async function startDev(settings: DevSettings, log: Logger): Promise<Runn
       ? `the data is in ${dataDir}, and is removed at exit; --data-dir keeps it`
       : `the data is kept in ${resolve(dataDir)}`;
   // Shown at the default level of --dev, too.
-  (log.level === 'warn' ? log.child({}, { level: 'info' }) : log).info(note);
+  const shown = log.level === 'warn' ? log.child({}, { level: 'info' }) : log;
+  shown.info(note);
+  shown.info(`clients of etcd and gRPC clients connect to ${running.server}`);
   return { ...running, url: `kvs://${running.listen}` };
 }
 

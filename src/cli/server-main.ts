@@ -114,6 +114,13 @@ export function main(argv: string[]): Promise<number> {
         .default(0),
     )
     .addOption(
+      setting(
+        '--etcd-listen <host:port>',
+        'with --dev, the address for clients of etcd; default: 127.0.0.1:2379, or a free port if ' +
+          'that is in use or --listen takes a free port',
+      ),
+    )
+    .addOption(
       setting('--etcd-max-request <size>', "largest request to etcd's API")
         .argParser(parseSize)
         .default(ETCD_DEFAULTS.requestBytes, '1.5MiB'),
@@ -150,6 +157,10 @@ export function main(argv: string[]): Promise<number> {
         ...limitOptions(options),
       };
       if (options['dev'] === true) return { ...common, ...devSettings(program) };
+      if (options['etcdListen'] !== undefined) {
+        const hint = "a server answers etcd's API at the address of --listen";
+        throw CommandError.usage('--etcd-listen goes with --dev', hint);
+      }
       const named = options['leader'] ?? (process.env['KVS_URL'] || undefined);
       if (named === undefined) {
         const hint = 'give --leader HOST[:PORT], or --dev for a store without a cluster';

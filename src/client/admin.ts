@@ -196,6 +196,12 @@ export function adminOf(own: Binding): api.Admin {
         (name, permission, options) =>
           ask('revokeAccess', { ...accessRequest(name, permission), all: false }, options, USERS),
       ),
+      bind: method('users.bind', { name: NAME, namespace: NAME }, (name, namespace, options) =>
+        ask('bindUser', { name, namespace }, options, SCOPES),
+      ),
+      unbind: method('users.unbind', { name: NAME }, (name, options) =>
+        ask('bindUser', { name, namespace: '' }, options, USERS),
+      ),
       remove: method('users.remove', { name: NAME }, (name, options) =>
         ask('revokeAccess', { ...accessRequest(name, {}), all: true }, options, USERS),
       ),

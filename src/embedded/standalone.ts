@@ -48,9 +48,11 @@ export interface StandaloneOptions extends Omit<
 
 /**
  * Starts a view leader and its only server in this thread, without the waits of a cluster. Resolves
- * when clients can use `listen`, the view leader's address. Throws typed errors.
+ * when clients can use `listen`, the view leader's address, and `server`. Throws typed errors.
  */
-export async function startStandalone(options: StandaloneOptions): Promise<RunningServer> {
+export async function startStandalone(
+  options: StandaloneOptions,
+): Promise<RunningServer & { readonly server: string }> {
   const { addresses, ...serverOptions } = options;
   const { zone, machine, log } = options;
   const started: { stop(): Promise<void> }[] = [];
@@ -85,7 +87,8 @@ export async function startStandalone(options: StandaloneOptions): Promise<Runni
     started.push(server);
     const failed = Promise.race([leader.failed, server.failed]);
     await untilServing(leader, identity.incarnation + 1, failed);
-    return { listen: leader.listen, http: server.http, id: server.id, failed, stop };
+    const { http, id } = server;
+    return { listen: leader.listen, server: server.listen, http, id, failed, stop };
   } catch (error) {
     await stop();
     throw error;

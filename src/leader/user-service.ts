@@ -21,7 +21,7 @@ export function userService(
   ready: Ready,
 ): Pick<
   LeaderServiceServer,
-  'grantAccess' | 'revokeAccess' | 'createToken' | 'revokeToken' | 'listUsers'
+  'grantAccess' | 'revokeAccess' | 'bindUser' | 'createToken' | 'revokeToken' | 'listUsers'
 > {
   /** Carries out a change, and answers with the epoch that has it. */
   const change = async (
@@ -49,6 +49,8 @@ export function userService(
         if (request.all) return users.remove(request.name);
         return users.revoke(request.name, accessOf(request));
       }),
+    bindUser: ({ request: { name, namespace } }, done) =>
+      change(done, (users) => users.bind(name, namespace), namespace !== ''),
     createToken: ({ request: { name, hash, expiresMs } }, done) =>
       change(
         done,
@@ -93,6 +95,7 @@ function userToWire(user: User, namespaces: View['namespaces']): UserAccess {
   return {
     name: user.name,
     admin: user.isAdmin,
+    bound: user.bound,
     grants: Array.from(scopes.values()),
     tokens: user.tokens.map(({ hash, expiresMs }) => ({ id: tokenIdOf(hash), expiresMs })),
   };

@@ -109,6 +109,7 @@ function usersToWire(users: View['users']): wire.User[] {
   return Array.from(users.values(), (user) => ({
     name: user.name,
     admin: user.isAdmin,
+    bound: user.bound,
     grants: user.grants.map(({ namespace, prefix, right }) => {
       return { namespace, prefix: fromBinary(prefix), right: right as number };
     }),
@@ -123,7 +124,7 @@ function usersFromWire(list: readonly wire.User[]): View['users'] {
   return new Map(list.map((user) => [user.name, userFromWire(user)]));
 }
 
-function userFromWire({ name, admin, grants, tokens }: wire.User): User {
+function userFromWire({ name, admin, grants, tokens, bound }: wire.User): User {
   const known = grants.map(({ namespace, prefix, right: number }) => {
     const right = Object.values(Right).find((one) => one === (number as number));
     if (right === undefined) throw new WireError(`a permission has the unknown right ${number}`);
@@ -132,7 +133,7 @@ function userFromWire({ name, admin, grants, tokens }: wire.User): User {
   const hashed = tokens.map(({ hash, expiresMs }) => {
     return { hash: Buffer.from(hash).toString('hex'), expiresMs };
   });
-  return { name, isAdmin: admin, grants: known, tokens: hashed };
+  return { name, isAdmin: admin, grants: known, tokens: hashed, ...(bound && { bound }) };
 }
 
 /** Throws WireError if the parts of the view are inconsistent. */

@@ -210,6 +210,7 @@ const VIEW = {
     name: USER,
     grants: many(LIMITS.grants),
     tokens: many(LIMITS.tokens),
+    bound: NAME,
   },
   Token: { hash: size(HASH_BYTES, HASH_BYTES), expiresMs: WALL },
   UserList: { users: many(LIMITS.users) },
@@ -426,6 +427,7 @@ const LEADER = {
   RemoveShardRequest: { shard: whole(1, LIMITS.servers) },
   GrantAccessRequest: { name: USER, ...SCOPE },
   RevokeAccessRequest: { name: USER, ...SCOPE },
+  BindUserRequest: { name: USER, namespace: NAME },
   CreateTokenRequest: { name: USER, hash: size(HASH_BYTES, HASH_BYTES), expiresMs: WALL },
   RevokeTokenRequest: {
     name: USER,

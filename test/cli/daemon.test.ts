@@ -238,6 +238,8 @@ describe('the real daemons check their settings', () => {
     [server, ['--leader', 'a', '--advertise', '[::0]:1'], '--advertise'],
     [server, ['--dev', '--leader', 'a'], '--dev does not take --leader'],
     [server, ['--dev', '--certs-dir', 'a'], '--dev does not take --certs-dir'],
+    [server, ['--dev', '--etcd-listen', '0.0.0.0'], '--dev listens only on loopback'],
+    [server, ['--leader', 'a', '--etcd-listen', 'b'], '--etcd-listen goes with --dev'],
     [server, ['--dev', '--listen', '0.0.0.0'], '--dev listens only on loopback'],
     [leader, ['--policy', 'chance'], '--policy'],
     [leader, ['--etcd-user', 'kvs:secret'], '--etcd-password-file'],

@@ -17,6 +17,7 @@ const ROBOT: User = {
   name: 'robot',
   admin: true,
   grants: [],
+  bound: 'robots',
   tokens: [
     { id: 'aaaaaaaaaaaa', expiresMs: Date.UTC(2029, 0, 1) },
     { id: 'bbbbbbbbbbbb', expiresMs: Date.UTC(2030, 0, 1) },
@@ -84,9 +85,9 @@ test('administrators need no scope, and nothing else does without', async () => 
 test('lists show what each user may do', async () => {
   const { stdout } = await run('user', 'list');
   expect(stdout.split('\n').map((line) => line.split(/ {2,}/))).toEqual([
-    ['NAME', 'KIND', 'GRANTS', 'EXPIRES'],
-    ['ann', 'certificate', 'read carts/eu/, write carts/eu/, read carts, write /\\xff', '-'],
-    ['robot', 'token', 'admin', '2030-01-01T00:00:00.000Z'],
+    ['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'],
+    ['ann', 'certificate', 'read carts/eu/, write carts/eu/, read carts, write /\\xff', '-', '-'],
+    ['robot', 'token', 'admin', '2030-01-01T00:00:00.000Z', 'robots'],
     [''],
   ]);
   const json = await run('user', 'list', '-o', 'json');

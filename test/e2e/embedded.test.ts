@@ -103,7 +103,7 @@ test('--dev prints its URL, serves everything without warnings, and leaves nothi
   expect(await dev.ended).toEqual({
     code: 0,
     stdout: expect.stringMatching(/^KVS_URL=kvs:\/\/127\.0\.0\.1:\d+\n$/),
-    stderr: expect.stringMatching(/^.* is removed at exit.*\n$/),
+    stderr: expect.stringMatching(/^.* is removed at exit.*\n.* connect to 127\.0\.0\.1:\d+\n$/),
   });
   expect(readdirSync(TMPDIR)).toEqual([]);
 });

@@ -66,6 +66,19 @@ export function addUserCommands(program: Command, session: Session): void {
   for (const option of rightOptions('permit')) grant.addOption(option);
   for (const option of rightOptions('end')) revoke.addOption(option);
   user
+    .command('bind')
+    .description("serve a client's requests to etcd's API from another namespace than etcd")
+    .argument('<name>', 'name of its certificate or token')
+    .argument('<namespace>', 'an ordered namespace, for which it needs permissions, too')
+    .addHelpText('after', '\nExample:\n  $ kvs-client user bind kube-a cluster-a')
+    .action((name: string, namespace: string) => bind(session, name, namespace));
+  user
+    .command('unbind')
+    .description("serve a client's requests to etcd's API from the namespace etcd again")
+    .argument('<name>')
+    .addHelpText('after', '\nExample:\n  $ kvs-client user unbind kube-a')
+    .action((name: string) => bind(session, name, null));
+  user
     .command('list')
     .description('list the clients that have permissions or tokens')
     .action(() => list(session));
@@ -139,6 +152,14 @@ async function change(
   });
 }
 
+async function bind(session: Session, name: string, bound: string | null): Promise<void> {
+  await session.withClient(async ({ admin: { users } }) => {
+    const { epoch } = await (bound === null ? users.unbind(name) : users.bind(name, bound));
+    const text = bound === null ? `${name} is not bound` : `${name} is bound to ${bound}`;
+    await session.output.result({ name, bound, epoch }, text);
+  });
+}
+
 async function remove(session: Session, name: string): Promise<void> {
   await session.withClient(async (client) => {
     const { epoch } = await client.admin.users.remove(name);
@@ -192,9 +213,9 @@ async function list(session: Session): Promise<void> {
     if (output.json) for (const user of users) await output.result(user, '');
     else {
       const rows = users.map((user) => {
-        return [user.name, user.kind, grantsText(user), user.expires ?? '-'];
+        return [user.name, user.kind, grantsText(user), user.expires ?? '-', user.bound ?? '-'];
       });
-      await output.result({}, table(['NAME', 'KIND', 'GRANTS', 'EXPIRES'], rows));
+      await output.result({}, table(['NAME', 'KIND', 'GRANTS', 'EXPIRES', 'BOUND'], rows));
     }
   });
 }
@@ -249,9 +270,11 @@ type UserFields = {
   readonly grants: readonly Readonly<Record<string, string>>[];
   /** When its last token expires, ISO 8601; null: never. */
   readonly expires: string | null;
+  /** Absent if it is bound to no namespace. */
+  readonly bound?: string;
 };
 
-function fieldsOf({ name, admin, grants, tokens }: User): UserFields {
+function fieldsOf({ name, admin, grants, tokens, bound }: User): UserFields {
   const ends = tokens.map(({ expiresMs }) => expiresMs);
   const scopes = grants.flatMap(({ namespace: space, prefix, read, write }) => {
     const namespace = space === DEFAULT_NAMESPACE.name ? '' : space;
@@ -266,6 +289,7 @@ function fieldsOf({ name, admin, grants, tokens }: User): UserFields {
     kind: tokens.length > 0 ? 'token' : 'certificate',
     grants: [...(admin ? [{ right: 'admin' }] : []), ...scopes],
     expires: ends.includes(0) ? null : expiryOf(Math.max(0, ...ends)),
+    ...(bound !== undefined && { bound }),
   };
 }
 

@@ -168,6 +168,13 @@ export interface UserAdmin {
   grant(name: string, permission: Permission, options?: CallOptions): Promise<Applied>;
   /** Revokes a permission, which must have the namespace and prefix with which it was granted. */
   revoke(name: string, permission: Permission, options?: CallOptions): Promise<Applied>;
+  /**
+   * Serves the user's requests to etcd's API from an ordered namespace instead of `etcd`. It grants
+   * no permission. Throws `NOT_FOUND`, or `BAD_MODE` if the namespace is not ordered.
+   */
+  bind(name: string, namespace: string, options?: CallOptions): Promise<Applied>;
+  /** Serves the user's requests to etcd's API from the namespace `etcd` again. */
+  unbind(name: string, options?: CallOptions): Promise<Applied>;
   /** Removes a user with all its permissions and tokens. */
   remove(name: string, options?: CallOptions): Promise<Applied>;
 }
@@ -199,6 +206,8 @@ export interface User {
     readonly read: boolean;
     readonly write: boolean;
   }[];
+  /** The namespace that `users.bind` has chosen. */
+  readonly bound?: string | undefined;
   /** Oldest first. `expiresMs`: the end in ms since 1970; 0: never. */
   readonly tokens: readonly { readonly id: string; readonly expiresMs: number }[];
 }

@@ -80,6 +80,20 @@ export class UserCommands {
     return this.change({ ...user, grants }, reason);
   }
 
+  /** Binds a user to an ordered namespace, or to none if `namespace` is ''. Grants nothing. */
+  bind(name: string, namespace: string): UserAnswer {
+    if (!isUserName(name)) return badName(name);
+    const { bound = '', ...user } = this.userNamed(name);
+    if (bound === namespace) return DONE;
+    if (namespace === '') return this.change(user, `${name} is not bound any more`);
+    const space = namespaceNamed(this.draft, namespace);
+    if (space === undefined) return unchanged('NOT_FOUND', `there is no namespace ${namespace}`);
+    if (space.history === undefined) {
+      return unchanged('BAD_MODE', `namespace ${namespace} is not ordered`);
+    }
+    return this.change({ ...user, bound: namespace }, `${name} is bound to namespace ${namespace}`);
+  }
+
   /** Removes a user with all its permissions and tokens. */
   remove(name: string): UserAnswer {
     if (!this.draft.users.has(name)) return unchanged('NOT_FOUND', `there is no user ${name}`);
@@ -174,7 +188,7 @@ const NOTHING = { isAdmin: false, grants: [], tokens: [] } as const;
 function withUser(users: Users, user: User): Users {
   const next = new Map(users);
   const isUsed = user.isAdmin || user.grants.length > 0 || user.tokens.length > 0;
-  if (isUsed) next.set(user.name, user);
+  if (isUsed || user.bound !== undefined) next.set(user.name, user);
   else next.delete(user.name);
   return next;
 }
@@ -182,8 +196,8 @@ function withUser(users: Users, user: User): Users {
 /** Upper limit of the encoded size in bytes. */
 function sizeOf(users: Users): number {
   let bytes = 0;
-  for (const { name, grants, tokens } of users.values()) {
-    bytes += USER_BYTES + name.length + tokens.length * TOKEN_BYTES;
+  for (const { name, grants, tokens, bound = '' } of users.values()) {
+    bytes += USER_BYTES + name.length + bound.length + tokens.length * TOKEN_BYTES;
     for (const { prefix } of grants) bytes += GRANT_BYTES + prefix.length;
   }
   return bytes;

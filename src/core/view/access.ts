@@ -33,6 +33,11 @@ export interface User {
   readonly grants: readonly Grant[];
   /** Oldest first. Several are valid at once, so that programs can change to a new one. */
   readonly tokens: readonly Token[];
+  /**
+   * The ordered namespace for requests of protocols that cannot name one. It is a name, so that the
+   * user never falls back to another namespace when this one is deleted.
+   */
+  readonly bound?: string | undefined;
 }
 
 /** A bearer token, as far as the cluster knows it. */

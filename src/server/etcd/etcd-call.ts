@@ -7,12 +7,12 @@ import type { Quota } from '../../transport/security/client-limits.js';
 import type { Identity } from '../../transport/security/identity.js';
 import type { ResponseHeader } from '../../wire/gen/etcd/rpc.js';
 import { GatewayCall, type IncomingCall } from '../gateway/gateway-call.js';
-import { ERRORS, type EtcdError, etcdErrorOf } from './errors.js';
+import { ERRORS, type EtcdError, etcdErrorOf, ownError } from './errors.js';
 import type { EtcdServer } from './etcd-server.js';
 import type { ServedStore } from './served-store.js';
 
 /** Time for each operation, as in etcd. The client may then try another member. */
-const OPERATION = { timeoutMs: 7000 } as const;
+export const OPERATION = { timeoutMs: 7000 } as const;
 /** Added to the deadline, so that the client reports its own timeout, as it does with etcd. */
 const LATE_MS = 200;
 /** The codes under which the metrics count refusals, by gRPC status. */
@@ -57,6 +57,7 @@ export class EtcdCall implements IncomingCall {
   /** Its operations carry the caller's identity, and are retried exactly once (D4). */
   store!: OrderedStore<GatewayCall>;
   private ended: EtcdError | null = null;
+  private keptBytes = 0;
   private controller: AbortController | null = null;
 
   constructor(
@@ -99,6 +100,21 @@ export class EtcdCall implements IncomingCall {
     return this.store.ask(request, OPERATION);
   }
 
+  /** Counts memory for the answer until the call ends. Throws if there is none (R2). */
+  keep(bytes: number): void {
+    if (!this.memory.take(bytes)) {
+      const why = `this server has no memory for an answer of ${this.keptBytes + bytes} bytes`;
+      throw ownError('RESOURCE_EXHAUSTED', why, 'read the range in parts, with a limit');
+    }
+    this.keptBytes += bytes;
+  }
+
+  /** Gives back all that `keep` has counted. */
+  release(): void {
+    if (this.keptBytes > 0) this.memory.add(-this.keptBytes);
+    this.keptBytes = 0;
+  }
+
   header(revision: number): ResponseHeader {
     return this.server.header(this.served, revision);
   }
@@ -133,6 +149,7 @@ export class EtcdCall implements IncomingCall {
       throw refusal;
     } finally {
       this.end(ERRORS.cancelled);
+      this.release();
       this.store?.connection.close();
     }
   }

@@ -111,8 +111,9 @@ export class EtcdServer {
     for (const call of this.waiting) call.end(ERRORS.stopped);
   }
 
-  private nameFor(_sender: Identity): string {
-    return USUAL_NAME;
+  private nameFor({ role, name }: Identity): string {
+    const user = role === Role.User ? this.gateway.view?.users.get(name) : undefined;
+    return user?.bound ?? USUAL_NAME;
   }
 
   private tryToOpen(sender: Identity): ServedStore | undefined {

@@ -1,4 +1,5 @@
-import type { Buffer } from 'node:buffer';
+import { Buffer } from 'node:buffer';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import type { MethodDefinition, ServiceError } from '@grpc/grpc-js';
 
@@ -23,9 +24,13 @@ import { EtcdCall, type Send } from './etcd-call.js';
 import type { EtcdServer } from './etcd-server.js';
 import { decodeRequest, ETCD_METHODS, type EtcdMethod } from './methods.js';
 
+/** Keys of an answer that are encoded in one turn of the event loop. */
+const SLICE_KEYS = 4096;
+const encodeRange = serializes(RangeResponse);
 /** Faster encoders for the most frequent responses. */
 const ENCODERS: Readonly<Record<string, (response: never) => Buffer>> = {
-  [KVService.range.path]: serializes(RangeResponse),
+  [KVService.range.path]: (response: RangeResponse | Buffer) =>
+    Buffer.isBuffer(response) ? response : encodeRange(response),
   [KVService.put.path]: serializes(PutResponse),
   [KVService.deleteRange.path]: serializes(DeleteRangeResponse),
   [KVService.txn.path]: serializes(TxnResponse),
@@ -42,9 +47,30 @@ export function addEtcdServices(listener: Listener, server: EtcdServer): void {
       responseSerialize: ENCODERS[method.path] ?? method.responseSerialize,
     } as unknown as MethodDefinition<unknown, unknown>;
     const serve = method.responseStream ? serveStream : serveUnary;
-    const handler: Handler = (call, done) => serve(server, method, call as never, done);
+    const served = method.path === KVService.range.path ? inSlices(method) : method;
+    const handler: Handler = (call, done) => serve(server, served, call as never, done);
     listener.addService({ definition }, { definition: handler }, rewordRefusal);
   }
+}
+
+/**
+ * Encodes the answer to a long range in several turns, so that heartbeats are not late. Encoded
+ * messages that follow each other are one message with the elements of all.
+ */
+function inSlices(method: EtcdMethod): EtcdMethod {
+  const handle: EtcdMethod['handle'] = async (call, request, send) => {
+    const response = (await method.handle(call, request, send)) as RangeResponse;
+    const { kvs } = response;
+    if (kvs.length <= SLICE_KEYS) return response;
+    const parts = [encodeRange({ ...response, kvs: [] })];
+    for (let at = 0; at < kvs.length; at += SLICE_KEYS) {
+      const slice = kvs.slice(at, at + SLICE_KEYS);
+      parts.push(encodeRange({ header: undefined, kvs: slice, more: false, count: 0 }));
+      await nextTurn();
+    }
+    return Buffer.concat(parts);
+  };
+  return { ...method, handle };
 }
 
 /** Returns etcd's form of a refusal by the guard. Clients authenticate again after the last two. */

@@ -1,36 +1,78 @@
-import type { KVService } from '../../wire/gen/etcd/rpc.js';
-import { keyValueOf, rangeOf } from './convert.js';
-import { ERRORS, ownError } from './errors.js';
-import type { EtcdHandlers } from './handlers.js';
+import { KvsError } from '../../runtime/kvs-error.js';
 import { toBinary } from '../../wire/binary.js';
+import type {
+  DeleteRangeResponse,
+  KVService,
+  PutResponse,
+  RangeRequest,
+  RangeResponse,
+  RequestOp,
+} from '../../wire/gen/etcd/rpc.js';
+import { keyValueOf, rangeOf } from './convert.js';
+import { ERRORS } from './errors.js';
+import { type EtcdCall, OPERATION } from './etcd-call.js';
+import type { EtcdHandlers } from './handlers.js';
+import { joined, optionsOf } from './ranges.js';
+import { transact } from './transactions.js';
 
-const NOT_YET = ownError('UNIMPLEMENTED', 'this method is not served', 'use the library');
+/** A read of the newest revision begins again at most this often after a compaction. */
+const RESTARTS = 3;
 
+/** Reads are always linearizable, which `serializable` allows. */
 export const KV: EtcdHandlers<typeof KVService> = {
-  range: async (call, { key, rangeEnd, revision, keysOnly, countOnly }) => {
-    if (key.length === 0) throw ERRORS.emptyKey;
-    const options = { revision, limit: 1024, isReverse: false, keysOnly, countOnly };
-    const range = rangeOf(key, rangeEnd);
-    const { ordered, more } = await call.ask({ type: 'read', range, options });
-    const { versions = [], count = 0 } = ordered.results[0] ?? {};
-    return { header: call.header(ordered.revision), kvs: versions.map(keyValueOf), more, count };
+  range: (call, request) => read(call, request, RESTARTS),
+
+  put: (call, request) => {
+    const { key, value, lease, prevKv, ignoreValue, ignoreLease } = request;
+    if (key.length === 0 || lease !== '0' || prevKv || ignoreValue || ignoreLease) {
+      return alone<PutResponse>(call, { $case: 'requestPut', value: request });
+    }
+    return call.store.write(toBinary(key), value, OPERATION, ({ version }) => {
+      return { header: call.header(version), prevKv: undefined };
+    });
   },
-  put: async (call, { key, value, lease }) => {
-    if (key.length === 0) throw ERRORS.emptyKey;
-    const success = [{ type: 'put', key: toBinary(key), value, lease: Number(lease) }] as const;
-    const { ordered } = await call.ask({ type: 'transact', conditions: [], success, failure: [] });
-    return { header: call.header(ordered.revision), prevKv: undefined };
+
+  deleteRange: (call, value) =>
+    alone<DeleteRangeResponse>(call, { $case: 'requestDeleteRange', value }),
+
+  txn: transact,
+
+  // Space is reclaimed in the background, so `physical` makes no difference.
+  compact: async (call, { revision }) => {
+    if (revision < 0) throw ERRORS.compacted;
+    const { ordered } = await call.ask({ type: 'compact', revision });
+    return { header: call.header(ordered.revision) };
   },
-  deleteRange: async (call, { key, rangeEnd }) => {
-    if (key.length === 0) throw ERRORS.emptyKey;
-    const success = [{ type: 'delete', range: rangeOf(key, rangeEnd) }] as const;
-    const { ordered } = await call.ask({ type: 'transact', conditions: [], success, failure: [] });
-    return {
-      header: call.header(ordered.revision),
-      deleted: ordered.results[0]!.count,
-      prevKvs: [],
-    };
-  },
-  txn: NOT_YET,
-  compact: NOT_YET,
 };
+
+async function read(
+  call: EtcdCall,
+  request: RangeRequest,
+  restarts: number,
+): Promise<RangeResponse> {
+  const options = optionsOf(request);
+  const range = rangeOf(request.key, request.rangeEnd);
+  const { ordered, more } = await call.ask({ type: 'read', range, options });
+  const { revision, newest = revision } = ordered;
+  const first = ordered.results[0]!;
+  const { versions, count } = first;
+  const header = call.header(newest);
+  if (!more || versions.length === request.limit) {
+    return { header, kvs: versions.map(keyValueOf), more, count };
+  }
+  try {
+    return { header, count, ...(await joined(call, { range, options, first, revision })) };
+  } catch (error) {
+    const isCompacted = error instanceof KvsError && error.code === 'COMPACTED';
+    if (!isCompacted || options.revision > 0 || restarts === 0) throw error;
+    call.release();
+    return read(call, request, restarts - 1);
+  }
+}
+
+/** Carries out an operation as a transaction of its own. */
+async function alone<Response>(call: EtcdCall, request: RequestOp['request']): Promise<Response> {
+  const transaction = { compare: [], success: [{ request }], failure: [] };
+  const { header, responses } = await transact(call, transaction);
+  return { ...responses[0]!.response!.value, header } as Response;
+}

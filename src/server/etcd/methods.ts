@@ -2,20 +2,26 @@ import type { Buffer } from 'node:buffer';
 
 import { BinaryReader } from '@bufbuild/protobuf/wire';
 
-import { AuthService, ClusterService, KVService } from '../../wire/gen/etcd/rpc.js';
+import {
+  AuthService,
+  ClusterService,
+  KVService,
+  MaintenanceService,
+} from '../../wire/gen/etcd/rpc.js';
 import { AUTH } from './auth.js';
 import { CLUSTER } from './cluster.js';
 import { ERRORS, EtcdError, ownError } from './errors.js';
 import type { Runnable } from './etcd-call.js';
 import type { EtcdDefinition, EtcdHandlers } from './handlers.js';
 import { KV } from './kv.js';
+import { MAINTENANCE } from './maintenance.js';
 
 export interface EtcdMethod extends EtcdDefinition, Runnable {}
 
 /** A request up to this size has too few fields to do harm. */
 const SMALL_BYTES = 4096;
-/** Tags, lengths and enumerations in a request: twice what the largest transaction has. */
-const MOST_NUMBERS = 32_768;
+/** Tags, lengths and enumerations in a request: 16 for each part of the largest transaction. */
+const MOST_NUMBERS = 16_384;
 
 function methodsOf<Service extends Record<keyof Service, EtcdDefinition>>(
   service: Service,
@@ -34,6 +40,7 @@ function methodsOf<Service extends Record<keyof Service, EtcdDefinition>>(
 export const ETCD_METHODS: readonly EtcdMethod[] = [
   ...methodsOf(KVService, KV),
   ...methodsOf(ClusterService, CLUSTER),
+  ...methodsOf(MaintenanceService, MAINTENANCE),
   ...methodsOf(AuthService, AUTH, { needsStore: false }),
 ];
 

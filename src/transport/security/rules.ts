@@ -44,6 +44,7 @@ const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.LeaderService/RemoveShard': Rule.Admin,
   '/kvs.v1.LeaderService/GrantAccess': Rule.Admin,
   '/kvs.v1.LeaderService/RevokeAccess': Rule.Admin,
+  '/kvs.v1.LeaderService/BindUser': Rule.Admin,
   '/kvs.v1.LeaderService/CreateToken': Rule.Admin,
   '/kvs.v1.LeaderService/RevokeToken': Rule.Admin,
   '/kvs.v1.LeaderService/ListUsers': Rule.Admin,

@@ -150,6 +150,7 @@ export const FIELDS = {
     admin: [2, 'bool'],
     grants: [3, 'Grant', 'repeated'],
     tokens: [6, 'Token', 'repeated'],
+    bound: [7, 'string'],
   },
   Token: {
     hash: [1, 'bytes'],
@@ -805,6 +806,13 @@ export const FIELDS = {
   RevokeAccessResponse: {
     epoch: [1, 'uint64'],
   },
+  BindUserRequest: {
+    name: [1, 'string'],
+    namespace: [2, 'string'],
+  },
+  BindUserResponse: {
+    epoch: [1, 'uint64'],
+  },
   CreateTokenRequest: {
     name: [1, 'string'],
     hash: [2, 'bytes'],
@@ -830,6 +838,7 @@ export const FIELDS = {
     admin: [2, 'bool'],
     grants: [3, 'GrantedScope', 'repeated'],
     tokens: [4, 'ListedToken', 'repeated'],
+    bound: [5, 'string'],
   },
   ListedToken: {
     id: [1, 'string'],
@@ -1451,6 +1460,7 @@ export const REQUESTS = {
   '/kvs.v1.LeaderService/RemoveShard': 'RemoveShardRequest',
   '/kvs.v1.LeaderService/GrantAccess': 'GrantAccessRequest',
   '/kvs.v1.LeaderService/RevokeAccess': 'RevokeAccessRequest',
+  '/kvs.v1.LeaderService/BindUser': 'BindUserRequest',
   '/kvs.v1.LeaderService/CreateToken': 'CreateTokenRequest',
   '/kvs.v1.LeaderService/RevokeToken': 'RevokeTokenRequest',
   '/kvs.v1.LeaderService/ListUsers': 'ListUsersRequest',

@@ -164,6 +164,18 @@ describe('a token', () => {
   });
 });
 
+test('a user is bound only to an ordered namespace, and stays so when that is deleted', () => {
+  const { users, namespaces } = founded(1).leader;
+  expect(users.bind('ann', 'store')).toMatchObject({ code: 'NOT_FOUND' });
+  expect(users.bind('ann', 'default')).toMatchObject({ code: 'BAD_MODE' });
+  namespaces.create('store', Mode.Strong, 0, 0, { ms: 1000, bytes: 1000 });
+  expect(users.bind('ann', 'store')).toEqual(DONE);
+  namespaces.delete('store');
+  expect(users.all.get('ann')?.bound).toBe('store');
+  expect(users.bind('ann', '')).toEqual(DONE);
+  expect(users.all.size).toBe(0);
+});
+
 test('users survive a restart of the view leader, and the loss of its view', () => {
   const harness = founded(1);
   const { users } = run(harness, (all) => all.grant('ann', access({ prefix: keyIn(0, 'a') })));

@@ -446,6 +446,14 @@ const ADMIN: Record<string, Case> = {
     await scene.kvs.admin.users.grant(scene.own, { read: true });
     expect(await userOf(scene)).toHaveLength(1);
   }),
+  'UserAdmin.bind': after(async (scene) => {
+    await scene.kvs.admin.users.bind(scene.own, scene.name);
+    expect(await userOf(scene)).toMatchObject([{ bound: scene.name }]);
+  }),
+  'UserAdmin.unbind': after(async (scene) => {
+    await scene.kvs.admin.users.unbind(scene.own);
+    expect(await userOf(scene)).toEqual([]);
+  }),
   'UserAdmin.remove': async (scene) => {
     await scene.root.kvs.admin.users.grant(scene.own, { read: true });
     await scene.event();

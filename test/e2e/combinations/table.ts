@@ -136,6 +136,8 @@ NamespaceAdmin.delete           p     denied  denied  ok      ok      ok      ok
 NamespaceAdmin.list             p     ok      ok      ok      ok      ok      ok      ok        ok
 SettingsAdmin.get               p     ok      ok      ok      ok      ok      ok      ok        ok
 UserAdmin.grant                 p     denied  denied  ok      ok      ok      ok      ok        other
+UserAdmin.bind                  o     denied  denied  ok      ok      ok      ok      ok        other
+UserAdmin.unbind                p     denied  denied  ok      ok      ok      ok      ok        other
 UserAdmin.remove                p     denied  denied  ok      ok      ok      ok      ok        other
 UserAdmin.revoke                p     denied  denied  ok      ok      ok      ok      ok        other
 TokenAdmin.create               p     denied  denied  ok      ok      ok      ok      ok        other

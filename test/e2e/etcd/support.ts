@@ -10,11 +10,17 @@ import {
 } from '@grpc/grpc-js';
 
 import { channelCredentials, channelOptions } from '../../../src/tools/harness/grpc-js.js';
+import {
+  type Daemon,
+  type LocalCluster,
+  waitFor,
+} from '../../../src/tools/harness/local-cluster.js';
 import { type Credentials, PLAIN } from '../../../src/transport/security/credentials.js';
 import {
   type DeepPartial,
   DeleteRangeRequest,
   KVService,
+  MaintenanceService,
   PutRequest,
   RangeRequest,
   TxnRequest,
@@ -27,6 +33,7 @@ export const bytes = (text: string): Buffer => Buffer.from(text, 'latin1');
 
 /** Returns `key` and `rangeEnd` of all keys that begin with `start`. */
 export function prefix(start: string): { key: Buffer; rangeEnd: Buffer } {
+  if (start === '') return { key: bytes('\0'), rangeEnd: bytes('\0') };
   const rangeEnd = bytes(start);
   rangeEnd[rangeEnd.length - 1]! += 1;
   return { key: bytes(start), rangeEnd };
@@ -111,4 +118,23 @@ export function failureOf(call: Promise<unknown>): Promise<string> {
     () => 'no failure',
     ({ code, details }: ServiceError) => `${code} ${details}`,
   );
+}
+
+/** Returns the server that names itself as the leader. */
+export async function primaryOf({ servers }: LocalCluster): Promise<Daemon> {
+  let primary: Daemon | undefined;
+  await waitFor('a primary', DEADLINE_MS, async () => {
+    for (const server of servers.filter(({ alive }) => alive)) {
+      const status = await new EtcdClient(server.listen).call(MaintenanceService.status, {});
+      if (status.leader === status.header!.memberId) primary = server;
+    }
+    return primary !== undefined;
+  });
+  return primary!;
+}
+
+/** Returns a client whose requests are forwarded. */
+export async function throughSecondary(cluster: LocalCluster): Promise<EtcdClient> {
+  const primary = await primaryOf(cluster);
+  return new EtcdClient(cluster.servers.find((one) => one.alive && one !== primary)!.listen);
 }

@@ -286,6 +286,16 @@ export interface RevokeAccessResponse {
   epoch: number;
 }
 
+export interface BindUserRequest {
+  name: string;
+  /** Name of an ordered namespace; empty: the user is bound to none. */
+  namespace: string;
+}
+
+export interface BindUserResponse {
+  epoch: number;
+}
+
 export interface CreateTokenRequest {
   name: string;
   /** SHA-256 of the token. */
@@ -321,6 +331,8 @@ export interface UserAccess {
   grants: GrantedScope[];
   /** Bearer tokens of the user, oldest first. Some may have expired. */
   tokens: ListedToken[];
+  /** Name of the namespace that the user is bound to. */
+  bound?: string | undefined;
 }
 
 export interface ListedToken {
@@ -3278,6 +3290,128 @@ export const RevokeAccessResponse: MessageFns<RevokeAccessResponse> = {
   },
 };
 
+function createBaseBindUserRequest(): BindUserRequest {
+  return { name: "", namespace: "" };
+}
+
+export const BindUserRequest: MessageFns<BindUserRequest> = {
+  encode(message: BindUserRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.namespace !== "") {
+      writer.uint32(18).string(message.namespace);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): BindUserRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBindUserRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.namespace = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<BindUserRequest>): BindUserRequest {
+    return BindUserRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BindUserRequest>): BindUserRequest {
+    const message = createBaseBindUserRequest();
+    message.name = object.name ?? "";
+    message.namespace = object.namespace ?? "";
+    return message;
+  },
+};
+
+function createBaseBindUserResponse(): BindUserResponse {
+  return { epoch: 0 };
+}
+
+export const BindUserResponse: MessageFns<BindUserResponse> = {
+  encode(message: BindUserResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).uint64(message.epoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): BindUserResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBindUserResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<BindUserResponse>): BindUserResponse {
+    return BindUserResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BindUserResponse>): BindUserResponse {
+    const message = createBaseBindUserResponse();
+    message.epoch = object.epoch ?? 0;
+    return message;
+  },
+};
+
 function createBaseCreateTokenRequest(): CreateTokenRequest {
   return { name: "", hash: Buffer.alloc(0), expiresMs: 0 };
 }
@@ -3633,7 +3767,7 @@ export const ListUsersResponse: MessageFns<ListUsersResponse> = {
 };
 
 function createBaseUserAccess(): UserAccess {
-  return { name: "", admin: false, grants: [], tokens: [] };
+  return { name: "", admin: false, grants: [], tokens: [], bound: undefined };
 }
 
 export const UserAccess: MessageFns<UserAccess> = {
@@ -3649,6 +3783,9 @@ export const UserAccess: MessageFns<UserAccess> = {
     }
     for (const v of message.tokens) {
       ListedToken.encode(v!, writer.uint32(34).fork()).join();
+    }
+    if (message.bound !== undefined) {
+      writer.uint32(42).string(message.bound);
     }
     return writer;
   },
@@ -3698,6 +3835,14 @@ export const UserAccess: MessageFns<UserAccess> = {
             message.tokens.push(ListedToken.decode(reader, reader.uint32()));
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.bound = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3719,6 +3864,7 @@ export const UserAccess: MessageFns<UserAccess> = {
     message.admin = object.admin ?? false;
     message.grants = object.grants?.map((e) => GrantedScope.fromPartial(e)) || [];
     message.tokens = object.tokens?.map((e) => ListedToken.fromPartial(e)) || [];
+    message.bound = object.bound ?? undefined;
     return message;
   },
 };
@@ -7478,6 +7624,16 @@ export const LeaderServiceService = {
       Buffer.from(RevokeAccessResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RevokeAccessResponse => RevokeAccessResponse.decode(value),
   },
+  /** Chooses the ordered namespace that serves a user's requests to etcd's API. */
+  bindUser: {
+    path: "/kvs.v1.LeaderService/BindUser" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: BindUserRequest): Buffer => Buffer.from(BindUserRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): BindUserRequest => BindUserRequest.decode(value),
+    responseSerialize: (value: BindUserResponse): Buffer => Buffer.from(BindUserResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): BindUserResponse => BindUserResponse.decode(value),
+  },
   /** Stores the hash of a bearer token. Only the client that made the token has the token itself. */
   createToken: {
     path: "/kvs.v1.LeaderService/CreateToken" as const,
@@ -7550,6 +7706,8 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   /** Permits a client to read or write the keys with a prefix, or to do everything. */
   grantAccess: handleUnaryCall<GrantAccessRequest, GrantAccessResponse>;
   revokeAccess: handleUnaryCall<RevokeAccessRequest, RevokeAccessResponse>;
+  /** Chooses the ordered namespace that serves a user's requests to etcd's API. */
+  bindUser: handleUnaryCall<BindUserRequest, BindUserResponse>;
   /** Stores the hash of a bearer token. Only the client that made the token has the token itself. */
   createToken: handleUnaryCall<CreateTokenRequest, CreateTokenResponse>;
   /** Revokes one token of a user, or all of them, immediately. */
@@ -7873,6 +8031,22 @@ export interface LeaderServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RevokeAccessResponse) => void,
+  ): ClientUnaryCall;
+  /** Chooses the ordered namespace that serves a user's requests to etcd's API. */
+  bindUser(
+    request: BindUserRequest,
+    callback: (error: ServiceError | null, response: BindUserResponse) => void,
+  ): ClientUnaryCall;
+  bindUser(
+    request: BindUserRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: BindUserResponse) => void,
+  ): ClientUnaryCall;
+  bindUser(
+    request: BindUserRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: BindUserResponse) => void,
   ): ClientUnaryCall;
   /** Stores the hash of a bearer token. Only the client that made the token has the token itself. */
   createToken(

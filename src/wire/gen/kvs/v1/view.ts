@@ -242,6 +242,8 @@ export interface User {
   grants: Grant[];
   /** Bearer tokens of the user, oldest first. */
   tokens: Token[];
+  /** Name of the ordered namespace that serves the user's requests to etcd's API. */
+  bound?: string | undefined;
 }
 
 export interface Token {
@@ -1857,7 +1859,7 @@ export const Grant: MessageFns<Grant> = {
 };
 
 function createBaseUser(): User {
-  return { name: "", admin: false, grants: [], tokens: [] };
+  return { name: "", admin: false, grants: [], tokens: [], bound: undefined };
 }
 
 export const User: MessageFns<User> = {
@@ -1873,6 +1875,9 @@ export const User: MessageFns<User> = {
     }
     for (const v of message.tokens) {
       Token.encode(v!, writer.uint32(50).fork()).join();
+    }
+    if (message.bound !== undefined) {
+      writer.uint32(58).string(message.bound);
     }
     return writer;
   },
@@ -1922,6 +1927,14 @@ export const User: MessageFns<User> = {
             message.tokens.push(Token.decode(reader, reader.uint32()));
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.bound = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1943,6 +1956,7 @@ export const User: MessageFns<User> = {
     message.admin = object.admin ?? false;
     message.grants = object.grants?.map((e) => Grant.fromPartial(e)) || [];
     message.tokens = object.tokens?.map((e) => Token.fromPartial(e)) || [];
+    message.bound = object.bound ?? undefined;
     return message;
   },
 };

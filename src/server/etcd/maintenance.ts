@@ -1,0 +1,125 @@
+import { createHash } from 'node:crypto';
+
+import { type KeyVersion, only, PLAIN_READ } from '../../core/common/ordered.js';
+import { sizeIn } from '../../core/protocol/namespace-sizes.js';
+import { sleep } from '../../runtime/clock.js';
+import { KvsError } from '../../runtime/kvs-error.js';
+import {
+  type AlarmMember,
+  AlarmRequest_AlarmAction as AlarmAction,
+  AlarmType,
+  type HashKVResponse,
+  type MaintenanceService,
+} from '../../wire/gen/etcd/rpc.js';
+import { ERRORS, ownError } from './errors.js';
+import type { EtcdCall } from './etcd-call.js';
+import type { EtcdHandlers } from './handlers.js';
+import { readOn } from './ranges.js';
+import { ETCD_VERSION } from './settings.js';
+
+/** Time after which `Status` reports that there is no leader, ms. */
+const STATUS_MS = 1000;
+const ALL_KEYS = { start: '', end: '' } as const;
+
+export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
+  /** The leader is the primary of the namespace. Answers also without one. */
+  status: async (call) => {
+    const { server, served } = call;
+    const hasLeader = await Promise.race([served.findLeader(), sleep(STATUS_MS, { ref: false })]);
+    const header = call.header(served.revision);
+    const alarms = alarmsOf(call).map(({ memberID }) => `memberID:${memberID} alarm:NOSPACE `);
+    const { store } = server.host.machine();
+    const { bytes } = sizeIn(store, served.space, [served.bucket]);
+    return {
+      header,
+      version: ETCD_VERSION,
+      dbSize: bytes,
+      dbSizeInUse: bytes,
+      leader: hasLeader === true ? server.memberId(served.row.replicas[0]!) : '0',
+      raftIndex: header.revision,
+      raftAppliedIndex: header.revision,
+      raftTerm: header.raftTerm,
+      errors: hasLeader === true ? alarms : [ERRORS.noLeader.details, ...alarms],
+      isLearner: false,
+    };
+  },
+
+  /** An alarm lasts as long as its cause, so deactivating it changes nothing. */
+  alarm: (call, { action, alarm }) => {
+    if (action === AlarmAction.ACTIVATE) {
+      throw ownError('UNIMPLEMENTED', 'alarms follow from the free space', 'they cannot be raised');
+    }
+    const isListed = action === AlarmAction.GET && alarm !== AlarmType.CORRUPT;
+    return { header: call.header(call.served.revision), alarms: isListed ? alarmsOf(call) : [] };
+  },
+
+  /** The storage engine reclaims space by itself. */
+  defragment: (call) => ({ header: call.header(call.served.revision) }),
+
+  hash: (call) => hashAt(call, 0),
+  hashKv: (call, { revision }) => hashAt(call, Math.max(0, revision)),
+
+  moveLeader: (call, { targetID }) => {
+    const { server, served } = call;
+    if (server.memberId(served.row.replicas[0]!) === targetID) {
+      return { header: call.header(served.revision) };
+    }
+    const hint = 'a server that is stopped or drained hands its logs over by itself';
+    throw ownError('UNIMPLEMENTED', 'the placement policy chooses the primaries', hint);
+  },
+
+  snapshot: ownError(
+    'UNIMPLEMENTED',
+    "there are no snapshots in etcd's format",
+    'use `kvs-client backup`',
+  ),
+  downgrade: ownError(
+    'UNIMPLEMENTED',
+    'the version of the API is fixed',
+    'install another version of kvs instead',
+  ),
+};
+
+/** Returns an alarm for each replica that is full, as far as this server has heard from them. */
+function alarmsOf({ server, served }: EtcdCall): AlarmMember[] {
+  const { room, quotas } = server.host.machine();
+  return served.row.replicas
+    .filter((replica) => room.isFull(replica) || quotas.isFull(served.space.number))
+    .map((replica) => ({ memberID: server.memberId(replica), alarm: AlarmType.NOSPACE }));
+}
+
+/** Hashes the keys as a revision left them, without their history. It needs the right to read. */
+async function hashAt(call: EtcdCall, wanted: number): Promise<HashKVResponse> {
+  const options = { ...PLAIN_READ, revision: wanted };
+  const { ordered, more } = await call.ask({ type: 'read', range: ALL_KEYS, options });
+  const { revision, newest = revision } = ordered;
+  const first = ordered.results[0]!;
+  const hash = createHash('sha256');
+  const take = (page: readonly KeyVersion[]): void => {
+    for (const { key, value, created, modified, writes, lease } of page) {
+      const head = `${created} ${modified} ${writes} ${lease} ${key.length} ${value!.length} `;
+      hash.update(head + key, 'latin1').update(value!);
+    }
+  };
+  if (more) await readOn(call, { range: ALL_KEYS, options, first, revision }, take);
+  else take(first.versions);
+  return {
+    header: call.header(newest),
+    hash: hash.digest().readUInt32BE(),
+    hashRevision: revision,
+    compactRevision: await compactedRevision(call),
+  };
+}
+
+/** Resolves to -1 while the first revision can be read, as in etcd. */
+async function compactedRevision(call: EtcdCall): Promise<number> {
+  try {
+    const options = { ...PLAIN_READ, revision: 1, limit: 1, keysOnly: true };
+    await call.ask({ type: 'read', range: only('\0'), options });
+    return -1;
+  } catch (error) {
+    if (error instanceof KvsError && error.oldestRevision !== undefined)
+      return error.oldestRevision;
+    throw error;
+  }
+}
