@@ -1,0 +1,121 @@
+import {
+  type Change,
+  type KeyVersion,
+  only,
+  PLAIN_READ,
+  type Revision,
+} from '../../../core/common/ordered.js';
+import type { MemoryShare } from '../../../transport/http2/memory.js';
+import type { Event } from '../../../wire/gen/etcd/mvcc.js';
+import { ERRORS } from '../errors.js';
+import { bytesOf, eventsOf, FIELD_BYTES, selected, type Selection } from './events.js';
+import { type Ask, isRefusal } from './patient-store.js';
+
+/** Most transactions in one response, as in etcd. */
+const RESPONSE_REVISIONS = 1000;
+/** No further page is read for a response of this size. */
+const RESPONSE_BYTES = 12 * 1024 * 1024;
+
+/** All selected events up to a revision that are not in an earlier batch. */
+export interface Batch {
+  readonly revision: Revision;
+  readonly events: Event[];
+}
+
+/** One read of the history, for a watcher that is behind the shared feed. */
+export class Backlog {
+  /** One for each transaction with selected events. */
+  private readonly found: Batch[] = [];
+  /** Memory that is counted for them. */
+  private bytes = 0;
+
+  constructor(
+    /** Reads with the identity of the watcher's user. */
+    private readonly ask: Ask,
+    private readonly memory: Pick<MemoryShare, 'add' | 'hasRoom'>,
+    private readonly selection: Selection,
+  ) {}
+
+  /**
+   * Returns the next batches, of which the last may have no events. None is beyond the feed, so
+   * that a progress response is never older than an event. Rejects with `COMPACTED`, `NOT_ALLOWED`,
+   * or `ERRORS.tooManyRequests` if the replaced values of one transaction do not fit into memory.
+   */
+  async read(after: Revision, feed: { readonly position: Revision }): Promise<Batch[]> {
+    const { range, wantsPrevious: previous } = this.selection;
+    const request = { type: 'changes', range, waitMs: 0, previous } as const;
+    let upTo = after;
+    try {
+      do {
+        const { ordered } = await this.ask({ ...request, after: upTo });
+        let end = Math.min(ordered.revision, feed.position);
+        for (const change of ordered.changes) {
+          if (change.revision > end) break;
+          const part = selected(change, this.selection);
+          const isWhole = part.previous?.every(({ value }) => value !== null) ?? true;
+          // A transaction that needs further reads comes alone, because it may be of any size.
+          if (!isWhole && this.found.length > 0) return this.batchesUpTo(change.revision - 1);
+          this.add(isWhole ? part : await this.completed(part));
+          if (!isWhole) end = change.revision;
+        }
+        upTo = Math.max(upTo, end);
+      } while (upTo < feed.position && this.wantsMore);
+      return this.batchesUpTo(upTo);
+    } finally {
+      this.count(-this.bytes);
+    }
+  }
+
+  private get wantsMore(): boolean {
+    const { found, bytes, memory } = this;
+    // Without events the read ends, so that the other watchers of the stream get their turn.
+    if (found.length === 0 || found.length >= RESPONSE_REVISIONS) return false;
+    return bytes < RESPONSE_BYTES && memory.hasRoom(RESPONSE_BYTES);
+  }
+
+  private add(part: Change): void {
+    if (part.versions.length === 0) return;
+    const events = eventsOf(part);
+    this.found.push({ revision: part.revision, events });
+    this.count(bytesOf(events));
+  }
+
+  private count(bytes: number): void {
+    this.bytes += bytes;
+    this.memory.add(bytes);
+  }
+
+  /** Reads the replaced values that the answer lacks. Leaves out those that are compacted. */
+  private async completed(part: Change): Promise<Change> {
+    const options = { ...PLAIN_READ, revision: part.revision - 1 };
+    const previous: KeyVersion[] = [];
+    const before = this.bytes;
+    try {
+      for (const version of part.previous!) {
+        const range = only(version.key);
+        const answer = version.value ?? (await this.ask({ type: 'read', range, options }));
+        const whole = 'ordered' in answer ? answer.ordered.results[0]?.versions[0] : version;
+        if (whole === undefined) continue;
+        previous.push(whole);
+        this.count(FIELD_BYTES + whole.value!.length);
+        // The response needs as much again.
+        if (!this.memory.hasRoom(this.bytes)) throw ERRORS.tooManyRequests;
+      }
+    } catch (error) {
+      if (!isRefusal(error, 'COMPACTED')) throw error;
+    }
+    this.count(before - this.bytes);
+    return { ...part, previous };
+  }
+
+  private batchesUpTo(upTo: Revision): Batch[] {
+    const batches: Batch[] = [];
+    for (let at = 0; at === 0 || at < this.found.length; at += RESPONSE_REVISIONS) {
+      const some = this.found.slice(at, at + RESPONSE_REVISIONS);
+      const isLast = at + RESPONSE_REVISIONS >= this.found.length;
+      const events = some.flatMap((one) => one.events);
+      batches.push({ revision: isLast ? upTo : some.at(-1)!.revision, events });
+    }
+    return batches;
+  }
+}

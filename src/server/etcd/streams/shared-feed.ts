@@ -1,0 +1,201 @@
+import type { Epoch } from '../../../core/common/ids.js';
+import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js';
+import { RangeIndex } from '../../../core/watches/range-index.js';
+import { clock } from '../../../runtime/clock.js';
+import type { Event } from '../../../wire/gen/etcd/mvcc.js';
+import type { ResponseHeader } from '../../../wire/gen/etcd/rpc.js';
+import { bytesOf, eventsOf, selected, type Selection } from './events.js';
+import { type Ask, isRefusal, newestRevision } from './patient-store.js';
+
+const ALL_KEYS: KeyRange = { start: '', end: '' };
+/** Longest wait of a poll at the primary, ms. */
+const WAIT_MS = 1000;
+/** Work is counted in watchers that a transaction is offered to. As much are this many keys. */
+const KEYS_PER_UNIT = 4;
+/** Work in one turn of the event loop. */
+const TURN_WORK = 10_000;
+/** Work for one user and one answer of the primary. Its further watchers fall behind (R2). */
+const USER_WORK = 250_000;
+
+/** Events for one response. */
+export interface Delivery {
+  readonly header: ResponseHeader;
+  readonly events: Event[];
+  readonly bytes: number;
+}
+
+/** A watcher as the feed sees it. */
+export interface Follower extends Selection {
+  /** See `nameOf`. */
+  readonly selection: string;
+  /** It needs no transaction up to this one. While it follows, the feed's position counts, too. */
+  after: Revision;
+  readonly stream: FollowingStream;
+}
+
+export interface FollowingStream {
+  readonly user: string;
+  /** Queues events. Returns false if it has no room for them. */
+  offer(follower: Follower, delivery: Delivery): boolean;
+  /** The follower has left the feed, and must read the transactions after `after` itself. */
+  onBehind(follower: Follower): void;
+  /** Sends what is queued. The feed calls it after offers, and while the stream is in `waiting`. */
+  flush(): void;
+  /** The feed cannot continue, as after the deletion of the namespace. */
+  fail(error: unknown): void;
+}
+
+export interface FeedSource {
+  /** Reads as this server, which may read all keys. */
+  readonly ask: Ask;
+  /** Epoch of the view by which streams check their permissions. */
+  epoch(): Epoch;
+  header(revision: Revision): ResponseHeader;
+}
+
+/** What the transactions of one answer have in common. */
+interface Round {
+  readonly hasPrevious: boolean;
+  /** False if the primary has a newer view, in which a permission may be revoked (S2). */
+  readonly isChecked: boolean;
+  readonly workOf: Map<string, number>;
+}
+
+/**
+ * One poll for all watchers of a namespace on this server (decision 32). It follows all keys, so
+ * its position is the progress of every follower. It never waits for a follower: one that cannot
+ * take a transaction leaves, reads the history itself, and returns.
+ */
+export class SharedFeed {
+  /** Every follower has been offered its events up to this revision, and none after it. */
+  position: Revision = 0;
+  /** Streams that wait for the position to advance. */
+  readonly waiting = new Set<FollowingStream>();
+  private readonly streams = new Set<FollowingStream>();
+  private readonly followers = new Set<Follower>();
+  private readonly index = new RangeIndex<Follower>();
+  private readonly offered = new Set<FollowingStream>();
+  /** Number of followers that want replaced versions. */
+  private previousWanted = 0;
+  private isRunning = false;
+  private turnWork = 0;
+
+  constructor(private readonly source: FeedSource) {}
+
+  newestRevision(): Promise<Revision> {
+    return newestRevision(this.source.ask, ALL_KEYS);
+  }
+
+  /** Keeps the feed running until `close`. If it is not running, it begins after `newest`. */
+  open(stream: FollowingStream, newest: Revision): void {
+    this.streams.add(stream);
+    if (this.isRunning) return;
+    this.isRunning = true;
+    this.position = Math.max(this.position, newest);
+    // Deferred, so that the first poll is made for the watcher that the caller is about to add.
+    queueMicrotask(() => void this.run());
+  }
+
+  close(stream: FollowingStream): void {
+    this.streams.delete(stream);
+    this.waiting.delete(stream);
+  }
+
+  /** Returns false if the follower still needs transactions that the feed has passed. */
+  join(follower: Follower): boolean {
+    if (follower.after < this.position) return false;
+    this.followers.add(follower);
+    this.index.add(follower);
+    if (follower.wantsPrevious) this.previousWanted += 1;
+    return true;
+  }
+
+  leave(follower: Follower): void {
+    if (!this.followers.delete(follower)) return;
+    this.index.delete(follower);
+    if (follower.wantsPrevious) this.previousWanted -= 1;
+    follower.after = Math.max(follower.after, this.position);
+  }
+
+  /** Ends only between polls, so that streams that come and go cannot pile them up. */
+  private async run(): Promise<void> {
+    while (this.streams.size > 0) {
+      try {
+        await this.poll();
+      } catch (error) {
+        if (isRefusal(error, 'COMPACTED')) this.skipTo(error.oldestRevision ?? 0);
+        else for (const stream of Array.from(this.streams)) stream.fail(error);
+      }
+      this.flush();
+    }
+    this.isRunning = false;
+  }
+
+  private async poll(): Promise<void> {
+    const { source, position: after } = this;
+    const previous = this.previousWanted > 0;
+    const request = { type: 'changes', range: ALL_KEYS, after, waitMs: WAIT_MS, previous } as const;
+    const { ordered, epoch } = await source.ask(request);
+    const round = { hasPrevious: previous, isChecked: epoch <= source.epoch(), workOf: new Map() };
+    for (const change of ordered.changes) {
+      if (this.turnWork > TURN_WORK) {
+        this.flush();
+        await new Promise<void>((resolve) => clock.setImmediate(resolve));
+      }
+      this.deliver(change, round);
+      this.position = change.revision;
+    }
+    this.position = Math.max(this.position, ordered.revision);
+  }
+
+  private deliver(change: Change, round: Round): void {
+    const { workOf, isChecked } = round;
+    const deliveries = new Map<string, Delivery | null>();
+    for (const follower of this.index.find(change.versions)) {
+      // An earlier offer may have ended it.
+      if (follower.after >= change.revision || !this.followers.has(follower)) continue;
+      const { stream, selection } = follower;
+      const before = workOf.get(stream.user) ?? 0;
+      let delivery = isChecked && before < USER_WORK ? deliveries.get(selection) : null;
+      let work = 1;
+      if (delivery === undefined) {
+        delivery = this.deliveryOf(change, follower, round);
+        deliveries.set(selection, delivery);
+        work += change.versions.length / KEYS_PER_UNIT;
+      }
+      workOf.set(stream.user, before + work);
+      this.turnWork += work;
+      if (delivery?.events.length === 0) continue;
+      this.offered.add(stream);
+      if (delivery === null || !stream.offer(follower, delivery)) this.dismiss(follower);
+    }
+  }
+
+  /** Returns null if the answer lacks replaced values that are selected. */
+  private deliveryOf(change: Change, by: Selection, { hasPrevious }: Round): Delivery | null {
+    if (by.wantsPrevious && !hasPrevious) return null;
+    const part = selected(change, by);
+    if (part.previous?.some(({ value }) => value === null) === true) return null;
+    const events = eventsOf(part);
+    return { header: this.source.header(change.revision), events, bytes: bytesOf(events) };
+  }
+
+  private dismiss(follower: Follower): void {
+    this.leave(follower);
+    follower.stream.onBehind(follower);
+  }
+
+  /** Continues with the oldest transaction that a compaction has left. */
+  private skipTo(oldest: Revision): void {
+    const position = Math.max(this.position + 1, oldest - 1);
+    for (const follower of this.followers) if (follower.after < position) this.dismiss(follower);
+    this.position = position;
+  }
+
+  private flush(): void {
+    this.turnWork = 0;
+    for (const stream of this.offered) stream.flush();
+    this.offered.clear();
+    for (const stream of this.waiting) stream.flush();
+  }
+}

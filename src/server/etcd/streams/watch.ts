@@ -1,0 +1,67 @@
+import { once } from 'node:events';
+
+import { commonStart, mayRead } from '../../../core/view/access.js';
+import { keyIn } from '../../../core/view/namespace.js';
+import { Memory } from '../../../transport/http2/memory.js';
+import { TRUSTED, userOf } from '../../../transport/security/identity.js';
+import type { WatchResponse, WatchService } from '../../../wire/gen/etcd/rpc.js';
+import { ERRORS, etcdErrorOf } from '../errors.js';
+import type { EtcdCall, Send } from '../etcd-call.js';
+import type { EtcdHandlers } from '../handlers.js';
+import type { ServedStore } from '../served-store.js';
+import { askOf, patientAsk } from './patient-store.js';
+import { SharedFeed } from './shared-feed.js';
+import { type WatchHost, WatchStream } from './watch-stream.js';
+
+const feeds = new WeakMap<ServedStore, SharedFeed>();
+
+export const WATCH: EtcdHandlers<typeof WatchService> = {
+  async watch(call, requests, send) {
+    const { signal, sender, server } = call;
+    const stream = new WatchStream(hostOf(call, send), feedOf(call));
+    const stop = server.gateway.watch(() => {
+      if (sender.isOver()) call.end(ERRORS.invalidToken);
+      stream.checkPermissions();
+      stream.flush();
+    });
+    signal.addEventListener('abort', stop);
+    await stream.serve(requests);
+    // The watchers continue after the last request, which is all that a client of JSON sends.
+    if (!signal.aborted) await once(signal, 'abort');
+  },
+};
+
+function hostOf(call: EtcdCall, send: Send<WatchResponse>): WatchHost {
+  const { server, served, signal, memory, quota } = call;
+  const user = userOf(call.sender) ?? '';
+  const permissions = () => server.gateway.view!.users;
+  return {
+    user,
+    settings: server.settings,
+    signal,
+    memory,
+    quota,
+    ask: askOf(call),
+    send,
+    header: (revision) => call.header(revision),
+    permissions,
+    mayRead: (range) => mayRead(permissions(), user, keyIn(served.space.number, commonStart(range))),
+    end: (error) => call.end(etcdErrorOf(error)),
+  };
+}
+
+function feedOf({ server, served }: EtcdCall): SharedFeed {
+  const known = feeds.get(served);
+  if (known !== undefined) return known;
+  const { gateway } = server;
+  // The feed holds one answer of at most 3 MiB, which counts for no user.
+  const memory = new Memory().share(() => undefined);
+  const caller = { sender: TRUSTED, memory, quota: null, cancelled: false };
+  const feed = new SharedFeed({
+    ask: patientAsk(gateway, served.space, caller, server.stopped),
+    epoch: () => gateway.view!.epoch,
+    header: (revision) => server.header(served, revision),
+  });
+  feeds.set(served, feed);
+  return feed;
+}
