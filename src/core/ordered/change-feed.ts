@@ -119,13 +119,19 @@ export class ChangeFeed {
     const noted = after >= revision ? [] : this.watchers.noted(watcher);
     if (noted?.length === 0) {
       watcher.after = Math.max(after, revision);
-      this.watchers.add(watcher, revision);
+      this.wait(watcher, revision);
       return;
     }
     const [first = after + 1] = noted ?? [];
     const changes = noted?.map((one) => this.watchers.at(space.prefix, one));
     if (changes?.every((change) => change !== undefined)) this.tell(watcher, changes, revision);
     else this.search({ ...watcher, after: first - 1 }, revision);
+  }
+
+  /** Lets a watcher wait that has seen the newest transaction, unless it has no time left. */
+  private wait(watcher: Watcher, newest: Revision): void {
+    if (this.host.now < watcher.untilMs) this.watchers.add(watcher, newest);
+    else this.spaces.answer(watcher.request, watcher.space, answerAt(newest));
   }
 
   /** Looks for changes of the watched keys in all transactions after the watcher's position. */
@@ -196,7 +202,7 @@ export class ChangeFeed {
     if (own.length > 0) {
       if (upTo === revision) this.watchers.answered(watcher, upTo);
       this.spaces.answer(request, space, answerAt(upTo, { changes: own }));
-    } else if (upTo === revision) this.watchers.add({ ...watcher, after: upTo });
+    } else if (upTo === revision) this.wait({ ...watcher, after: upTo }, revision);
     else if (this.host.now >= watcher.untilMs) this.spaces.answer(request, space, answerAt(upTo));
     else this.search({ ...watcher, after: upTo }, revision);
   }

@@ -16,13 +16,13 @@ import {
   PutResponse,
   RangeResponse,
   TxnResponse,
-  WatchResponse,
   WatchService,
 } from '../../wire/gen/etcd/rpc.js';
 import { ERRORS, EtcdError } from './errors.js';
 import { EtcdCall, type Send } from './etcd-call.js';
 import type { EtcdServer } from './etcd-server.js';
 import { decodeRequest, ETCD_METHODS, type EtcdMethod } from './methods.js';
+import { encodeWatch } from './streams/events.js';
 
 /** Keys of an answer that are encoded in one turn of the event loop. */
 const SLICE_KEYS = 4096;
@@ -34,7 +34,7 @@ const ENCODERS: Readonly<Record<string, (response: never) => Buffer>> = {
   [KVService.put.path]: serializes(PutResponse),
   [KVService.deleteRange.path]: serializes(DeleteRangeResponse),
   [KVService.txn.path]: serializes(TxnResponse),
-  [WatchService.watch.path]: serializes(WatchResponse),
+  [WatchService.watch.path]: encodeWatch,
 };
 
 /** Serves etcd's API over gRPC. */
@@ -106,12 +106,7 @@ function serveStream(
   }
   const call = new EtcdCall(server, stream);
   for (const event of ['cancelled', 'error']) stream.on(event, () => call.end(ERRORS.cancelled));
-  const send: Send<unknown> = (responses, written) => {
-    if (responses.length === 0) written?.();
-    for (let at = 0; at < responses.length; at += 1) {
-      stream.write(responses[at], at === responses.length - 1 ? written : undefined);
-    }
-  };
+  const send: Send<unknown> = (responses, written) => stream.writeAll(responses, written);
   const input = method.requestStream ? requestsOf(stream, call) : request;
   call.run(method, input, send).then(() => answer(null), answer);
 }

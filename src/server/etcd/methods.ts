@@ -2,12 +2,9 @@ import type { Buffer } from 'node:buffer';
 
 import { BinaryReader } from '@bufbuild/protobuf/wire';
 
-import {
-  AuthService,
-  ClusterService,
-  KVService,
-  MaintenanceService,
-} from '../../wire/gen/etcd/rpc.js';
+import { ElectionService } from '../../wire/gen/etcd/election.js';
+import { LockService } from '../../wire/gen/etcd/lock.js';
+import { AuthService, ClusterService, KVService, LeaseService, MaintenanceService, WatchService } from '../../wire/gen/etcd/rpc.js';
 import { AUTH } from './auth.js';
 import { CLUSTER } from './cluster.js';
 import { ERRORS, EtcdError, ownError } from './errors.js';
@@ -15,6 +12,9 @@ import type { Runnable } from './etcd-call.js';
 import type { EtcdDefinition, EtcdHandlers } from './handlers.js';
 import { KV } from './kv.js';
 import { MAINTENANCE } from './maintenance.js';
+import { ELECTION, LOCK } from './streams/elections.js';
+import { LEASE } from './streams/lease.js';
+import { WATCH } from './streams/watch.js';
 
 export interface EtcdMethod extends EtcdDefinition, Runnable {}
 
@@ -39,6 +39,10 @@ function methodsOf<Service extends Record<keyof Service, EtcdDefinition>>(
 /** All methods of etcd's API, for every transport. `transport/security/rules.ts` has their rules. */
 export const ETCD_METHODS: readonly EtcdMethod[] = [
   ...methodsOf(KVService, KV),
+  ...methodsOf(WatchService, WATCH),
+  ...methodsOf(LeaseService, LEASE),
+  ...methodsOf(LockService, LOCK),
+  ...methodsOf(ElectionService, ELECTION),
   ...methodsOf(ClusterService, CLUSTER),
   ...methodsOf(MaintenanceService, MAINTENANCE),
   ...methodsOf(AuthService, AUTH, { needsStore: false }),

@@ -117,6 +117,11 @@ export class GatewayCall implements StoreConnection {
   close(): void {
     this.isClosed = true;
     this.scans?.close();
+    this.release();
+  }
+
+  /** Stops counting the pages that the call has received so far. */
+  release(): void {
     this.pages?.forEach((bytes) => this.call.memory.add(-bytes));
     this.pages = null;
   }

@@ -13,6 +13,19 @@ export function frameFor(message: Buffer, headroom: number): Buffer {
   return frame;
 }
 
+/** Returns `HEAD_BYTES` free bytes, and then each message behind its prefix. */
+export function frameForAll(messages: readonly Buffer[]): Buffer {
+  const size = messages.reduce((sum, { length }) => sum + PREFIX_BYTES + length, HEAD_BYTES);
+  const frame = Buffer.allocUnsafe(size);
+  let at = HEAD_BYTES;
+  for (const message of messages) {
+    writePrefix(frame, at, message.length);
+    frame.set(message, at + PREFIX_BYTES);
+    at += PREFIX_BYTES + message.length;
+  }
+  return frame;
+}
+
 /** Returns `bytes` behind `size` free bytes. Copies them only if `headroom` is too small. */
 export function withRoom(bytes: Buffer, size: number, headroom: number): Buffer {
   if (headroom >= size) {

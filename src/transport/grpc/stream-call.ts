@@ -12,7 +12,7 @@ import type { MemoryShare } from '../http2/memory.js';
 import type { CallStream, StreamOwner, OnWritten } from '../http2/stream.js';
 import { NO_MEMORY, OBJECT_BYTES, STREAM_LIMITS } from '../limits.js';
 import { serviceError } from '../grpc-errors.js';
-import { frameFor } from './frame-for.js';
+import { frameFor, frameForAll } from './frame-for.js';
 import type { Quota } from '../security/client-limits.js';
 import type { Identity } from '../security/identity.js';
 import { ENCODINGS, inflate } from './inflate.js';
@@ -131,9 +131,19 @@ export class StreamCall extends EventEmitter implements StreamOwner {
       written?.(new Error('the call is over'));
       return false;
     }
-    const bytes = this.method.definition.responseSerialize(message);
+    return this.send(frameFor(this.method.definition.responseSerialize(message), headroom), written);
+  }
+
+  /** Sends messages with one write to the socket. */
+  writeAll(messages: readonly unknown[], written?: OnWritten): void {
+    const { responseSerialize: encode } = this.method.definition;
+    if (!this.mayContinue()) written?.(new Error('the call is over'));
+    else if (messages.length === 0) written?.();
+    else this.send(frameForAll(messages.map((message) => encode(message))), written);
+  }
+
+  private send(frame: Buffer, written: OnWritten | undefined): boolean {
     this.begin();
-    const frame = frameFor(bytes, headroom);
     if (written !== undefined) return this.stream.write(frame, written);
     this.unsentBytes += frame.length;
     if (this.unsentBytes > STREAM_LIMITS.waitingBytes) {

@@ -1,3 +1,4 @@
+import type { Key } from '../../../core/common/ids.js';
 import {
   type Change,
   type KeyVersion,
@@ -9,7 +10,7 @@ import type { MemoryShare } from '../../../transport/http2/memory.js';
 import type { Event } from '../../../wire/gen/etcd/mvcc.js';
 import { ERRORS } from '../errors.js';
 import { bytesOf, eventsOf, FIELD_BYTES, selected, type Selection } from './events.js';
-import { type Ask, isRefusal } from './patient-store.js';
+import { type Ask, isRefusal } from './requests.js';
 
 /** Most transactions in one response, as in etcd. */
 const RESPONSE_REVISIONS = 1000;
@@ -87,14 +88,11 @@ export class Backlog {
 
   /** Reads the replaced values that the answer lacks. Leaves out those that are compacted. */
   private async completed(part: Change): Promise<Change> {
-    const options = { ...PLAIN_READ, revision: part.revision - 1 };
     const previous: KeyVersion[] = [];
     const before = this.bytes;
     try {
       for (const version of part.previous!) {
-        const range = only(version.key);
-        const answer = version.value ?? (await this.ask({ type: 'read', range, options }));
-        const whole = 'ordered' in answer ? answer.ordered.results[0]?.versions[0] : version;
+        const whole = version.value === null ? await this.at(version.key, part.revision - 1) : version;
         if (whole === undefined) continue;
         previous.push(whole);
         this.count(FIELD_BYTES + whole.value!.length);
@@ -106,6 +104,12 @@ export class Backlog {
     }
     this.count(before - this.bytes);
     return { ...part, previous };
+  }
+
+  private async at(key: Key, revision: Revision): Promise<KeyVersion | undefined> {
+    const options = { ...PLAIN_READ, revision };
+    const { ordered } = await this.ask({ type: 'read', range: only(key), options });
+    return ordered.results[0]?.versions[0];
   }
 
   private batchesUpTo(upTo: Revision): Batch[] {

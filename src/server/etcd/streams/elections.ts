@@ -1,6 +1,6 @@
 // Locks and elections, with the keys of etcd's Go client, so that its own recipes take part in
 // them: each contender writes `name/<its lease in hexadecimal>`, and the oldest key leads.
-import { OrderedStore, rangeOfKey } from '../../../client/ordered/ordered-store.js';
+import { rangeOfKey } from '../../../client/ordered/ordered-store.js';
 import type { Key } from '../../../core/common/ids.js';
 import { int64Of } from '../../../core/common/int64.js';
 import { LIMITS } from '../../../core/common/limits.js';
@@ -22,13 +22,12 @@ import { STATUS } from '../../../transport/grpc/call-error.js';
 import { asBuffer, fromBinary, toBinary } from '../../../wire/binary.js';
 import type { ElectionService, LeaderKey } from '../../../wire/gen/etcd/election.js';
 import type { LockService } from '../../../wire/gen/etcd/lock.js';
-import { GatewayCall } from '../../gateway/gateway-call.js';
 import { keyValueOf } from '../convert.js';
 import { ERRORS, EtcdError } from '../errors.js';
 import type { EtcdCall } from '../etcd-call.js';
 import type { EtcdHandlers } from '../handlers.js';
 import { grant } from './lease.js';
-import { type Ask, askOf, isRefusal } from './patient-store.js';
+import { type Ask, askPatiently, isRefusal, storeFor } from './requests.js';
 
 /** Time to live of the lease of a contender that names none, as in etcd, ms. */
 const SESSION_MS = 60_000;
@@ -95,7 +94,8 @@ export const ELECTION: EtcdHandlers<typeof ElectionService> = {
   },
 
   async observe(call, { name }, send) {
-    for await (const [leader, revision] of leadersOf(askOf(call), rangeOfName(name))) {
+    const ask = askPatiently(call, { countsPages: true });
+    for await (const [leader, revision] of leadersOf(ask, rangeOfName(name))) {
       const response = { header: call.header(revision), kv: keyValueOf(leader) };
       call.quota?.take(0, leader.key.length + response.kv.value.length);
       await new Promise<void>((written) => send([response], written));
@@ -150,7 +150,7 @@ async function contend(
   const filter = { minCreated: 0, maxCreated: created - 1, minModified: 0, maxModified: 0 };
   const options = { ...OLDEST, isReverse: true, keysOnly: true, filter };
   const look = transaction([equals(key, Field.Created, created)], { type: 'read', range, options });
-  const ask = askOf(call);
+  const ask = askPatiently(call, { countsPages: true });
   // An earlier call with this lease may hold the lock.
   let mayBeHeld = created < put.revision;
   try {
@@ -176,9 +176,8 @@ async function contend(
  * its call on another server, and may hold the lock before this server sees the connection close.
  */
 function withdraw(call: EtcdCall, key: Key, written: Revision): void {
-  const { server, served, sender, memory, quota } = call;
-  const caller = { sender, memory, quota, cancelled: false };
-  const store = new OrderedStore(new GatewayCall(server.gateway, caller, Infinity), served.space);
+  const { sender, memory, quota } = call;
+  const store = storeFor(call, { sender, memory, quota, cancelled: false });
   const request = transaction([equals(key, Field.Modified, written)], removal(key));
   // After a failure the key stays until its lease ends.
   store.ask(request, { timeoutMs: LIMITS.timeoutMs }).catch(() => undefined);

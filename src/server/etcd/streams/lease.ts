@@ -12,7 +12,7 @@ import type {
 import { ERRORS, etcdErrorOf } from '../errors.js';
 import type { EtcdCall, Send } from '../etcd-call.js';
 import type { EtcdHandlers } from '../handlers.js';
-import { type Ask, askOf, isRefusal } from './patient-store.js';
+import { type Ask, askPatiently, isRefusal } from './requests.js';
 
 /** A shorter time to live is raised to this, as in etcd, so that a lease outlasts a failover. */
 const LEAST_TTL_SECONDS = 2;
@@ -104,7 +104,7 @@ async function keepAlive(
   requests: AsyncIterable<LeaseKeepAliveRequest>,
   send: Send<LeaseKeepAliveResponse>,
 ): Promise<void> {
-  const ask = askOf(call);
+  const ask = askPatiently(call);
   let waiting: LeaseId[] = [];
   let renewing: Promise<void> | null = null;
   const renewWaiting = async (): Promise<void> => {

@@ -1,21 +1,30 @@
+import { untilAnswered } from '../../../client/signals.js';
 import type { Epoch } from '../../../core/common/ids.js';
 import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js';
 import { RangeIndex } from '../../../core/watches/range-index.js';
 import { clock } from '../../../runtime/clock.js';
+import { KvsError } from '../../../runtime/kvs-error.js';
 import type { Event } from '../../../wire/gen/etcd/mvcc.js';
 import type { ResponseHeader } from '../../../wire/gen/etcd/rpc.js';
+import { ownError } from '../errors.js';
 import { bytesOf, eventsOf, selected, type Selection } from './events.js';
-import { type Ask, isRefusal, newestRevision } from './patient-store.js';
+import { type Ask, isRefusal, newestRevision } from './requests.js';
 
 const ALL_KEYS: KeyRange = { start: '', end: '' };
 /** Longest wait of a poll at the primary, ms. */
 const WAIT_MS = 1000;
-/** Work is counted in watchers that a transaction is offered to. As much are this many keys. */
+/** The unit of work is one offer to a watcher. Selecting from this number of keys is as much. */
 const KEYS_PER_UNIT = 4;
 /** Work in one turn of the event loop. */
 const TURN_WORK = 10_000;
 /** Work for one user and one answer of the primary. Its further watchers fall behind (R2). */
 const USER_WORK = 250_000;
+/** Only an operator who accepts the loss of data can cause this. */
+const WENT_BACK = ownError(
+  'FAILED_PRECONDITION',
+  'the namespace has lost revisions that this watch has seen',
+  'read again',
+);
 
 /** Events for one response. */
 export interface Delivery {
@@ -46,7 +55,7 @@ export interface FollowingStream {
 }
 
 export interface FeedSource {
-  /** Reads as this server, which may read all keys. */
+  /** Makes one attempt as this server, which may read all keys. */
   readonly ask: Ask;
   /** Epoch of the view by which streams check their permissions. */
   epoch(): Epoch;
@@ -62,7 +71,7 @@ interface Round {
 }
 
 /**
- * One poll for all watchers of a namespace on this server (decision 32). It follows all keys, so
+ * One poll for all watchers of a namespace on this server. It follows all keys, so
  * its position is the progress of every follower. It never waits for a follower: one that cannot
  * take a transaction leaves, reads the history itself, and returns.
  */
@@ -82,8 +91,8 @@ export class SharedFeed {
 
   constructor(private readonly source: FeedSource) {}
 
-  newestRevision(): Promise<Revision> {
-    return newestRevision(this.source.ask, ALL_KEYS);
+  newestRevision(signal: AbortSignal): Promise<Revision> {
+    return untilAnswered(() => newestRevision(this.source.ask, ALL_KEYS), signal);
   }
 
   /** Keeps the feed running until `close`. If it is not running, it begins after `newest`. */
@@ -91,7 +100,7 @@ export class SharedFeed {
     this.streams.add(stream);
     if (this.isRunning) return;
     this.isRunning = true;
-    this.position = Math.max(this.position, newest);
+    this.position = newest;
     // Deferred, so that the first poll is made for the watcher that the caller is about to add.
     queueMicrotask(() => void this.run());
   }
@@ -124,7 +133,9 @@ export class SharedFeed {
         await this.poll();
       } catch (error) {
         if (isRefusal(error, 'COMPACTED')) this.skipTo(error.oldestRevision ?? 0);
-        else for (const stream of Array.from(this.streams)) stream.fail(error);
+        else if (!(error instanceof KvsError && error.retryable)) {
+          for (const stream of this.streams) stream.fail(error);
+        }
       }
       this.flush();
     }
@@ -136,6 +147,7 @@ export class SharedFeed {
     const previous = this.previousWanted > 0;
     const request = { type: 'changes', range: ALL_KEYS, after, waitMs: WAIT_MS, previous } as const;
     const { ordered, epoch } = await source.ask(request);
+    if (ordered.revision < after) throw WENT_BACK;
     const round = { hasPrevious: previous, isChecked: epoch <= source.epoch(), workOf: new Map() };
     for (const change of ordered.changes) {
       if (this.turnWork > TURN_WORK) {
@@ -145,7 +157,7 @@ export class SharedFeed {
       this.deliver(change, round);
       this.position = change.revision;
     }
-    this.position = Math.max(this.position, ordered.revision);
+    this.position = ordered.revision;
   }
 
   private deliver(change: Change, round: Round): void {

@@ -18,7 +18,7 @@ import type { Send } from '../etcd-call.js';
 import type { EtcdSettings } from '../settings.js';
 import { Backlog } from './backlog.js';
 import { bytesOf, FIELD_BYTES, fragmentsOf, nameOf, responseOf } from './events.js';
-import { type Ask, isRefusal, newestRevision } from './patient-store.js';
+import { type Ask, isRefusal, newestRevision } from './requests.js';
 import type { Delivery, Follower, FollowingStream, SharedFeed } from './shared-feed.js';
 
 /** Most watchers of one stream. */
@@ -248,7 +248,7 @@ export class WatchStream implements FollowingStream {
 
   private async requestProgress(): Promise<void> {
     const { feed } = this;
-    const newest = await feed.newestRevision();
+    const newest = await feed.newestRevision(this.host.signal);
     this.host.signal.throwIfAborted();
     if (this.awaited.length >= MOST_AWAITED) this.awaited.pop();
     this.awaited.push(newest);

@@ -9,7 +9,7 @@ import { ERRORS, etcdErrorOf } from '../errors.js';
 import type { EtcdCall, Send } from '../etcd-call.js';
 import type { EtcdHandlers } from '../handlers.js';
 import type { ServedStore } from '../served-store.js';
-import { askOf, patientAsk } from './patient-store.js';
+import { askOnce, askPatiently, storeFor } from './requests.js';
 import { SharedFeed } from './shared-feed.js';
 import { type WatchHost, WatchStream } from './watch-stream.js';
 
@@ -41,7 +41,7 @@ function hostOf(call: EtcdCall, send: Send<WatchResponse>): WatchHost {
     signal,
     memory,
     quota,
-    ask: askOf(call),
+    ask: askPatiently(call),
     send,
     header: (revision) => call.header(revision),
     permissions,
@@ -50,7 +50,8 @@ function hostOf(call: EtcdCall, send: Send<WatchResponse>): WatchHost {
   };
 }
 
-function feedOf({ server, served }: EtcdCall): SharedFeed {
+function feedOf(call: EtcdCall): SharedFeed {
+  const { server, served } = call;
   const known = feeds.get(served);
   if (known !== undefined) return known;
   const { gateway } = server;
@@ -58,7 +59,7 @@ function feedOf({ server, served }: EtcdCall): SharedFeed {
   const memory = new Memory().share(() => undefined);
   const caller = { sender: TRUSTED, memory, quota: null, cancelled: false };
   const feed = new SharedFeed({
-    ask: patientAsk(gateway, served.space, caller, server.stopped),
+    ask: askOnce(storeFor(call, caller)),
     epoch: () => gateway.view!.epoch,
     header: (revision) => server.header(served, revision),
   });
