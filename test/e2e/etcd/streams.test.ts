@@ -234,7 +234,7 @@ describe('Lock and Election', () => {
 
 test('watches, renewals and waits for a lock outlast the death of the primary', async () => {
   await root.namespace('etcd').set('where', '');
-  const { origin } = (await root.namespace('etcd').getEntry('where'))!;
+  const { origin } = (await root.namespace('etcd').get('where'))!;
   const primary = cluster.servers.findIndex(({ listen }) => listen === origin.server);
   const etcd = etcdAt((primary + 1) % 3);
   const watch = watchAt(etcd, prefix('through/'));

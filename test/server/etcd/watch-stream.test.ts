@@ -455,7 +455,7 @@ test('in every schedule, watchers get all their events once, and no progress ove
     }
     for (const client of both) client.read();
     // Reaches the start of every watcher.
-    while (primary.revision < 12) primary.write(['z']);
+    while (primary.revision < 12) primary.write(['c']);
     await primary.settle();
     for (const [at, client] of both.entries()) {
       check(primary, client, requested[at]!);
