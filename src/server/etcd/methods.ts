@@ -4,7 +4,14 @@ import { BinaryReader } from '@bufbuild/protobuf/wire';
 
 import { ElectionService } from '../../wire/gen/etcd/election.js';
 import { LockService } from '../../wire/gen/etcd/lock.js';
-import { AuthService, ClusterService, KVService, LeaseService, MaintenanceService, WatchService } from '../../wire/gen/etcd/rpc.js';
+import {
+  AuthService,
+  ClusterService,
+  KVService,
+  LeaseService,
+  MaintenanceService,
+  WatchService,
+} from '../../wire/gen/etcd/rpc.js';
 import { AUTH } from './auth.js';
 import { CLUSTER } from './cluster.js';
 import { ERRORS, EtcdError, ownError } from './errors.js';

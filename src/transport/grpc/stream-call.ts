@@ -131,7 +131,10 @@ export class StreamCall extends EventEmitter implements StreamOwner {
       written?.(new Error('the call is over'));
       return false;
     }
-    return this.send(frameFor(this.method.definition.responseSerialize(message), headroom), written);
+    return this.send(
+      frameFor(this.method.definition.responseSerialize(message), headroom),
+      written,
+    );
   }
 
   /** Sends messages with one write to the socket. */

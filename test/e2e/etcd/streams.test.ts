@@ -44,7 +44,8 @@ function watchAt(etcd: EtcdClient, request: Partial<WatchCreateRequest>) {
   const stream = etcd.stream(WatchService.watch);
   const value = WatchCreateRequest.create(request);
   stream.write({ requestUnion: { $case: 'createRequest', value } });
-  const requestProgress = () => stream.write({ requestUnion: { $case: 'progressRequest', value: {} } });
+  const requestProgress = () =>
+    stream.write({ requestUnion: { $case: 'progressRequest', value: {} } });
   return { stream, take: readerOf<WatchResponse>(stream), requestProgress };
 }
 
@@ -122,7 +123,9 @@ describe('Watch', () => {
     }
     await etcd.delete(prefix('large/'));
     const { events } = await whole.take();
-    expect(events.map(({ prevKv }, at) => prevKv!.value.equals(values[at]!))).toEqual(values.map(() => true));
+    expect(events.map(({ prevKv }, at) => prevKv!.value.equals(values[at]!))).toEqual(
+      values.map(() => true),
+    );
   });
 
   test('an idle watcher gets notifications, also after its last request', async () => {
@@ -140,7 +143,11 @@ describe('Watch', () => {
 
   test('a user watches only its keys, and only until the permission is revoked (S2)', async () => {
     const ann = etcdAt(1, 'ann');
-    await waitFor('the grant', 60_000, async () => (await failureOf(ann.put('ann/a', '1'))) === 'no failure');
+    await waitFor(
+      'the grant',
+      60_000,
+      async () => (await failureOf(ann.put('ann/a', '1'))) === 'no failure',
+    );
     const denied = { canceled: true, cancelReason: expect.stringMatching(/permission denied$/) };
     expect(await watchAt(ann, prefix('an')).take()).toMatchObject({ ...denied, watchId: '-1' });
     const watch = watchAt(ann, { ...prefix('ann/'), prevKv: true });
@@ -153,32 +160,36 @@ describe('Watch', () => {
 });
 
 describe('Lease', () => {
-  test.each([0, 1, 2])('leases are granted, renewed, listed and revoked on server %i', async (at) => {
-    const etcd = etcdAt(at);
-    const ids = [await leaseOf(etcd), await leaseOf(etcd), await leaseOf(etcd, 600, '-1')];
-    expect(await failureOf(leaseOf(etcd, 600, '-1'))).toBe('9 etcdserver: lease already exists');
-    expect(await failureOf(leaseOf(etcd, 9e9 + 1))).toBe('11 etcdserver: too large lease TTL');
-    const { leases } = await etcd.call(LeaseService.leaseLeases, {});
-    expect(leases.map(({ ID }) => ID)).toEqual(ids);
-    await etcd.put('leased', '', { lease: ids[0]! });
-    const timeToLive = (ID: string) => etcd.call(LeaseService.leaseTimeToLive, { ID, keys: true });
-    expect(await timeToLive(ids[0]!)).toMatchObject({ grantedTTL: 600, keys: [bytes('leased')] });
+  test.each([0, 1, 2])(
+    'leases are granted, renewed, listed and revoked on server %i',
+    async (at) => {
+      const etcd = etcdAt(at);
+      const ids = [await leaseOf(etcd), await leaseOf(etcd), await leaseOf(etcd, 600, '-1')];
+      expect(await failureOf(leaseOf(etcd, 600, '-1'))).toBe('9 etcdserver: lease already exists');
+      expect(await failureOf(leaseOf(etcd, 9e9 + 1))).toBe('11 etcdserver: too large lease TTL');
+      const { leases } = await etcd.call(LeaseService.leaseLeases, {});
+      expect(leases.map(({ ID }) => ID)).toEqual(ids);
+      await etcd.put('leased', '', { lease: ids[0]! });
+      const timeToLive = (ID: string) =>
+        etcd.call(LeaseService.leaseTimeToLive, { ID, keys: true });
+      expect(await timeToLive(ids[0]!)).toMatchObject({ grantedTTL: 600, keys: [bytes('leased')] });
 
-    const stream = etcd.stream(LeaseService.leaseKeepAlive);
-    const named = Array.from({ length: 3000 }, (_, one) => [...ids, '0', '5'][one % 5]!);
-    for (const ID of named) stream.write({ ID });
-    const responses = (await stream.end().toArray()) as { ID: string; TTL: number }[];
-    const wanted = named.map((ID) => `${ID} ${ids.includes(ID) ? 600 : 0}`);
-    expect(responses.map(({ ID, TTL }) => `${ID} ${TTL}`)).toEqual(wanted);
+      const stream = etcd.stream(LeaseService.leaseKeepAlive);
+      const named = Array.from({ length: 3000 }, (_, one) => [...ids, '0', '5'][one % 5]!);
+      for (const ID of named) stream.write({ ID });
+      const responses = (await stream.end().toArray()) as { ID: string; TTL: number }[];
+      const wanted = named.map((ID) => `${ID} ${ids.includes(ID) ? 600 : 0}`);
+      expect(responses.map(({ ID, TTL }) => `${ID} ${TTL}`)).toEqual(wanted);
 
-    const revoke = (ID: string) => etcd.call(LeaseService.leaseRevoke, { ID });
-    for (const ID of ids) await revoke(ID);
-    expect(await etcd.get('leased')).toBeUndefined();
-    for (const ID of [ids[0]!, '0']) {
-      expect((await timeToLive(ID)).TTL).toBe(-1);
-      expect(await failureOf(revoke(ID))).toBe('5 etcdserver: requested lease not found');
-    }
-  });
+      const revoke = (ID: string) => etcd.call(LeaseService.leaseRevoke, { ID });
+      for (const ID of ids) await revoke(ID);
+      expect(await etcd.get('leased')).toBeUndefined();
+      for (const ID of [ids[0]!, '0']) {
+        expect((await timeToLive(ID)).TTL).toBe(-1);
+        expect(await failureOf(revoke(ID))).toBe('5 etcdserver: requested lease not found');
+      }
+    },
+  );
 
   test('the time to live is at least 2 s', async () => {
     const { TTL } = await etcdAt(0).call(LeaseService.leaseGrant, { ID: '0', TTL: -1 });
@@ -207,7 +218,10 @@ describe('Lock and Election', () => {
     await etcd.call(LeaseService.leaseRevoke, { ID: '12' });
     const { header } = await etcd.call(LockService.unlock, { key });
     expect(await expired).toBe('2 mutex: session is expired');
-    expect(await last).toMatchObject({ key: bytes('job/d'), header: { revision: header!.revision } });
+    expect(await last).toMatchObject({
+      key: bytes('job/d'),
+      header: { revision: header!.revision },
+    });
   });
 
   test('an observer sees each leader and each proclamation', async () => {
@@ -223,7 +237,8 @@ describe('Lock and Election', () => {
     expect(await observed()).toBe('first');
     const second = campaign('second');
     await untilKeys(etcd, 'chief/', 2);
-    const proclaim = (value: string) => etcd.call(ElectionService.proclaim, { leader, value: bytes(value) });
+    const proclaim = (value: string) =>
+      etcd.call(ElectionService.proclaim, { leader, value: bytes(value) });
     for (const value of ['1', '2']) await proclaim(value);
     await etcd.call(ElectionService.resign, { leader });
     expect([await observed(), await observed(), await observed()]).toEqual(['1', '2', 'second']);

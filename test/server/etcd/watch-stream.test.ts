@@ -2,7 +2,7 @@
 import { Buffer } from 'node:buffer';
 
 import { afterEach, describe, expect, test } from '@jest/globals';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 import type { Answered } from '../../../src/client/ordered/ordered-store.js';
 import { Code } from '../../../src/core/common/codes.js';
@@ -58,7 +58,14 @@ class Primary {
     const changed = keys.filter((key) => value !== null || this.keys.has(key));
     if (changed.length === 0) return;
     const previous = changed.flatMap((key) => this.keys.get(key) ?? []);
-    const versions = changed.map((key) => ({ key, value, modified, created: 2, writes: 1, lease: 0 }));
+    const versions = changed.map((key) => ({
+      key,
+      value,
+      modified,
+      created: 2,
+      writes: 1,
+      lease: 0,
+    }));
     for (const one of versions) {
       if (value === null) this.keys.delete(one.key);
       else this.keys.set(one.key, one);
@@ -92,7 +99,7 @@ class Primary {
   /** Moves everything until only waiting polls are left. */
   async settle(): Promise<void> {
     await turn();
-    for (let idle = 0; idle < this.steps.length; ) idle = (await this.move(0)) ? 0 : idle + 1;
+    for (let idle = 0; idle < this.steps.length;) idle = (await this.move(0)) ? 0 : idle + 1;
   }
 
   private answerTo(request: OrderedRequest): OrderedAnswer | KvsError | null {
@@ -141,7 +148,11 @@ class Client {
   private readonly controller = new AbortController();
   private wake = (): void => undefined;
 
-  constructor(primary: Primary, feed: SharedFeed, { memoryBytes = 512 * MIB, progressMs = 1e9 } = {}) {
+  constructor(
+    primary: Primary,
+    feed: SharedFeed,
+    { memoryBytes = 512 * MIB, progressMs = 1e9 } = {},
+  ) {
     this.memory = new Memory(memoryBytes);
     this.stream = new WatchStream(
       {

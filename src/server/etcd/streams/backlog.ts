@@ -18,7 +18,7 @@ const RESPONSE_REVISIONS = 1000;
 const RESPONSE_BYTES = 12 * 1024 * 1024;
 
 /** All selected events up to a revision that are not in an earlier batch. */
-export interface Batch {
+interface Batch {
   readonly revision: Revision;
   readonly events: Event[];
 }
@@ -92,7 +92,8 @@ export class Backlog {
     const before = this.bytes;
     try {
       for (const version of part.previous!) {
-        const whole = version.value === null ? await this.at(version.key, part.revision - 1) : version;
+        const whole =
+          version.value === null ? await this.at(version.key, part.revision - 1) : version;
         if (whole === undefined) continue;
         previous.push(whole);
         this.count(FIELD_BYTES + whole.value!.length);

@@ -187,7 +187,7 @@ function withdraw(call: EtcdCall, key: Key, written: Revision): void {
 async function* changesOf(ask: Ask, range: KeyRange, from: Revision): AsyncGenerator<Change> {
   const request = { type: 'changes', range, waitMs: WAIT_MS, previous: false } as const;
   try {
-    for (let after = from; ; ) {
+    for (let after = from; ;) {
       const { ordered } = await ask({ ...request, after });
       yield* ordered.changes;
       after = Math.max(after, ordered.revision);
@@ -199,7 +199,7 @@ async function* changesOf(ask: Ask, range: KeyRange, from: Revision): AsyncGener
 
 /** Yields the leader and each of its proclamations, with a revision at which it led. */
 async function* leadersOf(ask: Ask, range: KeyRange): AsyncGenerator<[KeyVersion, Revision]> {
-  for (let last = 0; ; ) {
+  for (let last = 0; ;) {
     const { ordered } = await ask({ type: 'read', range, options: OLDEST });
     let [leader] = ordered.results[0]!.versions;
     let { revision } = ordered;

@@ -54,7 +54,7 @@ export const LEASE: EtcdHandlers<typeof LeaseService> = {
   async leaseLeases(call) {
     const leases: LeaseStatus[] = [];
     try {
-      for (let after: LeaseId = 0; ; ) {
+      for (let after: LeaseId = 0; ;) {
         const { ordered, more } = await call.ask({ type: 'leases', after });
         if (!call.memory.take(ordered.leases.length * LISTED_BYTES)) throw ERRORS.tooManyRequests;
         for (const { lease } of ordered.leases) {
@@ -134,7 +134,7 @@ async function* renewed(
   ask: Ask,
   named: readonly LeaseId[],
 ): AsyncGenerator<LeaseKeepAliveResponse[]> {
-  for (let left = named; left.length > 0; ) {
+  for (let left = named; left.length > 0;) {
     const leases = Array.from(new Set(left)).filter((lease) => lease !== 0);
     const { ordered } = await ask({ type: 'renew', leases });
     const ttlOf = new Map(ordered.leases.map(({ lease, ttlMs }) => [lease, secondsOf(ttlMs)]));

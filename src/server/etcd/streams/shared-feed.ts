@@ -19,7 +19,7 @@ const KEYS_PER_UNIT = 4;
 const TURN_WORK = 10_000;
 /** Work for one user and one answer of the primary. Its further watchers fall behind (R2). */
 const USER_WORK = 250_000;
-/** Only an operator who accepts the loss of data can cause this. */
+/** Follows only a forced removal of the last copies, which loses data. */
 const WENT_BACK = ownError(
   'FAILED_PRECONDITION',
   'the namespace has lost revisions that this watch has seen',

@@ -45,7 +45,8 @@ function hostOf(call: EtcdCall, send: Send<WatchResponse>): WatchHost {
     send,
     header: (revision) => call.header(revision),
     permissions,
-    mayRead: (range) => mayRead(permissions(), user, keyIn(served.space.number, commonStart(range))),
+    mayRead: (range) =>
+      mayRead(permissions(), user, keyIn(served.space.number, commonStart(range))),
     end: (error) => call.end(etcdErrorOf(error)),
   };
 }
