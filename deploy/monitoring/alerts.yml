@@ -1,0 +1,245 @@
+# Alert rules for kvs. Each cluster is one job, whose name contains "kvs".
+# `runbook_url` is relative to the repository, or to the installed package @kvsdb/server.
+groups:
+  - name: kvs-availability
+    rules:
+      - alert: KvsBucketsUnavailable
+        expr: |
+          max by (job) (kvs_buckets_unavailable) > 0
+          or max by (job) (kvs_buckets_unserved{reason=~"no_primary|no_lease|comparing_log"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} buckets of {{ $labels.job }} can be neither read nor written.'
+          runbook_url: docs/operating.md#kvsbucketsunavailable
+
+      - alert: KvsTooFewReplicas
+        expr: max by (job) (kvs_buckets_unserved{reason="too_few_replicas"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} buckets of {{ $labels.job }} take no writes, because too few replicas are in sync.'
+          runbook_url: docs/operating.md#kvstoofewreplicas
+
+      - alert: KvsRequestsFailing
+        expr: |
+          sum by (job) (rate(kvs_request_failures_total[5m]))
+          / sum by (job) (rate(kvs_requests_total{operation!="watch"}[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail.'
+          runbook_url: docs/operating.md#kvsrequestsfailing
+
+      - alert: KvsNoViewLeader
+        expr: max by (job) (kvs_has_view_leader) == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'No server of {{ $labels.job }} has a view leader, so the next failure stops a part of the cluster.'
+          runbook_url: docs/operating.md#kvsnoviewleader
+
+      - alert: KvsViewStoreDown
+        expr: kvs_view_store_up == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The view leader {{ $labels.instance }} cannot use its store.'
+          runbook_url: docs/operating.md#kvsviewstoredown
+
+      - alert: KvsServerDown
+        expr: kvs_server_up == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The server {{ $labels.server }} is silent or cannot be reached.'
+          runbook_url: docs/operating.md#kvsserverdown
+
+      - alert: KvsProcessDown
+        expr: up{job=~".*kvs.*"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Prometheus cannot scrape {{ $labels.instance }}.'
+          runbook_url: docs/operating.md#kvsprocessdown
+
+      - alert: KvsProcessRestarting
+        expr: changes(process_start_time_seconds{job=~".*kvs.*"}[15m]) > 3
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes.'
+          runbook_url: docs/operating.md#kvsprocessrestarting
+
+      - alert: KvsNotReady
+        expr: kvs_ready == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} runs, but is not ready.'
+          runbook_url: docs/operating.md#kvsnotready
+
+      - alert: KvsUnderReplicated
+        expr: kvs_buckets_under_replicated > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} buckets of {{ $labels.job }} have fewer replicas than wanted.'
+          runbook_url: docs/operating.md#kvsunderreplicated
+
+      - alert: KvsMoveStuck
+        expr: |
+          kvs_move_active == 1 and kvs_move_paused == 0
+          and changes(kvs_move_remaining_bytes[15m]) == 0
+          and changes(kvs_move_remaining_replicas[15m]) == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A move of data in {{ $labels.job }} makes no progress.'
+          runbook_url: docs/operating.md#kvsmovestuck
+
+  - name: kvs-speed
+    rules:
+      - alert: KvsHighLatency
+        expr: |
+          histogram_quantile(0.99, sum by (job, le) (
+            rate(kvs_request_duration_seconds_bucket{operation=~"get|set|delete|add|expire"}[5m])
+          )) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '1 % of the single-key requests to {{ $labels.job }} take over {{ $value | humanizeDuration }}.'
+          runbook_url: docs/operating.md#kvshighlatency
+
+      - alert: KvsSlowDisk
+        expr: histogram_quantile(0.9, rate(kvs_flush_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '10 % of the flushes of {{ $labels.instance }} take over {{ $value | humanizeDuration }}.'
+          runbook_url: docs/operating.md#kvsslowdisk
+
+      - alert: KvsEventLoopStalled
+        expr: rate(kvs_event_loop_delay_seconds_sum[5m]) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The event loop of {{ $labels.instance }} is blocked for {{ $value | humanizePercentage }} of the time.'
+          runbook_url: docs/operating.md#kvseventloopstalled
+
+      - alert: KvsSlowServer
+        expr: kvs_server_slow == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The server {{ $labels.server }} is much slower than the other replicas.'
+          runbook_url: docs/operating.md#kvsslowserver
+
+      - alert: KvsWatchLagging
+        expr: kvs_watch_lag_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A watch on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.'
+          runbook_url: docs/operating.md#kvswatchlagging
+
+      - alert: KvsGossipLagging
+        expr: kvs_gossip_lag_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Causal writes of {{ $labels.instance }} have not reached {{ $labels.peer }} for {{ $value | humanizeDuration }}.'
+          runbook_url: docs/operating.md#kvsgossiplagging
+
+  - name: kvs-capacity
+    rules:
+      - alert: KvsDiskFull
+        expr: kvs_disk_free_bytes < kvs_disk_min_free_bytes
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} is full: it accepts no more data.'
+          runbook_url: docs/operating.md#kvsdiskfull
+
+      - alert: KvsDiskAlmostFull
+        expr: |
+          kvs_disk_free_bytes < 0.1 * kvs_disk_size_bytes
+          or kvs_disk_free_bytes < 2 * kvs_disk_min_free_bytes
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B left.'
+          runbook_url: docs/operating.md#kvsdiskalmostfull
+
+      - alert: KvsNamespaceFull
+        expr: kvs_namespace_size_bytes >= kvs_namespace_max_size_bytes
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The namespace {{ $labels.namespace }} has reached its size limit, and takes only deletes.'
+          runbook_url: docs/operating.md#kvsnamespacefull
+
+      - alert: KvsNamespaceNearQuota
+        expr: kvs_namespace_size_bytes / kvs_namespace_max_size_bytes > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The namespace {{ $labels.namespace }} uses {{ $value | humanizePercentage }} of its size limit.'
+          runbook_url: docs/operating.md#kvsnamespacenearquota
+
+      - alert: KvsResourceNearLimit
+        expr: kvs_resource_usage_ratio > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A user of {{ $labels.instance }} holds {{ $value | humanizePercentage }} of its share of the {{ $labels.resource }}.'
+          runbook_url: docs/operating.md#kvsresourcenearlimit
+
+      - alert: KvsFileDescriptorsLow
+        expr: process_open_fds{job=~".*kvs.*"} / process_max_fds > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors.'
+          runbook_url: docs/operating.md#kvsfiledescriptorslow
+
+      - alert: KvsCertificateExpiring
+        expr: kvs_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.'
+          runbook_url: docs/operating.md#kvscertificateexpiring
+
+      - alert: KvsDataDamaged
+        expr: increase(kvs_damages_total[1h]) > 0 or increase(kvs_replica_differences_total[1h]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} has found damaged or differing records.'
+          runbook_url: docs/operating.md#kvsdatadamaged

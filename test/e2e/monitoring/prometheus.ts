@@ -1,0 +1,98 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
+import { parse, stringify } from 'yaml';
+
+import { freePort } from '../../../src/tools/harness/free-port.js';
+import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { spawnLogged } from '../../../src/tools/harness/spawned.js';
+import { afterTest, temporaryDirectory } from '../support.js';
+
+export const SHIPPED = fileURLToPath(new URL('../../../deploy/monitoring', import.meta.url));
+
+const SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3600 };
+/** No duration becomes shorter, so that a scrape ends in time on an overloaded machine. */
+const LEAST_SECONDS = 2;
+const WAIT_MS = 180_000;
+
+type Labels = Readonly<Record<string, string>>;
+
+export function shipped(file: string): string {
+  return readFileSync(join(SHIPPED, file), 'utf8');
+}
+
+/** Returns the directory with the certificate of Prometheus. */
+export function scraperOf(certsDir: string): string {
+  return join(certsDir, 'prometheus');
+}
+
+/** Divides all durations of a file, such as `5m`. Thresholds stay as they are. */
+function faster(text: string, times: number): string {
+  return text.replace(/\b(\d+)([smh])\b/g, (_, count: string, unit: string) => {
+    return `${Math.max(LEAST_SECONDS, Math.round((Number(count) * SECONDS[unit]!) / times))}s`;
+  });
+}
+
+/** A real Prometheus with the shipped configuration and rules, until the test ends. */
+export class Prometheus {
+  private constructor(private readonly address: string) {}
+
+  /** Resolves when it has scraped every daemon. Its time runs `times` as fast as usual. */
+  static async start(cluster: LocalCluster, times: number): Promise<Prometheus> {
+    const directory = temporaryDirectory();
+    const text = faster(shipped('prometheus.yml'), times);
+    const config = parse(text.replaceAll('/etc/prometheus/kvs', scraperOf(cluster.certsDir!)));
+    const targets = cluster.daemons.map(({ ports }) => ports!.http);
+    config.scrape_configs[0].static_configs[0].targets = targets;
+    writeFileSync(join(directory, 'prometheus.yml'), stringify(config));
+    writeFileSync(join(directory, 'alerts.yml'), faster(shipped('alerts.yml'), times));
+    const address = `127.0.0.1:${await freePort()}`;
+    const options = [
+      `--config.file=${join(directory, 'prometheus.yml')}`,
+      `--storage.tsdb.path=${join(directory, 'data')}`,
+      `--web.listen-address=${address}`,
+    ];
+    const log = join(directory, 'log');
+    const running = spawnLogged(['prometheus', ...options], log);
+    afterTest(() => running.stop('SIGKILL'));
+    const prometheus = new Prometheus(address);
+    await waitFor('the first scrapes', WAIT_MS, async () => {
+      if (!running.isRunning) throw new Error(readFileSync(log, 'utf8'));
+      return (await prometheus.query('up == 1').catch(() => [])).length === targets.length;
+    });
+    return prometheus;
+  }
+
+  /** Returns the labels of the series that have a number now. */
+  async query(query: string): Promise<Labels[]> {
+    const response = await fetch(`http://${this.address}/api/v1/query`, {
+      method: 'POST',
+      body: new URLSearchParams({ query }),
+    });
+    if (!response.ok) throw new Error(`${query}: ${await response.text()}`);
+    const { data } = (await response.json()) as {
+      data: { result: { metric: Labels; value: [number, string] }[] };
+    };
+    return data.result.filter(({ value }) => value[1] !== 'NaN').map(({ metric }) => metric);
+  }
+
+  /** Returns the labels of all alerts that have fired since the start. */
+  fired(): Promise<Labels[]> {
+    return this.query('max_over_time(ALERTS{alertstate="firing"}[1h])');
+  }
+
+  /** Waits until an alert with these labels fires. */
+  async fires(alertname: string, labels: Labels = {}): Promise<void> {
+    const matchers = Object.entries({ ...labels, alertname, alertstate: 'firing' });
+    const query = `ALERTS{${matchers.map(([name, value]) => `${name}="${value}"`).join(',')}}`;
+    await this.until(query, async () => (await this.query(query)).length > 0);
+  }
+
+  /** Like `waitFor`; the error lists the present alerts. */
+  async until(what: string, condition: () => Promise<boolean>): Promise<void> {
+    await waitFor(what, WAIT_MS, condition, 500).catch(async (error: Error) => {
+      throw new Error(`${error.message}; alerts: ${JSON.stringify(await this.query('ALERTS'))}`);
+    });
+  }
+}
