@@ -3,7 +3,7 @@ import { isSlow } from '../core/view/slow-members.js';
 import { isUp, MemberState, type View } from '../core/view/view.js';
 import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
 import type { DiskWatch } from '../runtime/disk-watch.js';
-import type { MetricsPage, Series } from '../runtime/metrics-page.js';
+import { type MetricsPage, NAMED_NAMESPACES, OTHER_NAMESPACES, type Series } from '../runtime/metrics-page.js';
 import { daemonMetrics } from '../transport/daemon-metrics.js';
 import type { Listener } from '../transport/listener.js';
 import type { Guard } from '../transport/security/guard.js';
@@ -72,6 +72,7 @@ export class LeaderMetrics {
     page.counter('kvs_moved_bytes_total', 'Bytes of the copies that are complete', this.movedBytes);
     const status = driver?.status() ?? null;
     addCluster(page, status, view);
+    addNamespaces(page, status?.namespaces ?? []);
     addMove(page, status);
     return page.text();
   }
@@ -123,6 +124,34 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
   );
   page.gauge('kvs_buckets_unavailable', 'Buckets without a replica that serves them', unavailable);
   page.gauge('kvs_warnings', 'Warnings of kvs-client status', status && status.warnings.length);
+}
+
+/** Names the namespaces that are nearest to their quotas if they use half, then the largest. */
+export function addNamespaces(page: MetricsPage, all: LeaderStatus['namespaces']): void {
+  type Size = (typeof all)[number];
+  const urgencyOf = ({ bytes, maxBytes }: Size): number =>
+    maxBytes > 0 && 2 * bytes >= maxBytes ? bytes / maxBytes : 0;
+  const sorted = all.toSorted((a, b) => urgencyOf(b) - urgencyOf(a) || b.bytes - a.bytes);
+  const sizes = (valueOf: (size: Size) => number): Series =>
+    sorted.map((size, at) => {
+      return [{ namespace: at < NAMED_NAMESPACES ? size.name : OTHER_NAMESPACES }, valueOf(size)];
+    });
+  page.gauge(
+    'kvs_namespace_records',
+    'Records of the namespace, each counted once',
+    sizes(({ records }) => records),
+  );
+  page.gauge(
+    'kvs_namespace_size_bytes',
+    'Size of one copy of the namespace, as its quota counts it',
+    sizes(({ bytes }) => bytes),
+  );
+  const limited = sorted.slice(0, NAMED_NAMESPACES).filter(({ maxBytes }) => maxBytes > 0);
+  page.gauge(
+    'kvs_namespace_max_size_bytes',
+    'Quota of the namespace, if it has one',
+    limited.map(({ name, maxBytes }) => [{ namespace: name }, maxBytes]),
+  );
 }
 
 function addMove(page: MetricsPage, status: LeaderStatus | null): void {

@@ -1,6 +1,6 @@
 import { BOUNDS_MS, type Histogram } from './histogram.js';
 
-/** Most namespaces besides `default` that a process names in a label, and the label of the rest. */
+/** Most namespaces that get a label of their own, and the label of the rest. */
 export const NAMED_NAMESPACES = 100;
 export const OTHER_NAMESPACES = '(other)';
 

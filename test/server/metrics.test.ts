@@ -5,8 +5,9 @@ import { Code } from '../../src/core/common/codes.js';
 import { Operation, OperationKind } from '../../src/core/common/operation.js';
 import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../../src/core/view/namespace.js';
 import { NO_VIEW } from '../../src/core/view/view.js';
+import { addNamespaces } from '../../src/leader/metrics.js';
 import type { Logger } from '../../src/runtime/logger.js';
-import { NAMED_NAMESPACES } from '../../src/runtime/metrics-page.js';
+import { MetricsPage, NAMED_NAMESPACES } from '../../src/runtime/metrics-page.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
 import { ServedRequest } from '../../src/server/metrics/request.js';
 import { SlowOperations } from '../../src/server/metrics/slow-operations.js';
@@ -33,6 +34,18 @@ test('neither many nor invented namespaces add series, and a deleted one frees i
   for (const number of [3000, 1]) counts.add(getIn(number), Code.Unavailable, 1);
   expect([countsByName().get('n3000'), countsByName().get('n1')]).toEqual([undefined, 1]);
   expect(counts.totals()).toMatchObject({ reads: 65_537, writes: 0, failures: 2 });
+});
+
+test('among thousands of namespaces, the view leader names a small one near its quota', async () => {
+  const large = Array.from({ length: 3000 }, (_, at) => {
+    return { name: `n${at}`, records: 1, bytes: 1000 + at, maxBytes: 1e6 };
+  });
+  const page = new MetricsPage();
+  addNamespaces(page, [...large, { name: 'small', records: 1, bytes: 9, maxBytes: 10 }]);
+  const text = await page.text();
+  expect(text.match(/^kvs_namespace_size_bytes/gm)).toHaveLength(NAMED_NAMESPACES + 1);
+  expect(text).toContain('kvs_namespace_max_size_bytes{namespace="small"} 10\n');
+  expect(text).toContain(`kvs_namespace_records{namespace="(other)"} ${3001 - NAMED_NAMESPACES}\n`);
 });
 
 function slowOperations() {

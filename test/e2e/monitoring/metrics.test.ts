@@ -40,7 +40,7 @@ test('each request counts once, however it arrives, and docs/metrics.md lists al
   const [primary, secondary] = servers;
   const client = await clientOf(cluster);
   await client.admin.namespaces.create('config', { kind: 'ordered' });
-  await client.admin.namespaces.create('carts', { kind: 'causal' });
+  await client.admin.namespaces.create('carts', { kind: 'causal', maxBytes: 2 ** 20 });
   await client.namespace('carts').set('k', 'v');
   const watch = await client.namespace('config').watch({ prefix: 'flags/' });
   const change = watch[Symbol.asyncIterator]().next();
@@ -53,12 +53,16 @@ test('each request counts once, however it arrives, and docs/metrics.md lists al
   await callOn(primary, 'get', get);
   await expect(callOn(primary, 'get', { ...get, namespace: 'invented' })).rejects.toThrow();
 
+  const put = { method: 'POST', body: '{"key":"aw==","value":"dg=="}' };
+  expect((await fetch(`http://${secondary.listen}/v3/kv/put`, put)).status).toBe(200);
+
   const sets = { operation: 'set', namespace: 'default', code: 'OK' };
   expect(await sumOf([primary], REQUESTS, sets)).toBe(1);
   expect(await sumOf([secondary], REQUESTS, sets)).toBe(1);
   expect(await sumOf(servers, REQUESTS, { ...sets, code: 'CONDITION_NOT_MET' })).toBe(1);
   expect(await sumOf(servers, REQUESTS, { ...sets, operation: 'get' })).toBe(1);
   expect(await sumOf(servers, REQUESTS, { ...sets, namespace: 'carts' })).toBe(1);
+  expect(await sumOf(servers, REQUESTS, { namespace: 'etcd', code: 'OK' })).toBe(1);
   expect(await sumOf(servers, REQUESTS, { namespace: '(other)', code: 'INVALID' })).toBe(1);
 
   await waitFor('the watch to wait', 60_000, async () => {
