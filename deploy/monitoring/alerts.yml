@@ -171,7 +171,7 @@ groups:
   - name: kvs-capacity
     rules:
       - alert: KvsDiskFull
-        expr: kvs_disk_free_bytes < kvs_disk_min_free_bytes
+        expr: kvs_disk_full == 1
         for: 1m
         labels:
           severity: critical

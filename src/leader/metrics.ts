@@ -3,7 +3,12 @@ import { isSlow } from '../core/view/slow-members.js';
 import { isUp, MemberState, type View } from '../core/view/view.js';
 import type { LeaderStatus, MemberStatus } from '../core/view-leader/status.js';
 import type { DiskWatch } from '../runtime/disk-watch.js';
-import { type MetricsPage, NAMED_NAMESPACES, OTHER_NAMESPACES, type Series } from '../runtime/metrics-page.js';
+import {
+  type MetricsPage,
+  NAMED_NAMESPACES,
+  OTHER_NAMESPACES,
+  type Series,
+} from '../runtime/metrics-page.js';
 import { daemonMetrics } from '../transport/daemon-metrics.js';
 import type { Listener } from '../transport/listener.js';
 import type { Guard } from '../transport/security/guard.js';

@@ -27,6 +27,10 @@ export class DiskWatch {
     void this.look();
   }
 
+  get isFull(): boolean {
+    return this.room === 'none';
+  }
+
   stop(): void {
     clearInterval(this.ticker);
   }

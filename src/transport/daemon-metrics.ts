@@ -61,6 +61,11 @@ export function daemonMetrics(facts: DaemonFacts): MetricsPage {
     'With less free space, the process accepts no more data',
     disk?.minFreeBytes ?? null,
   );
+  page.gauge(
+    'kvs_disk_full',
+    '1 while the process accepts no more data for lack of free space',
+    disk && Number(disk.isFull),
+  );
   page.histogram(
     'kvs_event_loop_delay_seconds',
     'How late a timer ran that is due every 20 to 50 ms',

@@ -132,7 +132,11 @@ test('each alert links to its own section, and uses metrics that exist', () => {
   }
 });
 
-describeWith('prometheus', 'promtool', 'strace')('with Prometheus', () => {
+describeWith(
+  'prometheus',
+  'promtool',
+  'strace',
+)('with Prometheus', () => {
   test('promtool accepts the files, and recorded series fire their alerts', () => {
     const [config, rules] = [join(SHIPPED, 'prometheus.yml'), join(SHIPPED, 'alerts.yml')];
     expect(promtool(['check', 'config', '--syntax-only', config])).toBe('');
@@ -211,7 +215,12 @@ describeWith('prometheus', 'promtool', 'strace')('with Prometheus', () => {
 
     await createNode(['127.0.0.1'], cluster.certsDir!, { validMs: 10 * DAY_MS, force: true });
     // The log is opened with O_DSYNC, so its writes are its flushes.
-    const delay = ['-e', 'trace=pwrite64,pwritev', '-e', 'inject=pwrite64,pwritev:delay_exit=600ms'];
+    const delay = [
+      '-e',
+      'trace=pwrite64,pwritev',
+      '-e',
+      'inject=pwrite64,pwritev:delay_exit=600ms',
+    ];
     const slowDisk = new Spawned('strace', ['-f', '-qq', ...delay, '-p', String(second.pid)]);
     afterTest(() => slowDisk.stop());
     const endStalls = repeat(100, async () => {
