@@ -6,7 +6,15 @@ import { type Command, CommanderError, InvalidArgumentError, type OptionValues }
 import { assertionError, setAssertionHandler } from '../core/common/assert.js';
 import type { AuditOptions } from '../transport/security/audit-log.js';
 import type { GuardOptions } from '../transport/security/guard.js';
-import { LOG_LEVELS, type Logger, type LogLevel, makeLogger } from '../runtime/logger.js';
+import {
+  flushFolded,
+  LOG_LEVELS,
+  type Logger,
+  type LogLevel,
+  makeLogger,
+  shownWith,
+} from '../runtime/logger.js';
+import { packageVersion } from '../runtime/version.js';
 import { Exit, failureJson, failureLine, failureOf } from './exit-code.js';
 import {
   applyConfig,
@@ -184,7 +192,12 @@ async function live(
   start: () => Promise<Running>,
 ): Promise<number> {
   let running: Running | null = null;
-  const stopping = firstSignal(() => running !== null);
+  const shown = shownWith(log, 'warn');
+  const stopping = firstSignal(() => running !== null, shown);
+  shown.info(
+    { pid: process.pid },
+    `kvs ${packageVersion()} starts on Node.js ${process.versions.node}`,
+  );
   running = await start();
   const ended = running.failed.then((error) => ({ error }));
   try {
@@ -197,11 +210,15 @@ async function live(
   const end = await Promise.race([stopping.then(() => null), ended]);
   await removePorts(options);
   if (end !== null) {
+    flushFolded(log);
+    log.error('stopping because of a failure, which the next line names');
     // After a failure the process may not end by itself.
     process.exit(told(program, end.error));
   }
   notifyManager('STOPPING=1', log);
   await running.stop();
+  flushFolded(log);
+  shown.info('stopped cleanly');
   return Exit.Done;
 }
 
@@ -209,14 +226,19 @@ async function live(
  * Resolves with the first signal. The second one ends the process at once, and so does the first if
  * nothing is running yet.
  */
-function firstSignal(runs: () => boolean): Promise<void> {
+function firstSignal(runs: () => boolean, log: Logger): Promise<void> {
   return new Promise((resolve) => {
     let seen = false;
     for (const [signal, code] of Object.entries(SIGNALS)) {
       process.on(signal, () => {
         // When a terminal is closed, the system and the shell each send a SIGHUP.
         if (seen && signal === 'SIGHUP') return;
-        if (seen || !runs()) process.exit(code);
+        if (seen || !runs()) {
+          flushFolded(log);
+          log[seen ? 'warn' : 'info'](`stopping at once on ${signal}`);
+          process.exit(code);
+        }
+        log.info(`stopping on ${signal}`);
         seen = true;
         resolve();
       });

@@ -21,6 +21,7 @@ import type { RegisterAnswer, Registrant } from '../core/view-leader/registratio
 import type { Removal } from '../core/view-leader/server-removal.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-commands.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
+import { withAddresses } from '../core/view/server-addresses.js';
 import type { View, ViewDelta } from '../core/view/view.js';
 import type { KvsError } from '../runtime/kvs-error.js';
 import { type Guard, OpenGuard } from '../transport/security/guard.js';
@@ -241,6 +242,13 @@ export class LeaderDriver {
   }
 
   status(): LeaderStatus {
+    const status = this.statusWithStore();
+    const named = (text: string): string => withAddresses(text, this.machine.view.members);
+    const viewChange = { ...status.viewChange, waitsFor: named(status.viewChange.waitsFor) };
+    return { ...status, viewChange, warnings: status.warnings.map(named) };
+  }
+
+  private statusWithStore(): LeaderStatus {
     const now = performance.now();
     const known = this.machine.status(now);
     const warnings = [

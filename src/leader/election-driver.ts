@@ -17,6 +17,7 @@ import type { LeaderReply, ViewLeader } from '../core/view-leader/view-leader.js
 import { Histogram } from '../runtime/histogram.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import type { Logger } from '../runtime/logger.js';
+import { LoggedProblem } from '../runtime/logged-problem.js';
 import type { Credentials } from '../transport/security/credentials.js';
 import type { ViewStore } from '../viewstore/port.js';
 import { decodeRecord, encodeRecord, FULL_RECORD_BYTES } from '../viewstore/record-codec.js';
@@ -55,8 +56,9 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   private recordBytes = 0;
   private isFlushDue = false;
   private isStopped = false;
-  /** The state that was logged last. */
-  private logged = { problem: '', active: '' };
+  private readonly storeProblem: LoggedProblem;
+  /** Id of the other view leader that was logged as active last. */
+  private loggedActive = '';
   private wasActive = false;
   private roleSinceMs = Date.now();
 
@@ -67,6 +69,7 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     private readonly log: Logger,
     private readonly callbacks: ElectionCallbacks,
   ) {
+    this.storeProblem = new LoggedProblem(log);
     this.election = new Election(settings, this);
     this.prober = new StandbyProber({ ...settings.self, ...settings.location }, credentials);
     let dueMs = performance.now() + TICK_MS;
@@ -194,7 +197,8 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
 
   publish(delta: ViewDelta, view: View): void {
     this.driver?.publish(delta, view);
-    this.log.info({ epoch: view.epoch }, view.reason);
+    const level = this.driver?.machine.isFault(view.epoch) === true ? 'warn' : 'info';
+    this.log[level]({ epoch: view.epoch }, view.reason);
   }
 
   send(to: Ordinal, message: LeaderReply): void {
@@ -209,8 +213,8 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     this.callbacks.onFatal(haltError(why, this.store.name, this.election.record));
   }
 
-  note(what: string): void {
-    if (this.settings.isShared) this.log.info(what);
+  note(what: string, isFault = false): void {
+    if (this.settings.isShared) this.log[isFault ? 'warn' : 'info'](what);
   }
 
   /** Makes one call to the store. `start` resolves to the function that handles its result. */
@@ -249,19 +253,18 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   }
 
   private logChanges(): void {
-    const { log, logged, election } = this;
+    const { storeProblem, election } = this;
     const { problem, isActive, record } = election;
-    if (problem !== '' && logged.problem === '') {
-      log.error(`the view cannot change, waiting for its store: ${problem}`);
-    } else if (problem === '' && logged.problem !== '') log.info('the view store works again');
+    if (problem === '') storeProblem.resolve('the view store works again');
+    else storeProblem.report('error', `the view cannot change, waiting for its store: ${problem}`);
     const other = record.active?.id === this.settings.self.id ? null : record.active;
     if (isActive !== this.wasActive) this.roleSinceMs = Date.now();
     if (isActive && !this.wasActive) this.note('this view leader is active');
-    if (other !== null && other.id !== logged.active) {
+    if (other !== null && other.id !== this.loggedActive) {
       this.note(`standing by for the view leader at ${other.address}`);
     }
     this.wasActive = isActive;
-    this.logged = { problem, active: other?.id ?? '' };
+    this.loggedActive = other?.id ?? '';
   }
 
   private others(): ViewLeaderStatus[] {

@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import { performance } from 'node:perf_hooks';
 
+import { sizeText } from '../core/common/size-text.js';
 import { Shares } from '../core/common/shares.js';
 import type { FailureDomains } from '../core/view/failure-domains.js';
 import type { View } from '../core/view/view.js';
@@ -12,7 +13,8 @@ import { deferred } from '../runtime/deferred.js';
 import { isLive } from '../transport/discovery/liveness.js';
 import { DiskWatch, type RoomLevel } from '../runtime/disk-watch.js';
 import { HttpListener } from '../transport/http-listener.js';
-import type { Logger } from '../runtime/logger.js';
+import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
+import { LoggedProblem } from '../runtime/logged-problem.js';
 import { Listener } from '../transport/listener.js';
 import { type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
@@ -28,6 +30,7 @@ import { RecoveryGate } from './recovery-gate.js';
 import { roleLines, type Roles, standbyWarnings } from './roles.js';
 import { LEADER_SERVICE, leaderService } from './service.js';
 import { standbyGuard } from './standby-guard.js';
+import { StatusLog } from './status-log.js';
 import { isShared, openStore, type StoreOptions } from './stores.js';
 import { VIEW_WATCHES } from './watches.js';
 
@@ -88,20 +91,26 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   const audit = auditLogOf(options, log);
   const store = await openStore(options, log);
   let room: RoomLevel = 'enough';
+  const fullDisk = new LoggedProblem(log);
   const onRoom = (level: RoomLevel, freeBytes: number): void => {
     room = level;
-    if (level === 'none') log.warn({ freeBytes }, 'the disk is nearly full: free up space');
+    const what = `the disk of ${options.viewStore} is nearly full (${sizeText(freeBytes)} free)`;
+    if (level === 'none') fullDisk.report('warn', `${what}: commands are refused; free up space`);
+    else fullDisk.resolve('the disk has free space again');
   };
   const disk = shared ? null : new DiskWatch(options.viewStore, MIN_FREE_BYTES, onRoom);
   const guard: Guard = guardOf(
     options,
     () => gate.driver?.newestUsers ?? gate.view.users,
-    (what) => log.warn(what),
+    (what, level = 'warn') => shownWith(log, 'warn')[level](what),
     audit?.refuse,
   );
   const { credentials } = guard;
   const recovery = options.recover ? new ViewRecovery(new Set(options.recoverWithout)) : null;
   const gate = new RecoveryGate(recovery, log, new AddressChecks(credentials));
+  useAddresses(log, () => gate.view);
+  const statusLog = new StatusLog(() => gate.driver, log);
+  const lostView = new LoggedProblem(log);
   const roles: Roles = {
     list: () => gate.elected!.list(),
     onProbe: (probe) => gate.elected!.onProbe(probe),
@@ -145,7 +154,9 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       const { election, failure } = gate.elected!;
       if (election.isActive || (shared && election.record.view !== null)) started.resolve(null);
       else if (!shared && failure !== null) started.resolve(failure);
-      if (election.record.loss !== '') gate.warn(gate.obstacle);
+      if (gate.obstacle === '') lostView.resolve('the view leader has the view of its cluster');
+      else if (election.isRecovering) lostView.report('warn', gate.obstacle);
+      else if (election.isKnown) lostView.report('error', gate.obstacle);
       // A standby is healthy, so that a rolling update continues.
       const isServing = gate.driver !== null || (shared && gate.obstacle === '');
       if (isServing !== wasServing) listener.health.setServing(isServing);
@@ -187,7 +198,6 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     if (shared) setTimeout(() => started.resolve(null), STORE_MS).unref();
     const problem = await Promise.race([failed, started.promise]);
     if (problem !== null) await stopped(problem);
-    if (recovery !== null) log.warn(gate.waitsFor);
     return {
       listen: address,
       http: httpAddress,
@@ -199,6 +209,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       },
       stop: async () => {
         disk?.stop();
+        statusLog.stop();
         await gate.elected?.finish(STOP_MS);
         await listener.stop(STOP_MS);
         await http.stop();
@@ -208,6 +219,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     };
   } catch (error) {
     disk?.stop();
+    statusLog.stop();
     await store.close();
     throw error;
   }

@@ -12,7 +12,6 @@ import type { ElectionDriver } from './election-driver.js';
 
 const NOT_FOUNDED =
   'the view leader has no view of this cluster; if it has lost its disk, start it with --recover';
-const MOST_LOGGED = 1000;
 
 /** Stands before the active view leader, and answers in its place while its view is lost. */
 export class RecoveryGate {
@@ -20,8 +19,6 @@ export class RecoveryGate {
   elected: ElectionDriver | null = null;
   /** For people: what the recovery waits for. */
   waitsFor = 'the view leader waits for the servers to bring their views';
-  /** Warnings that were logged, because servers repeat their registrations. */
-  private readonly logged = new Set<string>();
 
   constructor(
     private readonly recovery: ViewRecovery | null,
@@ -63,11 +60,7 @@ export class RecoveryGate {
     return { id, obstacle: this.obstacle || (rows.length === 0 ? NOT_FOUNDED : '') };
   }
 
-  /** Logs a warning unless it was logged recently. */
   warn(what: string): void {
-    if (this.logged.has(what)) return;
-    if (this.logged.size >= MOST_LOGGED) this.logged.clear();
-    this.logged.add(what);
     this.log.warn(what);
   }
 
@@ -83,7 +76,6 @@ export class RecoveryGate {
       this.waitsFor =
         `the view leader recovers its view and waits for ${missing.join(', ')}; ` +
         'if one is gone for good, start it with --recover-without ID';
-      this.warn(this.waitsFor);
     }
     const result = recovery.result(Date.now());
     if (result === null) return;

@@ -1,21 +1,109 @@
 import { type Logger, pino } from 'pino';
 
+import { withAddresses } from '../core/view/server-addresses.js';
+import type { View } from '../core/view/view.js';
+
 export type { Logger } from 'pino';
 
 export const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'silent'] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
-/** Logs to stderr. Keys appear at debug level only, values and secrets never. */
-export function makeLogger(level: LogLevel, format: 'text' | 'json', name: string): Logger {
-  const options = { level, base: { name }, timestamp: pino.stdTimeFunctions.isoTime };
-  const textOf = format === 'json' ? (line: string) => line : asText;
-  // The owner of the process decides what becomes of errors of this stream.
-  return pino(options, { write: (line: string) => void process.stderr.write(textOf(line)) });
+/** Time for which repeats of a line are only counted, ms. It doubles while they continue. */
+const FOLD_MS = { least: 10_000, most: 600_000 } as const;
+/** Most lines that are remembered. The oldest is forgotten first. */
+const MOST_FOLDS = 1000;
+
+type Line = Readonly<Record<string, unknown>>;
+
+/** A line that was written recently. */
+interface Fold {
+  /** Its last repeat that was not written, and the number of these. */
+  last: Line;
+  repeats: number;
+  timer: NodeJS.Timeout;
 }
 
-function asText(line: string): string {
-  const { level, time, name, msg, ...rest } = JSON.parse(line) as Record<string, unknown>;
+/** Adds addresses to the lines of a logger, folds repeats, and writes the rest. */
+class LineWriter {
+  view: () => Pick<View, 'members'> | null = () => null;
+  private readonly folds = new Map<string, Fold>();
+
+  constructor(private readonly output: (line: Line) => void) {}
+
+  write(json: string): void {
+    const { fold: kind, ...fields } = JSON.parse(json) as Line;
+    const members = this.view()?.members ?? new Map();
+    const line = { ...fields, msg: withAddresses(String(fields['msg']), members) };
+    const key = typeof kind === 'string' ? kind : JSON.stringify({ ...line, time: undefined });
+    const fold = this.folds.get(key);
+    if (fold !== undefined) {
+      fold.last = line;
+      fold.repeats += 1;
+      return;
+    }
+    if (this.folds.size >= MOST_FOLDS) this.end(this.folds.keys().next().value!);
+    this.remember(key, line, FOLD_MS.least);
+    this.output(line);
+  }
+
+  flush(): void {
+    for (const key of this.folds.keys()) this.end(key);
+  }
+
+  private remember(key: string, last: Line, forMs: number): void {
+    const timer = setTimeout(() => {
+      if (this.end(key)) this.remember(key, last, Math.min(2 * forMs, FOLD_MS.most));
+    }, forMs).unref();
+    this.folds.set(key, { last, repeats: 0, timer });
+  }
+
+  /** Forgets a line. Writes its last repeat with their number, and returns true, if it had any. */
+  private end(key: string): boolean {
+    const { last, repeats, timer } = this.folds.get(key)!;
+    clearTimeout(timer);
+    this.folds.delete(key);
+    if (repeats > 0) this.output({ ...last, repeats });
+    return repeats > 0;
+  }
+}
+
+const writers = new WeakMap<Logger, LineWriter>();
+
+/**
+ * Logs to stderr: see "Logs" in docs/operating.md. Keys appear at debug level only, values and
+ * secrets never. Lines count as repeats if they are equal, or have the same field `fold`.
+ */
+export function makeLogger(level: LogLevel, format: 'text' | 'json', name: string): Logger {
+  const options = { level, base: { name }, timestamp: pino.stdTimeFunctions.isoTime };
+  const textOf = format === 'json' ? JSON.stringify : asText;
+  // The owner of the process decides what becomes of errors of this stream.
+  const writer = new LineWriter((line) => void process.stderr.write(`${textOf(line)}\n`));
+  const log = pino(options, { write: (json) => writer.write(json) });
+  writers.set(log, writer);
+  return log;
+}
+
+/** From now on, each server that a line names gets its address from this view. */
+export function useAddresses(log: Logger, view: LineWriter['view']): void {
+  const writer = writers.get(log);
+  if (writer !== undefined) writer.view = view;
+}
+
+/** Writes the counts of folded lines. Call before the last line of the process. */
+export function flushFolded(log: Logger): void {
+  writers.get(log)?.flush();
+}
+
+/** Returns a logger whose `info` lines appear whenever those of `level` do. */
+export function shownWith(log: Logger, level: LogLevel): Logger {
+  const isHidden = log.isLevelEnabled(level) && !log.isLevelEnabled('info');
+  return isHidden ? log.child({}, { level: 'info' }) : log;
+}
+
+function asText({ level, time, name, msg, ...rest }: Line): string {
   const label = pino.levels.labels[Number(level)] ?? String(level);
   const more = Object.entries(rest).map(([key, value]) => ` ${key}=${JSON.stringify(value)}`);
-  return `${String(time)} ${label} ${String(name)}: ${String(msg)}${more.join('')}\n`;
+  // A message may quote another process, which must not be able to forge a line.
+  const message = String(msg).replace(/\p{Cc}/gu, ' ');
+  return `${String(time)} ${label} ${String(name)}: ${message}${more.join('')}`;
 }

@@ -5,6 +5,7 @@ import type { ViewUpdate, LeaderMessage } from '../core/protocol/messages.js';
 import { TOO_EARLY, VIEW_LOST } from '../core/view-leader/founding-guard.js';
 import { ADDRESS_REFUSED, GIVEN_UP, NOT_LEADER } from '../core/view-leader/registration.js';
 import type { View } from '../core/view/view.js';
+import { LoggedProblem } from '../runtime/logged-problem.js';
 import { LeaderFinder, type Monitor } from '../transport/discovery/leader-finder.js';
 import { unavailableError } from '../transport/grpc-errors.js';
 import { CallError, STANDBY, STATUS } from '../transport/grpc/call-error.js';
@@ -42,8 +43,8 @@ const RETRY_CAP_MS = 2000;
 const MEMBER_RETRY_MS = { least: 250, perServer: 30 } as const;
 /** Code of a failure that has none. */
 const UNNAMED = 'REFUSED';
-/** Log interval of a server that waits for its view leader. */
-const SAY_EVERY_MS = 5000;
+/** The absence of the view leader is a warning when it has outlasted a restart, ms. */
+const WARN_MS = 10_000;
 
 /** The view leader's answer to a registration. */
 export interface Registration {
@@ -88,8 +89,8 @@ export class LeaderLink {
   private attemptMs = -Infinity;
   /** Open registrations. A later attempt does not end them, and the first success counts. */
   private readonly calls = new Set<Cancellable>();
-  /** The last logged reason why the view leader refused this server. */
-  private refusal = '';
+  /** Lasts while this server is not registered. */
+  private readonly absence: LoggedProblem;
   /** Number of servers in the view of this server; 0 if it is new. */
   private members = 0;
   /** Why this server is not registered; '' if it is. */
@@ -105,6 +106,7 @@ export class LeaderLink {
     private readonly onUpdate: (update: ViewUpdate) => void,
     private readonly onRefused: (refusal: RegistrationRefused) => void,
   ) {
+    this.absence = new LoggedProblem(log);
     this.finder = new LeaderFinder({
       addresses,
       credentials,
@@ -127,7 +129,7 @@ export class LeaderLink {
 
   /** Starts registering, until `close`. */
   start(): void {
-    this.connect(0, performance.now());
+    this.connect(0);
   }
 
   /**
@@ -137,7 +139,7 @@ export class LeaderLink {
     const now = performance.now();
     if (this.closed || this.stream !== null || now - this.attemptMs < RETRY_MS) return;
     this.finder.reconnect();
-    this.connect(0, now);
+    this.connect(0);
   }
 
   /** Sends a message. It is dropped if there is no stream, because every message is repeated. */
@@ -166,22 +168,22 @@ export class LeaderLink {
     for (const call of open) call.cancel();
   }
 
-  private connect(failures: number, saidMs: number): void {
+  private connect(failures: number): void {
     if (this.closed) return;
     clearTimeout(this.waiting);
     this.attempt += 1;
     this.attemptMs = performance.now();
-    void this.register(this.attempt, failures, saidMs);
+    void this.register(this.attempt, failures);
   }
 
-  private async register(attempt: number, failures: number, saidMs: number): Promise<void> {
+  private async register(attempt: number, failures: number): Promise<void> {
     const { finder } = this;
     const address = await finder.find('active', CALL_MS.most);
     if (this.closed || attempt !== this.attempt) return;
     const request = this.describe();
     this.members = request.view?.members.length ?? 0;
     if (address === null) {
-      this.onFailure(this.whyNotFound(), failures, saidMs);
+      this.onFailure(this.whyNotFound(), failures);
       return;
     }
     this.address = address;
@@ -190,7 +192,7 @@ export class LeaderLink {
     let isLate = false;
     const fail = (error: CallError): void => {
       finder.onFailure(address, error);
-      this.onFailure(error, failures, saidMs);
+      this.onFailure(error, failures);
     };
     this.after(callMs, () => {
       isLate = true;
@@ -202,7 +204,7 @@ export class LeaderLink {
       if (!(outcome instanceof CallError)) {
         this.endAttempts();
         this.address = address;
-        this.onResponse(channel, outcome, failures, saidMs);
+        this.onResponse(channel, outcome, failures);
       } else if (isFinal(outcome) || (!isLate && attempt === this.attempt)) fail(outcome);
     });
     this.calls.add(call);
@@ -226,7 +228,7 @@ export class LeaderLink {
       : new CallError(STATUS.UNKNOWN, details);
   }
 
-  private onFailure(error: CallError, failures: number, saidMs: number): void {
+  private onFailure(error: CallError, failures: number): void {
     const code = error.refusal || UNNAMED;
     if (isFinal(error) && (!this.registered || code === GIVEN_UP)) {
       this.endAttempts();
@@ -235,23 +237,22 @@ export class LeaderLink {
     }
     // Another view leader answers at the address. The server continues with its last view (V3).
     const isOther = code === VIEW_LOST ? this.members > 0 : isFinal(error) && code !== NOT_LEADER;
-    if (isOther && this.refusal !== error.details) {
-      this.log.error(`refused by the view leader, serving on without it: ${error.details}`);
-      this.refusal = error.details;
+    const { absence } = this;
+    if (isOther) {
+      absence.report(
+        'error',
+        `refused by the view leader, serving on without it: ${error.details}`,
+      );
     }
     this.problem = error.reason;
-    const now = performance.now();
-    let said = saidMs;
     if (code === ADDRESS_REFUSED) {
       // The first refusal may come from a machine that is busy.
-      if (failures > 0 && this.refusal !== error.details) {
-        this.log.error(`not registered, trying again: ${error.details}`);
-        this.refusal = error.details;
-      }
-    } else if (code !== TOO_EARLY && (failures === 0 || now - saidMs >= SAY_EVERY_MS)) {
-      const leaders = this.addresses.join(', ');
-      this.log.warn(`waiting for the view leader at ${leaders}: ${this.problem}`);
-      said = now;
+      if (failures > 0) absence.report('error', `not registered, trying again: ${error.details}`);
+    } else if (code !== TOO_EARLY) {
+      const what = `waiting for the view leader at ${this.addresses.join(', ')}: ${this.problem}`;
+      const effect = this.members > 0 ? '; until it is back, no server can fail over or join' : '';
+      absence.report('info', what);
+      absence.report('warn', what + effect, WARN_MS);
     }
     const isGone = error.status === STATUS.UNAVAILABLE || error.status === STATUS.DEADLINE_EXCEEDED;
     const isTakeover = this.finder.isShared && isGone && (code === STANDBY || code === UNNAMED);
@@ -260,29 +261,21 @@ export class LeaderLink {
       RETRY_MS * 2 ** Math.min(failures, 8),
     );
     const jittered = (isTakeover ? TAKEOVER_RETRY_MS : pause) * (0.5 + Math.random() / 2);
-    this.after(jittered, () => this.connect(failures + 1, said));
+    this.after(jittered, () => this.connect(failures + 1));
   }
 
-  private onResponse(
-    channel: Channel,
-    response: RegisterResponse,
-    failures: number,
-    saidMs: number,
-  ): void {
+  private onResponse(channel: Channel, response: RegisterResponse, failures: number): void {
     const { ordinal, clusterId, heartbeatIntervalMs } = response;
     let view: View;
     try {
       view = viewFromWire(required(response.view, 'view'));
     } catch (error) {
-      this.onFailure(new CallError(STATUS.UNKNOWN, invalid(error)), failures, saidMs);
+      this.onFailure(new CallError(STATUS.UNKNOWN, invalid(error)), failures);
       return;
     }
-    if (this.registered && this.finder.isShared) {
-      this.log.info(`registered with the view leader at ${this.address}`);
-    }
+    this.absence.resolve(`registered with the view leader at ${this.address}`);
     this.registered = true;
     this.problem = '';
-    this.refusal = '';
     this.onRegistered({ ordinal, clusterId, heartbeatIntervalMs, view });
     this.beat(channel, clusterId);
   }
@@ -296,10 +289,10 @@ export class LeaderLink {
       this.clusterId = '';
       this.monitor?.stop();
       this.problem = why;
-      this.log.warn(`the heartbeat stream ended: ${why}; registering again`);
+      this.absence.report('info', `lost the view leader at ${this.address}: ${why}`);
       stream.cancel();
       const pauseMs = this.finder.isShared ? TAKEOVER_RETRY_MS : RETRY_MS;
-      this.after(pauseMs, () => this.connect(0, performance.now()));
+      this.after(pauseMs, () => this.connect(0));
     };
     const onMessage = (response: HeartbeatResponse): void => {
       if (ended) return;
@@ -316,8 +309,10 @@ export class LeaderLink {
       }
       this.onUpdate(update);
     };
-    const onEnd = (error: CallError | null): void =>
-      again(error?.reason ?? 'closed by the view leader');
+    const onEnd = (error: CallError | null): void => {
+      const hasLeft = error === null || error.refusal === STANDBY;
+      again(hasLeft ? 'it was stopped, or has given up its role' : error.reason);
+    };
     const stream = channel.stream(
       LeaderServiceService.heartbeat,
       { clusterId },

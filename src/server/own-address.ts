@@ -5,8 +5,11 @@ import { setTimeout as pause } from 'node:timers/promises';
 
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
 import type { Logger } from '../runtime/logger.js';
+import { LoggedProblem } from '../runtime/logged-problem.js';
 
 const RETRY_MS = 500;
+/** Names often resolve only some seconds after the start of a machine or a pod. */
+const WARN_MS = 10_000;
 const LOOPBACK = '127.0.0.1';
 
 export interface AddressOptions {
@@ -50,17 +53,19 @@ export class OwnAddress {
 }
 
 async function hostTowards(leaders: readonly string[], log: Logger): Promise<string> {
-  let said = '';
+  const problem = new LoggedProblem(log);
   for (;;) {
     const found = await Promise.allSettled(leaders.map(localHost));
     const hosts = found.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []));
     const host = hosts.find((one) => !isLoopback(one)) ?? hosts[0];
-    if (host !== undefined) return isLoopback(host) ? LOOPBACK : host;
-    const [why] = found.flatMap((one) => (one.status === 'rejected' ? [String(one.reason)] : []));
-    if (why !== undefined && why !== said) {
-      log.warn(`waiting for a way to the view leader at ${leaders.join(', ')}: ${why}`);
-      said = why;
+    if (host !== undefined) {
+      problem.resolve();
+      return isLoopback(host) ? LOOPBACK : host;
     }
+    const [why] = found.flatMap((one) => (one.status === 'rejected' ? [String(one.reason)] : []));
+    const what = `waiting for a way to the view leader at ${leaders.join(', ')}: ${why}`;
+    problem.report('info', what);
+    problem.report('warn', what, WARN_MS);
     await pause(RETRY_MS);
   }
 }

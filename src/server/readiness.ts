@@ -1,10 +1,15 @@
 import { bucketsBehind, exclusionOf, serviceOf, silenceOf } from '../core/server/readiness.js';
+import type { BucketId } from '../core/common/ids.js';
 import type { Readiness } from '../transport/http-listener.js';
-import type { Logger } from '../runtime/logger.js';
+import { type Logger, shownWith } from '../runtime/logger.js';
+import { ProblemList, type Symptom } from '../runtime/logged-problem.js';
 import { type Driver, monotonicMs } from './driver.js';
 
 /** A disk is stuck if it has not finished a write for this time. */
 const STUCK_MS = 3000;
+const BEHIND = 'it accepts few operations until its disk has caught up';
+/** What every restart or failover causes is logged only when it lasts for this time. */
+const GRACE_MS = 10_000;
 
 /**
  * Decides if clients should use this server: docs/operating.md, "Readiness". It is not ready if
@@ -14,52 +19,65 @@ const STUCK_MS = 3000;
 export class ServerReadiness {
   /** True if the copies that this server had to catch up with after its start are complete. */
   private hasCaughtUp = false;
-  /** Null before the first look. */
-  private reported: string | null = null;
+  /** Buckets whose damaged copy was dropped, until the new one is in sync. */
+  readonly repairing = new Set<BucketId>();
+  private readonly problems: ProblemList;
 
   constructor(
     private readonly driver: Driver,
     /** Why the view leader does not answer; '' if it does. */
     private readonly leaderProblem: () => string,
     private readonly log: Logger,
-  ) {}
+  ) {
+    this.problems = new ProblemList(log);
+  }
 
   look(): Readiness {
     const { driver } = this;
     const obstacles = this.obstacles();
     const limits = [...serviceOf(driver.machine, monotonicMs()).limits];
-    if (driver.isBehind) limits.push('it accepts few operations until its disk has caught up');
+    const symptoms = limits.map((text): Symptom => ['error', text, GRACE_MS]);
+    if (driver.isBehind) {
+      limits.push(BEHIND);
+      symptoms.push(['warn', BEHIND, GRACE_MS]);
+    }
     const problem = this.leaderProblem();
     if (problem !== '') {
       limits.push(`the view leader does not answer (${problem}): no other server can take over`);
       const silence = silenceOf(driver.machine, monotonicMs());
       if (silence !== '') limits.push(silence);
     }
-    this.report(obstacles.join('; '));
-    return { obstacles, limits };
+    for (const [level, why, afterMs = 0] of obstacles) {
+      symptoms.push([level, `not ready, because ${why}`, afterMs]);
+    }
+    this.problems.update(symptoms);
+    this.logRepairs();
+    return { obstacles: obstacles.map(([, why]) => why), limits };
   }
 
-  private obstacles(): string[] {
+  /** Returns why this server is not ready, with the level and the delay of the log line. */
+  private obstacles(): Symptom[] {
     const { machine, stuckMs } = this.driver;
     const behind = this.hasCaughtUp ? 0 : bucketsBehind(machine);
     if (machine.view.rows.length > 0 && behind === 0) this.hasCaughtUp = true;
     const seconds = Math.round(stuckMs / 1000);
     const mostMs = STUCK_MS + machine.settings.heartbeatIntervalMs;
-    return [
-      stuckMs < mostMs ? '' : `its disk has not finished a write for ${seconds} s`,
-      exclusionOf(machine),
-      behind === 0 ? '' : `it started, and still has to catch up with ${behind} buckets`,
-    ].filter((why) => why !== '');
+    const all: Symptom[] = [
+      ['error', stuckMs < mostMs ? '' : `its disk has not finished a write for ${seconds} s`],
+      // A server that stopped cleanly is down in the view with which it starts again.
+      ['warn', exclusionOf(machine), GRACE_MS],
+      ['info', behind === 0 ? '' : `it started, and still has to catch up with ${behind} buckets`],
+    ];
+    return all.filter(([, why]) => why !== '');
   }
 
-  private report(why: string): void {
-    const kind = why.replace(/\d+/g, '');
-    const before = this.reported;
-    this.reported = kind;
-    if (kind === (before ?? '')) return;
-    if (why === '') this.log.info('ready again');
-    // Every restart begins like this.
-    else if (before === null) this.log.info(`not ready: ${why}`);
-    else this.log.warn(`not ready: ${why}`);
+  private logRepairs(): void {
+    const { view, self } = this.driver.machine;
+    for (const bucket of this.repairing) {
+      const { replicas = [], target = [] } = view.rows[bucket] ?? {};
+      if (target.includes(self) && !replicas.includes(self)) continue;
+      this.repairing.delete(bucket);
+      shownWith(this.log, 'error').info({ bucket }, 'resolved: the damaged copy is replaced');
+    }
   }
 }

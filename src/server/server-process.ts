@@ -7,13 +7,14 @@ import { DEFAULT_SERVER_SETTINGS } from '../core/protocol/server-context.js';
 import type { Alarm } from '../core/protocol/outbox.js';
 import { LogReplay } from '../core/server/log-replay.js';
 import type { Storage } from '../storage/storage.js';
-import { Complaints } from './complaints.js';
+import { sizeText } from '../core/common/size-text.js';
 import { deferred } from '../runtime/deferred.js';
 import { parseAddress } from '../transport/address.js';
 import type { Handler } from '../transport/grpc/method.js';
 import { HttpListener, type Readiness } from '../transport/http-listener.js';
 import { servePeer } from '../transport/streams/peer-link.js';
-import type { Logger } from '../runtime/logger.js';
+import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
+import { LoggedProblem } from '../runtime/logged-problem.js';
 import { KEY_VALUE_METHODS, PEER_METHODS, type PeerHandlers } from '../transport/methods.js';
 import { Listener } from '../transport/listener.js';
 import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
@@ -91,13 +92,16 @@ export class ServerProcess {
   private readonly startNumber = randomInt(1, 2 ** 48 - 1);
   private disk: DiskWatch | null = null;
   private etcd: EtcdServer | null = null;
-  private isFull = false;
   private readonly inbound = new Inbound(
     () => this.storage.identity,
     (peer) => this.onReached(peer),
-    (peer, error) => this.complaints.add(peer, error),
+    // A faulty server sends again and again, and a forged message can claim any sender.
+    (peer, { message }) => {
+      const fold = message.replace(/\d+/g, '');
+      this.options.log.warn({ fold }, `refused a message of server ${peer || '?'}: ${message}`);
+    },
   );
-  private readonly complaints: Complaints;
+  private readonly fullDisk: LoggedProblem;
   private serving = false;
   private isStopping = false;
   private readiness: ServerReadiness | null = null;
@@ -112,12 +116,13 @@ export class ServerProcess {
   ) {
     const { log, clientLimits } = options;
     this.audit = auditLogOf(options, log);
-    this.complaints = new Complaints(log);
+    this.fullDisk = new LoggedProblem(log);
     const view = (): View | null => this.inbound.view ?? this.storage.view;
+    useAddresses(log, view);
     this.guard = guardOf(
       options,
       () => view()?.users ?? new Map(),
-      (what) => log.warn(what),
+      (what, level = 'warn') => shownWith(log, 'warn')[level](what),
       this.audit?.refuse,
     );
     this.listener = new Listener(SERVICES, {
@@ -184,6 +189,11 @@ export class ServerProcess {
     this.listener.health.setServing(false);
     const { driver } = this;
     if (driver !== null) await driver.leave(LEAVE_MS);
+    if (driver?.machine.needed === true) {
+      this.options.log.info(
+        'no view leader has handed the buckets of this server to others in time',
+      );
+    }
     this.etcd?.stop();
     await this.listener.stop(STOP_MS);
     await driver?.stop();
@@ -321,13 +331,10 @@ export class ServerProcess {
   }
 
   private onRoom(room: RoomLevel, freeBytes: number): void {
-    const { log, dataDir } = this.options;
-    const isFull = room === 'none';
-    if (isFull === this.isFull) return;
-    this.isFull = isFull;
-    const where = { directory: dataDir, freeBytes };
-    if (isFull) log.warn(where, 'the disk is nearly full: only deletes are accepted');
-    else log.info(where, 'the disk has free space again: all writes are accepted');
+    const { fullDisk, options } = this;
+    const what = `the disk of ${options.dataDir} is nearly full (${sizeText(freeBytes)} free)`;
+    if (room === 'none') fullDisk.report('error', `${what}: only deletes are accepted`);
+    else fullDisk.resolve('the disk has free space again, and all writes are accepted');
   }
 
   /** Called when another server has connected: the network may be back. */
@@ -345,6 +352,7 @@ export class ServerProcess {
     }
     if (kind === 'mending') {
       this.options.log.warn({ bucket }, detail);
+      this.readiness?.repairing.add(bucket);
       return;
     }
     this.damages += 1;

@@ -110,7 +110,9 @@ describe('a daemon', () => {
     daemon.child.kill('SIGHUP');
     daemon.child.kill('SIGHUP');
     expect(await daemon.ended).toEqual([0, null]);
-    expect(daemon.stderr()).toBe('stopping\n');
+    expect(daemon.stderr().replace(/^\S+Z info fake-daemon: /gm, '')).toMatch(
+      /^kvs \d+\.\d+\S* starts on Node\.js .*\nstopping on SIGHUP\nstopping\nstopped cleanly\n$/,
+    );
   });
 
   test('says it in JSON', async () => {
@@ -159,19 +161,19 @@ describe('a daemon', () => {
   test('that cannot continue says why and ends with exit code 1', async () => {
     const { code, stderr } = await finished('fake-daemon.js', 'failing');
     expect(code).toBe(1);
-    expect(stderr).toMatch(/^fake-daemon: INTERNAL: the disk is gone; .*\n$/);
+    expect(stderr).toMatch(/ error .* a failure.*\nfake-daemon: INTERNAL: the disk is gone; .*\n$/);
   });
 
   test('exits at a failed assertion, also inside a call whose exceptions are caught', async () => {
     const { code, stdout, stderr } = await finished('fake-daemon.js', 'wrong');
     expect({ code, stdout }).toEqual({ code: 1, stdout: '' });
-    expect(stderr).toMatch(/^fake-daemon: INTERNAL: assertion failed: all is well; .*\n$/);
+    expect(stderr).toMatch(/\nfake-daemon: INTERNAL: assertion failed: all is well; .*\n$/);
   });
 
   test('that cannot start says why in one line', async () => {
     const { code, stdout, stderr } = await finished('fake-daemon.js', 'refused');
     expect({ code, stdout }).toEqual({ code: 1, stdout: '' });
-    expect(stderr).toBe('fake-daemon: ADDRESS_IN_USE: it is taken; free it\n');
+    expect(stderr).toMatch(/^.* starts .*\nfake-daemon: ADDRESS_IN_USE: it is taken; free it\n$/);
   });
 });
 

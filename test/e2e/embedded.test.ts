@@ -103,7 +103,9 @@ test('--dev prints its URL, serves everything without warnings, and leaves nothi
   expect(await dev.ended).toEqual({
     code: 0,
     stdout: expect.stringMatching(/^KVS_URL=kvs:\/\/127\.0\.0\.1:\d+\n$/),
-    stderr: expect.stringMatching(/^.* is removed at exit.*\n.* connect to 127\.0\.0\.1:\d+\n$/),
+    stderr: expect.stringMatching(
+      /^.* starts .*\n.* is removed at exit.*\n.* connect to .*:\d+\n.* SIGINT\n.* stopped cleanly\n$/,
+    ),
   });
   expect(readdirSync(TMPDIR)).toEqual([]);
 });

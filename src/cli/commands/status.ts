@@ -1,5 +1,6 @@
 import type { Trial } from '../../client/trial.js';
 import type { Ordinal } from '../../core/common/ids.js';
+import { withAddresses } from '../../core/view/server-addresses.js';
 import { poolsOf } from '../../core/view/key-location.js';
 import { isUp, MemberState, NO_VIEW, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
@@ -163,7 +164,10 @@ function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse
     leaders: [],
     store: undefined,
     brake: '',
-    warnings: silent.size === 0 ? [] : [`no answer from server ${Array.from(silent).join(', ')}`],
+    warnings:
+      silent.size === 0
+        ? []
+        : [withAddresses(`no answer from server ${Array.from(silent).join(', ')}`, view.members)],
   };
 }
 
@@ -176,7 +180,9 @@ function warningsOf(findings: Findings): string[] {
   return [
     ...(leaderProblem === '' ? [] : [leader]),
     ...answer.warnings,
-    ...(trial?.problems.map((problem) => `a client was refused: ${problem}`) ?? []),
+    ...(trial?.problems.map((problem) =>
+      withAddresses(`a client was refused: ${problem}`, trial.view.members),
+    ) ?? []),
   ];
 }
 

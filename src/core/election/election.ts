@@ -42,7 +42,7 @@ export interface ElectionOutbox extends StoreCalls, LeaderOutbox {
   /** The process must exit, because of the view that the store has. */
   halt(why: Halt): void;
   /** A sentence for the log. */
-  note(what: string): void;
+  note(what: string, isFault?: boolean): void;
 }
 
 /**
@@ -351,7 +351,7 @@ export class Election {
   }
 
   private resign(why: string): void {
-    this.outbox.note(`this view leader is no longer active, because ${why}`);
+    this.outbox.note(`this view leader is no longer active, because ${why}`, true);
     this.holds = false;
     this.link.withdraw();
     this.endTenure();

@@ -1,3 +1,4 @@
+import { withAddresses } from '../view/server-addresses.js';
 import { assert, violated } from '../common/assert.js';
 import type { Epoch, LogId, Ordinal } from '../common/ids.js';
 import { FIRST_LOG, groupOf } from '../view/log-layout.js';
@@ -25,6 +26,8 @@ export type NewLog = Omit<LogRow, 'log' | 'epoch' | 'ending'>;
 
 /** Reasons that one epoch names; more would not be read. */
 const REASONS = 5;
+/** Number of epochs with faults that are remembered, because they are logged once stored. */
+const FAULTS = 16;
 
 /**
  * The next view while it is being made: the present one and what changed since. Readers see the
@@ -49,6 +52,7 @@ export class NextView {
   private newUsers: Users | null = null;
   private changes = 0;
   private reasons: string[] = [];
+  private faults: readonly Epoch[] = [];
   private dueMs = Infinity;
   /** Epoch in which each member got its state; without an entry: `firstEpoch`. */
   private readonly stateEpochs = new Map<Ordinal, Epoch>();
@@ -318,6 +322,17 @@ export class NextView {
     this.founded.add(log);
   }
 
+  /** Notes that the next epoch reacts to a fault, which an operator should look into. */
+  markFault(): void {
+    if (!this.isFault(this.nextEpoch))
+      this.faults = [...this.faults.slice(-FAULTS), this.nextEpoch];
+  }
+
+  /** True if `markFault` was called for this recent epoch. */
+  isFault(epoch: Epoch): boolean {
+    return this.faults.includes(epoch);
+  }
+
   /** Adds a reason for this epoch, for people. */
   because(reason: string): void {
     if (reason !== '') this.reasons.push(reason);
@@ -335,6 +350,7 @@ export class NextView {
       const founded = this.founded.has(log) ? toEpoch : row.founded;
       this.logs.set(log, { ...row, epoch: toEpoch, founded });
     }
+    const members = new Map([...this.base.members, ...this.changedMembers]);
     const delta: ViewDelta = {
       clusterId,
       fromEpoch: epoch,
@@ -345,7 +361,7 @@ export class NextView {
       change: this.newChange === null ? null : dated(this.newChange, wallMs),
       namespaces: this.newNamespaces,
       users: this.newUsers,
-      reason: summary(this.reasons),
+      reason: withAddresses(summary(this.reasons), members),
       atMs: wallMs,
     };
     const next = applyDelta(this.base, delta) ?? violated('every bucket has a log');

@@ -234,10 +234,12 @@ export class ServerRemoval {
       const replicas = live.length > 0 || other === undefined ? live : [other.ordinal];
       const floor = Math.min(draft.parameters.minInSync, replicas.length);
       draft.setRow(row, { replicas, target, floor, sets: true }, 'data given up');
+      draft.markFault();
     } else {
       // Writes wait until as many copies are in sync as before (D2).
       const { replicas } = survivors;
       draft.setRow(row, { ...row, replicas, sets: true }, 'went back to an older copy');
+      draft.markFault();
     }
     draft.foundAnew(log);
   }

@@ -82,6 +82,7 @@ export class SlowServers {
     const strikes = Math.min(MOST_STRIKES, this.strikesAround(member.ordinal, wallMs) + 1);
     const mark = { epoch: draft.nextEpoch, reporter: from, lagMs, othersMs, strikes, endedAtMs: 0 };
     draft.setMember({ ...member, slowness: mark }, describeSlow(member, mark));
+    draft.markFault();
     this.marked.add(member.ordinal);
     this.settleRows();
     // Commits wait for a learner that is about to be admitted, until its log has a new epoch.

@@ -200,6 +200,8 @@ export class ViewLeader {
     if (slowness && isNew) slowness = afterRestart(slowness, now + this.wallOffsetMs);
     const kept = { drained, shard, pinned, givenUp, ...(slowness && { slowness }) };
     const member = { ...self, ...kept, state, certificate: bound };
+    const hasCrashed =
+      this.starts.has(ordinal) && known?.incarnation !== incarnation && !this.leaving.has(ordinal);
     this.leaving.delete(ordinal);
     this.deaths.heard(ordinal, now);
     if (!isLost) this.detector.heard(ordinal, now);
@@ -214,9 +216,11 @@ export class ViewLeader {
       this.planSoon(now);
     } else if (!isSame(known, member)) {
       const isMoved = known.machine !== machine && !this.renameMachine(known, machine);
-      if (known.state === MemberState.Up)
-        this.draft.setMember(member, `server ${ordinal} restarted`);
-      else this.welcomeBack({ ...member, state: known.state }, now);
+      if (known.state !== MemberState.Up) this.welcomeBack({ ...member, state: known.state }, now);
+      else if (hasCrashed) {
+        this.draft.setMember(member, `server ${ordinal} restarted after it crashed or was killed`);
+        this.draft.markFault();
+      } else this.draft.setMember(member, `server ${ordinal} restarted`);
       if (known.weight !== weight || known.zone !== zone || isMoved) this.planSoon(now);
     }
     const { clusterId } = this.draft.view;
@@ -454,6 +458,7 @@ export class ViewLeader {
     if (change === null || !change.replicas.some(this.draft.isUp)) return;
     const reason = `server ${evict} lacks entries of the log, and is copied anew`;
     this.draft.setRow(row, change, reason);
+    this.draft.markFault();
     this.change.repair();
   }
 
@@ -478,13 +483,15 @@ export class ViewLeader {
       if (!draft.isUp(ordinal)) continue;
       const what = `server ${ordinal} cannot be reached: it is given no data`;
       this.setState(ordinal, MemberState.Replaced, what);
+      draft.markFault();
     }
     const inState = (state: MemberState): Ordinal[] =>
       draft.members().flatMap((member) => (member.state === state ? [member.ordinal] : []));
+    const dead = this.deaths.dead(now);
     const { down, replaced, brake } = this.detector.look(
       inState(MemberState.Up),
       inState(MemberState.Down),
-      { dead: this.deaths.dead(now), lost: reachability.lost, leaving: this.leaving },
+      { dead, lost: reachability.lost, leaving: this.leaving },
       now,
       {
         holders: () => this.draft.holders(),
@@ -493,15 +500,32 @@ export class ViewLeader {
     );
     this.brake = brake;
     for (const ordinal of down) {
-      this.leaving.delete(ordinal);
+      const isClean = this.leaving.delete(ordinal);
+      const what = isClean
+        ? 'was stopped cleanly'
+        : this.failureOf(ordinal, dead.has(ordinal), now);
+      if (!isClean) draft.markFault();
       this.detector.markDown(ordinal, now);
       this.slow.onDown(ordinal);
-      const what = reachability.lost.has(ordinal) ? 'cannot be reached' : 'is down';
       this.setState(ordinal, MemberState.Down, `server ${ordinal} ${what}`);
     }
     if (down.length > 0) this.settleRows();
     if (brake === '') this.settleLinks(now);
     this.replace(replaced, now);
+  }
+
+  /** Says how a server has failed. `isDead`: its port refuses connections. */
+  private failureOf(server: Ordinal, isDead: boolean, now: number): string {
+    if (this.reachability.lost.has(server)) return 'cannot be reached';
+    // It may have stopped cleanly before this view leader began.
+    if (!this.starts.has(server)) return 'is down: it has not registered with this view leader';
+    if (isDead) return 'is down: it crashed or was killed';
+    return `is down: no heartbeat for ${(this.detector.silentMs(server, now) / 1000).toFixed(1)} s`;
+  }
+
+  /** True if this recent epoch reacts to a fault. */
+  isFault(epoch: Epoch): boolean {
+    return this.draft.isFault(epoch);
   }
 
   /** True when the server is up in the view, and sends heartbeats. */
@@ -518,6 +542,7 @@ export class ViewLeader {
       const others = hasShards ? this.shards.substitutesOf(server) : all;
       const up = others.map(({ ordinal }) => ordinal).filter(draft.isUp);
       if (!isReplaceable(rows, server, new Set(up))) continue;
+      if (draft.holders().has(server)) draft.markFault();
       this.setState(server, MemberState.Replaced, `server ${server} is replaced`);
       this.planner.planAt(now);
     }
@@ -538,6 +563,7 @@ export class ViewLeader {
       const change = this.shrunk(row, withoutDown(row, isSound));
       if (change === null || change.replicas.includes(from)) continue;
       this.draft.setRow(row, change, `server ${from} has damaged records`);
+      this.draft.markFault();
     }
   }
 
@@ -554,7 +580,11 @@ export class ViewLeader {
       if (change === null) continue;
       const [primary = NOBODY, secondary] = change.replicas;
       if (secondary === undefined && primary !== heard) this.remaining.add(primary);
-      else this.draft.setRow(row, change, 'servers that do not hear each other');
+      else {
+        const out = row.replicas.filter((server) => !change.replicas.includes(server)).join(', ');
+        this.draft.setRow(row, change, `server ${out} and another replica do not hear each other`);
+        this.draft.markFault();
+      }
     }
   }
 

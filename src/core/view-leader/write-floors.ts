@@ -55,6 +55,7 @@ export class WriteFloors {
       const floor = row.replicas.length;
       const what = `buckets take writes with ${floor} in-sync replica${floor > 1 ? 's' : ''}`;
       draft.setRow(row, { ...row, floor, sets: false }, what);
+      draft.markFault();
     }
   }
 

@@ -1,4 +1,5 @@
 import type { Ordinal } from '../../core/common/ids.js';
+import { withAddresses } from '../../core/view/server-addresses.js';
 import { isRead, type Operation, type Result } from '../../core/common/operation.js';
 import { Code } from '../../core/common/codes.js';
 import type { StorageServer } from '../../core/server/storage-server.js';
@@ -87,7 +88,8 @@ export class Watch {
       return member.slowness?.epoch === view.epoch ? describeSlow(member, member.slowness) : [];
     });
     // An epoch with further reasons may take the same server out for those.
-    if (before?.epoch !== view.epoch - 1 || !marks.includes(view.reason)) return;
+    const isReason = (mark: string): boolean => withAddresses(mark, view.members) === view.reason;
+    if (before?.epoch !== view.epoch - 1 || !marks.some(isReason)) return;
     for (const { log, replicas, floor } of view.logs.values()) {
       const left = before.logs.get(log)?.replicas.filter((one) => !replicas.includes(one)) ?? [];
       if (replicas.length >= floor || left.length === 0) continue;

@@ -5,6 +5,7 @@ import { type ServiceError, status } from '@grpc/grpc-js';
 import { codeOf } from '../grpc-errors.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Logger } from '../../runtime/logger.js';
+import { LoggedProblem } from '../../runtime/logged-problem.js';
 import { type Identity, Role, STRANGERS } from './identity.js';
 import { RotatedFile, type RotationOptions } from './rotated-file.js';
 
@@ -60,10 +61,13 @@ export class AuditLog {
   /** Throws `NO_ACCESS` if the file cannot be written. */
   constructor(options: RotationOptions, log: Logger) {
     const { file } = options;
+    const failure = new LoggedProblem(log);
     try {
       this.file = new RotatedFile(options, {
-        onFailure: ({ message }) => log.error(`the audit log cannot be written: ${message}`),
-        onRecovery: () => log.info('the audit log can be written again'),
+        onFailure: ({ message }) => {
+          failure.report('error', `the audit log cannot be written: ${message}`);
+        },
+        onRecovery: () => failure.resolve('the audit log can be written again'),
         onLoss: () => {
           const now = performance.now();
           if (now - this.warnedMs < WARN_MS) return;

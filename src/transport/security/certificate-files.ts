@@ -23,6 +23,9 @@ export interface Pem {
   readonly key?: string;
 }
 
+/** Reports a problem with the certificates, or with the level `info` that new ones are in use. */
+export type OnProblem = (what: string, level?: 'warn' | 'info') => void;
+
 /** A certificate of the directory that is in use. */
 export interface Validity {
   readonly file: string;
@@ -58,7 +61,7 @@ export class CertificateFiles {
     /** Name of the process's own files without `.crt` and `.key`; '' if it has none. */
     readonly own: string,
     /** Receives what became of changed files. */
-    private readonly onProblem: (why: string) => void,
+    private readonly onProblem: OnProblem,
   ) {
     for (let left = ATTEMPTS; ; left -= 1) {
       this.stamp = this.stampNow();
@@ -74,7 +77,7 @@ export class CertificateFiles {
   }
 
   /** Opens the files of a daemon. Throws `CERTIFICATES`. */
-  static ofNode(directory: string, onProblem: (why: string) => void): CertificateFiles {
+  static ofNode(directory: string, onProblem: OnProblem): CertificateFiles {
     return new CertificateFiles(directory, 'node', onProblem);
   }
 
@@ -134,7 +137,7 @@ export class CertificateFiles {
     this.stamp = stamp;
     this.said = '';
     this.version += 1;
-    this.onProblem(`the changed certificates in ${this.directory} are in use`);
+    this.onProblem(`the changed certificates in ${this.directory} are in use`, 'info');
     return true;
   }
 

@@ -9,7 +9,7 @@ import { isLoopback, parseAddress } from '../address.js';
 import { type HeaderFields, valueOf } from '../http2/hpack.js';
 import { refusalError } from '../grpc-errors.js';
 import { KvsError } from '../../runtime/kvs-error.js';
-import { CertificateFiles, type Validity } from './certificate-files.js';
+import { CertificateFiles, type Validity, type OnProblem } from './certificate-files.js';
 import { type Credentials, PLAIN, TlsCredentials } from './credentials.js';
 import {
   addressOf,
@@ -73,7 +73,7 @@ export interface GuardOptions {
 export function guardOf(
   { certsDir, insecure }: GuardOptions,
   users: () => Users,
-  warn: (what: string) => void,
+  warn: OnProblem,
   onRefusal: OnRefusal = () => undefined,
 ): Guard {
   if (certsDir === undefined) return new OpenGuard(insecure, warn);

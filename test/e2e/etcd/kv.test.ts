@@ -232,3 +232,23 @@ test('a full disk is the alarm NOSPACE', async () => {
   expect(await alarms()).toMatchObject([{ alarm: AlarmType.NOSPACE }]);
   expect(await failureOf(etcd.put('a', '1'))).toBe('8 etcdserver: mvcc: database space exceeded');
 });
+
+test('a reached quota is the alarm NOSPACE, which a compaction ends (Q1)', async () => {
+  const cluster = await startCluster(1);
+  const etcd = new EtcdClient(cluster.servers[0]!.listen);
+  const value = 'v'.repeat(10_000);
+  await etcd.put('a', value);
+  await (await clientOf(cluster)).admin.namespaces.change('etcd', { maxBytes: 50_000 });
+  const alarms = async () =>
+    (await etcd.call(MaintenanceService.alarm, AlarmRequest.create())).alarms;
+  await waitFor('the alarm', 20_000, async () => {
+    await etcd.put('a', value).catch(() => undefined);
+    return (await alarms()).length > 0;
+  });
+  expect(await alarms()).toMatchObject([{ alarm: AlarmType.NOSPACE }]);
+  expect(await failureOf(etcd.put('b', '1'))).toBe('8 etcdserver: mvcc: database space exceeded');
+  const { revision } = (await etcd.range({ key: bytes('a') })).header!;
+  await etcd.call(KVService.compact, { revision, physical: false });
+  await waitFor('the end of the alarm', 20_000, async () => (await alarms()).length === 0);
+  await etcd.put('b', '1');
+});

@@ -90,7 +90,7 @@ test('damaged and lost rows are copied again from another replica; other differe
   victim.spawn(['--listen', listen]);
   await victim.ready();
   const where = new RegExp(
-    `bucket ${bucketInPool(forged, PARAMETERS)}: server \\d and its primary`,
+    `bucket ${bucketInPool(forged, PARAMETERS)}: server \\d \\(.*\\) and its primary`,
   );
   const status = await cluster.waitForStatus('the alarm', 60_000, ({ warnings }) =>
     warnings.some((warning) => where.test(warning)),
