@@ -21,7 +21,7 @@ import {
 import { ERRORS, EtcdError } from './errors.js';
 import { EtcdCall, type Send } from './etcd-call.js';
 import type { EtcdServer } from './etcd-server.js';
-import { decodeRequest, ETCD_METHODS, type EtcdMethod } from './methods.js';
+import { decodeRequest, ETCD_METHODS, type ServedMethod } from './methods.js';
 import { encodeWatch } from './streams/events.js';
 
 /** Keys of an answer that are encoded in one turn of the event loop. */
@@ -57,8 +57,8 @@ export function addEtcdServices(listener: Listener, server: EtcdServer): void {
  * Encodes the answer to a long range in several turns, so that heartbeats are not late. Encoded
  * messages that follow each other are one message with the elements of all.
  */
-function inSlices(method: EtcdMethod): EtcdMethod {
-  const handle: EtcdMethod['handle'] = async (call, request, send) => {
+function inSlices(method: ServedMethod): ServedMethod {
+  const handle: ServedMethod['handle'] = async (call, request, send) => {
     const response = (await method.handle(call, request, send)) as RangeResponse;
     const { kvs } = response;
     if (kvs.length <= SLICE_KEYS) return response;
@@ -81,7 +81,7 @@ export function rewordRefusal({ code }: Partial<ServiceError>, sender: Identity)
 
 type Done = Parameters<Handler>[1];
 
-function serveUnary(server: EtcdServer, method: EtcdMethod, unary: UnaryCall, answer: Done): void {
+function serveUnary(server: EtcdServer, method: ServedMethod, unary: UnaryCall, answer: Done): void {
   const { request } = unary;
   if (request instanceof EtcdError) {
     answer(request);
@@ -94,7 +94,7 @@ function serveUnary(server: EtcdServer, method: EtcdMethod, unary: UnaryCall, an
 
 function serveStream(
   server: EtcdServer,
-  method: EtcdMethod,
+  method: ServedMethod,
   stream: StreamCall,
   answer: Done,
 ): void {

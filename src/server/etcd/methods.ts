@@ -23,7 +23,7 @@ import { ELECTION, LOCK } from './streams/elections.js';
 import { LEASE } from './streams/lease.js';
 import { WATCH } from './streams/watch.js';
 
-export interface EtcdMethod extends EtcdDefinition, Runnable {}
+export interface ServedMethod extends EtcdDefinition, Runnable {}
 
 /** A request up to this size has too few fields to do harm. */
 const SMALL_BYTES = 4096;
@@ -34,7 +34,7 @@ function methodsOf<Service extends Record<keyof Service, EtcdDefinition>>(
   service: Service,
   handlers: EtcdHandlers<Service>,
   { needsStore = true } = {},
-): EtcdMethod[] {
+): ServedMethod[] {
   return (Object.keys(service) as (keyof Service)[]).map((name) => {
     const handler: unknown = handlers[name];
     return handler instanceof EtcdError
@@ -43,8 +43,8 @@ function methodsOf<Service extends Record<keyof Service, EtcdDefinition>>(
   });
 }
 
-/** All methods of etcd's API, for every transport. `transport/security/rules.ts` has their rules. */
-export const ETCD_METHODS: readonly EtcdMethod[] = [
+/** All methods of etcd's API. `transport/security/rules.ts` has their rules. */
+export const ETCD_METHODS: readonly ServedMethod[] = [
   ...methodsOf(KVService, KV),
   ...methodsOf(WatchService, WATCH),
   ...methodsOf(LeaseService, LEASE),
@@ -56,7 +56,7 @@ export const ETCD_METHODS: readonly EtcdMethod[] = [
 ];
 
 /** Returns the decoded request, or its refusal. */
-export function decodeRequest(method: EtcdMethod, bytes: Buffer, mostBytes: number): unknown {
+export function decodeRequest(method: ServedMethod, bytes: Buffer, mostBytes: number): unknown {
   if (bytes.length > mostBytes) return ERRORS.tooLarge;
   try {
     return method.requestDeserialize(bytes.length <= SMALL_BYTES ? bytes : boundedReader(bytes));

@@ -14,7 +14,7 @@ import type { Inbound } from '../inbound.js';
 export const PROBE_MS = 250;
 /** Probes without an answer after which there is "no leader". A failover takes half as long. */
 const PROBES = 11;
-/** The same while "no leader" has just been found. */
+/** Number of probes within `AGAIN_MS` after that result. */
 const PROBES_AGAIN = 2;
 const AGAIN_MS = 1000;
 const PROBE: OrderedRequest = {

@@ -180,7 +180,7 @@ export class TlsGuard implements Guard {
       const user = this.bearer(name, hash, address);
       return { ...user, isOver: () => user.isOver() || peer.isOver() };
     }
-    // Clients of etcd's API send the answer of `Authenticate` as `token`, which may be empty before.
+    // Clients of etcd send the answer of `Authenticate` as `token`, which may be empty before.
     const authorization =
       valueOf(fields, 'authorization') ?? (valueOf(fields, 'token') || undefined);
     return authorization === undefined ? peer : this.identityOfToken(authorization, peer.address);
