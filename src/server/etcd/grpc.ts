@@ -81,7 +81,12 @@ export function rewordRefusal({ code }: Partial<ServiceError>, sender: Identity)
 
 type Done = Parameters<Handler>[1];
 
-function serveUnary(server: EtcdServer, method: ServedMethod, unary: UnaryCall, answer: Done): void {
+function serveUnary(
+  server: EtcdServer,
+  method: ServedMethod,
+  unary: UnaryCall,
+  answer: Done,
+): void {
   const { request } = unary;
   if (request instanceof EtcdError) {
     answer(request);

@@ -26,15 +26,15 @@ test('a failover is hidden and repeats no write; a lone survivor has no leader',
   expect((await etcd.range({ key: bytes('key') })).kvs[0]!.version).toBe(revisions.length);
 
   const [survivor, other] = cluster.servers.filter(({ alive }) => alive);
-  await other!.kill();
   const last = new EtcdClient(survivor!.listen);
-  await cluster.waitForStatus('one server', 20_000, ({ members }) => {
-    return members.filter(({ buckets }) => buckets > 0).length === 1;
-  });
+  last.metadata.set('hasleader', 'true');
+  const { ended } = await last.watching('key');
+  await other!.kill();
+  expect(await ended).toBe('14 etcdserver: no leader');
+  expect(await failureOf(last.put('key', ''))).toBe('14 etcdserver: no leader');
+  last.metadata.remove('hasleader');
   expect(await last.call(MaintenanceService.status, {})).toMatchObject({
     leader: '0',
     errors: ['etcdserver: no leader'],
   });
-  last.metadata.set('hasleader', 'true');
-  expect(await failureOf(last.put('key', ''))).toBe('14 etcdserver: no leader');
 });

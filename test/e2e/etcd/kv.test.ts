@@ -209,7 +209,9 @@ test('members, status and hashes agree, and a replaced namespace is another clus
   ]);
 
   const { namespaces } = (await clientOf(cluster)).admin;
+  const { ended } = await etcd.watching('a');
   await namespaces.delete('etcd');
+  expect(await ended).toMatch(/^9 kvs: .*was deleted/);
   const isGone = async () => /^9 .*was deleted; create/.test(await failureOf(etcd.get('a')));
   await waitFor('the refusal', 20_000, isGone);
   await namespaces.create('etcd', { kind: 'ordered' });

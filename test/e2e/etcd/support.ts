@@ -1,5 +1,6 @@
 // A client of etcd's API on grpc-js, which shares no transport code with the server.
 import { Buffer } from 'node:buffer';
+import { once } from 'node:events';
 
 import {
   Client,
@@ -24,6 +25,8 @@ import {
   PutRequest,
   RangeRequest,
   TxnRequest,
+  WatchCreateRequest,
+  WatchService,
 } from '../../../src/wire/gen/etcd/rpc.js';
 import { afterTest } from '../support.js';
 
@@ -84,6 +87,15 @@ export class EtcdClient {
     const stream = this.client.makeBidiStreamRequest(path, encode, decode, this.metadata);
     afterTest(() => stream.on('error', () => undefined).cancel());
     return stream;
+  }
+
+  /** Opens a watch. `ended` resolves to its failure, as `failureOf` does. */
+  async watching(key: string): Promise<{ ended: Promise<string> }> {
+    const stream = this.stream(WatchService.watch);
+    const value = WatchCreateRequest.create({ key: bytes(key) });
+    stream.write({ requestUnion: { $case: 'createRequest', value } });
+    await once(stream, 'data');
+    return { ended: failureOf(once(stream.resume(), 'close')) };
   }
 
   put(key: string, value: string | Buffer, more: DeepPartial<PutRequest> = {}) {
