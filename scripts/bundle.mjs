@@ -1,6 +1,7 @@
 // Joins the compiled modules of each program into a few files in dist/programs, because Node.js needs
-// more time to load 250 modules than the programs need for the rest of their start.
-import { readdir, rm } from 'node:fs/promises';
+// more time to load 250 modules than the programs need for the rest of their start. Also builds the
+// page of the console there, from its sources.
+import { readdir, readFile, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -25,6 +26,26 @@ const { metafile } = await build({
   logLevel: 'warning',
   metafile: true,
 });
+const root = fileURLToPath(new URL('../', import.meta.url));
+const licenses = ['preact', 'uplot'].map(
+  async (name) => `${name}\n\n${await readFile(`${root}node_modules/${name}/LICENSE`, 'utf8')}`,
+);
+const page = await build({
+  entryPoints: ['main.tsx', 'style.css', 'index.html', 'icon.svg'].map((name) => ({
+    in: `${root}src/console/page/${name}`,
+    out: 'console',
+  })),
+  outdir,
+  bundle: true,
+  minify: true,
+  format: 'esm',
+  target: 'es2022',
+  loader: { '.html': 'copy', '.svg': 'copy' },
+  footer: { js: `/*! This file contains:\n\n${(await Promise.all(licenses)).join('\n')}*/` },
+  logLevel: 'warning',
+  metafile: true,
+});
 // Removed last, because a program that runs may still load files that have not changed.
-const made = new Set(Object.keys(metafile.outputs).map((path) => basename(path)));
+const outputs = Object.keys({ ...metafile.outputs, ...page.metafile.outputs });
+const made = new Set(outputs.map((path) => basename(path)));
 for (const name of await readdir(outdir)) if (!made.has(name)) await rm(join(outdir, name));

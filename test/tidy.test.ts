@@ -19,7 +19,8 @@ const mayImport: Record<string, readonly string[]> = {
   viewstore: ['transport', 'wire', 'runtime', 'core'],
   transport: ['wire', 'runtime', 'core'],
   client: ['transport', 'wire', 'runtime', 'core'],
-  leader: ['transport', 'viewstore', 'wire', 'runtime', 'core'],
+  console: ['client', 'transport', 'wire', 'runtime', 'core'],
+  leader: ['console', 'transport', 'viewstore', 'wire', 'runtime', 'core'],
   server: ['client', 'transport', 'storage', 'wire', 'runtime', 'core'],
   embedded: ['client', 'leader', 'server', 'transport', 'storage', 'wire', 'runtime', 'core'],
   harness: ['embedded', 'client', 'transport', 'wire', 'runtime', 'core'],
@@ -168,6 +169,14 @@ describe('imports', () => {
   test("a server knows etcd's messages only in the translation, which only its process uses", () => {
     const others = src.filter(({ path }) => /^src\/server\/(?!etcd\/|server-process)/.test(path));
     expect(matches(others, /from '.*\/etcd\/.*/, 'text')).toEqual([]);
+  });
+
+  test('the console is loaded at its first request, and never acts as the node', () => {
+    const [own, others] = [true, false].map((isOwn) =>
+      src.filter(({ path }) => (roomOf(path) === 'console') === isOwn),
+    );
+    expect(matches(others!, /from '[./]+\/console\/.*/, 'text')).toEqual([]);
+    expect(matches(own!, /\bguard\.credentials|\bofNode\b/, 'code')).toEqual([]);
   });
 
   test('point downwards between the rooms of the core, too', () => {

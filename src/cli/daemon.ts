@@ -40,6 +40,8 @@ export interface Running {
   readonly listen: string;
   /** Actual address of the HTTP port. */
   readonly http: string;
+  /** URL of the console, if the process has one. */
+  readonly console?: string;
   /** Id of the server or of the cluster. */
   readonly id: string;
   /** Connection URL, if the process is a whole cluster. It replaces the usual ready line. */
@@ -264,7 +266,7 @@ async function removePorts({ portsFile }: CommonOptions): Promise<void> {
 }
 
 async function ready(running: Running, options: CommonOptions): Promise<void> {
-  const { listen, http, id, url, server } = running;
+  const { listen, http, id, url, server, console: page } = running;
   if (options.portsFile !== undefined) {
     // Written atomically, so that no reader sees a partial file.
     const temporary = `${options.portsFile}.${process.pid}`;
@@ -273,9 +275,9 @@ async function ready(running: Running, options: CommonOptions): Promise<void> {
     await chmod(temporary, 0o644);
     await rename(temporary, options.portsFile);
   }
-  const json = JSON.stringify({ event: 'ready', listen, http, id, url, server });
-  const text =
-    url === undefined ? `ready listen=${listen} http=${http} id=${id}` : `KVS_URL=${url}`;
+  const json = JSON.stringify({ event: 'ready', listen, http, id, url, server, console: page });
+  const usual = `ready listen=${listen} http=${http} id=${id}${page ? ` console=${page}` : ''}`;
+  const text = url === undefined ? usual : `KVS_URL=${url}`;
   process.stdout.write(`${options.logFormat === 'json' ? json : text}\n`);
 }
 

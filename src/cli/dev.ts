@@ -16,6 +16,8 @@ import { CommandError } from './exit-code.js';
 const DEV_PORT = 7400;
 /** The address that clients use by default. */
 export const DEV_ADDRESS = `127.0.0.1:${DEV_PORT}`;
+/** The default address of a view leader's HTTP port. */
+const DEV_HTTP = '127.0.0.1:7480';
 /** The port that clients of etcd use by default. */
 const ETCD_PORT = 2379;
 /** Options that only a server of a cluster has. */
@@ -34,7 +36,7 @@ export interface DevSettings extends Omit<StandaloneOptions, 'addresses' | 'data
 /** Checks the options, and returns those whose defaults differ. Also lowers the log level. */
 export function devSettings(
   program: Command,
-): Pick<DevSettings, 'dev' | 'listen' | 'etcdListen' | 'dataDir'> {
+): Pick<DevSettings, 'dev' | 'listen' | 'http' | 'etcdListen' | 'dataDir'> {
   const sourceOf = (name: string): string => program.getOptionValueSource(name) ?? 'default';
   for (const option of program.options.filter((one) => NOT_FOR_DEV.includes(one.name()))) {
     const source = sourceOf(option.attributeName());
@@ -43,12 +45,14 @@ export function devSettings(
     const name = source === 'env' ? option.envVar : option.long;
     throw CommandError.usage(`--dev does not take ${name}`, `leave it out, or ${USE_DAEMONS}`);
   }
-  const { listen = DEV_ADDRESS, etcdListen, dataDir } = program.opts();
+  const { listen = DEV_ADDRESS, http, etcdListen, dataDir } = program.opts();
   if (sourceOf('logLevel') === 'default') program.setOptionValue('logLevel', 'warn');
   const kept = sourceOf('dataDir') === 'default' ? null : dataDir;
   return {
     dev: true,
     listen: loopback(listen, DEV_PORT),
+    // Stores at other addresses get free ports, so that several can run.
+    http: sourceOf('http') === 'default' && listen === DEV_ADDRESS ? DEV_HTTP : http,
     etcdListen: etcdListen === undefined ? null : loopback(etcdListen, ETCD_PORT),
     dataDir: kept,
   };
@@ -90,7 +94,9 @@ export async function startDev(settings: DevSettings, log: Logger): Promise<Runn
   const shown = log.level === 'warn' ? log.child({}, { level: 'info' }) : log;
   shown.info(note);
   shown.info(`clients of etcd and gRPC clients connect to ${running.server}`);
-  return { ...running, url: `kvs://${running.listen}` };
+  const page = `http://${running.http}/`;
+  shown.info(`the console is at ${page}`);
+  return { ...running, url: `kvs://${running.listen}`, console: page };
 }
 
 function temporaryDirectory(): string {

@@ -27,7 +27,7 @@ export function main(argv: string[]): Promise<number> {
       setting('--listen <host:port>', 'address for servers and clients').default('127.0.0.1:7400'),
     )
     .addOption(
-      setting('--http <host:port>', 'address for health checks and metrics').default(
+      setting('--http <host:port>', 'address for the console, health checks and metrics').default(
         '127.0.0.1:7480',
       ),
     )

@@ -324,7 +324,7 @@ function accessRequest(
   return { name, namespace, prefix: Buffer.from(prefix), read, write, admin };
 }
 
-function infoOf(space: Namespace, { parameters }: View): api.NamespaceInfo {
+export function infoOf(space: Namespace, { parameters }: View): api.NamespaceInfo {
   const { name, mode, ttlMs, history, maxBytes } = space;
   const kind = mode === Mode.Causal ? 'causal' : history === undefined ? 'hashed' : 'ordered';
   const replicas = space.replicas || parameters.replicaCount;

@@ -17,6 +17,7 @@ import { KeyValueServiceService } from '../wire/gen/kvs/v1/kv.js';
 import {
   type GetStatusResponse,
   LeaderServiceService,
+  type ListEpochsResponse,
   type ListLeadersResponse,
   type WatchViewResponse,
 } from '../wire/gen/kvs/v1/leader.js';
@@ -243,6 +244,11 @@ export class ViewSource {
     this.assertOpen();
     if (this.checked === null && this.relays.length > 1) await this.first();
     return this.askLeader('getStatus', {}, { hint: SEE_LOG, isRead: true, timeoutMs });
+  }
+
+  /** Returns the recent epochs after this one, with their reasons. */
+  listEpochs(after: Epoch): Promise<ListEpochsResponse> {
+    return this.askLeader('listEpochs', { after }, { hint: SEE_LOG, isRead: true });
   }
 
   /** Returns the view leaders as the active one knows them, or else as a standby does. */

@@ -40,7 +40,7 @@ const LEADER_OPTIONS = {
 
 export interface StandaloneOptions extends Omit<
   ServerOptions,
-  'leader' | 'listen' | 'advertise' | 'insecure' | 'certsDir' | 'audit'
+  'leader' | 'listen' | 'advertise' | 'insecure' | 'certsDir' | 'audit' | 'console'
 > {
   /** Returns the addresses to listen on. It is called once the directory is locked. */
   readonly addresses: () => { readonly leader: string; readonly server: string };
@@ -82,6 +82,7 @@ export async function startStandalone(
       dataDir: join(directory, SERVER),
       leader: leader.listen,
       listen: listen.server,
+      console: leader.openConsole,
       insecure: false,
     });
     started.push(server);

@@ -28,6 +28,7 @@ import { type Guard, OpenGuard } from '../transport/security/guard.js';
 import { certificateWarnings } from './certificate-ends.js';
 import { DEPOSED, UNKNOWN_OUTCOME } from './command-error.js';
 import { Connector } from './connector.js';
+import { RecentEpochs } from './recent-epochs.js';
 import { RefusedServers } from './refused-servers.js';
 
 const NEARLY_FULL = "the view leader's disk is nearly full";
@@ -62,6 +63,7 @@ export class LeaderDriver {
   private isOver = false;
   /** Returns further warnings for `status`. */
   outerWarnings: () => readonly string[] = () => [];
+  readonly epochs: RecentEpochs;
   private readonly refused = new RefusedServers();
   private readonly connector: Connector;
 
@@ -80,6 +82,7 @@ export class LeaderDriver {
       setTimeout(() => host.tick(), TOGETHER_MS + 2).unref();
     });
     this.durable = machine.view;
+    this.epochs = new RecentEpochs(machine.view);
   }
 
   /** The newest durable view. */
@@ -287,6 +290,7 @@ export class LeaderDriver {
   /** Sends a view that is stored. */
   publish(delta: ViewDelta, view: View): void {
     this.durable = view;
+    this.epochs.add(delta, view);
     const update: ViewUpdate = { type: 'viewUpdate', view: null, delta };
     for (const reply of this.streams.keys()) reply(update);
     for (const watcher of this.watchers) watcher(update);

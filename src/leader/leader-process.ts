@@ -12,7 +12,7 @@ import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transpor
 import { deferred } from '../runtime/deferred.js';
 import { isLive } from '../transport/discovery/liveness.js';
 import { DiskWatch, type RoomLevel } from '../runtime/disk-watch.js';
-import { HttpListener } from '../transport/http-listener.js';
+import { HttpListener, type Site } from '../transport/http-listener.js';
 import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
 import { Listener } from '../transport/listener.js';
@@ -60,6 +60,10 @@ export interface ViewLeaderOptions
 export interface RunningViewLeader {
   readonly listen: string;
   readonly http: string;
+  /** URL of the console; absent without an HTTP port. */
+  readonly console?: string;
+  /** Loads a console of this view leader, for another HTTP port of its process. */
+  openConsole(): Promise<Site>;
   /** Cluster id; '' while a shared store has not been read. */
   readonly id: string;
   /** Does what is due now instead of at the next tick. Returns the newest durable view. */
@@ -115,8 +119,9 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     list: () => gate.elected!.list(),
     onProbe: (probe) => gate.elected!.onProbe(probe),
   };
+  const deferringGuard = standbyGuard(guard, roles);
   const listener = new Listener(['kvs.v1.LeaderService'], {
-    guard: standbyGuard(guard, roles),
+    guard: deferringGuard,
     cluster: () => gate.cluster,
     limits: clientLimitsOf(undefined, audit),
     onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
@@ -166,7 +171,14 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const recorded =
       audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
     listener.addService(LEADER_SERVICE, recorded);
+    const openConsole = async (): Promise<Site> => {
+      const { ConsoleSite } = await import('../console/site.js');
+      const { certsDir } = options;
+      const names = [options.http, address, election.self.address];
+      return new ConsoleSite({ address, names, certsDir, guard: deferringGuard, audit, log });
+    };
     const http = new HttpListener(guard, {
+      console: openConsole,
       readiness: () => ({
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
         limits: [
@@ -201,6 +213,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     return {
       listen: address,
       http: httpAddress,
+      ...(httpAddress !== '' && { console: consoleUrl(httpAddress, election.self.address, guard) }),
+      openConsole,
       id: gate.view.clusterId,
       failed,
       advance: () => {
@@ -234,6 +248,13 @@ function foundingDelayMs(listen: string): number {
 function advertised({ advertise }: ViewLeaderOptions, bound: string): string {
   const [host, port] = parseAddress(bound, 0);
   return advertise ?? (isWildcard(host) ? formatAddress(hostname(), port) : bound);
+}
+
+/** `http`: the actual address of the HTTP port. `own`: the advertised one of the gRPC port. */
+function consoleUrl(http: string, own: string, { tls }: Guard): string {
+  const [host, port] = parseAddress(http, 0);
+  const address = isWildcard(host) ? formatAddress(parseAddress(own, 0)[0], port) : http;
+  return `${tls === null ? 'http' : 'https'}://${address}/`;
 }
 
 /** Logs with what a tenure begins. */

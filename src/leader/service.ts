@@ -176,6 +176,10 @@ export function leaderService(
         else done(null, preview);
       });
     },
+    listEpochs: (call, done) => {
+      const driver = ready(done);
+      if (driver !== null) done(null, { epochs: driver.epochs.after(call.request.after) });
+    },
     getStatus: (_call, done) => {
       const driver = ready(done);
       if (driver !== null) done(null, statusToWire(driver.status(), roles.list()));

@@ -10,8 +10,8 @@ import type { Storage } from '../storage/storage.js';
 import { sizeText } from '../core/common/size-text.js';
 import { deferred } from '../runtime/deferred.js';
 import { parseAddress } from '../transport/address.js';
-import type { Handler } from '../transport/grpc/method.js';
-import { HttpListener, type Readiness } from '../transport/http-listener.js';
+import { type Handler, senderOf } from '../transport/grpc/method.js';
+import { HttpListener, type HttpPages, type Readiness } from '../transport/http-listener.js';
 import { servePeer } from '../transport/streams/peer-link.js';
 import { type Logger, shownWith, useAddresses } from '../runtime/logger.js';
 import { LoggedProblem } from '../runtime/logged-problem.js';
@@ -20,6 +20,7 @@ import { Listener } from '../transport/listener.js';
 import { type AuditLog, type AuditOptions, auditLogOf } from '../transport/security/audit-log.js';
 import { type ClientLimitOptions, clientLimitsOf } from '../transport/security/client-limits.js';
 import { type Guard, type GuardOptions, guardOf } from '../transport/security/guard.js';
+import { Rule } from '../transport/security/rules.js';
 import { viewToWire } from '../wire/convert-view.js';
 import type { KeyValueServiceServer } from '../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../wire/gen/kvs/v1/leader.js';
@@ -49,6 +50,8 @@ export interface ServerOptions extends GuardOptions, AuditOptions {
   /** Address for other processes. Default: the actual listen address, or see `OwnAddress`. */
   readonly advertise?: string;
   readonly http: string;
+  /** Present if the view leader runs in the same process. */
+  readonly console?: HttpPages['console'];
   readonly dataDir: string;
   readonly zone: string;
   readonly machine: string;
@@ -146,6 +149,7 @@ export class ServerProcess {
     this.http = new HttpListener(this.guard, {
       readiness,
       metrics: async () => serverMetrics(this.state),
+      console: options.console,
     });
     const http = await this.http.listen(options.http);
     this.addServices();
@@ -364,7 +368,12 @@ export class ServerProcess {
     const gateway = new Gateway(this.inbound, this.audit);
     listener.addService(KEY_VALUE_METHODS, keyValueService(gateway));
     const activity: Pick<KeyValueServiceServer, 'getActivity'> = {
-      getActivity: ({ request }, done) => done(null, activityOf(this.state, request.windowMs)),
+      getActivity: (call, done) => {
+        const rule = call.request.withoutKeys === true ? Rule.User : Rule.Admin;
+        const refusal = this.guard.refusal(rule, senderOf(call), 'GetActivity');
+        if (refusal === null) done(null, activityOf(this.state, call.request));
+        else done(refusal);
+      },
     };
     listener.addService(KEY_VALUE_METHODS, activity);
     const peer: PeerHandlers = {

@@ -42,11 +42,20 @@ export interface Readiness {
   readonly limits: readonly string[];
 }
 
+/** Serves `/` and the paths below `/console/`, and authorises their requests itself. */
+export interface Site {
+  /** Does not throw. */
+  serve(path: string, request: IncomingMessage, response: ServerResponse): void;
+  close(): void;
+}
+
 /** The content that a daemon serves over HTTP. */
 export interface HttpPages {
   readonly readiness: () => Readiness;
   /** Prometheus text. */
   readonly metrics: () => Promise<string>;
+  /** Loads the console, at its first request. Absent if the daemon has none. */
+  readonly console?: (() => Promise<Site>) | undefined;
 }
 
 /** The other end of a connection. `open`: number of its unanswered requests. */
@@ -55,7 +64,7 @@ interface Client {
   open: number;
 }
 
-/** `/livez`, `/readyz`, `/healthz` and `/metrics`. */
+/** `/livez`, `/readyz`, `/healthz`, `/metrics`, and the console. */
 export class HttpListener {
   private readonly server: Server;
   private readonly places = new Places(CONNECTIONS);
@@ -64,6 +73,7 @@ export class HttpListener {
   private readonly waiting = new Map<string, (() => void)[]>();
   /** Number of requests that keep the place of their connection, by user. */
   private readonly holding = new Map<string, number>();
+  private console: Promise<Site> | null = null;
 
   constructor(
     private readonly guard: Guard,
@@ -142,6 +152,13 @@ export class HttpListener {
     const say = (code: number, body: string): void => {
       response.writeHead(code, { 'content-type': 'text/plain; charset=utf-8' }).end(body);
     };
+    if (this.pages.console !== undefined && (path === '/' || path.startsWith('/console/'))) {
+      (this.console ??= this.pages.console()).then(
+        (site) => site.serve(path, request, response),
+        (error: Error) => say(500, `the console could not be loaded: ${error.message}\n`),
+      );
+      return;
+    }
     const refusal = this.guard.refusal(ruleOfPage(path), sender, nameOfPage(path));
     if (refusal !== null) say(401, `${refusal.details}\n`);
     else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'only GET\n');
@@ -156,7 +173,7 @@ export class HttpListener {
         (text) => say(200, text),
         () => say(500, 'the metrics could not be gathered\n'),
       );
-    } else say(404, 'try /livez, /readyz or /metrics\n');
+    } else say(404, 'try /livez, /readyz or /metrics; the console is at / of a view leader\n');
   }
 
   /** Resolves to the actual address. With '' there is no port, and the result is ''. */
@@ -177,6 +194,7 @@ export class HttpListener {
   }
 
   stop(): Promise<void> {
+    this.console?.then((site) => site.close()).catch(() => undefined);
     this.server.closeAllConnections();
     this.places.close();
     return new Promise((resolve) => this.server.close(() => resolve()));

@@ -406,6 +406,7 @@ const LEADER = {
   GetViewRequest: {},
   WatchViewRequest: {},
   GetStatusRequest: {},
+  ListEpochsRequest: { after: NUMBER },
   RemoveServerRequest: { id: TEXT },
   ChangeViewRequest: { servers: SERVER_IDS },
   DrainServerRequest: { id: TEXT },

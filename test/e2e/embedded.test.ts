@@ -104,7 +104,7 @@ test('--dev prints its URL, serves everything without warnings, and leaves nothi
     code: 0,
     stdout: expect.stringMatching(/^KVS_URL=kvs:\/\/127\.0\.0\.1:\d+\n$/),
     stderr: expect.stringMatching(
-      /^.* starts .*\n.* is removed at exit.*\n.* connect to .*:\d+\n.* SIGINT\n.* stopped cleanly\n$/,
+      /^.* starts .*\n.* is removed at exit.*\n.* connect to .*:\d+\n.* console is at .*\n.* SIGINT\n.* stopped cleanly\n$/,
     ),
   });
   expect(readdirSync(TMPDIR)).toEqual([]);

@@ -2,6 +2,7 @@ import { once } from 'node:events';
 
 import { type Command, Option } from 'commander';
 
+import { memberStateOf, stateInView } from '../../client/health.js';
 import type { Bytes } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { keyIn, placedPart } from '../../core/view/namespace.js';
@@ -12,7 +13,7 @@ import { sha1 } from '../../core/common/sha1.js';
 import { type Member, MemberState, type View } from '../../core/view/view.js';
 import type { GetStatusResponse, MemberStatus } from '../../wire/gen/kvs/v1/leader.js';
 import { addChangeCommand } from './view-change.js';
-import { leaderProblemIn, showStatus, silentIn, stateName } from './status.js';
+import { leaderProblemIn, showStatus, silentIn } from './status.js';
 import { bytesField, plural, size, table } from '../output.js';
 import type { Session } from '../session.js';
 
@@ -125,11 +126,10 @@ function markOf(isLastKnown: boolean): { readonly last_known_view?: true } {
 
 function membersOfStatus(answer: GetStatusResponse): (readonly [MemberRow, Held])[] {
   return answer.members.flatMap((status) => {
-    const { member, isUnreachable, isSilent, buckets, primaries } = status;
+    const { member, buckets, primaries } = status;
     if (member === undefined) return [];
     const { ordinal: server, id, address, zone, machine, weight } = member;
-    const present = isSilent ? 'silent' : stateOf(member, buckets);
-    const state = isUnreachable ? 'unreachable' : present;
+    const state = memberStateOf(status);
     const row = { server, id, address, state, zone, machine, weight, buckets, primaries };
     // Only servers that are up report what they hold.
     return [[row, heldBy(member.state === MemberState.Up ? status : undefined)] as const];
@@ -143,22 +143,11 @@ function membersOfView(view: View, silent: ReadonlySet<Ordinal> | null = new Set
     const held = view.rows.filter(({ replicas }) => replicas.includes(ordinal));
     const primaries = held.filter(({ replicas }) => replicas[0] === ordinal).length;
     const counts = { buckets: held.length, primaries };
-    const inView = stateOf(member, held.length);
+    const inView = stateInView(member, held.length);
     const isUnknown = silent === null && member.state === MemberState.Up;
     const state = isUnknown ? 'unknown' : silent?.has(ordinal) === true ? 'silent' : inView;
     return { server: ordinal, id, address, state, zone, machine, weight, ...counts };
   });
-}
-
-/** Returns `stateName`, or that the server is drained or draining. */
-function stateOf(
-  member: { readonly state: number } & Pick<Member, 'drained' | 'slowness'>,
-  buckets: number,
-): string {
-  const { state, drained, slowness } = member;
-  if (!drained && state === MemberState.Up && slowness?.endedAtMs === 0) return 'slow';
-  if (!drained || state !== MemberState.Up) return stateName(state);
-  return buckets > 0 ? 'draining' : 'drained';
 }
 
 async function showView(session: Session, watch: boolean): Promise<void> {

@@ -11,7 +11,8 @@ import type {
   LockOptions,
 } from '../../client/index.js';
 import { ended } from '../../client/ordered/lease.js';
-import { lockNameIn, LOCKS } from '../../client/ordered/lock.js';
+import { LOCKS } from '../../client/ordered/lock.js';
+import { queuesIn } from '../../client/ordered/lock-queues.js';
 import { LOCK_SPACE } from '../../client/ordered/lock-space.js';
 import { internals, type DetailedEntry } from '../../client/internal.js';
 import { namespaceNamed } from '../../core/view/namespace.js';
@@ -284,21 +285,11 @@ async function lockKeys({
 
 async function listLocks(session: Session): Promise<void> {
   await session.withKeys(async (opened) => {
-    const queues = new Map<string, { holder: Buffer; token: number; waiting: number }>();
-    for await (const { key, value, created } of await lockKeys(opened)) {
-      const name = lockNameIn(key).toString('latin1');
-      const { holder, token, waiting } = queues.get(name) ?? {
-        holder: value,
-        token: created,
-        waiting: -1,
-      };
-      const oldest = created < token ? { holder: value, token: created } : { holder, token };
-      queues.set(name, { ...oldest, waiting: waiting + 1 });
-    }
     const { output } = session;
     const rows: string[][] = [];
-    for (const [text, { holder, token, waiting }] of queues) {
-      const name = Buffer.from(text, 'latin1');
+    for (const { name, queue } of await queuesIn(await lockKeys(opened))) {
+      const { value: holder, created: token } = queue[0]!;
+      const waiting = queue.length - 1;
       const fields = { ...bytesField('name', name), ...bytesField('holder', holder) };
       if (output.json) await output.result({ ...fields, token: String(token), waiting }, '');
       else rows.push([printable(name), printable(holder), String(token), String(waiting)]);

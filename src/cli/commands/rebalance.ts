@@ -5,7 +5,7 @@ import {
   type Movement,
   type PolicyRow,
 } from '../../core/placement/compare-policies.js';
-import { MOST_ADDED } from '../../core/view-leader/preview.js';
+import { evenness, MOST_ADDED, totals } from '../../core/view-leader/preview.js';
 import { MemberState } from '../../core/view/view.js';
 import type {
   GetStatusResponse,
@@ -241,28 +241,6 @@ export async function showPreview(
 }
 
 type NameOf = (ordinal: number) => string;
-
-function totals({ moves }: Preview): {
-  replicas: number;
-  records: number;
-  bytes: number;
-} {
-  return moves.reduce(
-    (sum, { replicas, records, bytes }) => ({
-      replicas: sum.replicas + replicas,
-      records: sum.records + records,
-      bytes: sum.bytes + bytes,
-    }),
-    { replicas: 0, records: 0, bytes: 0 },
-  );
-}
-
-/** Returns the load of the fullest server divided by the mean, without empty servers. */
-function evenness(loads: readonly number[]): number {
-  const held = loads.filter((load) => load > 0);
-  const mean = held.reduce((sum, load) => sum + load, 0) / Math.max(1, held.length);
-  return mean === 0 ? 1 : Math.max(...held) / mean;
-}
 
 function previewFields(answer: Preview, nameOf: NameOf): Record<string, unknown> {
   const { moves, loads, replicasLeast, seconds } = answer;

@@ -1,8 +1,16 @@
+import {
+  type HealthFindings,
+  healthOf,
+  isWell,
+  serversOf,
+  servesAll,
+  statusFrom,
+  warningsOf,
+  withoutReads,
+} from '../../client/health.js';
 import type { Trial } from '../../client/trial.js';
 import type { Ordinal } from '../../core/common/ids.js';
-import { withAddresses } from '../../core/view/server-addresses.js';
-import { poolsOf } from '../../core/view/key-location.js';
-import { isUp, MemberState, NO_VIEW, type View } from '../../core/view/view.js';
+import { MemberState, NO_VIEW, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { Exit, failureOf } from '../exit-code.js';
 import { count, type Output, plural } from '../output.js';
@@ -10,15 +18,7 @@ import type { Session } from '../session.js';
 import { changeFields, changeLine } from '../view-change.js';
 import { leaderFields, storeFields, storeLine } from './leader.js';
 
-/** The view leader's report, and the result of a client's reads and writes. */
-interface Findings {
-  readonly answer: GetStatusResponse;
-  /** Null if no server is up. */
-  readonly trial: Trial | null;
-  /** Why the view leader does not answer; '' if it does. */
-  readonly leaderProblem: string;
-  readonly up: number;
-  readonly down: number;
+interface Observed extends HealthFindings {
   /** True if the servers were not observed: `up` and `down` are those of the last known view. */
   readonly isHearsay: boolean;
 }
@@ -61,7 +61,7 @@ export async function showStatus(session: Session): Promise<void> {
 }
 
 /** Queries the view leader, or uses the servers' view instead, then tries the servers. */
-async function look(session: Session): Promise<Findings> {
+async function look(session: Session): Promise<Observed> {
   const { surroundings, target } = session;
   let isHearsay = false;
   let answer: GetStatusResponse;
@@ -80,13 +80,7 @@ async function look(session: Session): Promise<Findings> {
     isHearsay = silent === null;
     answer = statusFrom(trial.view, silent ?? new Set());
   }
-  const states = answer.members.map(({ member, buckets, isUnreachable, isSilent }) => {
-    const state = isUnreachable || isSilent ? 'down' : stateName(member?.state);
-    // The server was removed as planned, so it is not reported as down.
-    return state === 'down' && member?.drained === true && buckets === 0 ? 'drained' : state;
-  });
-  const up = states.filter((state) => state === 'up').length;
-  const down = states.filter((state) => state === 'down').length;
+  const { up, down } = serversOf(answer);
   if (trial === null && up > 0) {
     trial = await surroundings.tryBuckets(target).catch((error: unknown) => {
       const { code, message } = failureOf(error);
@@ -120,110 +114,22 @@ export async function silentIn(
   return new Set(silent.map(({ ordinal }) => ordinal));
 }
 
+const COLORS = { good: 'green', warning: 'yellow', critical: 'red' } as const;
 const NOTHING_SERVED = { view: NO_VIEW, readable: 0, writable: 0 };
 
-/** Derives a status from a view if the view leader does not answer. */
-function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse {
-  const { clusterId, epoch, reason, rows, parameters } = view;
-  const { bucketCount, replicaCount } = parameters;
-  const isGone = (server: Ordinal): boolean => silent.has(server) || !isUp(view, server);
-  const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
-  const unknown = {
-    ...work,
-    records: 0,
-    bytes: 0,
-    disk: undefined,
-    primaryRecords: 0,
-    silentMs: 0,
-  };
-  return {
-    clusterId,
-    epoch,
-    reason,
-    bucketCount,
-    replicaCount,
-    poolReplicas: poolsOf(view)
-      .slice(1)
-      .map((pool) => pool.replicaCount),
-    records: 0,
-    namespaces: [],
-    members: Array.from(view.members.values(), (member) => ({
-      ...unknown,
-      member,
-      buckets: rows.filter(({ replicas }) => replicas.includes(member.ordinal)).length,
-      primaries: rows.filter(({ replicas }) => replicas[0] === member.ordinal).length,
-      isUnreachable: false,
-      isSilent: silent.has(member.ordinal),
-    })),
-    underReplicated: rows.filter(({ replicas, target }) => {
-      return replicas.filter((server) => !isGone(server)).length < target.length;
-    }).length,
-    // A primary needs all of its replica set, and only the view leader can change that.
-    unavailable: rows.filter(({ replicas }) => replicas.some(isGone)).length,
-    viewChange: undefined,
-    leaders: [],
-    store: undefined,
-    brake: '',
-    warnings:
-      silent.size === 0
-        ? []
-        : [withAddresses(`no answer from server ${Array.from(silent).join(', ')}`, view.members)],
-  };
-}
-
-function warningsOf(findings: Findings): string[] {
-  const { answer, trial, leaderProblem } = findings;
-  const effect = servesAll(findings) ? 'reads and writes continue, but ' : '';
-  const leader =
-    `${leaderProblem}; ${effect}no server can join, or take over from another one; ` +
-    'start the view leader again';
-  return [
-    ...(leaderProblem === '' ? [] : [leader]),
-    ...answer.warnings,
-    ...(trial?.problems.map((problem) =>
-      withAddresses(`a client was refused: ${problem}`, trial.view.members),
-    ) ?? []),
-  ];
-}
-
-function isWell(findings: Findings): boolean {
-  return hasAll(findings) && warningsOf(findings).length === 0;
-}
-
-/** True if all keys can be read and written. */
-function servesAll(findings: Findings): boolean {
-  const { trial, up } = findings;
-  return up > 0 && trial !== null && withoutReads(findings) + withoutWrites(trial) === 0;
-}
-
-/** Counts buckets that cannot be read, by the view leader's report or by the trial. */
-function withoutReads({ answer, trial }: Findings): number {
-  return Math.max(answer.unavailable, trial === null ? 0 : trial.tried - trial.readable);
-}
-
-/** Counts buckets that take no writes. The view decides for those that are not tried. */
-function withoutWrites({ view, tried, writable }: Trial): number {
-  const closed = view.rows.filter(({ replicas, floor }) => replicas.length < floor);
-  return Math.max(tried - writable, closed.length);
-}
-
-function hasAll(findings: Findings): boolean {
-  const { answer, down } = findings;
-  return servesAll(findings) && down === 0 && answer.underReplicated === 0 && answer.brake === '';
-}
-
-function screen(output: Output, findings: Findings, warnings: readonly string[]): string {
+function screen(output: Output, findings: Observed, warnings: readonly string[]): string {
   const { answer, trial, up, down, isHearsay } = findings;
   const isLastKnown = findings.leaderProblem !== '';
   const unavailable = withoutReads(findings);
   const { underReplicated, bucketCount, replicaCount, poolReplicas } = answer;
   const allBuckets = bucketCount * (1 + poolReplicas.length);
+  const health = healthOf(findings);
   const change = answer.viewChange;
   // The reason why a view change does not continue is a warning, too.
   const waitsFor = answer.brake === '' ? (change?.waitsFor ?? '') : '';
   const lines = [
     ['cluster', answer.clusterId],
-    ['health', health(output, findings)],
+    ['health', output.colors[COLORS[health.level]](health.text)],
     ['epoch', `${answer.epoch} (${answer.reason})${isLastKnown ? ', the last known view' : ''}`],
     ['servers', isHearsay ? `not known; ${up + down} in the view` : `${up} up, ${down} down`],
     ...leaderLines(answer),
@@ -259,23 +165,4 @@ function triedLine({ tried, readable, writable, isDenied }: Trial, buckets: numb
   }
   const of = `of ${plural(tried, 'bucket')}`;
   return `${count(readable)} ${of} can be read, ${count(writable)} take writes`;
-}
-
-function health(output: Output, findings: Findings): string {
-  const { green, yellow, red } = output.colors;
-  const { answer, trial, up } = findings;
-  if (answer.members.length === 0) return red('not founded: no server has registered');
-  if (up === 0) return red('no server is up');
-  const closed = withoutReads(findings);
-  if (closed > 0) return red(`${plural(closed, 'bucket')} unavailable`);
-  const readOnly = trial === null ? 0 : withoutWrites(trial);
-  if (readOnly > 0) return red(`${plural(readOnly, 'bucket')} without writes`);
-  if (isWell(findings)) return green('well');
-  if (hasAll(findings)) return yellow('serving, with warnings');
-  return yellow('serving, with fewer servers or copies than wanted');
-}
-
-export function stateName(state: number | undefined): string {
-  const names = { [MemberState.Up]: 'up', [MemberState.Down]: 'down' } as const;
-  return names[state as keyof typeof names] ?? 'replaced';
 }

@@ -54,8 +54,13 @@ export class HashRing {
   }
 }
 
+/** Returns where the walk of a bucket begins, as an unsigned 32-bit number. */
+export function ringPositionOf(bucket: number): number {
+  return murmur3(`bucket ${bucket}`);
+}
+
 function* walkFrom(tokens: readonly Token[], bucket: number): Generator<Ordinal> {
-  const start = firstFrom(tokens, murmur3(`bucket ${bucket}`));
+  const start = firstFrom(tokens, ringPositionOf(bucket));
   const seen = new Set<Ordinal>();
   for (let step = 0; step < tokens.length; step += 1) {
     const token = tokens[(start + step) % tokens.length];

@@ -100,6 +100,29 @@ export function previewOf(view: View, census: Census, supposed: Supposition): Pr
   return { ok: true, preview: { moves, loads, replicasLeast, seconds: secondsFor(moves, view) } };
 }
 
+/** Sums up all moves of a preview. */
+export function totals({ moves }: Pick<Preview, 'moves'>): {
+  replicas: number;
+  records: number;
+  bytes: number;
+} {
+  return moves.reduce(
+    (sum, { replicas, records, bytes }) => ({
+      replicas: sum.replicas + replicas,
+      records: sum.records + records,
+      bytes: sum.bytes + bytes,
+    }),
+    { replicas: 0, records: 0, bytes: 0 },
+  );
+}
+
+/** Returns the load of the fullest server divided by the mean, without empty servers. */
+export function evenness(loads: readonly number[]): number {
+  const held = loads.filter((load) => load > 0);
+  const mean = held.reduce((sum, load) => sum + load, 0) / Math.max(1, held.length);
+  return mean === 0 ? 1 : Math.max(...held) / mean;
+}
+
 /**
  * Makes new servers. Each is in the zone with the fewest servers at that point, and on a machine of
  * its own, unless the whole cluster is on one machine.

@@ -500,10 +500,8 @@ function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
 function secondsLeft(status: Omit<ViewChangeStatus, 'phase' | 'secondsLeft'>): number {
   const { replicasPlanned, replicasMoved, bytesPlanned, bytesMoved, elapsedMs, waitsFor } = status;
   if (waitsFor !== '' || elapsedMs === 0) return -1;
-  // Small buckets cost their hand-over, large ones their bytes. The slower of the two counts.
-  const done = Math.min(
-    replicasMoved / Math.max(1, replicasPlanned),
-    bytesPlanned === 0 ? 1 : bytesMoved / bytesPlanned,
-  );
+  // All buckets of a log are handed over at its end, so bytes show the progress until all are sent.
+  const isSending = bytesMoved < bytesPlanned;
+  const done = isSending ? bytesMoved / bytesPlanned : replicasMoved / Math.max(1, replicasPlanned);
   return done === 0 ? -1 : ((1 - done) * elapsedMs) / done / 1000;
 }

@@ -9,7 +9,7 @@ import type { Storage } from '../../storage/storage.js';
 import { daemonMetrics } from '../../transport/daemon-metrics.js';
 import type { Listener } from '../../transport/listener.js';
 import type { Guard } from '../../transport/security/guard.js';
-import type { GetActivityResponse } from '../../wire/gen/kvs/v1/activity.js';
+import type { GetActivityRequest, GetActivityResponse } from '../../wire/gen/kvs/v1/activity.js';
 import { type Driver, monotonicMs } from '../driver.js';
 import type { RequestCounts } from './request-counts.js';
 import { OPERATIONS } from './request.js';
@@ -57,15 +57,17 @@ export function serverMetrics(state: ServerState): Promise<string> {
 }
 
 /** Returns the answer to `GetActivity`. */
-export function activityOf(state: ServerState, windowMs: number): GetActivityResponse {
+export function activityOf(state: ServerState, request: GetActivityRequest): GetActivityResponse {
+  const { windowMs, withoutKeys = false } = request;
   const { driver, hasViewLeader } = state;
   const now = monotonicMs();
-  const watches = driver?.monitor.openWatches(now) ?? [];
+  const withKeys = withoutKeys ? undefined : driver?.monitor;
+  const watches = withKeys?.openWatches(now) ?? [];
   const unserved = driver === null ? {} : serviceOf(driver.machine, now).unserved;
   return {
     latencyBoundsMs: [...BOUNDS_MS],
     samples: driver?.monitor.samplesOf(windowMs, now) ?? [],
-    slow: driver?.monitor.slow.list(now) ?? [],
+    slow: withKeys?.slow.list(now) ?? [],
     watches: watches.slice(0, MOST_WATCHES),
     watchCount: watches.length,
     unserved: Object.entries<number>(unserved)

@@ -103,7 +103,8 @@ function farewell(cluster: LocalCluster, directory: string): void {
   process.stdout.write(
     [
       '',
-      'The cluster keeps running. To use it:',
+      `The cluster keeps running. Its console is at http://${cluster.leader.ports?.http}/`,
+      'To use it from a shell:',
       `  export KVS_LEADER=${cluster.leaderAddress}`,
       `  node ${bin} status`,
       'Stop it:',

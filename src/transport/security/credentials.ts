@@ -19,7 +19,10 @@ export interface Credentials {
   readonly authorization: string;
   /** Changes when the certificates were replaced. Channels of earlier versions still work. */
   readonly version: number;
-  /** `name`: the host that the certificate of the server must have. Default: `host`. */
+  /**
+   * `name`: the host that the certificate of the server must have. Default: `host`. With '' any
+   * certificate of the CA is accepted, which is safe only for a port of this process.
+   */
   connect(host: string, port: number, name?: string): Socket;
 }
 
@@ -112,7 +115,8 @@ export class TlsCredentials implements Credentials {
       minVersion: 'TLSv1.3',
       ALPNProtocols: ['h2'],
       // The certificate must have the name, or the address if there is none.
-      ...(isIP(name) === 0 && { servername: name }),
+      ...(name !== '' && isIP(name) === 0 && { servername: name }),
+      ...(name === '' && { checkServerIdentity: () => undefined }),
     }).setNoDelay(true);
     return socket.once('secureConnect', () => this.watch(socket));
   }

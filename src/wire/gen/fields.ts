@@ -4,6 +4,7 @@
 export const FIELDS = {
   GetActivityRequest: {
     windowMs: [1, 'uint32'],
+    withoutKeys: [2, 'bool'],
   },
   GetActivityResponse: {
     latencyBoundsMs: [1, 'double', 'repeated'],
@@ -977,6 +978,19 @@ export const FIELDS = {
   WatchViewResponse: {
     update: [1, 'ViewUpdate'],
   },
+  ListEpochsRequest: {
+    after: [1, 'uint64'],
+  },
+  ListEpochsResponse: {
+    epochs: [1, 'EpochSummary', 'repeated'],
+  },
+  EpochSummary: {
+    epoch: [1, 'uint64'],
+    atMs: [2, 'uint64'],
+    reason: [3, 'string'],
+    subject: [4, 'string'],
+    viewChange: [5, 'uint64'],
+  },
   ListLeadersRequest: {
     id: [1, 'string'],
     address: [2, 'string'],
@@ -1444,6 +1458,7 @@ export const REQUESTS = {
   '/kvs.v1.LeaderService/GetView': 'GetViewRequest',
   '/kvs.v1.LeaderService/WatchView': 'WatchViewRequest',
   '/kvs.v1.LeaderService/GetStatus': 'GetStatusRequest',
+  '/kvs.v1.LeaderService/ListEpochs': 'ListEpochsRequest',
   '/kvs.v1.LeaderService/ListLeaders': 'ListLeadersRequest',
   '/kvs.v1.LeaderService/RemoveServer': 'RemoveServerRequest',
   '/kvs.v1.LeaderService/ChangeView': 'ChangeViewRequest',

@@ -154,12 +154,12 @@ const OF_ADMINS = { user: DENIED, admin: SERVED, server: SERVED };
 const OF_SERVERS = { user: DENIED, admin: DENIED, server: SERVED };
 const EXPECTED: Readonly<Record<string, Expected>> = {
   ...Object.fromEntries(
-    'Exchange Get Set Delete Add SetR GetR Expire Clear Count Scan Watch GetServerView'
+    'Exchange Get Set Delete Add SetR GetR Expire Clear Count Scan Watch GetServerView GetActivity'
       .split(' ')
       .map((name) => [`/kvs.v1.KeyValueService/${name}`, OF_USERS]),
   ),
   ...Object.fromEntries(
-    ['GetView', 'WatchView', 'GetStatus', 'ListLeaders', 'ListShards'].map((name) => [
+    ['GetView', 'WatchView', 'GetStatus', 'ListEpochs', 'ListLeaders', 'ListShards'].map((name) => [
       `/kvs.v1.LeaderService/${name}`,
       OF_USERS,
     ]),

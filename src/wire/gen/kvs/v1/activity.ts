@@ -14,6 +14,8 @@ export const protobufFileName = "kvs/v1/activity.proto";
 export interface GetActivityRequest {
   /** Age of the oldest sample that is wanted. A server keeps one for every 5 s of the last 10 min. */
   windowMs: number;
+  /** Leaves out `slow` and `watches`. They have keys, so only administrators may request them. */
+  withoutKeys?: boolean | undefined;
 }
 
 /** What one server has been doing. */
@@ -85,13 +87,16 @@ export interface UnservedBuckets {
 }
 
 function createBaseGetActivityRequest(): GetActivityRequest {
-  return { windowMs: 0 };
+  return { windowMs: 0, withoutKeys: undefined };
 }
 
 export const GetActivityRequest: MessageFns<GetActivityRequest> = {
   encode(message: GetActivityRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.windowMs !== 0) {
       writer.uint32(8).uint32(message.windowMs);
+    }
+    if (message.withoutKeys !== undefined) {
+      writer.uint32(16).bool(message.withoutKeys);
     }
     return writer;
   },
@@ -117,6 +122,14 @@ export const GetActivityRequest: MessageFns<GetActivityRequest> = {
             message.windowMs = reader.uint32();
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.withoutKeys = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -135,6 +148,7 @@ export const GetActivityRequest: MessageFns<GetActivityRequest> = {
   fromPartial(object: DeepPartial<GetActivityRequest>): GetActivityRequest {
     const message = createBaseGetActivityRequest();
     message.windowMs = object.windowMs ?? 0;
+    message.withoutKeys = object.withoutKeys ?? undefined;
     return message;
   },
 };

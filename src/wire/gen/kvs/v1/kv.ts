@@ -4498,7 +4498,7 @@ export const KeyValueServiceService = {
       Buffer.from(GetServerViewResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetServerViewResponse => GetServerViewResponse.decode(value),
   },
-  /** Returns this server's recent load, slowest operations and watches. For administrators. */
+  /** Returns this server's recent load, slowest operations and watches. */
   getActivity: {
     path: "/kvs.v1.KeyValueService/GetActivity" as const,
     requestStream: false as const,
@@ -4541,7 +4541,7 @@ export interface KeyValueServiceServer extends UntypedServiceImplementation {
   watch: handleServerStreamingCall<WatchRequest, WatchResponse>;
   /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView: handleUnaryCall<GetServerViewRequest, GetServerViewResponse>;
-  /** Returns this server's recent load, slowest operations and watches. For administrators. */
+  /** Returns this server's recent load, slowest operations and watches. */
   getActivity: handleUnaryCall<GetActivityRequest, GetActivityResponse>;
 }
 
@@ -4719,7 +4719,7 @@ export interface KeyValueServiceClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetServerViewResponse) => void,
   ): ClientUnaryCall;
-  /** Returns this server's recent load, slowest operations and watches. For administrators. */
+  /** Returns this server's recent load, slowest operations and watches. */
   getActivity(
     request: GetActivityRequest,
     callback: (error: ServiceError | null, response: GetActivityResponse) => void,

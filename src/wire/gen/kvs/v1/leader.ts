@@ -562,6 +562,31 @@ export interface WatchViewResponse {
   update: ViewUpdate | undefined;
 }
 
+export interface ListEpochsRequest {
+  /** Lists only later epochs. */
+  after: number;
+}
+
+export interface ListEpochsResponse {
+  /** Oldest first. */
+  epochs: EpochSummary[];
+}
+
+export interface EpochSummary {
+  epoch: number;
+  /** Wall clock of the view leader, in milliseconds since 1970. */
+  atMs: number;
+  /** Why the epoch was made, for people. */
+  reason: string;
+  /**
+   * The first of these that it has changed: "servers", "namespaces", "settings", "users", "data"
+   * (only which servers hold it). Empty for the epoch with which the view leader began.
+   */
+  subject: string;
+  /** The epoch that began the view change that was running, or that ended here; 0: none. */
+  viewChange: number;
+}
+
 /** Empty, except in the probe of a standby. Ignored unless the sender has a node certificate. */
 export interface ListLeadersRequest {
   /** Id, advertised address and failure domains of the standby. */
@@ -6083,6 +6108,219 @@ export const WatchViewResponse: MessageFns<WatchViewResponse> = {
   },
 };
 
+function createBaseListEpochsRequest(): ListEpochsRequest {
+  return { after: 0 };
+}
+
+export const ListEpochsRequest: MessageFns<ListEpochsRequest> = {
+  encode(message: ListEpochsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.after !== 0) {
+      writer.uint32(8).uint64(message.after);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ListEpochsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseListEpochsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.after = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ListEpochsRequest>): ListEpochsRequest {
+    return ListEpochsRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ListEpochsRequest>): ListEpochsRequest {
+    const message = createBaseListEpochsRequest();
+    message.after = object.after ?? 0;
+    return message;
+  },
+};
+
+function createBaseListEpochsResponse(): ListEpochsResponse {
+  return { epochs: [] };
+}
+
+export const ListEpochsResponse: MessageFns<ListEpochsResponse> = {
+  encode(message: ListEpochsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.epochs) {
+      EpochSummary.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ListEpochsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseListEpochsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.epochs.push(EpochSummary.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<ListEpochsResponse>): ListEpochsResponse {
+    return ListEpochsResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ListEpochsResponse>): ListEpochsResponse {
+    const message = createBaseListEpochsResponse();
+    message.epochs = object.epochs?.map((e) => EpochSummary.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseEpochSummary(): EpochSummary {
+  return { epoch: 0, atMs: 0, reason: "", subject: "", viewChange: 0 };
+}
+
+export const EpochSummary: MessageFns<EpochSummary> = {
+  encode(message: EpochSummary, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).uint64(message.epoch);
+    }
+    if (message.atMs !== 0) {
+      writer.uint32(16).uint64(message.atMs);
+    }
+    if (message.reason !== "") {
+      writer.uint32(26).string(message.reason);
+    }
+    if (message.subject !== "") {
+      writer.uint32(34).string(message.subject);
+    }
+    if (message.viewChange !== 0) {
+      writer.uint32(40).uint64(message.viewChange);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): EpochSummary {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseEpochSummary();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.atMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.subject = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.viewChange = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<EpochSummary>): EpochSummary {
+    return EpochSummary.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<EpochSummary>): EpochSummary {
+    const message = createBaseEpochSummary();
+    message.epoch = object.epoch ?? 0;
+    message.atMs = object.atMs ?? 0;
+    message.reason = object.reason ?? "";
+    message.subject = object.subject ?? "";
+    message.viewChange = object.viewChange ?? 0;
+    return message;
+  },
+};
+
 function createBaseListLeadersRequest(): ListLeadersRequest {
   return { id: "", address: "", zone: "", machine: "" };
 }
@@ -7394,7 +7632,7 @@ export const NamespaceSize: MessageFns<NamespaceSize> = {
 };
 
 /**
- * The service of the view leader, which never sees a key or a value. Servers offer it too, and
+ * The service of the view leader, which has no keys or values. Servers offer it too, and
  * forward its unary calls except Register. A standby refuses every call but ListLeaders with
  * UNAVAILABLE, the code STANDBY in the metadata `kvs-code`, and the active view leader, if known,
  * in `kvs-leader`.
@@ -7448,6 +7686,19 @@ export const LeaderServiceService = {
     requestDeserialize: (value: Buffer): GetStatusRequest => GetStatusRequest.decode(value),
     responseSerialize: (value: GetStatusResponse): Buffer => Buffer.from(GetStatusResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetStatusResponse => GetStatusResponse.decode(value),
+  },
+  /**
+   * Lists the newest epochs with their reasons, at most 1,000. They are kept in memory, so the list
+   * begins with the epoch at which this view leader became active.
+   */
+  listEpochs: {
+    path: "/kvs.v1.LeaderService/ListEpochs" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ListEpochsRequest): Buffer => Buffer.from(ListEpochsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ListEpochsRequest => ListEpochsRequest.decode(value),
+    responseSerialize: (value: ListEpochsResponse): Buffer => Buffer.from(ListEpochsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ListEpochsResponse => ListEpochsResponse.decode(value),
   },
   /** Lists the view leaders and their store. Every view leader responds from memory, in any role. */
   listLeaders: {
@@ -7675,6 +7926,11 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   /** Streams the current view, then every later epoch as a delta. */
   watchView: handleServerStreamingCall<WatchViewRequest, WatchViewResponse>;
   getStatus: handleUnaryCall<GetStatusRequest, GetStatusResponse>;
+  /**
+   * Lists the newest epochs with their reasons, at most 1,000. They are kept in memory, so the list
+   * begins with the epoch at which this view leader became active.
+   */
+  listEpochs: handleUnaryCall<ListEpochsRequest, ListEpochsResponse>;
   /** Lists the view leaders and their store. Every view leader responds from memory, in any role. */
   listLeaders: handleUnaryCall<ListLeadersRequest, ListLeadersResponse>;
   /** Permanently removes a server that is down. */
@@ -7776,6 +8032,25 @@ export interface LeaderServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetStatusResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Lists the newest epochs with their reasons, at most 1,000. They are kept in memory, so the list
+   * begins with the epoch at which this view leader became active.
+   */
+  listEpochs(
+    request: ListEpochsRequest,
+    callback: (error: ServiceError | null, response: ListEpochsResponse) => void,
+  ): ClientUnaryCall;
+  listEpochs(
+    request: ListEpochsRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ListEpochsResponse) => void,
+  ): ClientUnaryCall;
+  listEpochs(
+    request: ListEpochsRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ListEpochsResponse) => void,
   ): ClientUnaryCall;
   /** Lists the view leaders and their store. Every view leader responds from memory, in any role. */
   listLeaders(

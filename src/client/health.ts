@@ -1,0 +1,161 @@
+// The health of a cluster, as `kvs-client status` and the console report it.
+import type { Ordinal } from '../core/common/ids.js';
+import { poolsOf } from '../core/view/key-location.js';
+import { withAddresses } from '../core/view/server-addresses.js';
+import { isUp, type Member, MemberState, type View } from '../core/view/view.js';
+import { plural } from '../runtime/units.js';
+import type { GetStatusResponse, MemberStatus } from '../wire/gen/kvs/v1/leader.js';
+import type { Trial } from './trial.js';
+
+/** The view leader's report, and the result of a client's reads and writes. */
+export interface HealthFindings {
+  readonly answer: GetStatusResponse;
+  /** Null if no server is up. */
+  readonly trial: Trial | null;
+  /** Why the view leader does not answer; '' if it does. */
+  readonly leaderProblem: string;
+  readonly up: number;
+  readonly down: number;
+}
+
+/** Counts the servers that are up, and those that are down against the operator's will. */
+export function serversOf(answer: GetStatusResponse): Pick<HealthFindings, 'up' | 'down'> {
+  const states = answer.members.map(({ member, buckets, isUnreachable, isSilent }) => {
+    const state = isUnreachable || isSilent ? 'down' : stateName(member?.state);
+    // The server was removed as planned, so it is not reported as down.
+    return state === 'down' && member?.drained === true && buckets === 0 ? 'drained' : state;
+  });
+  const up = states.filter((state) => state === 'up').length;
+  const down = states.filter((state) => state === 'down').length;
+  return { up, down };
+}
+
+/** Derives a status from a view if the view leader does not answer. */
+export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusResponse {
+  const { clusterId, epoch, reason, rows, parameters } = view;
+  const { bucketCount, replicaCount } = parameters;
+  const isGone = (server: Ordinal): boolean => silent.has(server) || !isUp(view, server);
+  const work = { recordsToSend: 0, recordsSent: 0, bytesSent: 0, recordsToGet: 0, recordsGot: 0 };
+  const unknown = {
+    ...work,
+    records: 0,
+    bytes: 0,
+    disk: undefined,
+    primaryRecords: 0,
+    silentMs: 0,
+  };
+  return {
+    clusterId,
+    epoch,
+    reason,
+    bucketCount,
+    replicaCount,
+    poolReplicas: poolsOf(view)
+      .slice(1)
+      .map((pool) => pool.replicaCount),
+    records: 0,
+    namespaces: [],
+    members: Array.from(view.members.values(), (member) => ({
+      ...unknown,
+      member,
+      buckets: rows.filter(({ replicas }) => replicas.includes(member.ordinal)).length,
+      primaries: rows.filter(({ replicas }) => replicas[0] === member.ordinal).length,
+      isUnreachable: false,
+      isSilent: silent.has(member.ordinal),
+    })),
+    underReplicated: rows.filter(({ replicas, target }) => {
+      return replicas.filter((server) => !isGone(server)).length < target.length;
+    }).length,
+    // A primary needs all of its replica set, and only the view leader can change that.
+    unavailable: rows.filter(({ replicas }) => replicas.some(isGone)).length,
+    viewChange: undefined,
+    leaders: [],
+    store: undefined,
+    brake: '',
+    warnings:
+      silent.size === 0
+        ? []
+        : [withAddresses(`no answer from server ${Array.from(silent).join(', ')}`, view.members)],
+  };
+}
+
+export function warningsOf(findings: HealthFindings): string[] {
+  const { answer, trial, leaderProblem } = findings;
+  const effect = servesAll(findings) ? 'reads and writes continue, but ' : '';
+  const leader =
+    `${leaderProblem}; ${effect}no server can join, or take over from another one; ` +
+    'start the view leader again';
+  return [
+    ...(leaderProblem === '' ? [] : [leader]),
+    ...answer.warnings,
+    ...(trial?.problems.map((problem) =>
+      withAddresses(`a client was refused: ${problem}`, trial.view.members),
+    ) ?? []),
+  ];
+}
+
+export function isWell(findings: HealthFindings): boolean {
+  return hasAll(findings) && warningsOf(findings).length === 0;
+}
+
+/** True if all keys can be read and written. */
+export function servesAll(findings: HealthFindings): boolean {
+  const { trial, up } = findings;
+  return up > 0 && trial !== null && withoutReads(findings) + withoutWrites(trial) === 0;
+}
+
+/** Counts buckets that cannot be read, by the view leader's report or by the trial. */
+export function withoutReads({ answer, trial }: HealthFindings): number {
+  return Math.max(answer.unavailable, trial === null ? 0 : trial.tried - trial.readable);
+}
+
+/** Counts buckets that take no writes. The view decides for those that are not tried. */
+function withoutWrites({ view, tried, writable }: Trial): number {
+  const closed = view.rows.filter(({ replicas, floor }) => replicas.length < floor);
+  return Math.max(tried - writable, closed.length);
+}
+
+function hasAll(findings: HealthFindings): boolean {
+  const { answer, down } = findings;
+  return servesAll(findings) && down === 0 && answer.underReplicated === 0 && answer.brake === '';
+}
+
+/** Returns the verdict in a few words. `critical`: some keys cannot be read or written. */
+export function healthOf(findings: HealthFindings): {
+  readonly level: 'good' | 'warning' | 'critical';
+  readonly text: string;
+} {
+  const { answer, trial, up } = findings;
+  const level = 'critical';
+  if (answer.members.length === 0) return { level, text: 'not founded: no server has registered' };
+  if (up === 0) return { level, text: 'no server is up' };
+  const closed = withoutReads(findings);
+  if (closed > 0) return { level, text: `${plural(closed, 'bucket')} unavailable` };
+  const readOnly = trial === null ? 0 : withoutWrites(trial);
+  if (readOnly > 0) return { level, text: `${plural(readOnly, 'bucket')} without writes` };
+  if (isWell(findings)) return { level: 'good', text: 'well' };
+  const lack = hasAll(findings) ? 'warnings' : 'fewer servers or copies than wanted';
+  return { level: 'warning', text: `serving, with ${lack}` };
+}
+
+/** Returns `stateInView`, or what the view leader has observed since. */
+export function memberStateOf({ member, buckets, isSilent, isUnreachable }: MemberStatus): string {
+  if (isUnreachable) return 'unreachable';
+  return isSilent || member === undefined ? 'silent' : stateInView(member, buckets);
+}
+
+/** Returns `stateName`, or that the server is drained or draining. */
+export function stateInView(
+  member: { readonly state: number } & Pick<Member, 'drained' | 'slowness'>,
+  buckets: number,
+): string {
+  const { state, drained, slowness } = member;
+  if (!drained && state === MemberState.Up && slowness?.endedAtMs === 0) return 'slow';
+  if (!drained || state !== MemberState.Up) return stateName(state);
+  return buckets > 0 ? 'draining' : 'drained';
+}
+
+function stateName(state: number | undefined): string {
+  const names = { [MemberState.Up]: 'up', [MemberState.Down]: 'down' } as const;
+  return names[state as keyof typeof names] ?? 'replaced';
+}

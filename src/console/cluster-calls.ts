@@ -1,0 +1,125 @@
+import { infoOf } from '../client/admin.js';
+import { fields, FLAG, listOf, NAME, whole } from '../client/arguments.js';
+import {
+  type HealthFindings,
+  healthOf,
+  memberStateOf,
+  serversOf,
+  statusFrom,
+  warningsOf,
+  withoutReads,
+} from '../client/health.js';
+import { liveNamespaces } from '../core/view/namespace.js';
+import { MemberState, NO_VIEW, type View } from '../core/view/view.js';
+import { evenness, MOST_ADDED, totals } from '../core/view-leader/preview.js';
+import { KvsError } from '../runtime/kvs-error.js';
+import { isLive } from '../transport/discovery/liveness.js';
+import type { GetStatusResponse, MemberStatus } from '../wire/gen/kvs/v1/leader.js';
+import type { ApiClient } from './api-client.js';
+import type { CallHandlers } from './call-handler.js';
+import { askServers } from './load-calls.js';
+import type { CallRequest, ClusterReport, PreviewReport, ServerRow } from './protocol.js';
+
+/** A view leader that does not answer within this time is reported. */
+const STATUS_MS = 2000;
+
+export const CLUSTER_CALLS: CallHandlers<'cluster' | 'epochs' | 'preview' | 'drain' | 'pause'> = {
+  cluster: { accepted: fields<object>({}), run: (client, _, user) => readCluster(client, user) },
+  epochs: {
+    accepted: fields<CallRequest<'epochs'>>({ after: whole(0, Number.MAX_SAFE_INTEGER) }),
+    run: async ({ views }, { after }) => (await views.listEpochs(after)).epochs,
+  },
+  preview: {
+    accepted: fields<CallRequest<'preview'>>({
+      added: whole(0, MOST_ADDED),
+      without: listOf(NAME),
+    }),
+    run: preview,
+  },
+  drain: {
+    accepted: fields<CallRequest<'drain'>>({ id: NAME, undo: FLAG }),
+    isChange: true,
+    run: ({ kvs }, { id, undo }) => kvs.admin.servers.drain(id, { undo }).then(() => null),
+  },
+  pause: {
+    accepted: fields<CallRequest<'pause'>>({ paused: FLAG }),
+    isChange: true,
+    run: ({ kvs }, { paused }) => kvs.admin.rebalance.steer({ paused }).then(() => null),
+  },
+};
+
+/**
+ * Finds what `kvs-client status` does, without its trial of reads and writes, which every second
+ * would show up in the metrics and in the audit log.
+ */
+async function look(client: ApiClient): Promise<{ findings: HealthFindings; view: View }> {
+  let answer: GetStatusResponse | null = null;
+  let leaderProblem = '';
+  try {
+    answer = await client.views.status(STATUS_MS);
+  } catch (error) {
+    if (!(error instanceof KvsError) || error.code !== 'UNAVAILABLE') throw error;
+    if ((await client.view()) === NO_VIEW) throw error;
+    leaderProblem = error.message;
+  }
+  const view = await client.view();
+  if (answer === null) {
+    const { silent } = await askServers(client, { windowMs: 0, withoutKeys: true });
+    answer = statusFrom(view, new Set(silent));
+  }
+  const trial = { view, tried: 0, readable: 0, writable: 0, problems: [] };
+  return { findings: { answer, trial, leaderProblem, ...serversOf(answer) }, view };
+}
+
+async function readCluster(client: ApiClient, user: string): Promise<ClusterReport> {
+  const { findings, view } = await look(client);
+  const { answer, up, down } = findings;
+  const isCounted = findings.leaderProblem === '';
+  const sizes = new Map(answer.namespaces.map(({ name, ...size }) => [name, size]));
+  return {
+    user,
+    clusterId: answer.clusterId,
+    epoch: answer.epoch,
+    policy: view.parameters.policy,
+    replicaCount: answer.replicaCount,
+    health: healthOf(findings),
+    warnings: warningsOf(findings),
+    up,
+    down,
+    records: isCounted ? answer.records : null,
+    underReplicated: answer.underReplicated,
+    unavailable: withoutReads(findings),
+    servers: answer.members.flatMap((member) => serverRows(member, isCounted)),
+    leaders: answer.leaders.map((one) => {
+      return { address: one.address, role: one.role, isLive: isLive(one) };
+    }),
+    logs: Array.from(view.logs.values(), ({ buckets, replicas, target }) => {
+      return { buckets, replicas, target };
+    }),
+    move: answer.viewChange ?? null,
+    namespaces: liveNamespaces(view).map((space) => {
+      const { name, kind, replicas, ttlMs } = infoOf(space, view);
+      return { name, kind, replicas, ttlMs, size: sizes.get(name) ?? null };
+    }),
+  };
+}
+
+function serverRows(status: MemberStatus, isCounted: boolean): ServerRow[] {
+  const { member, buckets, primaries, records, bytes, recordsToGet, recordsGot } = status;
+  if (member === undefined) return [];
+  const { ordinal, id, address, zone, machine, drained } = member;
+  const held = isCounted && member.state === MemberState.Up ? { records, bytes } : null;
+  const place = { ordinal, id, address, zone, machine, drained, state: memberStateOf(status) };
+  const freeBytes = status.disk?.freeBytes ?? null;
+  return [{ ...place, buckets, primaries, held, freeBytes, recordsToGet, recordsGot }];
+}
+
+async function preview({ kvs }: ApiClient, change: CallRequest<'preview'>): Promise<PreviewReport> {
+  const answer = await kvs.admin.rebalance.preview(change);
+  return {
+    ...answer,
+    ...totals(answer),
+    evennessBefore: evenness(answer.loads.map(({ replicasBefore }) => replicasBefore)),
+    evennessAfter: evenness(answer.loads.map(({ replicasAfter }) => replicasAfter)),
+  };
+}

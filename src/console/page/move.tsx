@@ -1,0 +1,200 @@
+import type { ComponentChildren } from 'preact';
+
+import { count, plural, size } from '../../runtime/units.js';
+import type { ClusterReport, EpochRow, MoveReport } from '../protocol.js';
+import { call, useAction } from './api.js';
+import { causesOf } from './epochs.js';
+import { capitalized, clockTime, colorOf, duration, withNumbers } from './format.js';
+import { Badge, Card, Facts, Meter, Note, Refused, ServerName, Table } from './parts.js';
+
+const PHASES: Readonly<Record<string, string>> = {
+  waiting: 'Planning',
+  counting: 'Counting',
+  moving: 'Moving',
+  dropping: 'Deleting old copies',
+};
+
+export function isMoving({ move }: ClusterReport): boolean {
+  return move !== null && move.phase !== 'idle';
+}
+
+interface MoveProps {
+  readonly cluster: ClusterReport;
+  readonly epochs: readonly EpochRow[];
+  readonly reload: () => void;
+  /** Leaves out the tables. */
+  readonly isBrief?: boolean;
+  readonly actions?: ComponentChildren;
+}
+
+/** The running view change, or else the last one: why, how far, and how long. */
+export function MoveCard({ cluster, epochs, reload, isBrief = false, actions }: MoveProps) {
+  const { move } = cluster;
+  const action = useAction();
+  if (move === null) {
+    return (
+      <Card title="Data movement">
+        <Note>Not known while the view leader does not answer.</Note>
+      </Card>
+    );
+  }
+  const { paused, phase, cancelled, waitsFor, number } = move;
+  const runs = isMoving(cluster);
+  const toggle = () => action.run(() => call('pause', { paused: !paused }).then(reload));
+  const waits = phase === 'moving' && waitsFor !== '';
+  const moving = runs && cancelled ? 'Moving back' : (PHASES[phase] ?? 'Idle');
+  const state = paused ? 'Paused' : waits ? 'Waiting' : moving;
+  // While joins are gathered, the counts are still those of the former change.
+  const hasCounts = number > 0 && phase !== 'waiting';
+  return (
+    <Card
+      title={
+        <>
+          Data movement{' '}
+          <Badge level={paused || waits ? 'warning' : runs ? 'info' : 'plain'}>{state}</Badge>
+        </>
+      }
+      actions={
+        <>
+          {actions}
+          <button type="button" aria-busy={action.isBusy} onClick={toggle}>
+            {paused ? 'Resume' : 'Pause'}
+          </button>
+        </>
+      }
+    >
+      <Refused refusal={action.refusal} />
+      {!runs && <Note>All data is where the placement policy wants it.</Note>}
+      {hasCounts && <Why cluster={cluster} causes={causesOf(number, epochs)} />}
+      {hasCounts && (runs ? <Progress move={move} /> : <Result move={move} />)}
+      {runs && waitsFor !== '' && (
+        <p class="waits">
+          <strong>The move waits.</strong> {capitalized(withNumbers(waitsFor, cluster.servers))}
+        </p>
+      )}
+      {!isBrief && <Receivers cluster={cluster} />}
+      {!isBrief && <Balance cluster={cluster} />}
+    </Card>
+  );
+}
+
+function Why({ cluster, causes }: { cluster: ClusterReport; causes: readonly EpochRow[] }) {
+  const present = cluster.move!.waitsFor === '' ? 'Data moves' : 'Data has to move';
+  const subject = isMoving(cluster) ? present : 'It last moved';
+  const last = causes.at(-1);
+  if (last === undefined)
+    return <p class="why">{`${subject} since epoch ${cluster.move!.number}`}</p>;
+  const reasons = causes.map(({ reason }) => withNumbers(reason, cluster.servers));
+  return (
+    <p class="why">
+      {subject} because <strong>{reasons.join('; ')}</strong>{' '}
+      <span class="muted">
+        epoch {last.epoch}, {clockTime(last.atMs)}
+      </span>
+    </p>
+  );
+}
+
+function Progress({ move }: { move: MoveReport }) {
+  const { replicasMoved, replicasPlanned, bytesMoved, bytesPlanned, secondsLeft, rateBytes } = move;
+  const share = bytesPlanned > 0 ? bytesMoved / bytesPlanned : replicasMoved / replicasPlanned;
+  const percent = Math.floor(100 * Math.min(1, share || 0));
+  return (
+    <>
+      <div class="progress" role="progressbar" aria-label="Moved data" aria-valuenow={percent}>
+        <Meter share={share} />
+        <strong>{percent} %</strong>
+      </div>
+      <Facts
+        facts={[
+          ['Copies finished', `${count(replicasMoved)} of ${count(replicasPlanned)}`],
+          ['Records', `${count(move.recordsMoved)} of ${count(move.recordsPlanned)}`],
+          ['Size', `${size(bytesMoved)} of ${size(bytesPlanned)}`],
+          ['Time left', secondsLeft < 0 ? 'not known' : duration(1000 * Math.ceil(secondsLeft))],
+          ...(rateBytes > 0 ? [['Limit per server', `${size(rateBytes)}/s`] as const] : []),
+        ]}
+      />
+    </>
+  );
+}
+
+function Result({ move }: { move: MoveReport }) {
+  return (
+    <Facts
+      facts={[
+        ['Bucket copies', count(move.replicasMoved)],
+        ['Least possible', count(move.replicasLeast)],
+        ['Records', count(move.recordsMoved)],
+        ['Size', size(move.bytesMoved)],
+        ['Took', duration(move.elapsedMs)],
+      ]}
+    />
+  );
+}
+
+/** The servers that lack buckets, with the primaries that send these. */
+function Receivers({ cluster: { logs, servers } }: { cluster: ClusterReport }) {
+  const rows = servers.flatMap((server) => {
+    const { ordinal } = server;
+    const due = logs.filter(
+      (log) => log.target.includes(ordinal) && !log.replicas.includes(ordinal),
+    );
+    if (due.length === 0) return [];
+    const senders = Array.from(new Set(due.map(({ replicas }) => replicas[0]!)));
+    const buckets = due.reduce((sum, log) => sum + log.buckets.length, 0);
+    return [{ ...server, senders: senders.toSorted((a, b) => a - b), buckets }];
+  });
+  if (rows.length === 0) return null;
+  return (
+    <Table name="Servers that receive data" columns={['To', 'From', 'Buckets left#', 'Records']}>
+      {rows.map(({ ordinal, senders, buckets, recordsGot, recordsToGet }) => (
+        <tr key={ordinal}>
+          <td>
+            <ServerName ordinal={ordinal} />
+          </td>
+          <td>
+            {senders.length === 1 ? 'Server' : 'Servers'} {senders.join(', ')}
+          </td>
+          <td class="number">{count(buckets)}</td>
+          <td class="with-meter">
+            <Meter share={recordsGot / recordsToGet} color={colorOf(ordinal)} />
+            {count(recordsGot)} of {count(recordsToGet)}
+          </td>
+        </tr>
+      ))}
+    </Table>
+  );
+}
+
+/** The copies of buckets in each zone, as one bar with a part for each server. */
+function Balance({ cluster: { servers } }: { cluster: ClusterReport }) {
+  const holders = servers.filter(({ state, buckets }) => buckets > 0 || state !== 'replaced');
+  const zones = Array.from(new Set(holders.map(({ zone }) => zone)), (zone) => {
+    const own = holders.filter((server) => server.zone === zone);
+    return { zone, own, copies: own.reduce((sum, { buckets }) => sum + buckets, 0) };
+  }).toSorted((one, other) => one.zone.localeCompare(other.zone));
+  const most = Math.max(...zones.map(({ copies }) => copies));
+  if (most <= 0) return null;
+  return (
+    <Table name="Copies by zone" columns={['Zone', 'Bucket copies by server', 'Total#']}>
+      {zones.map(({ zone, own, copies }) => (
+        <tr key={zone}>
+          <td>{zone || 'no zone'}</td>
+          <td class="wide">
+            <span class="shares" style={{ width: `${(100 * copies) / most}%` }}>
+              {own
+                .filter(({ buckets }) => buckets > 0)
+                .map(({ ordinal, buckets }) => (
+                  <span
+                    title={`Server ${ordinal}: ${plural(buckets, 'bucket')}`}
+                    style={{ flexGrow: buckets, background: colorOf(ordinal) }}
+                  />
+                ))}
+            </span>
+          </td>
+          <td class="number">{count(copies)}</td>
+        </tr>
+      ))}
+    </Table>
+  );
+}

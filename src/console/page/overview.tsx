@@ -1,0 +1,175 @@
+import { count, plural, size } from '../../runtime/units.js';
+import { CHART_MS, type ClusterReport, type LoadPoint } from '../protocol.js';
+import { call, usePolling } from './api.js';
+import { Chart, type ChartLine } from './chart.js';
+import { EpochList, useEpochs } from './epochs.js';
+import { capitalized, compact, duration, withNumbers } from './format.js';
+import { isMoving, MoveCard } from './move.js';
+import { Advice, Badge, Card, Facts, Refused } from './parts.js';
+import { linkTo, type PageProps } from './route.js';
+
+const THROUGHPUT: readonly ChartLine[] = [
+  { name: 'Reads', field: 'reads', color: '--reads' },
+  { name: 'Writes', field: 'writes', color: '--writes' },
+  { name: 'Failed', field: 'failures', color: '--critical' },
+];
+const LATENCY: readonly ChartLine[] = [
+  { name: 'Read p50', field: 'readP50Ms', color: '--reads' },
+  { name: 'p99', field: 'readP99Ms', color: '--reads', isDashed: true },
+  { name: 'Write p50', field: 'writeP50Ms', color: '--writes' },
+  { name: 'p99', field: 'writeP99Ms', color: '--writes', isDashed: true },
+];
+const NO_POINTS: readonly LoadPoint[] = [];
+/** The newest points are read again, because their intervals had not ended. */
+const OVERLAP_MS = 15_000;
+const SHOWN_EPOCHS = 5;
+
+export function OverviewPage({ cluster, reload }: PageProps) {
+  const load = usePolling('load', 2000, readPoints);
+  const epochs = useEpochs(cluster);
+  const events = epochs.filter(({ subject }) => subject !== 'data');
+  const points = load.data?.points ?? NO_POINTS;
+  return (
+    <>
+      <Health cluster={cluster} />
+      <Tiles cluster={cluster} />
+      {isMoving(cluster) && <MoveCard cluster={cluster} epochs={epochs} reload={reload} isBrief />}
+      {load.refusal?.code !== 'NO_ANSWER' && <Refused refusal={load.refusal} />}
+      <div class="halves">
+        <Card title="Throughput" actions={<span class="muted">operations per second</span>}>
+          <Chart points={points} lines={THROUGHPUT} format={compact} />
+        </Card>
+        <Card title="Latency" actions={<span class="muted">as the servers measure it</span>}>
+          <Chart points={points} lines={LATENCY} format={duration} isLogarithmic />
+        </Card>
+      </div>
+      <div class="halves">
+        <Card title="Recent events" actions={<a href={linkTo('servers')}>All epochs</a>}>
+          <EpochList cluster={cluster} epochs={events.slice(-SHOWN_EPOCHS)} />
+        </Card>
+        <About cluster={cluster} />
+      </div>
+    </>
+  );
+}
+
+/** Reads the time since the former answer, and keeps the older points of that. */
+async function readPoints(
+  signal: AbortSignal,
+  former?: { points: readonly LoadPoint[]; readMs: number },
+) {
+  const readMs = Date.now();
+  const sinceMs = Math.max(0, readMs - (former?.readMs ?? 0));
+  const windowMs = Math.min(CHART_MS, sinceMs + OVERLAP_MS);
+  const { points } = await call('load', { windowMs }, signal);
+  const older = (former?.points ?? []).filter(({ atMs }) => atMs < (points[0]?.atMs ?? Infinity));
+  const all = [...older, ...points];
+  return { points: all.filter(({ atMs }) => atMs >= all.at(-1)!.atMs - CHART_MS), readMs };
+}
+
+function Health({ cluster }: { cluster: ClusterReport }) {
+  const { health, warnings, servers, up } = cluster;
+  const isGood = health.level === 'good';
+  return (
+    <section class={`health ${health.level}`} aria-label="Health">
+      <span class="mark" aria-hidden="true">
+        {isGood ? '✓' : '!'}
+      </span>
+      <div>
+        <h2>{isGood ? 'The cluster is healthy' : capitalized(health.text)}</h2>
+        {isGood && (
+          <p>
+            {up === 1 ? 'The server is' : `All ${up} servers are`} up, and every bucket has all its
+            copies.
+          </p>
+        )}
+        {warnings.length > 0 && (
+          <ul>
+            {warnings.map((warning) => (
+              <Warning text={withNumbers(warning, servers)} />
+            ))}
+          </ul>
+        )}
+      </div>
+    </section>
+  );
+}
+
+/** A warning names the problem first, and then its effect and what to do. */
+function Warning({ text }: { text: string }) {
+  const [, problem = text, rest = ''] = /^(.*?)[:;] (.*)$/s.exec(text) ?? [];
+  return (
+    <li>
+      <strong>{capitalized(problem)}</strong>
+      <Advice text={rest.replaceAll(/(?<!`)kvs-client [^;`]+/g, '`$&`')} />
+    </li>
+  );
+}
+
+function Tiles({ cluster }: { cluster: ClusterReport }) {
+  const { up, down, records, underReplicated, unavailable, servers, logs } = cluster;
+  const buckets = logs.reduce((sum, log) => sum + log.buckets.length, 0);
+  const stored = servers.reduce((sum, { held }) => sum + (held?.bytes ?? 0), 0);
+  const free = servers.flatMap(({ freeBytes }) => freeBytes ?? []);
+  const lacking = `${count(underReplicated)} under-replicated`;
+  const tiles = [
+    ['Servers up', `${up} of ${up + down}`, down > 0 ? `${down} down` : 'none down', down > 0],
+    [
+      'Buckets available',
+      `${count(Math.max(0, buckets - unavailable))} of ${count(buckets)}`,
+      underReplicated > 0 ? lacking : 'none under-replicated',
+      underReplicated + unavailable > 0,
+    ],
+    [
+      'Records',
+      records === null ? '–' : count(records),
+      `in ${plural(cluster.namespaces.length, 'namespace')}`,
+      false,
+    ],
+    [
+      'Data, with copies',
+      records === null ? '–' : size(stored),
+      free.length === 0 ? '' : `${size(Math.min(...free))} free on the fullest disk`,
+      false,
+    ],
+  ] as const;
+  return (
+    <dl class="tiles">
+      {tiles.map(([name, value, detail, isBad]) => (
+        <div class="card">
+          <dt>{name}</dt>
+          <dd class="figure">{value}</dd>
+          <dd class={isBad ? 'bad' : 'muted'}>{detail}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+function About({ cluster }: { cluster: ClusterReport }) {
+  const { clusterId, epoch, policy, replicaCount, leaders, servers } = cluster;
+  const zones = new Set(servers.map(({ zone }) => zone).filter(Boolean));
+  const leaderList = leaders.map(({ address, role, isLive }) => (
+    <div>
+      {address} <Badge level={isLive ? 'plain' : 'warning'}>{isLive ? role : 'silent'}</Badge>
+    </div>
+  ));
+  return (
+    <Card title="Cluster">
+      <Facts
+        facts={[
+          ['Epoch', count(epoch)],
+          ['Placement', policy || '–'],
+          ['Copies', replicaCount],
+          ['Zones', zones.size || 'not named'],
+        ]}
+      />
+      <Facts
+        facts={[
+          ['View leaders', leaders.length === 0 ? 'none answers' : leaderList],
+          ['Id', <code>{clusterId}</code>],
+        ]}
+      />
+    </Card>
+  );
+}

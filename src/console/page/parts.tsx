@@ -1,0 +1,148 @@
+// Elements that several pages have.
+import type { ComponentChildren } from 'preact';
+import { useEffect, useId, useRef } from 'preact/hooks';
+
+import { size } from '../../runtime/units.js';
+import type { CallRefusal, Excerpt } from '../protocol.js';
+import { capitalized, colorOf } from './format.js';
+
+interface Parent {
+  readonly children?: ComponentChildren;
+}
+
+export type Level = 'good' | 'warning' | 'critical' | 'info' | 'plain';
+
+export function Card(props: Parent & { title: ComponentChildren; actions?: ComponentChildren }) {
+  const id = useId();
+  return (
+    <section class="card" aria-labelledby={id}>
+      <header>
+        <h2 id={id}>{props.title}</h2>
+        {props.actions && <div class="actions">{props.actions}</div>}
+      </header>
+      {props.children}
+    </section>
+  );
+}
+
+export function Badge({ level, children }: Parent & { level: Level }) {
+  return <span class={`badge ${level}`}>{children}</span>;
+}
+
+export function Note({ children }: Parent) {
+  return <p class="note">{children}</p>;
+}
+
+export function Empty({ children }: Parent) {
+  return <p class="empty">{children}</p>;
+}
+
+export function Refused({ refusal, children }: Parent & { refusal: CallRefusal | null }) {
+  if (refusal === null) return null;
+  return (
+    <div class="refusal" role="alert">
+      <p>
+        <code>{refusal.code}</code> {refusal.message}
+      </p>
+      {children ?? <Advice text={refusal.hint} />}
+    </div>
+  );
+}
+
+/** Shows a sentence in which commands stand between backticks. */
+export function Advice({ text }: { text: string }) {
+  const parts = capitalized(text).split('`');
+  return <p>{parts.map((part, at) => (at % 2 === 0 ? part : <code>{part}</code>))}</p>;
+}
+
+/** A table that scrolls by itself. A column whose name ends with `#` holds numbers. */
+export function Table({ name, columns, children }: Parent & { name: string; columns: string[] }) {
+  return (
+    <div class="scroll" tabIndex={0} role="group" aria-label={name}>
+      <table>
+        <thead>
+          <tr>
+            {columns.map((column) => (
+              <th scope="col" class={column.endsWith('#') ? 'number' : ''}>
+                {column.replace('#', '')}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>{children}</tbody>
+      </table>
+    </div>
+  );
+}
+
+/** A bar that is filled to a share between 0 and 1. */
+export function Meter({ share, color = 'var(--accent)' }: { share: number; color?: string }) {
+  const width = `${100 * Math.min(1, share || 0)}%`;
+  return (
+    <span class="meter" aria-hidden="true">
+      <span style={{ width, background: color }} />
+    </span>
+  );
+}
+
+export function Swatch({ color }: { color: string }) {
+  return <span class="swatch" style={{ background: color }} />;
+}
+
+export function ServerName({ ordinal, isNew = false }: { ordinal: number; isNew?: boolean }) {
+  return (
+    <span class="server-name">
+      <Swatch color={colorOf(ordinal)} />
+      {isNew ? 'New server' : 'Server'} {ordinal}
+    </span>
+  );
+}
+
+export function Facts({ facts }: { facts: readonly (readonly [string, ComponentChildren])[] }) {
+  return (
+    <dl class="facts">
+      {facts.map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+export function ValueExcerpt({ value }: { value: Excerpt }) {
+  if (value.bytes === 0) return <span class="muted">empty</span>;
+  return (
+    <>
+      <code class="data">{value.data}</code>
+      {value.isCut && <span class="muted">… {size(value.bytes)}</span>}
+      {value.format === 'base64' && <span class="muted"> base64</span>}
+    </>
+  );
+}
+
+/** A modal dialog. The browser keeps the focus in it, and closes it on Escape. */
+export function Dialog(props: Parent & { title: string; onClose: () => void }) {
+  const [dialog, id] = [useRef<HTMLDialogElement>(null), useId()];
+  useEffect(() => dialog.current!.showModal(), []);
+  return (
+    <dialog ref={dialog} aria-labelledby={id} onClose={props.onClose}>
+      <h2 id={id}>{props.title}</h2>
+      {props.children}
+    </dialog>
+  );
+}
+
+/** Closes the dialog around the element, which returns the focus to where it was. */
+export function closeDialog(element: Element): void {
+  element.closest('dialog')?.close();
+}
+
+export function CloseButton({ children }: Parent) {
+  return (
+    <button type="button" onClick={(event) => closeDialog(event.currentTarget)}>
+      {children}
+    </button>
+  );
+}

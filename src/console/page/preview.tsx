@@ -1,0 +1,154 @@
+// What a change would move, before it is made.
+import { useState } from 'preact/hooks';
+
+import { count, size } from '../../runtime/units.js';
+import type { ClusterReport, PreviewReport, ServerRow } from '../protocol.js';
+import { call, type Polled, useAction, useCall } from './api.js';
+import { colorOf, duration } from './format.js';
+import {
+  CloseButton,
+  closeDialog,
+  Dialog,
+  Empty,
+  Facts,
+  Meter,
+  Note,
+  Refused,
+  ServerName,
+  Table,
+} from './parts.js';
+
+const MOST_ADDED = 100;
+
+interface DialogProps {
+  readonly cluster: ClusterReport;
+  readonly onClose: () => void;
+}
+
+export function PreviewDialog({ cluster, onClose }: DialogProps) {
+  const [added, setAdded] = useState(1);
+  const [without, setWithout] = useState<readonly string[]>([]);
+  const preview = useCall('preview', { added, without });
+  const holders = cluster.servers.filter(({ state, drained }) => state !== 'replaced' && !drained);
+  const toggle = (id: string): void => {
+    setWithout(without.includes(id) ? without.filter((one) => one !== id) : [...without, id]);
+  };
+  return (
+    <Dialog title="Preview a change" onClose={onClose}>
+      <div class="supposed">
+        <label>
+          Servers that join
+          <input
+            type="number"
+            min={0}
+            max={MOST_ADDED}
+            defaultValue="1"
+            onInput={({ currentTarget: field }) => {
+              if (field.validity.valid) setAdded(Number(field.value));
+            }}
+          />
+        </label>
+        <fieldset>
+          <legend>Servers that leave</legend>
+          <div>
+            {holders.map(({ ordinal, id, address }) => (
+              <label key={id} title={address}>
+                <input type="checkbox" checked={without.includes(id)} onChange={() => toggle(id)} />
+                <span class="hidden">Server </span>
+                {ordinal}
+              </label>
+            ))}
+          </div>
+        </fieldset>
+      </div>
+      <Outcome cluster={cluster} preview={preview} />
+      <footer>
+        <Note>A preview changes nothing.</Note>
+        <CloseButton>Close</CloseButton>
+      </footer>
+    </Dialog>
+  );
+}
+
+export function DrainDialog({ cluster, server, onClose }: DialogProps & { server: ServerRow }) {
+  const { id, ordinal, address } = server;
+  const preview = useCall('preview', { added: 0, without: [id] });
+  const action = useAction();
+  const drain = (button: Element) =>
+    action.run(() => call('drain', { id, undo: false }).then(() => closeDialog(button)));
+  return (
+    <Dialog title={`Drain server ${ordinal}`} onClose={onClose}>
+      <p>
+        The data of <code>{address}</code> moves to other servers. It serves until then, and can be
+        stopped afterwards.
+      </p>
+      <Outcome cluster={cluster} preview={preview} />
+      <Refused refusal={action.refusal} />
+      <footer>
+        <CloseButton>Cancel</CloseButton>
+        <button
+          type="button"
+          class="primary"
+          disabled={preview.data === undefined}
+          aria-busy={action.isBusy}
+          onClick={(event) => drain(event.currentTarget)}
+        >
+          Drain server {ordinal}
+        </button>
+      </footer>
+    </Dialog>
+  );
+}
+
+function Outcome({ cluster, preview }: { cluster: ClusterReport; preview: Polled<PreviewReport> }) {
+  const { data, refusal } = preview;
+  if (data === undefined) return refusal ? <Refused refusal={refusal} /> : <Empty>Planning…</Empty>;
+  const { replicas, replicasLeast, records, bytes, seconds, loads, moves } = data;
+  const most = Math.max(...loads.map((load) => Math.max(load.replicasBefore, load.replicasAfter)));
+  const rows = loads
+    .map((load) => ({ ...load, gets: moves.filter(({ to }) => to === load.server) }))
+    .filter((row) => row.gets.length > 0 || row.replicasBefore !== row.replicasAfter);
+  const [before, after] = [data.evennessBefore, data.evennessAfter].map(
+    (ratio) => `+${Math.round(100 * (ratio - 1))} %`,
+  );
+  const lost = loads.reduce((sum, load) => sum + load.replicasBefore - load.replicasAfter, 0);
+  return (
+    <div class="outcome" aria-live="polite">
+      <Facts
+        facts={[
+          ['Bucket copies to move', count(replicas)],
+          ['Least possible', count(replicasLeast)],
+          ['Records', count(records)],
+          ['Size', size(bytes)],
+          ...(seconds > 0 ? [['Time', duration(1000 * Math.ceil(seconds))] as const] : []),
+          ['Fullest over mean', `${before} → ${after}`],
+        ]}
+      />
+      {lost > 0 && <p class="waits">Afterwards there are {count(lost)} fewer bucket copies.</p>}
+      {rows.length === 0 ? (
+        <Empty>Nothing would move.</Empty>
+      ) : (
+        <Table name="Servers that change" columns={['Server', 'Buckets', 'Receives#', 'From']}>
+          {rows.map(({ server, replicasBefore, replicasAfter, gets }) => (
+            <tr key={server}>
+              <td>
+                <ServerName
+                  ordinal={server}
+                  isNew={!cluster.servers.some(({ ordinal }) => ordinal === server)}
+                />
+              </td>
+              <td class="with-meter">
+                <Meter share={replicasAfter / most} color={colorOf(server)} />
+                {count(replicasBefore)} → {count(replicasAfter)}
+              </td>
+              <td class="number">
+                {gets.length === 0 ? '–' : size(gets.reduce((sum, move) => sum + move.bytes, 0))}
+              </td>
+              <td>{gets.map(({ from }) => from).join(', ') || '–'}</td>
+            </tr>
+          ))}
+        </Table>
+      )}
+    </div>
+  );
+}
