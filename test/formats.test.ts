@@ -8,8 +8,11 @@ import { describe, expect, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
 import { failureLine, failureOf } from '../src/cli/exit-code.js';
-import { BackupWriter } from '../src/cli/files/backup-file.js';
-import { verify } from '../src/cli/files/restore.js';
+import { BlockWriter } from '../src/cli/backup/blocks.js';
+import { verify } from '../src/cli/backup/contents.js';
+import { sinkAt, sourceAt } from '../src/cli/backup/storage.js';
+import { NO_VIEW } from '../src/core/view/view.js';
+import { viewToWire } from '../src/wire/convert-view.js';
 import { FORMATS, type StoredKind } from '../src/core/common/formats.js';
 import { NO_RECORD } from '../src/core/election/record.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage } from '../src/storage/storage.js';
@@ -67,16 +70,12 @@ const KINDS: Record<StoredKind, (path: string, format: number) => Promise<Stored
   },
   backup: async (path, format) => {
     const name = join(path, 'backup');
-    const written = await open(name, 'w');
-    const writer = new BackupWriter(written, 0);
-    await writer.write({ header: { format, clusterId: 'test', createdMs: 1 } });
-    await writer.write({ end: { records: 0, namespaces: [] } });
-    await written.close();
-    const read = async (): Promise<unknown> => {
-      const file = await open(name);
-      return verify(file).finally(() => file.close());
-    };
-    return { read, bytes: () => readFile(name) };
+    const sink = await sinkAt(name);
+    const writer = new BlockWriter(sink);
+    await writer.write({ header: { format, build: '', createdMs: 1, view: viewToWire(NO_VIEW), version: 0 } });
+    await writer.write({ end: { records: 0, damaged: 0, omitted: [] } });
+    await sink.commit();
+    return { read: () => verify(sourceAt(name)), bytes: () => readFile(name) };
   },
 };
 

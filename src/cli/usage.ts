@@ -7,7 +7,7 @@ import { CommandError } from './exit-code.js';
 const WITH_KEYS = 'get set del add setr getr scan count clear ttl expire import export watch txn';
 /** Global options that only some commands use → these commands. */
 const USED_BY: ReadonlyMap<string, readonly string[]> = new Map([
-  ['namespace', `${WITH_KEYS} locate compact elect lock lease bench call shell`.split(' ')],
+  ['namespace', `${WITH_KEYS} locate compact elect lock lease bench call shell restore`.split(' ')],
   ['keyFormat', `${WITH_KEYS} locate shell`.split(' ')],
 ]);
 

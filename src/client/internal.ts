@@ -1,9 +1,12 @@
-import type { BucketId } from '../core/common/ids.js';
+import type { BucketId, Epoch } from '../core/common/ids.js';
+import { LIMITS } from '../core/common/limits.js';
+import { OperationKind, type Result } from '../core/common/operation.js';
 import type { RestorePart } from '../core/common/ordered.js';
+import type { SnapshotRequest } from '../core/common/snapshot.js';
 import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import type { KvsError } from '../runtime/kvs-error.js';
-import type { GetStatusResponse } from '../wire/gen/kvs/v1/leader.js';
+import type { GetStatusResponse, RestoreViewRequest } from '../wire/gen/kvs/v1/leader.js';
 import type { Bytes, CallOptions } from './api/calls.js';
 import type { CausalKeys } from './api/causal.js';
 import type { KvsClient } from './api/client.js';
@@ -20,7 +23,6 @@ import type {
 import type { HandleFormat } from './handle-format.js';
 import type { Binding } from './store/binding.js';
 import type { HashedStore } from './store/hashed-store.js';
-import type { LogSnapshot } from './store/log-snapshot.js';
 import type { OrderedStore } from './ordered/ordered-store.js';
 import type { Committed, Store } from './store/store.js';
 
@@ -105,10 +107,12 @@ export interface Internals {
   status(): Promise<GetStatusResponse>;
   /** Yields the entries whose key starts with `prefix`, in no particular order. */
   export(prefix?: Bytes): AsyncIterable<DetailedEntry>;
-  /** Keeps a snapshot of all strong namespaces in `buckets`, which share a log. */
-  keepLog(buckets: readonly BucketId[]): Promise<LogSnapshot>;
-  /** Returns a snapshot that was kept before. */
-  keptLog(buckets: readonly BucketId[], snapshot: number): Promise<LogSnapshot>;
+  /** Carries out a step of a snapshot of the cluster. A read gets a page of the largest size. */
+  snapshot(bucket: BucketId, request: SnapshotRequest): Promise<Result>;
+  /** Returns a view with the users, of this epoch or a later one. Needs no view leader. */
+  wholeView(epoch: Epoch): Promise<View>;
+  /** Raises the floor of versions, and adds users. Resolves to the epoch that has the change. */
+  restoreView(request: RestoreViewRequest): Promise<Epoch>;
   /**
    * Sends a part of a backup to an ordered namespace. Resolves to false, and changes nothing, if
    * that has transactions of its own.
@@ -142,10 +146,6 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
   const format: HandleFormat = own.nested('detailed', '');
   const detailed = derived(format) as DetailedNamespace;
   const store = async (): Promise<Store> => binding.use(NO_OPTIONS, (one) => Promise.resolve(one));
-  const logs = async () => {
-    await views.current();
-    return (stores.known(DEFAULT_NAMESPACE.name) as HashedStore).reads(NO_OPTIONS);
-  };
   return {
     detailed,
     fail: (failure) => stores.connection.fail(failure),
@@ -162,8 +162,17 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
         for await (const record of records) yield format.entry(record) as DetailedEntry;
       }
     },
-    keepLog: async (buckets) => (await logs()).keep(buckets),
-    keptLog: async (buckets, snapshot) => (await logs()).kept(buckets, snapshot),
+    async snapshot(bucket, snapshot) {
+      await views.current();
+      const reads = (stores.known(DEFAULT_NAMESPACE.name) as HashedStore).reads(NO_OPTIONS);
+      const parts = { bucket, snapshot, limit: LIMITS.longScanRecords };
+      return reads.ask(OperationKind.Snapshot, '', parts);
+    },
+    wholeView: (epoch) => views.whole(epoch),
+    async restoreView(request) {
+      const hint = '`kvs-client user list` shows the users and their permissions';
+      return (await views.askLeader('restoreView', request, { hint })).epoch;
+    },
     restore: async (part) => {
       const request = { ...part, type: 'restore' } as const;
       return (await ((await store()) as OrderedStore).ask(request, NO_OPTIONS)).ordered.succeeded;

@@ -2,7 +2,7 @@ import { clock, keepAlive, keepingAlive, sleep, type Timer } from '../runtime/cl
 import type { Epoch } from '../core/common/ids.js';
 import { Code, CODES } from '../core/common/codes.js';
 import { type Namespace, namespaceNamed } from '../core/view/namespace.js';
-import { applyDelta, type View } from '../core/view/view.js';
+import { applyDelta, isUp, type View } from '../core/view/view.js';
 import { parseAddresses } from '../transport/address.js';
 import { LeaderFinder, type Monitor, type Wanted } from '../transport/discovery/leader-finder.js';
 import type { Resolve } from '../transport/discovery/candidates.js';
@@ -266,6 +266,37 @@ export class ViewSource {
       : null;
     if (address === null) return null;
     return { address: finder.nameOf(address), channel: finder.channelTo(address) };
+  }
+
+  /** Returns a server's view with the users, of this epoch or a later one. For administrators. */
+  async whole(epoch: Epoch): Promise<View> {
+    const deadline = clock.now() + this.timeoutMs;
+    for (let turn = 0, why = 'no server is up'; ; turn += 1) {
+      const view = await this.current();
+      const up = Array.from(view.members.values()).filter(({ ordinal }) => isUp(view, ordinal));
+      const all = this.gateways.length > 0 ? this.gateways : up.map(({ address }) => address);
+      const address = all[turn % all.length];
+      const timeoutMs = Math.min(CALL_MS * (turn + 1), this.timeoutMs);
+      if (address !== undefined) {
+        const options = { clusterId: this.clusterId, timeoutMs };
+        const asking = new Promise<ViewAnswer | CallError>((resolve) => {
+          const { getWholeView } = KeyValueServiceService;
+          this.finder.channelTo(address).unary(getWholeView, {}, options, resolve);
+        });
+        const answer = await keepingAlive(asking);
+        if (answer instanceof CallError) {
+          const refusal = answer.denial() ?? this.foreignIn(answer, address);
+          if (refusal !== null) throw refusal;
+          why = `${address}: ${answer.reason}`;
+        } else if (answer.view !== undefined && answer.view.epoch >= epoch) {
+          return viewFromWire(answer.view);
+        } else why = `${address} has an older one`;
+      }
+      if (clock.now() >= deadline) {
+        throw KvsError.ofCode(Code.Unavailable, `no server has sent the view: ${why}`);
+      }
+      await sleep(TAKEOVER_RETRY_MS);
+    }
   }
 
   /** Returns true if a server at this address answers. */

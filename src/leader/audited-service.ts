@@ -8,8 +8,8 @@ import { type AuditLog, originOf, outcomeOf } from '../transport/security/audit-
 
 /** Methods that change nothing begin with one of these verbs. */
 const READS = /^(?:Get|List|Preview|Watch)/;
-/** Fields that are not recorded: secrets, their hashes, and the view that a server brings. */
-const UNRECORDED = /token|secret|password|hash|^view$/i;
+/** Fields that are not recorded: secrets, their hashes, and views and users, which have some. */
+const UNRECORDED = /token|secret|password|hash|^view$|^users$/i;
 
 /** Returns the newest durable view, if there is one. */
 type NewestView = () => Pick<View, 'epoch' | 'reason'> | undefined;

@@ -1,10 +1,12 @@
 import type { sendUnaryData, ServiceError } from '@grpc/grpc-js';
 
 import { Right, tokenIdOf, type User } from '../core/view/access.js';
+import type { ClusterSettings } from '../core/view-leader/cluster-settings.js';
 import { unchanged } from '../core/view-leader/operator-refusal.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import type { View } from '../core/view/view.js';
 import { fromBinary, toBinary } from '../wire/binary.js';
+import { userFromWire } from '../wire/convert-view.js';
 import type {
   GrantAccessRequest,
   GrantedScope,
@@ -21,17 +23,18 @@ export function userService(
   ready: Ready,
 ): Pick<
   LeaderServiceServer,
-  'grantAccess' | 'revokeAccess' | 'bindUser' | 'createToken' | 'revokeToken' | 'listUsers'
+  'grantAccess' | 'revokeAccess' | 'bindUser' | 'createToken' | 'revokeToken' | 'restoreView' | 'listUsers'
 > {
   /** Carries out a change, and answers with the epoch that has it. */
   const change = async (
     done: sendUnaryData<{ epoch: number }>,
-    command: (users: UserCommands) => UserAnswer,
+    command: (users: UserCommands, settings: ClusterSettings) => UserAnswer,
     grows = false,
   ): Promise<void> => {
     const driver = ready(done);
     if (driver === null) return;
-    const answer = await driver.users(command, grows);
+    const { clusterSettings } = driver.machine;
+    const answer = await driver.users((users) => command(users, clusterSettings), grows);
     if (answer.ok) done(null, { epoch: driver.view.epoch });
     else done(commandError(answer));
   };
@@ -59,6 +62,15 @@ export function userService(
       ),
     revokeToken: ({ request }, done) =>
       change(done, (users) => users.revokeToken(request.name, request.id ?? null)),
+    restoreView: ({ request: { versionFloor, users, replace } }, done) => {
+      const restore = (all: UserCommands, settings: ClusterSettings): UserAnswer => {
+        const answer = users.length > 0 ? all.restore(users.map(userFromWire), replace) : null;
+        if (answer?.ok === false) return answer;
+        settings.raiseVersions(versionFloor);
+        return { ok: true };
+      };
+      return change(done, restore, true);
+    },
     listUsers: (_call, done) => {
       const driver = ready(done);
       if (driver === null) return;

@@ -8,6 +8,7 @@ import { isRead, type Operation, readdressed, type Result } from '../core/common
 import {
   DamagedBucket,
   type KeptPageRequest,
+  type KeptWrite,
   type PageRequest,
   type RecordsByBucket,
 } from '../core/protocol/outbox.js';
@@ -350,8 +351,16 @@ export class Driver implements Outbox {
     );
   }
 
-  keep(snapshot: number, buckets: readonly BucketId[]): void {
-    this.storage.store.keep(snapshot, buckets);
+  keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[]): void {
+    this.storage.store.keep(snapshot, buckets, writes);
+  }
+
+  release(snapshot: string): void {
+    this.storage.store.release(snapshot);
+  }
+
+  drain(token: number): void {
+    this.completes(token, this.storage.store.settled(false), () => ({ type: 'ingested', token }));
   }
 
   ingest(token: number, parts: RecordsByBucket, first: boolean): void {

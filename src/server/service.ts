@@ -1,7 +1,7 @@
 import type { sendUnaryData } from '@grpc/grpc-js';
 
 import { Code } from '../core/common/codes.js';
-import { withoutUsers } from '../core/view/view.js';
+import { type View, withoutUsers } from '../core/view/view.js';
 import { serviceError } from '../transport/grpc-errors.js';
 import type { KEY_VALUE_METHODS } from '../transport/methods.js';
 import { ExchangeServer } from '../transport/streams/exchange-server.js';
@@ -18,6 +18,12 @@ export function keyValueService(
   gateway: Gateway,
 ): Record<Exclude<keyof typeof KEY_VALUE_METHODS, 'getActivity'>, unknown> {
   const { inbound, audit: log } = gateway;
+  const viewAs =
+    (shown: (view: View) => View) => (_: unknown, done: sendUnaryData<GetServerViewResponse>) => {
+      const { view } = inbound;
+      if (view !== null) done(null, { view: viewToWire(shown(view)) });
+      else done(serviceError(Code.Unavailable, 'this server has no view yet'));
+    };
   return {
     exchange: (call: FrameCall) => {
       const { sender } = call;
@@ -26,10 +32,7 @@ export function keyValueService(
     },
     ...unaryHandlers(gateway),
     watch: (call: WatchCall) => serveWatch(gateway, call),
-    getServerView: (_call: unknown, done: sendUnaryData<GetServerViewResponse>) => {
-      const { view } = inbound;
-      if (view !== null) done(null, { view: viewToWire(withoutUsers(view)) });
-      else done(serviceError(Code.Unavailable, 'this server has no view yet'));
-    },
+    getServerView: viewAs(withoutUsers),
+    getWholeView: viewAs((view) => view),
   };
 }

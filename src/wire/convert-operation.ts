@@ -15,6 +15,7 @@ import { contextFromWire, contextToWire } from './convert-causal.js';
 import { int64Of } from '../core/common/int64.js';
 import type { Lineage } from '../core/common/ordered.js';
 import { answerFromWire, answerToWire, orderedFromWire, orderedToWire } from './convert-ordered.js';
+import { partsFromWire, partsToWire, snapshotFromWire, snapshotToWire } from './convert-snapshot.js';
 import type * as wire from './gen/kvs/v1/kv.js';
 
 const CONDITIONS = new Set<number>(Object.values(ConditionKind));
@@ -79,7 +80,6 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
     keys: operation.reads?.keys.map(fromBinary) ?? [],
     holdMs: operation.reads?.holdMs ?? 0,
     ttlMs: operation.ttlMs,
-    snapshot: operation.snapshot,
     clock: operation.stamp?.clock ?? 0,
     firm: operation.stamp?.isFirm ?? false,
     prefix: fromBinary(operation.prefix),
@@ -89,6 +89,7 @@ export function operationToWire(operation: Operation, id: number): wire.Operatio
     end: fromBinary(operation.end),
     ...(operation.context === null ? {} : { context: contextToWire(operation.context) }),
     ...(operation.ordered === null ? {} : { ordered: orderedToWire(operation.ordered) }),
+    ...(operation.snapshot === null ? {} : { snapshot: snapshotToWire(operation.snapshot) }),
   };
 }
 
@@ -149,7 +150,7 @@ export function operationFromWire(
   draft.context = operation.context === undefined ? null : contextFromWire(operation.context);
   draft.ttlMs = operation.ttlMs;
   draft.stamp = operation.clock === 0 ? null : { clock: operation.clock, isFirm: operation.firm };
-  draft.snapshot = operation.snapshot;
+  draft.snapshot = operation.snapshot === undefined ? null : snapshotFromWire(operation.snapshot);
   draft.prefix = toBinary(operation.prefix);
   draft.identity = identity ?? operation.identity;
   draft.ordered = operation.ordered === undefined ? null : orderedFromWire(operation.ordered);
@@ -184,6 +185,7 @@ export function resultToWire(result: Result, id: number): wire.OperationResult {
     lease: String(result.lineage?.lease ?? 0),
     ...(result.context === null ? {} : { context: contextToWire(result.context) }),
     ...(result.ordered === null ? {} : { ordered: answerToWire(result.ordered) }),
+    ...(result.snapshot === null ? {} : { snapshot: partsToWire(result.snapshot) }),
   };
 }
 
@@ -208,6 +210,7 @@ export function resultFromWire(result: wire.OperationResult): Result {
   draft.deletes = result.deletes;
   draft.context = result.context === undefined ? null : contextFromWire(result.context);
   draft.ordered = result.ordered === undefined ? null : answerFromWire(result.ordered);
+  draft.snapshot = result.snapshot === undefined ? null : partsFromWire(result.snapshot);
   draft.lineage = result.created === 0 ? null : lineageOf(result);
   return draft;
 }

@@ -271,7 +271,7 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
   }
 }
 
-function versionToWire({ key, value, ...numbers }: KeyVersion): wire.KeyVersion {
+export function versionToWire({ key, value, ...numbers }: KeyVersion): wire.KeyVersion {
   return {
     key: fromBinary(key),
     value: asBuffer(value),
@@ -280,7 +280,7 @@ function versionToWire({ key, value, ...numbers }: KeyVersion): wire.KeyVersion 
   };
 }
 
-function versionFromWire({ key, value, deleted, ...numbers }: wire.KeyVersion): KeyVersion {
+export function versionFromWire({ key, value, deleted, ...numbers }: wire.KeyVersion): KeyVersion {
   return { key: toBinary(key), value: deleted ? null : value, ...leasedFromWire(numbers) };
 }
 

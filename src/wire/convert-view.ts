@@ -43,8 +43,10 @@ function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'
   return table;
 }
 
-function parametersFromWire({ defaultMaxBytes, ...more }: wire.ViewParameters): View['parameters'] {
-  return { ...more, ...(defaultMaxBytes ? { defaultMaxBytes } : {}) };
+function parametersFromWire(parameters: wire.ViewParameters): View['parameters'] {
+  const { defaultMaxBytes, versionFloor, ...more } = parameters;
+  const floor = versionFloor ? { versionFloor } : {};
+  return { ...more, ...(defaultMaxBytes ? { defaultMaxBytes } : {}), ...floor };
 }
 
 function changeFromWire(change: wire.ViewChange): ViewChange {
@@ -98,14 +100,15 @@ function namespacesFromWire(list: readonly wire.Namespace[]): View['namespaces']
     list.map((one) => {
       const mode = Object.values(Mode).find((known) => known === (one.mode as number));
       if (mode === undefined) throw new WireError(`a namespace has the unknown mode ${one.mode}`);
-      const { history, previous, maxBytes, ...more } = one;
+      const { history, previous, maxBytes, firstRevision, ...more } = one;
       const kept = { ...(history !== undefined && { history }), ...(previous && { previous }) };
-      return [one.number, { ...more, mode, ...kept, ...(maxBytes ? { maxBytes } : {}) }];
+      const numbers = { ...(maxBytes && { maxBytes }), ...(firstRevision && { firstRevision }) };
+      return [one.number, { ...more, mode, ...kept, ...numbers }];
     }),
   );
 }
 
-function usersToWire(users: View['users']): wire.User[] {
+export function usersToWire(users: View['users']): wire.User[] {
   return Array.from(users.values(), (user) => ({
     name: user.name,
     admin: user.isAdmin,
@@ -124,7 +127,7 @@ function usersFromWire(list: readonly wire.User[]): View['users'] {
   return new Map(list.map((user) => [user.name, userFromWire(user)]));
 }
 
-function userFromWire({ name, admin, grants, tokens, bound }: wire.User): User {
+export function userFromWire({ name, admin, grants, tokens, bound }: wire.User): User {
   const known = grants.map(({ namespace, prefix, right: number }) => {
     const right = Object.values(Right).find((one) => one === (number as number));
     if (right === undefined) throw new WireError(`a permission has the unknown right ${number}`);

@@ -73,7 +73,7 @@ export function writeOperation(
   const { ordered } = operation;
   const isHot = ordered === null || isHotRequest(ordered);
   const hasRange = operation.prefix !== '' || operation.end !== '';
-  const isRare = operation.snapshot > 0 || hasRange || operation.keysOnly || !isHot;
+  const isRare = operation.snapshot !== null || hasRange || operation.keysOnly || !isHot;
   const isPlain = operation.reads === null && operation.stamp === null && !operation.isReverse;
   const hasEnds = writes?.some(({ ttlMs = 0 }) => ttlMs > 0) ?? false;
   if (!isPlain || isRare || hasEnds || !isBrief(operation.context)) {

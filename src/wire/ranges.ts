@@ -68,6 +68,7 @@ type RangesOf<M extends MessageName> = {
 
 /** A revision or a count from a backup. It stays exact when the namespace counts on. */
 const RESTORED = whole(0, 2 ** 52 - 1);
+const FLOOR = whole(0, LIMITS.versionFloor);
 const RESTORED_ITEMS = many(LIMITS.restoredItems);
 /** Any exact integer of JavaScript: a version, a sequence, a count, a time in ms. */
 const NUMBER = whole(0, Number.MAX_SAFE_INTEGER);
@@ -190,12 +191,14 @@ const VIEW = {
     graceMs: SMALL,
     slowAfterMs: SMALL,
     defaultMaxBytes: NUMBER,
+    versionFloor: FLOOR,
     rebalanceRateBytes: NUMBER,
     shardCount: whole(0, LIMITS.servers),
     shardSpread: NAME,
   },
   Namespace: {
     maxBytes: NUMBER,
+    firstRevision: FLOOR,
     number: whole(1, MOST_NAMESPACES),
     name: NAME,
     mode: NAMED,
@@ -265,12 +268,22 @@ const OPERATIONS = {
     keys: KEYS,
     holdMs: WAIT,
     ttlMs: TTL,
-    snapshot: NUMBER,
     clock: CLOCK,
     prefix: KEY,
     end: KEY,
     identity: size(0, LIMITS.userNameBytes),
   },
+  SnapshotRequest: {
+    step: NAMED,
+    id: ID_OR_NONE,
+    server: SERVER_OR_NONE,
+    sequence: NUMBER,
+    committed: RECORDS,
+    start: ROW_NAME,
+    end: ROW_NAME,
+    keys: many(LIMITS.snapshotKeys, ROW_NAME),
+  },
+  CommittedTransaction: { transaction: ID, version: NUMBER },
   KeyRange: { start: KEY, end: KEY },
   Comparison: { field: NAMED, relation: NAMED, value: VALUE },
   OrderedPut: { key: KEY, value: VALUE, ttlMs: TTL },
@@ -313,6 +326,7 @@ const OPERATIONS = {
   ScanRequest: { namespace: NAME, limit: SMALL, cursor: size(0, 2 * LIMITS.keyBytes) },
   WatchRequest: { namespace: NAME, token: TEXT, progressMs: SMALL },
   GetServerViewRequest: {},
+  GetWholeViewRequest: {},
   GetActivityRequest: { windowMs: SMALL },
   KeyVersion: {
     key: size(0, LIMITS.keyBytes + 4, Code.TooLarge),
@@ -434,6 +448,7 @@ const LEADER = {
     name: USER,
     id: { ...size(LIMITS.tokenIdBytes, LIMITS.tokenIdBytes), isOptional: true },
   },
+  RestoreViewRequest: { versionFloor: FLOOR, users: many(LIMITS.users) },
   ListUsersRequest: {},
 } as const satisfies Partial<Ranges>;
 

@@ -312,10 +312,10 @@ describe('add', () => {
   });
 });
 
-test.each(['backup', 'restore'])('%s refuses what is no file', async (command) => {
-  const { code, stderr } = await kvsClient([command, '/dev/null']);
-  expect(stderr).toBe('kvs-client: USAGE: a backup is a file, not a stream; name a file\n');
-  expect(code).toBe(2);
+test.each(['backup', 'restore'])('%s refuses a directory', async (command) => {
+  const { code, stderr } = await kvsClient([command, '/']);
+  expect(stderr).toBe('kvs-client: NOT_A_FILE: / is a directory; name a file\n');
+  expect(code).toBe(1);
 });
 
 test('a full disk is not a fault of the program', () => {

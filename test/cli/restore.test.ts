@@ -1,48 +1,40 @@
-// Backups of ordered namespaces, from the rows of one cluster through a file into another one.
-import { type FileHandle, mkdtemp, open, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+// Backups from the rows of one cluster through a stream of blocks into another one.
+import { PassThrough } from 'node:stream';
 
-import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 
-import { BackupWriter } from '../../src/cli/files/backup-file.js';
-import { partsOf } from '../../src/cli/files/restore-parts.js';
-import { type Contents, verify } from '../../src/cli/files/restore.js';
+import { Backup } from '../../src/cli/backup/backup.js';
+import { blocksOf } from '../../src/cli/backup/blocks.js';
+import { type Contents, recordsIn, verify } from '../../src/cli/backup/contents.js';
+import { targetsOf, usersOf, versionFloorOf } from '../../src/cli/backup/restore-plan.js';
+import { partOf } from '../../src/cli/backup/restore.js';
+import { type BackupSource, streamSink } from '../../src/cli/backup/storage.js';
+import { FAKE_INTERNALS } from '../../src/client/internal.js';
 import { Code } from '../../src/core/common/codes.js';
-import { FORMATS } from '../../src/core/common/formats.js';
+import { Operation, OperationKind } from '../../src/core/common/operation.js';
 import { only, type OrderedRequest } from '../../src/core/common/ordered.js';
+import { type SnapshotRequest, SnapshotStep } from '../../src/core/common/snapshot.js';
 import { blockRow, Row, valueRow } from '../../src/core/ordered/rows.js';
-import { packed } from '../../src/core/records/packing.js';
-import { STAMP_BYTES } from '../../src/core/records/stored-value.js';
-import { FIRST_ORDERED, plainKey } from '../../src/core/view/namespace.js';
+import { Right, type User } from '../../src/core/view/access.js';
+import { DEFAULT_NAMESPACE, FIRST_ORDERED } from '../../src/core/view/namespace.js';
+import { NO_VIEW, type View } from '../../src/core/view/view.js';
 import { textOf } from '../../src/tools/checkers/ordered-model.js';
-import type { BackupRecord } from '../../src/wire/gen/kvs/v1/backup.js';
 import type { Cluster } from '../core/cluster.js';
 import {
   ALL,
+  answerOf,
   asked,
   keysOf,
   ordered,
   PREFIX,
   put,
   read,
+  stateOf,
   transaction,
 } from '../core/ordered/namespace.js';
-import { kvsClient } from './support.js';
 
 const NEWEST = 45;
-let directory: string;
-let file: FileHandle;
-
-beforeEach(async () => {
-  directory = await mkdtemp(join(tmpdir(), 'kvs-restore-'));
-  file = await open(join(directory, 'backup'), 'w+');
-});
-
-afterEach(async () => {
-  await file.close();
-  await rm(directory, { recursive: true });
-});
+const FLOOR = 1_000_000;
 
 /** Has large values, deleted keys, a lease that has ended (8) and one that has not (7). */
 function source(oldest = 0): Cluster {
@@ -61,36 +53,61 @@ function source(oldest = 0): Cluster {
   return cluster;
 }
 
-function recordOf(name: string, stored: Uint8Array): BackupRecord {
-  const value = Buffer.from(stored.subarray(STAMP_BYTES));
-  return { namespace: FIRST_ORDERED, key: Buffer.from(name, 'latin1'), value, ttlMs: 0 };
-}
-
-function rowsOf(cluster: Cluster, without = ''): BackupRecord[] {
-  const { records } = cluster.node(1).store.page(0, PREFIX, Infinity);
-  const kept = records.filter(({ key }) => key !== PREFIX + without);
-  return kept.map(({ key, value }) => recordOf(plainKey(key), value));
-}
-
-async function save(rows: readonly BackupRecord[]): Promise<Contents> {
-  const writer = new BackupWriter(file, 0);
-  await writer.write({ header: { format: FORMATS.backup, clusterId: 'test', createdMs: 1 } });
-  const page = { more: true, bucket: 0, after: Buffer.alloc(0), readMs: 1 };
-  for (let at = 0; at < rows.length; at += 4) {
-    await writer.write({ page: { ...page, records: rows.slice(at, at + 4) } });
+function sourceOf(bytes: Buffer): BackupSource {
+  async function* inPieces(): AsyncGenerator<Uint8Array> {
+    for (let at = 0; at < bytes.length; at += 1000) yield bytes.subarray(at, at + 1000);
   }
-  const settings = { causal: false, ttlMs: 0, replicas: 0, history: { ms: 1, bytes: 1 } };
-  const namespaces = [{ number: FIRST_ORDERED, name: 'config', ...settings }];
-  await writer.write({ end: { records: rows.length, namespaces } });
-  return verify(file);
+  return { name: 'it', isRepeatable: true, read: inPieces };
+}
+
+/** Backs up into a pipe. `before` is called before each step. */
+async function save(cluster: Cluster, before?: (step: SnapshotStep) => void): Promise<Buffer> {
+  const view = (): Promise<View> => Promise.resolve(cluster.node(1).machine.view);
+  const snapshot = (bucket: number, request: SnapshotRequest): unknown => {
+    before?.(request.step);
+    const fields = { key: '', bucket, snapshot: request, limit: 4, timeoutMs: 5000 };
+    const result = cluster.run(1, Operation.of({ kind: OperationKind.Snapshot, ...fields }));
+    return Promise.resolve(result);
+  };
+  const client = { [FAKE_INTERNALS]: { view, wholeView: view, snapshot } } as never;
+  const pipe = new PassThrough();
+  const chunks = pipe.toArray();
+  const interrupted = new AbortController().signal;
+  const callbacks = { interrupted, onProgress: () => undefined, note: () => undefined };
+  await new Backup(client, streamSink('pipe', pipe), callbacks).run();
+  return Buffer.concat(await chunks);
+}
+
+/** Returns the requests that restore the ordered namespace, and its present keys. */
+async function partsOf(bytes: Buffer): Promise<{ parts: OrderedRequest[]; present: string[] }> {
+  const { start } = await verify(sourceOf(bytes));
+  const parts: OrderedRequest[] = [];
+  const present: string[] = [];
+  for await (const { block, end } of blocksOf(sourceOf(bytes))) {
+    if (end <= start || block.history === undefined) continue;
+    parts.push({ type: 'restore', ...partOf(block.history, 1) });
+    present.push(...recordsIn(block).map(({ key, value }) => `${key} ${value.length}`));
+  }
+  return { parts, present: present.toSorted() };
+}
+
+async function restored(from: Cluster, versionFloor: number): Promise<Cluster> {
+  const to = ordered();
+  const { view } = to.node(1).machine;
+  to.adopt({ ...view, epoch: 3, parameters: { ...view.parameters, versionFloor } });
+  for (const part of (await partsOf(await save(from))).parts) {
+    expect(to.run(1, asked(part))?.code).toBe(Code.Ok);
+  }
+  return to;
+}
+
+function watch(after: number, range = ALL): OrderedRequest {
+  return { type: 'changes', range, after, waitMs: 10, previous: true };
 }
 
 /** Returns what reads at each revision and watches from there are answered. */
-function answersOf(cluster: Cluster): unknown[] {
-  const requests = Array.from({ length: NEWEST + 2 }, (_, after): OrderedRequest[] => [
-    read(ALL, after),
-    { type: 'changes', range: ALL, after, waitMs: 10, previous: true },
-  ]);
+function answersOf(cluster: Cluster, last = NEWEST + 1): unknown[] {
+  const requests = Array.from({ length: last + 1 }, (_, after) => [read(ALL, after), watch(after)]);
   return requests.flat().map((request) => {
     const { code, detail, ordered: answer } = cluster.run(1, asked(request)) ?? {};
     const { versions = [], previous = [] } = answer?.changes[0] ?? {};
@@ -98,18 +115,19 @@ function answersOf(cluster: Cluster): unknown[] {
   });
 }
 
+function rowsOf(cluster: Cluster): string[] {
+  return cluster.node(1).store.page(0, PREFIX, Infinity).records.map(({ key }) => key);
+}
+
 test.each([0, 14, 17, NEWEST])('a history from revision %i on is restored', async (oldest) => {
   const [from, to] = [source(oldest), ordered()];
   expect(keysOf(to.run(1, asked(read())))).toEqual([]);
-  const contents = await save(rowsOf(from));
-  const saved = contents.ordered.get(FIRST_ORDERED)!;
-  expect(saved.isWhole).toBe(true);
-  // Each attempt begins anew and gets one part further.
-  const sent: OrderedRequest[] = [];
-  for await (const part of partsOf(saved, contents.id)) {
+  const { parts, present } = await partsOf(await save(from));
+  expect(present).toEqual(['\0 2000', 'held 0', 'k0 3000', 'k1 2', 'k2 2', 'often 2']);
+  // Each attempt begins again and gets one part further.
+  for (let count = 1; count <= parts.length; count += 1) {
     to.pass(1200);
-    sent.push({ type: 'restore', ...part });
-    for (const request of sent) expect(to.run(1, asked(request))?.code).toBe(Code.Ok);
+    for (const part of parts.slice(0, count)) expect(to.run(1, asked(part))?.code).toBe(Code.Ok);
   }
   expect(answersOf(to)).toEqual(answersOf(from));
   const { leases } = to.run(1, asked({ type: 'leases', after: 0 }))!.ordered!;
@@ -121,45 +139,144 @@ test.each([0, 14, 17, NEWEST])('a history from revision %i on is restored', asyn
     cluster.pass(1200);
     cluster.run(1, asked({ type: 'compact', revision: NEWEST + 1 }));
     cluster.pass(100);
-    return rowsOf(cluster).map(({ key }) => key.toString());
+    return rowsOf(cluster);
   });
   expect(left).toEqual(wanted);
-  expect(left).not.toContain('held');
+  expect(left).not.toContain(`${PREFIX}held`);
+});
+
+describe('the revisions that the lost cluster may have given out', () => {
+  test.each([0, 14, NEWEST])('are skipped after a history from %i on', async (oldest) => {
+    const from = source(oldest);
+    const to = await restored(from, FLOOR);
+    expect(answersOf(to, NEWEST - 1)).toEqual(answersOf(from, NEWEST - 1));
+    const compacted = { code: Code.Compacted, version: FLOOR };
+    for (const lost of [NEWEST + 1, FLOOR - 2]) {
+      const inside = transaction([{ ...read(ALL, lost), type: 'read' } as never]);
+      for (const request of [read(ALL, lost), watch(lost), inside]) {
+        expect(answerOf(to, 1, asked(request))).toMatchObject(compacted);
+      }
+    }
+    to.run(1, asked({ type: 'renew', leases: [7] }));
+    expect(to.run(1, asked(transaction([put('new', '')])))?.ordered?.revision).toBe(FLOOR + 1);
+    // A watcher that has seen nothing of the lost transactions continues.
+    for (const after of [Math.max(oldest, 3), NEWEST, FLOOR - 1, FLOOR]) {
+      const { changes } = to.run(1, asked(watch(after, only('new'))))!.ordered!;
+      expect(changes).toMatchObject([{ revision: FLOOR + 1 }]);
+    }
+    expect(keysOf(to.run(1, asked(read(ALL, FLOOR))))).toEqual(keysOf(from.run(1, asked(read()))));
+
+    const again = await restored(to, 2 * FLOOR);
+    expect(again.run(1, asked(watch(FLOOR)))?.ordered?.changes).toHaveLength(1);
+    expect(again.run(1, asked(watch(FLOOR + 2)))?.code).toBe(Code.Compacted);
+    expect(keysOf(again.run(1, asked(read())))).toEqual(keysOf(to.run(1, asked(read()))));
+
+    to.run(1, asked({ type: 'compact', revision: FLOOR + 1 }));
+    to.pass(100);
+    expect(stateOf(to)).toMatchObject({ trimmed: FLOOR + 1, historyBytes: 0 });
+    expect(to.node(1).alarms).toEqual([]);
+  });
+
+  test('are skipped in a namespace that is created later', () => {
+    const cluster = ordered();
+    const { view } = cluster.node(1).machine;
+    const space = { ...view.namespaces.get(FIRST_ORDERED)!, number: FIRST_ORDERED + 1 };
+    const namespaces = new Map(view.namespaces).set(space.number, { ...space, firstRevision: FLOOR });
+    cluster.adopt({ ...view, epoch: 3, namespaces });
+    const ask = (request: OrderedRequest) =>
+      cluster.run(1, Object.assign(asked(request), { key: '\xff\xff\x80\x01' }));
+    expect(ask(transaction([put('lock', '')]))?.ordered?.revision).toBe(FLOOR + 1);
+    expect(ask(watch(0))?.ordered?.changes).toMatchObject([{ revision: FLOOR + 1 }]);
+    expect(ask(watch(7))?.code).toBe(Code.Compacted);
+  });
+
+  test('are below the floor, which grows with the age of the backup', () => {
+    const contents = { version: 500, createdMs: 1e12 } as Contents;
+    expect(versionFloorOf(contents, 0)).toBe(500 + 2 ** 36);
+    expect(versionFloorOf(contents, 1e12 + 1000)).toBe(500 + 2 ** 36 + 1e6);
+  });
 });
 
 test.each([blockRow(2), blockRow(14), blockRow(42), Row.state, valueRow('often', 7)])(
-  'a history without the row %j is not taken to be whole',
+  'a history without the row %j is reported, and its present keys are saved',
   async (row) => {
-    const contents = await save(rowsOf(source(), row));
-    expect(contents.ordered.get(FIRST_ORDERED)?.isWhole).toBe(false);
+    const from = source();
+    const keys = keysOf(from.run(1, asked(read())));
+    from.node(1).store.remove(0, PREFIX + row);
+    expect(await verify(sourceOf(await save(from)))).toMatchObject({ damaged: 1, records: 6 });
+    expect(keysOf((await restored(from, FLOOR)).run(1, asked(read())))).toEqual(keys);
   },
 );
 
-/** Restores the file into a namespace that is in use. Returns its notes and what it has set. */
-async function restoreKeys(): Promise<{ readonly stderr: string; readonly written: string[] }> {
-  const written: string[] = [];
-  const set = (key: Buffer, value: Buffer): unknown => written.push(`${key} ${value.length}`);
-  const client = {
-    view: () => Promise.resolve({ namespaces: new Map() }),
-    admin: { namespaces: { create: () => Promise.resolve() } },
-    restore: () => Promise.resolve(false),
-    set,
-  };
-  const argv = ['restore', join(directory, 'backup'), '--existing', 'keep'];
-  const { code, stderr } = await kvsClient(argv, { client });
-  expect(code).toBe(0);
-  return { stderr, written };
-}
-
-test('a namespace that is in use gets the present keys without leases', async () => {
-  await save(rowsOf(source()));
-  expect(await restoreKeys()).toEqual({
-    stderr: expect.stringMatching(/without a lease.*it has revisions already/u),
-    written: ['\0 2000', 'k0 3000', 'k1 2', 'k2 2', 'often 2'],
-  });
+test('a namespace that is being restored is left out', async () => {
+  const cluster = ordered();
+  cluster.run(1, asked((await partsOf(await save(source()))).parts[0]!));
+  const { omitted, spaces } = await verify(sourceOf(await save(cluster)));
+  expect([omitted.length, spaces.size]).toEqual([1, 1]);
 });
 
-test('a namespace that was half restored during the backup is left out', async () => {
-  await save([recordOf(Row.restore, packed([1])), ...rowsOf(source())]);
-  expect(await restoreKeys()).toEqual({ stderr: expect.stringContaining('left out'), written: [] });
+test('a backup into a pipe starts again if its snapshot is lost at any step', async () => {
+  const cluster = source(14);
+  let reads = 0;
+  const whole = await save(cluster, (step) => void (reads += Number(step === SnapshotStep.Read)));
+  const expected = await partsOf(whole);
+  for (let lostAt = 0; lostAt < reads; lostAt += 1) {
+    let left = lostAt;
+    const bytes = await save(cluster, (step) => {
+      if (step === SnapshotStep.Read && left-- === 0) cluster.node(1).kept.clear();
+    });
+    expect(bytes.length).toBeGreaterThan(whole.length);
+    expect(await partsOf(bytes)).toEqual(expected);
+    expect(cluster.node(1).kept.size).toBe(0);
+  }
+  const never = save(cluster, () => cluster.node(1).kept.clear());
+  await expect(never).rejects.toMatchObject({ code: 'UNAVAILABLE' });
+});
+
+test('a backup that is short, longer, changed or lacks a block is refused', async () => {
+  const bytes = await save(source());
+  const ends = [0];
+  for await (const { end } of blocksOf(sourceOf(bytes))) ends.push(end);
+  const broken = ends.slice(0, -1).flatMap((start, at) => {
+    const changed = Buffer.from(bytes);
+    changed[ends[at + 1]! - 1]! ^= 1;
+    const without = Buffer.concat([bytes.subarray(0, start), bytes.subarray(ends[at + 1])]);
+    return [bytes.subarray(0, start), bytes.subarray(0, start + 9), changed, without];
+  });
+  for (const one of [...broken, Buffer.concat([bytes, bytes]), Buffer.alloc(100)]) {
+    await expect(verify(sourceOf(one))).rejects.toMatchObject({ code: 'BAD_BACKUP' });
+  }
+});
+
+describe('users', () => {
+  const space = (number: number, name: string) => [number, { ...DEFAULT_NAMESPACE, number, name }] as const;
+  const grant = (namespace: number) => ({ namespace, prefix: 'a/', right: Right.Read });
+  const tokens = [{ hash: 'aa', expiresMs: 0 }];
+  const ann: User = { name: 'ann', isAdmin: true, grants: [grant(0), grant(1)], tokens, bound: 'orders' };
+  const users = new Map([['ann', { ...ann, tokens: [...tokens, { hash: 'bb', expiresMs: 1 }] }]]);
+  const backup = { ...NO_VIEW, clusterId: 'lost', namespaces: new Map([space(1, 'orders')]), users };
+  const saved = [[0, DEFAULT_NAMESPACE] as const, space(1, 'orders')];
+  const contents = { spaces: new Map(saved.map(([number, one]) => [number, { space: one }])) };
+  const namespaces = new Map([space(5, 'orders'), space(6, 'copy')]);
+  const other = { ...NO_VIEW, clusterId: 'new', namespaces };
+  const usersIn = (view: View, options: Parameters<typeof targetsOf>[1] = {}): User[] =>
+    usersOf(backup, view, targetsOf(contents as never, options), options);
+  const permitted = (namespace: number) => ({ name: 'ann', isAdmin: false, grants: [grant(namespace)], tokens: [] });
+
+  test('come back with the new numbers of their namespaces', () => {
+    expect(usersIn(other)).toEqual([{ ...ann, grants: [grant(0), grant(5)] }]);
+  });
+
+  test('get only what belongs to a single namespace, and no token for an existing user', () => {
+    const options = { namespace: 'orders', as: 'copy' };
+    expect(usersIn(other, options)).toEqual([{ ...permitted(6), tokens, bound: 'copy' }]);
+    expect(usersIn({ ...other, users }, options)).toEqual([permitted(6)]);
+  });
+
+  test('do not get back what their own cluster has revoked, unless that is replaced', () => {
+    const same = { ...backup, users: new Map() };
+    expect(usersIn(same, { existing: 'keep' })).toEqual([]);
+    expect(usersIn({ ...same, namespaces }, { existing: 'keep' })).toEqual([permitted(5)]);
+    expect(usersIn(same, { existing: 'replace' })).toEqual([ann]);
+  });
 });

@@ -30,6 +30,7 @@ import type {
   SelfMessage,
   StateStore,
   KeptPageRequest,
+  KeptWrite,
   PageRequest,
   RecordsByBucket,
 } from '../../src/core/protocol/outbox.js';
@@ -125,8 +126,8 @@ export class Node implements Outbox {
   stuck = false;
   /** The log keeps no entries for others. */
   forgets = false;
-  /** Snapshots for scans, by number. */
-  readonly kept = new Map<number, MapStore>();
+  /** Parts of snapshots, by the id and each of their buckets. */
+  readonly kept = new Map<string, MapStore>();
   /** Work that ends when the test lets it: flushed, scanned, ingested. */
   private work: (() => void)[] = [];
   private readonly answered = new Set<number>();
@@ -202,19 +203,34 @@ export class Node implements Outbox {
   scan(token: number, request: PageRequest | KeptPageRequest): void {
     this.completes(() => {
       if (!('snapshot' in request)) return { type: 'scanned', token, ...this.store.scan(request) };
-      const store = this.kept.get(request.snapshot);
+      const { snapshot, bucket, keys } = request;
+      const store = this.kept.get(`${snapshot} ${bucket}`);
       if (store === undefined) return { type: 'released', token };
+      const records = keys.flatMap((key) => store.get(bucket, key) ?? []);
+      if (keys.length > 0) return { type: 'scanned', token, records, more: false };
       const buckets = Array.from(this.machine.view.rows.keys());
       return { type: 'scanned', token, ...store.scan({ ...request, buckets }) };
     });
   }
 
-  keep(snapshot: number, buckets: readonly BucketId[]): void {
+  keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[]): void {
     const copy = new MapStore();
     for (const bucket of buckets) {
       for (const record of this.store.page(bucket, '', Infinity).records) copy.put(bucket, record);
+      this.kept.set(`${snapshot} ${bucket}`, copy);
     }
-    this.kept.set(snapshot, copy);
+    for (const { key, bucket, record } of writes) {
+      if (record === null) copy.remove(bucket, key);
+      else copy.put(bucket, record);
+    }
+  }
+
+  release(snapshot: string): void {
+    for (const name of this.kept.keys()) if (name.startsWith(`${snapshot} `)) this.kept.delete(name);
+  }
+
+  drain(token: number): void {
+    this.completes(() => ({ type: 'ingested', token }));
   }
 
   ingest(token: number, parts: RecordsByBucket, first: boolean): void {

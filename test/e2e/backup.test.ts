@@ -1,25 +1,29 @@
 // Every record goes into a file and back: binary keys and values, times to live, all namespaces,
-// between clusters of different size, also while clients write and a server dies.
+// between clusters of different size, with settings and users, also while a server dies (B1).
+import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { gzipSync } from 'node:zlib';
 
 import { expect, jest, test } from '@jest/globals';
 
-import type { LocalCluster } from '../../src/tools/harness/local-cluster.js';
+import { VIEW_FIELDS } from '../../src/cli/backup/view-fields.js';
 import type { KvsClient, Namespace } from '../../src/client/index.js';
 import { internals } from '../../src/client/internal.js';
-import { takeLock } from '../../src/storage/lock.js';
-import { clientOf, newCluster, startCluster, temporaryDirectory } from './support.js';
+import { FORMATS } from '../../src/core/common/formats.js';
+import type { View } from '../../src/core/view/view.js';
+import { packageVersion } from '../../src/runtime/version.js';
+import { backUpBanks } from '../../src/tools/chaos/bank.js';
+import type { LocalCluster } from '../../src/tools/harness/local-cluster.js';
+import { withClusters } from '../../src/tools/harness/temporary-clusters.js';
+import { clientOf, startCluster, temporaryDirectory } from './support.js';
 import { longTest } from '../support/suite.js';
 
 jest.setTimeout(180_000);
 
 const HOUR_MS = 3_600_000;
 const SPACES = ['', 'orders', 'carts'];
-/** How `recordsOf` begins the keys that change while a backup is written. */
-const PAIR = ` ${Buffer.from('pair ').toString('hex')}`;
 
 function placeOf(name: string): string[] {
   return name === '' ? [] : ['--namespace', name];
@@ -93,146 +97,138 @@ test('a backup is restored into a cluster of another size, and an export importe
   expect(await recordsOf(to)).toEqual(expected);
 });
 
-longTest(
-  'what is no backup is left alone, and so is a backup that another process writes',
-  async () => {
-    const source = await startCluster(1);
-    const client = await clientOf(source);
-    await client.set('key', 'value');
-    const directory = temporaryDirectory();
-    const foreign = [
-      gzipSync(randomBytes(2000)),
-      Buffer.from('abc'),
-      Buffer.from('\uFEFFid', 'utf16le'),
-    ];
-    for (const [index, bytes] of foreign.entries()) {
-      const file = join(directory, `${index}`);
-      writeFileSync(file, bytes);
-      const refused = await source.client(['backup', file]);
-      expect(refused).toMatchObject({ code: 1 });
-      expect(refused.stderr).toContain('FILE_EXISTS');
-      expect(readFileSync(file).equals(bytes)).toBe(true);
-    }
-    mkdirSync(join(directory, 'own.lock'));
-    writeFileSync(join(directory, 'own.lock', 'notes'), 'mine');
-    expect((await source.client(['backup', join(directory, 'own')])).stderr).toContain(
-      'FILE_EXISTS',
-    );
-    expect(readFileSync(join(directory, 'own.lock', 'notes'), 'utf8')).toBe('mine');
-    const file = join(directory, 'busy.kvs');
-    const lock = await takeLock(`${file}.lock`, file);
-    expect((await source.client(['backup', file])).stderr).toContain('IN_USE');
-    await lock.close();
-    expect(await run(source, 'backup', file)).toMatchObject({ records: 1 });
-  },
-);
-
-longTest('large causal values, and a namespace made after an interruption, come back', async () => {
-  const [source, target] = [await startCluster(1), await startCluster(1)];
-  const [from, to] = [await clientOf(source), await clientOf(target)];
-  await from.admin.namespaces.create('photos', { kind: 'causal' });
-  const photos = from.namespace('photos');
-  const value = randomBytes(1_000_000);
-  for (let index = 0; index < 20; index += 1) await photos.set(`photo ${index}`, value);
-  const file = join(temporaryDirectory(), 'all.kvs');
-  await run(source, 'backup', file);
-  // Only the header is left: its length, its checksum, and the block.
-  truncateSync(file, 8 + readFileSync(file).readUInt32LE());
-  await from.admin.namespaces.create('later');
-  await from.namespace('later').set('key', 'value');
-  expect(await run(source, 'backup', file)).toMatchObject({ records: 21 });
-  expect(await run(target, 'restore', file)).toMatchObject({ records: 21 });
-  const read = await to.namespace('photos').get('photo 19');
-  expect(Buffer.from(read?.value ?? []).equals(value)).toBe(true);
-  expect(await to.namespace('later').get('key')).not.toBeNull();
-});
-
-longTest('a backup has one instant while clients write and a server dies', async () => {
-  // Three servers have one log.
-  const source = newCluster(temporaryDirectory());
-  await source.start(3);
-  await source.settled(3);
-  const target = await startCluster(1);
-  const [from, to] = [await clientOf(source), await clientOf(target)];
-  await fill(from);
-  const records = await recordsOf(from);
-  const names = Array.from({ length: 2000 }, (_, index) => `pair ${index}`);
-  const write = (name: string, round: number) =>
-    from.setr([
-      { key: `${name} a`, value: `${round}` },
-      { key: `${name} b`, value: `${round}` },
-    ]);
-  await Promise.all(names.map((name) => write(name, 0)));
-  const clients = { isOver: false };
-  const writing = (async () => {
-    for (let round = 1; !clients.isOver; round += 1) {
-      await Promise.all(names.slice(0, 200).map((name) => write(name, round)));
-    }
-  })();
-  const file = join(temporaryDirectory(), 'all.kvs');
-  const backup = run(source, 'backup', file);
-  const [victim] = source.servers;
-  await victim?.kill();
-  expect(await backup).toMatchObject({ records: 4900 });
-  const exports = await Promise.all(
-    SPACES.map((name) => source.client([...placeOf(name), 'export', '-o', 'json'])),
-  );
-  clients.isOver = true;
-  await writing;
-  await run(target, 'restore', file);
-  const others = async (client: KvsClient): Promise<string[]> =>
-    (await recordsOf(client)).filter((record) => !record.startsWith(PAIR));
-  expect(await others(to)).toEqual(records);
-  const halves = await Promise.all(
-    names.map(async (name) => {
-      const pair = await Promise.all([to.get(`${name} a`), to.get(`${name} b`)]);
-      return pair.map((half) => Buffer.from(half?.value ?? []).toString());
+/** Returns the fields that a restore brings back, each with its values in the view. */
+function restoredIn(view: View): Map<string, unknown[]> {
+  const spaces = Array.from(view.namespaces.values()).toSorted((one, other) => one.name.localeCompare(other.name));
+  const users = Array.from(view.users.values());
+  const parts: Record<Exclude<keyof typeof VIEW_FIELDS, 'view'>, readonly object[]> = {
+    parameters: [view.parameters],
+    namespace: spaces,
+    history: spaces.flatMap(({ history }) => history ?? []),
+    user: users.map((user) => {
+      const names = user.grants.map(({ namespace }) => view.namespaces.get(namespace)?.name);
+      return { ...user, grants: names };
     }),
-  );
-  // Both were written together.
-  expect(halves.filter(([a, b]) => a !== b || a === '')).toEqual([]);
-
-  const imported = await startCluster(2);
-  const client = await clientOf(imported);
-  await client.admin.namespaces.create('orders', { ttlMs: 100 * HOUR_MS });
-  await client.admin.namespaces.create('carts', { kind: 'causal' });
-  for (const { stdout } of exports) {
-    const lines = join(temporaryDirectory(), 'export');
-    writeFileSync(lines, stdout);
-    expect(await run(imported, 'import', lines)).toMatchObject({ skipped: 0, failed: 0 });
+    grant: users.flatMap(({ grants }) => grants),
+    token: users.flatMap(({ tokens }) => tokens),
+  };
+  const found = new Map<string, unknown[]>();
+  for (const [part, objects] of Object.entries(parts)) {
+    for (const [field, fate] of Object.entries(VIEW_FIELDS[part as keyof typeof parts])) {
+      if (fate === 'restored') found.set(`${part}.${field}`, objects.map((one) => Reflect.get(one, field)));
+    }
   }
-  expect(await others(client)).toEqual(records);
+  return found;
+}
+
+async function wholeViewOf(cluster: LocalCluster, client: KvsClient): Promise<View> {
+  return internals(client).wholeView((await cluster.status()).epoch);
+}
+
+test('namespaces, settings and users come back, and versions continue above the lost ones', async () => {
+  const [source, target] = await Promise.all([startCluster(1), startCluster(1)]);
+  const [from, to] = [await clientOf(source), await clientOf(target)];
+  const { namespaces, users, tokens, settings } = from.admin;
+  await namespaces.create('gone');
+  await namespaces.delete('gone');
+  await namespaces.create('orders', { ttlMs: HOUR_MS, replicas: 2, previous: true, maxBytes: 1e9 });
+  await namespaces.create('config', { kind: 'ordered', history: { ms: 1e7, bytes: 1e8 } });
+  await namespaces.change('default', { maxBytes: 2e9 });
+  await settings.change({ replicas: 2, minInSync: 1, rebalanceRateBytes: 1e6, slowAfterMs: 9000 });
+  await users.grant('ann', { admin: true });
+  await users.grant('shop', { namespace: 'orders', prefix: 'a/', read: true, write: true });
+  await run(source, 'user', 'bind', 'shop', 'config');
+  await tokens.create('shop', { ttlMs: HOUR_MS });
+  await from.namespace('orders').set('a/1', 'stays');
+  await from.namespace('orders').expire('a/1', null);
+  const config = from.namespace('config', { kind: 'ordered' });
+  await config.set('a', 'saved');
+  const saved = restoredIn(await wholeViewOf(source, from));
+  const fresh = restoredIn(await wholeViewOf(target, to));
+  for (const [field, values] of saved) {
+    const isOwn = values.some((value) => value && !fresh.get(field)!.includes(value));
+    expect([field, isOwn]).toEqual([field, true]);
+  }
+
+  // A backup needs no view leader.
+  await source.leader.kill();
+  const file = join(temporaryDirectory(), 'all.kvs');
+  await run(source, 'backup', file, '--server', source.servers[0]!.listen);
+  const lost = await config.set('a', 'lost');
+  const { version } = await from.set('later', '');
+  await source.killAll();
+  expect(await run(target, 'backup', 'verify', file, '--leader', '127.0.0.1:1')).toMatchObject({
+    format: FORMATS.backup,
+    build: packageVersion(),
+    records: 2,
+    users: 2,
+    namespaces: [{ name: 'default' }, { name: 'orders', records: 1 }, { kind: 'ordered' }],
+  });
+
+  expect(await run(target, 'restore', file)).toMatchObject({ records: 2, users: 2 });
+  expect(restoredIn(await wholeViewOf(target, to))).toEqual(saved);
+  expect(await to.namespace('orders').ttl('a/1')).toBe(0);
+  expect((await to.set('later', '')).version).toBeGreaterThan(version + 2 ** 32);
+  const restored = to.namespace('config', { kind: 'ordered' });
+  expect((await restored.set('b', '')).version).toBeGreaterThan(lost.version + 2 ** 32);
+  const misled = restored.watch({}, { after: lost.version }).then((watch) => watch.next());
+  await expect(misled).rejects.toMatchObject({ code: 'COMPACTED' });
+  const lock = await to.lock('first');
+  expect(lock.token).toBeGreaterThan(2 ** 32);
+  await lock.release();
+
+  const one = ['restore', file, '--namespace', 'orders', '--as', 'copy'];
+  expect(await run(target, ...one)).toMatchObject({ records: 1, users: 1 });
+  expect(String((await to.namespace('copy').get('a/1'))?.value)).toBe('stays');
+  const shop = (await to.admin.users.list()).find(({ name }) => name === 'shop');
+  expect(shop?.grants).toMatchObject([{ namespace: 'orders' }, { namespace: 'copy', write: true }]);
+  expect((await target.client(one)).stderr).toContain('NOT_EMPTY');
+  expect(await run(target, ...one, '--existing', 'keep')).toMatchObject({ records: 0, kept: 1 });
 });
 
-longTest(
-  'an interrupted backup goes on, and a damaged or incomplete one is not restored',
-  async () => {
-    const source = await startCluster(1);
-    const client = await clientOf(source);
-    const writes = Array.from({ length: 5000 }, (_, index) =>
-      client.set(`key ${index}`, 'x'.repeat(400)),
-    );
-    await Promise.all(writes);
-    const file = join(temporaryDirectory(), 'all.kvs');
-    const whole = await run(source, 'backup', file);
-    const bytes = readFileSync(file);
+longTest('large values pass through pipes, and a bad file changes nothing', async () => {
+  const [source, target] = await Promise.all([startCluster(1), startCluster(1)]);
+  const [from, to] = [await clientOf(source), await clientOf(target)];
+  const value = randomBytes(1_000_000);
+  const kinds = ['causal', 'ordered'] as const;
+  for (const kind of kinds) {
+    await from.admin.namespaces.create(kind, { kind });
+    for (let index = 0; index < 20; index += 1) await from.namespace(kind).set(`${index}`, value);
+  }
+  const directory = temporaryDirectory();
+  const [pipe, file] = [join(directory, 'pipe'), join(directory, 'file')];
+  execFileSync('mkfifo', [pipe]);
+  const [bytes] = await Promise.all([readFile(pipe), run(source, 'backup', pipe)]);
+  expect(bytes.length).toBeLessThan(41_000_000);
 
-    // As if it had been killed in the middle of a block.
-    truncateSync(file, Math.floor(bytes.length / 2));
-    const incomplete = await source.client(['restore', file]);
-    expect(incomplete.stderr).toMatch(/BAD_BACKUP: .*run the same `kvs-client backup` to resume/);
-    // Written later: it must not come into what was read at the instant of the first part.
-    await client.set('key 0', 'later');
-    await client.set('later', 'later');
-    expect(await run(source, 'backup', file)).toMatchObject({ records: whole['records'] });
-    expect(readFileSync(file).includes('later')).toBe(false);
+  const half = bytes.subarray(0, bytes.length >> 1);
+  writeFileSync(file, half);
+  expect((await source.client(['backup', file])).stderr).toContain('FILE_EXISTS');
+  expect(readFileSync(file).equals(half)).toBe(true);
+  for (const command of [['restore'], ['backup', 'verify']]) {
+    const refused = await target.client([...command, file]);
+    expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining('BAD_BACKUP') });
+  }
+  expect(await to.admin.namespaces.list()).toHaveLength(1);
 
-    bytes[Math.floor(bytes.length / 2)]! ^= 1;
-    writeFileSync(file, bytes);
-    const damaged = await source.client(['restore', file, '--existing', 'replace']);
-    expect(damaged.stderr).toMatch(
-      /BAD_BACKUP: the file is damaged at byte \d+; nothing was written/,
-    );
-    expect(Buffer.from((await client.get('key 0'))?.value ?? []).toString()).toBe('later');
-  },
-);
+  const [told] = await Promise.all([run(target, 'restore', pipe), writeFile(pipe, bytes)]);
+  expect(told).toMatchObject({ records: 40 });
+  for (const kind of kinds) expect((await to.namespace(kind).get('19'))?.value.equals(value)).toBe(true);
+  // A namespace that is in use keeps its revisions.
+  await to.namespace('ordered').delete('19');
+  writeFileSync(file, bytes);
+  expect(await run(target, 'restore', file, '--existing', 'keep')).toMatchObject({ records: 1, kept: 39 });
+
+  await source.killAll();
+  const failed = await target.client(['backup', `${file}2`, '--leader', '127.0.0.1:1', '--timeout', '100ms']);
+  expect(failed.code).toBe(5);
+  expect(readdirSync(directory).toSorted()).toEqual(['file', 'pipe']);
+});
+
+longTest('a bank keeps its total and its token while a server dies and another joins', async () => {
+  const lines: string[] = [];
+  await withClusters((create, directory) =>
+    backUpBanks(create, directory, { servers: [4], times: 4 }, (line) => lines.push(line)),
+  );
+  expect(lines).toHaveLength(1);
+});

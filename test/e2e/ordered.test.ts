@@ -559,7 +559,7 @@ longTest('a backup and an export have the history', async () => {
   const { held } = (await restored.inspectLease(lease.id, { withKeys: true }))!;
   expect(held).toEqual([Buffer.from('service')]);
   await (await restored.resumeLease(lease.id)).revoke();
-  expect(await restored.revision()).toBe(6);
+  expect(await restored.revision()).toBeGreaterThan(2 ** 36);
   const found: string[] = [];
   for await (const { key, value } of restored.scan()) found.push(`${key} ${value}`);
   expect(found).toEqual(['a new', 'a\0 z']);

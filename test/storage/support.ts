@@ -170,6 +170,12 @@ export function pageAfter(
   return { buckets: [bucket], start: `${after}\0`, end: '', records, bytes: most };
 }
 
-export function keptAfter(snapshot: number, after: string, records: number): KeptPageRequest {
-  return { snapshot, skipped: [], start: `${after}\0`, end: '', records, bytes: 1e9 };
+export function keptAfter(
+  snapshot: string,
+  bucket: number,
+  after: string,
+  records: number,
+): KeptPageRequest {
+  const range = { start: `${after}\0`, end: '', keys: [] };
+  return { snapshot, bucket, skipped: [], ...range, records, bytes: 1e9 };
 }

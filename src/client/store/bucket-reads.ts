@@ -1,18 +1,16 @@
-import { randomInt } from 'node:crypto';
-
 import { Code } from '../../core/common/codes.js';
 import type { BucketId, Epoch, Key, LogId, Ordinal } from '../../core/common/ids.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
 import { type AnsweredRecord, OperationKind, type Result } from '../../core/common/operation.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import type { KeyRange, OrderedRequest } from '../../core/common/ordered.js';
+import type { SnapshotRequest } from '../../core/common/snapshot.js';
 import { justAfter } from '../../core/records/scan-pages.js';
 import { logOf } from '../../core/view/log-layout.js';
 import type { View } from '../../core/view/view.js';
 import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
 import type { Origin } from '../api/entries.js';
-import { LogSnapshot, SnapshotGone } from './log-snapshot.js';
 import { HashedPages, REGROUP_MS } from '../scan/hashed-pages.js';
 import { ScanPosition } from '../scan/position.js';
 import type { FoundKey } from './store.js';
@@ -23,7 +21,7 @@ export interface BucketParts {
   readonly bucket: BucketId;
   /** Most records that a scan returns. */
   readonly limit?: number;
-  readonly snapshot?: number;
+  readonly snapshot?: SnapshotRequest;
   /** Beginning of the stored keys that a scan returns. */
   readonly prefix?: Key;
   /** End of the range of a count or clear: see `Operation`. */
@@ -122,21 +120,6 @@ export class BucketReads {
     const buckets = this.buckets();
     const view = this.view();
     return new Map(buckets.map((bucket) => [logOf(bucket, view), bucket]));
-  }
-
-  /** Keeps a snapshot of all strong namespaces in `buckets`, which share a log. */
-  async keep(buckets: readonly BucketId[]): Promise<LogSnapshot> {
-    const snapshot = randomInt(1, 2 ** 48 - 1);
-    const { log } = await this.ask(OperationKind.Keep, '', { bucket: buckets[0]!, snapshot });
-    const { rows } = this.view();
-    if (buckets.length > 1 && buckets.some((bucket) => rows[bucket]?.log !== log)) {
-      throw new SnapshotGone(`bucket ${buckets[0]} no longer shares a log with the other buckets`);
-    }
-    return this.kept(buckets, snapshot);
-  }
-
-  kept(buckets: readonly BucketId[], snapshot: number): LogSnapshot {
-    return new LogSnapshot(this.ask, this.view, buckets, snapshot);
   }
 
   /** Returns the buckets that may have keys of the namespace. */

@@ -11,6 +11,7 @@ import {
 } from '../../core/common/operation.js';
 import type { OrderedRequest } from '../../core/common/ordered.js';
 import { type Context, NO_CONTEXT } from '../../core/common/session-context.js';
+import type { SnapshotRequest } from '../../core/common/snapshot.js';
 import type { CallOptions } from '../api/calls.js';
 import type { Conditions, Expiry } from '../api/namespace.js';
 import type { StoreConnection } from './store-connection.js';
@@ -21,7 +22,7 @@ export interface OperationParts extends CallOptions, Conditions, Expiry {
   readonly bucket?: BucketId;
   readonly reads?: ReadSet;
   readonly context?: Context | undefined;
-  readonly snapshot?: number;
+  readonly snapshot?: SnapshotRequest;
   readonly limit?: number;
   readonly prefix?: Key;
   readonly end?: Key;
@@ -60,12 +61,12 @@ export class OperationFactory {
     operation.resolvedBelow = numbering.resolvedBelow;
     operation.writes = options.writes ?? null;
     operation.bucket = options.bucket ?? 0;
-    operation.limit = isScan(kind) ? (options.limit ?? LIMITS.scanRecords) : 0;
+    operation.limit = options.limit ?? (isScan(kind) ? LIMITS.scanRecords : 0);
     operation.timeoutMs = options.timeoutMs ?? this.connection.timeoutMs;
     operation.reads = options.reads ?? null;
     operation.context = options.context ?? (this.isNamed ? this.viewContext : null);
     operation.ttlMs = options.ttlMs ?? 0;
-    operation.snapshot = options.snapshot ?? 0;
+    operation.snapshot = options.snapshot ?? null;
     operation.prefix = options.prefix ?? '';
     operation.ordered = options.ordered ?? null;
     operation.isReverse = options.isReverse ?? false;

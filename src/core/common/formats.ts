@@ -4,13 +4,13 @@
  */
 export const FORMATS = {
   /** In `identity.json`. It also covers the rows of the state engine. */
-  'data directory': 13,
+  'data directory': 14,
   /** In the header of each segment. It also covers the records, entries and views in the log. */
   log: 3,
   /** In the first line of the stored value. */
   'view store': 2,
-  /** In the first block of the file. It also covers the rows of `core/ordered/rows.ts`. */
-  backup: 5,
+  /** In the first block of the file: see `backup.proto`. */
+  backup: 6,
 } as const;
 
 export type StoredKind = keyof typeof FORMATS;

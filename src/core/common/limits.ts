@@ -30,6 +30,10 @@ export const LIMITS = {
   orderedBytes: 12 * 1024 * 1024,
   /** Keys, transactions or leases in one part of a backup. */
   restoredItems: 1024,
+  /** Keys that one read of a snapshot names. */
+  snapshotKeys: 1024,
+  /** Highest floor of versions. They stay exact when the cluster counts on. */
+  versionFloor: 2 ** 51,
   hops: 4,
   timeoutMs: 60_000,
   replicas: 16,

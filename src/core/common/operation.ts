@@ -3,6 +3,7 @@ import type { Context } from './session-context.js';
 import { LIMITS } from './limits.js';
 import type { Ballot, BucketId, ClientId, Epoch, Key, LogId, Ordinal, Version } from './ids.js';
 import { Code, CODES } from './codes.js';
+import type { SnapshotAnswer, SnapshotRequest } from './snapshot.js';
 
 /** The numbers are those of `OperationKind` on the wire. */
 export const OperationKind = {
@@ -14,8 +15,8 @@ export const OperationKind = {
   ConfirmedGet: 6,
   GetR: 7,
   Count: 8,
-  /** Takes a snapshot of the records of a log, for scans. */
-  Keep: 9,
+  /** A step of a snapshot of the cluster, for a backup. */
+  Snapshot: 9,
   /** Adds a whole number to a value that is one. */
   Add: 10,
   /** A read of an ordered namespace, or a write that may be repeated without harm. */
@@ -122,7 +123,7 @@ export class Operation {
    */
   readonly after: readonly number[] | null;
   readonly writes: readonly ConditionalWrite[] | null;
-  /** Set for a scan, count, clear, keep or follow; otherwise the server derives it from the key. */
+  /** Set for a scan, count, clear, snapshot or follow; otherwise it follows from the key. */
   readonly bucket: BucketId;
   /** Largest number of records that a scan returns. */
   readonly limit: number;
@@ -141,8 +142,7 @@ export class Operation {
   readonly ttlMs: number;
   /** The clock of a causal write; null: the server that takes the write chooses it. */
   readonly stamp: WriteStamp | null;
-  /** Snapshot number, chosen by the client. A scan with 0 reads the present records. */
-  readonly snapshot: number;
+  readonly snapshot: SnapshotRequest | null;
   /** Beginning of the stored keys that a scan returns. */
   readonly prefix: Key;
   /**
@@ -181,7 +181,7 @@ export class Operation {
     this.context = null;
     this.ttlMs = 0;
     this.stamp = null;
-    this.snapshot = 0;
+    this.snapshot = null;
     this.prefix = '';
     this.identity = '';
     this.ordered = null;
@@ -262,15 +262,15 @@ export function isScan(kind: OperationKind): boolean {
 }
 
 /** True if the operation reads all buckets of the log that has its bucket. */
-export function isOfLog({ kind, snapshot }: Operation): boolean {
-  const { Clear, Count, Scan, ScanLog } = OperationKind;
-  return kind === ScanLog || kind === Count || kind === Clear || (kind === Scan && snapshot > 0);
+export function isOfLog({ kind }: Operation): boolean {
+  const { Clear, Count, ScanLog, Snapshot } = OperationKind;
+  return kind === ScanLog || kind === Count || kind === Clear || kind === Snapshot;
 }
 
 /** True when the operation names a bucket instead of keys. */
 export function isOfBucket(kind: OperationKind): boolean {
-  const { Count, Clear, Keep, Follow } = OperationKind;
-  return isScan(kind) || kind === Count || kind === Clear || kind === Keep || kind === Follow;
+  const { Count, Clear, Snapshot, Follow } = OperationKind;
+  return isScan(kind) || kind === Count || kind === Clear || kind === Snapshot || kind === Follow;
 }
 
 /** True when the operation changes data, so that its outcome may be unknown. */
@@ -338,7 +338,7 @@ export class Result {
   readonly detail: string;
   readonly records: readonly AnsweredRecord[];
   readonly more: boolean;
-  /** Buckets that took part in a transaction or getr, or that share the log of a keep. */
+  /** Buckets that took part in a transaction or getr. */
   readonly participants: number;
   /** What the session has seen after this operation, in a causal namespace. */
   readonly context: Context | null;
@@ -350,7 +350,8 @@ export class Result {
   readonly count: number;
   /** Remaining time to live of the key of a get or add, ms; 0: unlimited. */
   readonly ttlMs: number;
-  /** The log of a `ScanLog` or a clear. */
+  readonly snapshot: SnapshotAnswer | null;
+  /** The log of a `ScanLog`, a clear or a step of a snapshot. */
   readonly log: LogId;
   /** Set for a getr in one log. They change if an absent key may have: see `SnapshotReads`. */
   readonly ballot: Ballot;
@@ -374,6 +375,7 @@ export class Result {
     this.lineage = null;
     this.count = 0;
     this.ttlMs = 0;
+    this.snapshot = null;
     this.log = 0;
     this.ballot = 0;
     this.deletes = 0;

@@ -8,20 +8,11 @@ import {
   Result,
   type StoredRecord,
 } from '../common/operation.js';
-import type { Completion, KeptPageRequest } from '../protocol/outbox.js';
+import type { Completion } from '../protocol/outbox.js';
 import type { Primary } from '../replication/primary.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
-import type { BucketId } from '../common/ids.js';
-import { rowOf } from '../view/log-layout.js';
-import {
-  countStep,
-  firstStep,
-  LATE_SCAN,
-  nextStep,
-  scanned,
-  type ScanStep,
-} from '../records/scan-pages.js';
+import { countStep, firstStep, scanned } from '../records/scan-pages.js';
 import { unstamped } from '../records/stored-value.js';
 
 /** The transactions that were undecided when a request arrived. */
@@ -48,8 +39,8 @@ interface ScanCallbacks {
 }
 
 /**
- * Reads of whole buckets at the primary: pages of records, counts, and snapshots of a log that
- * pages are read from. They see every write that was acknowledged before they arrived (D1).
+ * Reads of whole buckets at the primary: pages of records, and counts. They see every write that
+ * was acknowledged before they arrived (D1).
  */
 export class Scans {
   private readonly awaited = new Map<number, Awaited>();
@@ -61,15 +52,10 @@ export class Scans {
   ) {}
 
   submit(request: number, operation: Operation): void {
-    if (operation.kind === OperationKind.Scan && operation.snapshot > 0) {
-      this.scan(request, operation);
-      return;
-    }
     if (this.isUndecided(request, operation)) return;
     if (this.serving.unleased(request, operation)) return;
     if (isScan(operation.kind)) this.scan(request, operation);
-    else if (operation.kind === OperationKind.Count) this.count(request, operation);
-    else this.keep(request, operation);
+    else this.count(request, operation);
   }
 
   /** Forgets requests that were given up by their clients. */
@@ -102,16 +88,6 @@ export class Scans {
     return true;
   }
 
-  /** Keeps the records of the log as they are now. Scans that name the snapshot read them. */
-  private keep(request: number, operation: Operation): void {
-    const { host, primary } = this;
-    const { buckets } = primary.state;
-    host.outbox.keep(operation.snapshot, buckets);
-    const result = Result.read(host, operation.bucket, null, 0);
-    result.log = primary.state.id;
-    host.answer(request, result);
-  }
-
   private count(request: number, operation: Operation): void {
     const { host, serving } = this;
     const { id, buckets } = this.primary.state;
@@ -129,40 +105,27 @@ export class Scans {
     });
   }
 
-  /** `skipped`: see `KeptPageRequest`. */
-  private scan(
-    request: number,
-    operation: Operation,
-    step = firstStep(operation, this.host.now),
-    skipped: readonly BucketId[] = [],
-  ): void {
+  private scan(request: number, operation: Operation): void {
     const { host, primary } = this;
-    const { bucket, kind, snapshot } = operation;
-    const { id } = primary.state;
+    const { bucket, kind } = operation;
     const token = host.expect((completion) => {
-      if (completion.type === 'damaged') {
-        // A backup saves what is left, unless another replica has all records.
-        if (snapshot > 0 && rowOf(host.view, id)?.replicas.length === 1) {
-          this.scan(request, operation, step, [...skipped, completion.error.bucket]);
-        } else host.onDamaged(request, operation, id);
-      } else if (completion.type === 'released') host.answer(request, Result.from(host, bucket));
+      if (completion.type === 'damaged') host.onDamaged(request, operation, primary.state.id);
       else if (completion.type !== 'scanned') return;
-      else if (!this.serving.mayAnswer(request) && snapshot === 0) host.route(request, operation);
-      else this.answer(request, operation, { ...step, skipped }, completion);
+      else if (this.serving.mayAnswer(request)) this.answer(request, operation, completion);
+      else host.route(request, operation);
     });
     const buckets = kind === OperationKind.ScanLog ? primary.state.buckets : [bucket];
-    host.outbox.scan(token, snapshot > 0 ? { ...step, snapshot, skipped } : { ...step, buckets });
+    host.outbox.scan(token, { ...firstStep(operation, host.now), buckets });
   }
 
   /** Answers with the records of a page that have not expired. */
   private answer(
     request: number,
     operation: Operation,
-    { skipped, ...step }: ScanStep & Pick<KeptPageRequest, 'skipped'>,
     { records: page, more: isMore }: Extract<Completion, { type: 'scanned' }>,
   ): void {
     const { host, serving } = this;
-    const { bucket, kind, limit, snapshot } = operation;
+    const { bucket, kind, limit } = operation;
     const { expiry } = serving;
     const due: StoredRecord[] = [];
     const left: StoredRecord[] = [];
@@ -170,18 +133,9 @@ export class Scans {
     const records = left
       .slice(0, limit)
       .map((record) => scanned(unstamped(record), expiry.ttlOf(record), operation));
-    const more = left.length > limit || isMore;
-    // The client reads on after the last record that it gets. A snapshot keeps expired records.
-    if (snapshot > 0 && more && records.length === 0) {
-      if (host.now >= step.untilMs) host.refuse(request, bucket, Code.Unavailable, LATE_SCAN);
-      else this.scan(request, operation, nextStep(step, page.at(-1)!.key), skipped);
-      return;
-    }
     const result = Result.page(host, bucket, records);
-    result.more = more;
-    result.count = skipped.length;
+    result.more = left.length > limit || isMore;
     if (kind === OperationKind.ScanLog) result.log = this.primary.state.id;
-    if (snapshot === 0 && serving.awaitsEnd(request, operation, due, result)) return;
-    host.answer(request, result);
+    if (!serving.awaitsEnd(request, operation, due, result)) host.answer(request, result);
   }
 }

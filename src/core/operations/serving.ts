@@ -140,7 +140,6 @@ export class Serving {
       case OperationKind.Scan:
       case OperationKind.ScanLog:
       case OperationKind.Count:
-      case OperationKind.Keep:
         this.scans.submit(request, operation);
         break;
       case OperationKind.GetR:
@@ -166,7 +165,7 @@ export class Serving {
         this.feed.submit(request, operation);
         break;
       default:
-      // The others have keys of ordered namespaces.
+      // The others have keys of ordered namespaces, or go to `LogSnapshots`.
     }
   }
 

@@ -12,6 +12,7 @@ import {
   deletedRow,
   keyOfNewest,
   packState,
+  readableFrom,
   Row,
   unpackFormer,
   unpackVersion,
@@ -44,8 +45,9 @@ export class HistoryTrimmer {
   ) {}
 
   /** Refuses reads before a revision from now on. The versions are removed later. */
-  drop(operation: Operation, space: Space, compacted: Revision): Entry {
+  drop(operation: Operation, space: Space, before: Revision): Entry {
     const state = this.spaces.rows.stateOf(space, false);
+    const compacted = readableFrom(state, before);
     this.nextMs.delete(space.prefix);
     const rows = [{ key: Row.state, value: packState({ ...state, compacted }) }];
     return this.spaces.logRows(operation, space, rows, answerAt(state.revision));
@@ -77,13 +79,13 @@ export class HistoryTrimmer {
     let next = state;
     let removedBytes = 0;
     while (removed.length < ENOUGH.rows && removedBytes < ENOUGH.bytes) {
-      const first = next.trimmed + 1;
+      const first = (next.trimmed === next.gapAfter ? next.gapEnd : next.trimmed) + 1;
       const name = blockRow(first);
       const isWhole = growing !== first || !isGrowing;
       const block = isWhole ? rows.peekCommitted(space, name) : null;
       if (block === null) break;
       const { count, lastMs } = summaryOf(block);
-      const last = next.trimmed + count;
+      const last = first - 1 + count;
       const isOld = lastMs < this.log.clockMs - space.historyMs;
       if (last > next.compacted && !isOld && next.historyBytes <= space.historyBytes) break;
       if (next.kept > 0) removed.push({ key: blockRow(next.kept), value: null });

@@ -115,8 +115,9 @@ export class LaggingWatchers {
         isWhole = cohort.upTo > before;
         if (!isWhole) this.former.onMissing(first.space, before + 1);
         else if (!cohort.isFull && rows[BLOCKS_AT_ONCE - 1]?.name.startsWith(Row.block)) {
-          const { revision } = this.spaces.rows.stateOf(first.space, true);
-          if (cohort.upTo < revision && !this.isAnyDue) return this.readNext(read);
+          const { revision, gapAfter } = this.spaces.rows.stateOf(first.space, true);
+          const hasNext = cohort.upTo < revision && cohort.upTo !== gapAfter;
+          if (hasNext && !this.isAnyDue) return this.readNext(read);
         }
       }
     } catch (error) {

@@ -2,14 +2,13 @@ import type { CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
 import {
   type Change,
-  FIRST_REVISION,
   type KeyRange,
   type KeyVersion,
   type Space,
 } from '../common/ordered.js';
 import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
 import type { RangeReader } from './range-reader.js';
-import { APART, beforeNewest, keyOfNewest, unpackVersion } from './rows.js';
+import { APART, beforeNewest, isUnused, keyOfNewest, unpackVersion } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
 /** Keys that are read from the store at once. */
@@ -44,7 +43,7 @@ export class NewestReader {
 
   /** False for a new namespace, because a restore adds keys without transactions. */
   mayLoad(space: Space): boolean {
-    return this.rows.stateOf(space, true).revision > FIRST_REVISION;
+    return !isUnused(this.rows.stateOf(space, true));
   }
 
   /** See `NewestKeys.runs`. */

@@ -26,7 +26,7 @@ import type { Entry, EntryWrite } from '../protocol/entry.js';
 import { headOf, type TransactionWrite } from '../records/history-block.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { isOrdered, placedPart, SPACE_BYTES } from '../view/namespace.js';
+import { isOrdered, namespaceOf, placedPart, SPACE_BYTES } from '../view/namespace.js';
 import { ChangeFeed } from './change-feed.js';
 import { FormerVersions } from './former-versions.js';
 import { HistoryTrimmer } from './history-trimmer.js';
@@ -87,6 +87,7 @@ export class OrderedSpaces implements SpaceWriter {
       () => host.store,
       bareOf,
       () => log.commitPoint,
+      (prefix) => host.view.namespaces.get(namespaceOf(prefix))?.firstRevision ?? 0,
     );
     this.former = new FormerVersions(
       this.rows,

@@ -19,6 +19,7 @@ import type { NewestReader } from './newest-reader.js';
 import type { OrderedLog } from './ordered-log.js';
 import { mostOf, Page, Room } from './page.js';
 import type { Outcome, Readings } from './readings.js';
+import { readableFrom } from './rows.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 
@@ -163,9 +164,10 @@ export class RangeReads {
   /** Returns false if the request waits, or was refused because of its revision. */
   isReadable(request: number, operation: Operation, space: Space, wanted: Revision): boolean {
     if (this.log.unleased(request, operation)) return false;
-    const { revision, compacted } = this.spaces.rows.stateOf(space, true);
-    if (wanted <= revision && wanted >= compacted) return true;
-    this.refuse(request, wanted, compacted, revision);
+    const state = this.spaces.rows.stateOf(space, true);
+    const oldest = readableFrom(state, wanted);
+    if (wanted <= state.revision && wanted === oldest) return true;
+    this.refuse(request, wanted, oldest, state.revision);
     return false;
   }
 

@@ -7,7 +7,7 @@ import type { FormerVersions } from './former-versions.js';
 import type { KeyCounts } from './key-counts.js';
 import type { NewestReader } from './newest-reader.js';
 import type { RangeReader } from './range-reader.js';
-import { APART, newestRow, unpackVersion, valueRow } from './rows.js';
+import { APART, newestRow, readableFrom, unpackVersion, valueRow } from './rows.js';
 import { type Base, type Need, overlay, type Reading, type VisitKey } from './select.js';
 import type { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -153,9 +153,9 @@ export class Readings {
     const reading = begin(base);
     let oldest = newest;
     const resume = (count: number | null): void => {
-      const { compacted } = rows.stateOf(space, true);
+      const state = rows.stateOf(space, true);
       const stop = count === null ? 'damaged' : this.objection(run, base);
-      if (stop !== null || compacted > oldest) {
+      if (stop !== null || state.compacted > oldest) {
         done({ type: stop ?? 'compacted' });
         return;
       }
@@ -167,7 +167,8 @@ export class Readings {
       const { range, visit, isReverse } = next.value;
       const revision = next.value.revision || newest;
       oldest = Math.min(oldest, revision);
-      if (revision > newest || revision < compacted) done({ type: 'unreadable', revision });
+      const isKept = readableFrom(state, revision) === revision;
+      if (revision > newest || !isKept) done({ type: 'unreadable', revision });
       else if (visit === null) counts.count(space, { range, revision, untilMs }, resume);
       else this.walk(run, base, { range, revision, isReverse, visit }, resume);
     };

@@ -15,7 +15,7 @@ import type { EntryWrite } from '../protocol/entry.js';
 import { packed, Unpacker } from '../records/packing.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
-import { ENDED_LEASE, leaseRow, newestRow, NO_STATE, packLease, packState, Row } from './rows.js';
+import { ENDED_LEASE, isUnused, leaseRow, newestRow, NO_STATE, packLease, packState, Row, skippedTo } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { keptRowsOf, loggedBytes, oldestRowsOf } from './transaction-writes.js';
 
@@ -35,7 +35,8 @@ const MORE_NAMES_BYTES = MORE_NAMES * LIMITS.setrWrites * LIMITS.keyBytes;
 /**
  * Fills new ordered namespaces from backups, with their revisions. The primary builds all rows
  * itself, so no request can store a malformed one. Until the last part, the namespace is closed to
- * clients, its leases do not end, and its history is not trimmed.
+ * clients, its leases do not end, and its history is not trimmed. Then its revisions continue from
+ * the floor of versions (B1).
  */
 export class Restores {
   /** The backup that each namespace is being filled from; 0: none. Read from the store once. */
@@ -57,9 +58,9 @@ export class Restores {
   submit(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { host, log, spaces } = this;
     if (!log.admitWrite(request, operation) || log.unleased(request, operation)) return;
-    const { revision } = spaces.rows.stateOf(space, true);
-    if (revision > FIRST_REVISION && !this.isUnderWay(space)) {
-      spaces.answer(request, space, answerAt(revision, { succeeded: false }));
+    const state = spaces.rows.stateOf(space, true);
+    if (!isUnused(state) && !this.isUnderWay(space)) {
+      spaces.answer(request, space, answerAt(state.revision, { succeeded: false }));
       return;
     }
     // All parts are committed before the last one lets clients read.
@@ -156,9 +157,12 @@ export class Restores {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
       return { key: leaseRow(lease), value: packLease({ ...held, ...granted }) };
     });
-    if (part.isLast) written.push({ key: Row.restore, value: null });
-    const answer = answerAt(rows.stateOf(space, false).revision);
-    const entry = this.spaces.logRows(operation, space, written, answer);
+    let state = rows.stateOf(space, false);
+    if (part.isLast) {
+      state = skippedTo(state, this.host.view.parameters.versionFloor ?? 0);
+      written.push({ key: Row.restore, value: null }, { key: Row.state, value: packState(state) });
+    }
+    const entry = this.spaces.logRows(operation, space, written, answerAt(state.revision));
     if (part.isLast) this.backups.set(space.prefix, 0);
     this.log.awaits(entry.sequence, request, operation, 'written');
   }

@@ -68,6 +68,13 @@ export interface SpaceState {
   readonly blockBytes: number;
   /** The latest transaction that deleted a key, or a later one. */
   readonly deleted: Revision;
+  /**
+   * A restore skips the revisions that the lost cluster may have given out (B1): the keys of
+   * `gapAfter` are those of `gapEnd`, and the revisions between them count as compacted. Both are 0
+   * without a gap.
+   */
+  readonly gapAfter: Revision;
+  readonly gapEnd: Revision;
 }
 
 export const NO_STATE: SpaceState = {
@@ -79,7 +86,26 @@ export const NO_STATE: SpaceState = {
   block: 0,
   blockBytes: 0,
   deleted: 0,
+  gapAfter: 0,
+  gapEnd: 0,
 };
+
+/** Returns the state that continues at `revision`, if that is later. It must have no gap yet. */
+export function skippedTo(state: SpaceState, revision: Revision): SpaceState {
+  if (revision <= state.revision) return state;
+  return { ...state, revision, block: 0, blockBytes: 0, gapAfter: state.revision, gapEnd: revision };
+}
+
+/** True if the namespace has had no transaction. */
+export function isUnused({ revision, gapAfter, gapEnd }: SpaceState): boolean {
+  return (revision === gapEnd ? gapAfter : revision) === FIRST_REVISION;
+}
+
+/** Returns the oldest revision from `wanted` on that is neither compacted nor skipped. */
+export function readableFrom({ compacted, gapAfter, gapEnd }: SpaceState, wanted: Revision): Revision {
+  const kept = Math.max(wanted, compacted);
+  return kept > gapAfter ? Math.max(kept, gapEnd) : kept;
+}
 
 /** Returns the lowest revision after which all transactions can be watched. */
 export function watchableAfter({ compacted, trimmed, kept }: SpaceState): Revision {
@@ -232,7 +258,8 @@ export function unpackLease(bytes: Uint8Array): LeaseRow {
 
 export function packState(state: SpaceState): Uint8Array {
   const { revision, compacted, historyBytes, trimmed, kept, block, blockBytes, deleted } = state;
-  return packed([revision, compacted, historyBytes - blockBytes, trimmed, kept, block, deleted]);
+  const numbers = [revision, compacted, historyBytes - blockBytes, trimmed, kept, block, deleted];
+  return packed([...numbers, state.gapAfter, state.gapEnd]);
 }
 
 /** Returns the state without the transactions of the newest block. */
@@ -247,6 +274,8 @@ export function unpackState(bytes: Uint8Array): SpaceState {
     block: from.number(),
     blockBytes: 0,
     deleted: from.number(),
+    gapAfter: from.number(),
+    gapEnd: from.number(),
   };
 }
 

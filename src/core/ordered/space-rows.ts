@@ -17,6 +17,7 @@ import {
   newestRow,
   NO_STATE,
   Row,
+  skippedTo,
   type SpaceState,
   storedKey,
   unpackFormer,
@@ -51,6 +52,8 @@ export class SpaceRows {
     private readonly store: () => StateStore,
     private readonly bareOf: BareOf,
     private readonly commitPoint: () => Sequence,
+    /** Returns `Namespace.firstRevision`, or 0. */
+    private readonly firstRevision: (prefix: Key) => Revision = () => 0,
   ) {}
 
   /** Notes a logged entry. `writes`: those to this namespace, as they are stored. */
@@ -127,7 +130,7 @@ export class SpaceRows {
     const known = this.committedStates.get(prefix);
     if (known !== undefined) return known;
     const row = this.committed(space, Row.state);
-    const stored = row === null ? NO_STATE : unpackState(row);
+    const stored = row === null ? skippedTo(NO_STATE, this.firstRevision(prefix)) : unpackState(row);
     const block = stored.block === 0 ? null : this.committed(space, blockRow(stored.block));
     const state = block === null ? stored : withBlock(stored, block);
     this.committedStates.set(prefix, state);
@@ -204,7 +207,7 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
   if (isTransaction(write)) {
     const { block, effects } = headOf(write);
     const { length } = write.value;
-    const { compacted, trimmed, kept } = state;
+    const { compacted, trimmed, kept, gapAfter, gapEnd } = state;
     const revision = state.revision + 1;
     return {
       revision,
@@ -215,6 +218,8 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       block,
       blockBytes: length + (block === state.block ? state.blockBytes : 0),
       deleted: (effects & Effect.Deletes) === 0 ? state.deleted : revision,
+      gapAfter,
+      gapEnd,
     };
   }
   if (value === null || !key.startsWith(Row.state, SPACE_BYTES)) return state;

@@ -97,11 +97,22 @@ export interface PageRequest extends KeyRange {
   readonly bytes: number;
 }
 
-/** Selects a page of a kept snapshot, which has the records of all its buckets in key order. */
-export interface KeptPageRequest extends Omit<PageRequest, 'buckets' | 'isReverse'> {
-  readonly snapshot: number;
+/** Selects a page of the part of a kept snapshot that has `bucket`, with all its buckets. */
+export interface KeptPageRequest extends Omit<PageRequest, 'buckets' | 'isReverse' | 'isHead'> {
+  readonly snapshot: string;
+  readonly bucket: BucketId;
+  /** Keys of that bucket, which are read in this order instead of the range, unless it is empty. */
+  readonly keys: readonly Key[];
   /** Damaged buckets, whose records the page may lack. */
   readonly skipped: readonly BucketId[];
+}
+
+/** A write that a snapshot has, and the state store does not have yet. */
+export interface KeptWrite {
+  readonly key: Key;
+  readonly bucket: BucketId;
+  /** Null: the key has no record any more. */
+  readonly record: StoredRecord | null;
 }
 
 export type RecordsByBucket = ReadonlyMap<BucketId, readonly StoredRecord[]>;
@@ -117,7 +128,7 @@ export type Completion =
     }
   /** Answer to `scan`: the snapshot is not kept any more. */
   | { readonly type: 'released'; readonly token: number }
-  /** Answer to `ingest`: the state store is durable up to these records. */
+  /** Answer to `ingest` and `drain`: the state store is durable up to these records. */
   | { readonly type: 'ingested'; readonly token: number }
   /** Answer to `readLog`: durable entries from `from` on; null if they are not kept any more. */
   | {
@@ -160,8 +171,14 @@ export interface Outbox {
    * last key of the page or to the end of the range. So read buckets together, and name the end.
    */
   scan(token: number, request: PageRequest | KeptPageRequest): void;
-  /** Keeps a snapshot of these buckets as they are at the call, for a limited time. */
-  keep(snapshot: number, buckets: readonly BucketId[]): void;
+  /**
+   * Keeps these buckets as they are at the call, with `writes`, as a part of a snapshot, for a
+   * limited time. Ignores a part that it has, because the request may be a late copy.
+   */
+  keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[]): void;
+  release(snapshot: string): void;
+  /** Moves the writes that the state store has in memory to its disk, so that `keep` copies few. */
+  drain(token: number): void;
   /**
    * Writes snapshot records durably, and with them all earlier writes to the state store. `first`
    * empties all buckets of `parts` before.

@@ -66,6 +66,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   private isOver = false;
   /** True while the role gets ticks. `Replicas` sets it. */
   awake = false;
+  /** True while nothing is committed, because a snapshot is taken. `LogSnapshots` sets it. */
+  isPaused = false;
 
   constructor(
     readonly state: ReplicaState,
@@ -213,8 +215,15 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   private logBegin(): Sequence {
     const { state, row } = this;
     const isAnew = ballotEpoch(state.newestBallot) < row.founded;
-    this.logTime(isAnew ? state.version + VERSIONS_SKIPPED : state.version);
+    const version = Math.max(state.version, this.host.view.parameters.versionFloor ?? 0);
+    this.logTime(isAnew ? version + VERSIONS_SKIPPED : version);
     return state.last;
+  }
+
+  /** Skips the versions that the cluster of a restored backup may have assigned (B1). */
+  raiseVersion(): void {
+    const { versionFloor = 0 } = this.host.view.parameters;
+    if (this.state.version < versionFloor) this.logTime(versionFloor);
   }
 
   /** Logs an entry that only carries the clock. */
@@ -359,7 +368,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       }
       if (follower.counted && follower.match < all) all = follower.match;
     }
-    if (all <= state.commitPoint) {
+    if (all <= state.commitPoint || this.isPaused) {
       this.catchUp.propose();
       return;
     }

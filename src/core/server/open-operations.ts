@@ -105,11 +105,16 @@ export class OpenOperations {
 }
 
 /** Estimates the bytes that an operation takes until it is answered. */
-function memoryOf({ key, end, value, writes, reads, ordered, after }: Operation): number {
+function memoryOf(operation: Operation): number {
+  const { key, end, value, writes, reads, ordered, after, snapshot } = operation;
   let bytes = OPERATION_BYTES + key.length + end.length + (value?.length ?? 0);
   if (after !== null) bytes += 8 * after.length;
   if (writes !== null) bytes += PART_BYTES * writes.length + sizeOf(writes);
   if (reads !== null) for (const one of reads.keys) bytes += PART_BYTES + one.length;
+  if (snapshot !== null) {
+    bytes += PART_BYTES * snapshot.committed.length + snapshot.start.length + snapshot.end.length;
+    for (const one of snapshot.keys) bytes += PART_BYTES + one.length;
+  }
   return ordered === null ? bytes : bytes + memoryOfRequest(ordered);
 }
 

@@ -5,6 +5,7 @@ import { LIMITS } from '../common/limits.js';
 import { isOfLog, isOfBucket, type Operation, OperationKind } from '../common/operation.js';
 import { ENDS } from '../operations/answers.js';
 import type { ChangeHistory } from '../operations/change-history.js';
+import type { LogSnapshots } from '../operations/log-snapshots.js';
 import type { ServedPrimary } from '../operations/serving.js';
 import type { SnapshotReads } from '../operations/snapshot-reads.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -22,6 +23,7 @@ interface Parts {
   readonly scrub: Scrub;
   readonly multiReads: SnapshotReads;
   readonly history: ChangeHistory;
+  readonly snapshots: LogSnapshots;
   readonly primaryOf: (log: LogId) => ServedPrimary | null | undefined;
 }
 
@@ -39,7 +41,7 @@ export class OperationRouter {
   route(request: number, operation: Operation): void {
     const { host } = this;
     host.throttle.delay.hasClients = true;
-    const { causal, multiReads, history, primaryOf } = this.parts;
+    const { causal, multiReads, history, snapshots, primaryOf } = this.parts;
     const problem = objection(operation, host.view);
     if (problem !== null) {
       host.refuse(request, NO_LOG, problem.code, problem.detail);
@@ -68,6 +70,8 @@ export class OperationRouter {
         return;
       }
     }
+    const { snapshot } = operation;
+    if (snapshot !== null && snapshots.takes(request, operation, snapshot, row)) return;
     if (causal.takes(request, operation, bucket, row)) return;
     if (kind === OperationKind.GetR && multiReads.start(request, operation)) return;
     const { log } = row;
@@ -89,7 +93,8 @@ export class OperationRouter {
     // After one damaged record, others may have vanished, so absence proves nothing.
     else if (this.isDamaged(operation, bucket, row) && row.replicas.length > 1) {
       host.onDamaged(request, operation, log);
-    } else primary.serving.submit(request, operation, bucket);
+    } else if (snapshot === null) primary.serving.submit(request, operation, bucket);
+    else snapshots.submit(request, operation, primary);
   }
 
   /**

@@ -159,6 +159,7 @@ export class Replicas {
       for (const primary of this.primaries) primary.serving.expiry.wake();
     }
     this.takeRoles(view.epoch > before.epoch + 1);
+    for (const primary of this.primaries) primary.raiseVersion();
   }
 
   /** Takes up the roles of the logs that are to run now. */

@@ -40,6 +40,7 @@ import {
   type StateStore,
 } from '../protocol/outbox.js';
 import { ChangeHistory } from '../operations/change-history.js';
+import { LogSnapshots } from '../operations/log-snapshots.js';
 import { SnapshotReads } from '../operations/snapshot-reads.js';
 import { AwaitedResults } from './awaited-results.js';
 import { Slices } from '../protocol/slices.js';
@@ -107,6 +108,7 @@ export class StorageServer implements ReplicationContext {
   private readonly open: OpenOperations;
   private readonly reporter: HeartbeatSender;
   private readonly multiReads: SnapshotReads;
+  private readonly snapshots: LogSnapshots;
   private readonly commits = new TransactionRouter(this, (log) => this.primaryOf(log));
   private readonly scrub: Scrub;
   readonly causal: CausalServer;
@@ -163,9 +165,13 @@ export class StorageServer implements ReplicationContext {
     this.multiReads = new SnapshotReads(this);
     this.causal = new CausalServer(this, recovered.causal, identity.secret);
     this.history = new ChangeHistory(this, (log) => this.replicas.get(log)?.state);
-    const { causal, scrub, multiReads, history } = this;
+    // After a start from an old copy of the disk, the incarnation may have a used number.
+    const name = `${this.self}-${this.incarnation}-${Math.round(this.wallMs)}`;
+    this.snapshots = new LogSnapshots(this, name, (primary) => this.primaries.has(primary));
+    const { causal, scrub, multiReads, history, snapshots } = this;
     const primaryOf = (log: LogId) => this.primaryOf(log);
-    this.router = new OperationRouter(this, { causal, scrub, multiReads, history, primaryOf });
+    const parts = { causal, scrub, multiReads, history, snapshots, primaryOf };
+    this.router = new OperationRouter(this, parts);
   }
 
   get wallMs(): number {
@@ -294,6 +300,7 @@ export class StorageServer implements ReplicationContext {
   /** Call at the end of a batch of inputs. */
   flush(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
+    this.snapshots.flush();
     this.quotas.flush();
     this.replicas.flush();
     this.pace.flush();

@@ -42,6 +42,14 @@ export class ClusterSettings {
     return { ok: true, effects };
   }
 
+  /** Raises the floor of versions. It never falls. */
+  raiseVersions(versionFloor: number): void {
+    const { parameters } = this.draft;
+    if (versionFloor <= (parameters.versionFloor ?? 0)) return;
+    const reason = `a backup is restored: versions continue above ${versionFloor}`;
+    this.draft.setParameters({ ...parameters, versionFloor }, reason);
+  }
+
   /** Sets floors to the in-sync replicas that buckets have or needed before, up to the setting. */
   private settleFloors(minInSync: number): void {
     for (const row of this.draft.rows()) {

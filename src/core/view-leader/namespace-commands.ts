@@ -92,7 +92,9 @@ export class NamespaceCommands {
     const pool = this.poolFor(replicas);
     const kept = { ...(history !== null && { history }), ...(previous && { previous }) };
     const settings = { ttlMs, replicas, pool, ...kept, ...(maxBytes > 0 && { maxBytes }) };
-    const namespace = { number, name, mode, ...settings, deleted: false };
+    const { versionFloor: firstRevision = 0 } = draft.parameters;
+    const raised = history !== null && firstRevision > 0 && { firstRevision };
+    const namespace = { number, name, mode, ...settings, ...raised, deleted: false };
     const next = new Map(draft.namespaces).set(number, namespace);
     const isUsed = pool === 0 || this.isUsed(pool);
     draft.setNamespaces(next, `namespace ${name} created`);

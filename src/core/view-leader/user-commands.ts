@@ -133,13 +133,41 @@ export class UserCommands {
     );
   }
 
+  /**
+   * Adds the users of a backup, all or none. Existing users lose no permission and no token, and
+   * keep their other fields unless `replaces`. Grants have the numbers of this cluster's namespaces.
+   */
+  restore(users: readonly User[], replaces: boolean): UserAnswer {
+    const { namespaces } = this.draft;
+    let next = this.draft.users;
+    for (const restored of users) {
+      const { name } = restored;
+      if (!isUserName(name)) return badName(name);
+      const isGone = ({ namespace }: Grant): boolean =>
+        namespace > 0 && namespaces.get(namespace)?.deleted !== false;
+      if (restored.grants.some(isGone)) {
+        return unchanged('NOT_FOUND', `${name} has a permission for a namespace that is gone`);
+      }
+      const user = joined(next.get(name) ?? { ...NOTHING, name }, restored, replaces);
+      if (user.grants.length > LIMITS.grants || user.tokens.length > LIMITS.tokens) {
+        const most = `${LIMITS.grants} permissions or ${LIMITS.tokens} tokens`;
+        return unchanged('TOO_MANY', `${name} would have more than ${most}; revoke some first`);
+      }
+      next = withUser(next, user);
+    }
+    return this.changeAll(next, `${users.length} users restored from a backup`);
+  }
+
   private userNamed(name: string): User {
     return this.draft.users.get(name) ?? { ...NOTHING, name };
   }
 
   private change(user: User, reason: string): UserAnswer {
+    return this.changeAll(withUser(this.draft.users, user), reason);
+  }
+
+  private changeAll(next: Users, reason: string): UserAnswer {
     const { users } = this.draft;
-    const next = withUser(users, user);
     if (next.size > LIMITS.users && next.size > users.size) {
       return unchanged('TOO_MANY', `a cluster has at most ${LIMITS.users} users`);
     }
@@ -191,6 +219,15 @@ function withUser(users: Users, user: User): Users {
   if (isUsed || user.bound !== undefined) next.set(user.name, user);
   else next.delete(user.name);
   return next;
+}
+
+function joined(present: User, restored: User, replaces: boolean): User {
+  const grants = [...present.grants];
+  for (const grant of restored.grants) if (!grants.some((one) => isSame(one, grant))) grants.push(grant);
+  const tokens = new Map([...restored.tokens, ...present.tokens].map((one) => [one.hash, one]));
+  const others = replaces ? { ...present, ...restored } : { ...restored, ...present };
+  const isAdmin = present.isAdmin || restored.isAdmin;
+  return { ...others, isAdmin, grants, tokens: Array.from(tokens.values()) };
 }
 
 /** Upper limit of the encoded size in bytes. */

@@ -110,9 +110,9 @@ export function accessObjection(
   const { identity, kind } = operation;
   const forbidden = forbiddenKey(users, identity, operation);
   if (forbidden === null) return null;
-  const { Add, Clear, Count, Keep } = OperationKind;
-  if (kind === Keep || (isScan(kind) && operation.snapshot > 0)) {
-    return `only an administrator may keep snapshots, and ${identity} is none`;
+  const { Add, Clear, Count, Snapshot } = OperationKind;
+  if (kind === Snapshot) {
+    return `only an administrator may use snapshots, and ${identity} is none`;
   }
   if (operation.ordered?.type === 'restore') {
     return `only an administrator may restore a history, and ${identity} is none`;
@@ -163,8 +163,6 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
     case OperationKind.Scan:
     case OperationKind.ScanLog: {
       const { prefix } = operation;
-      // A snapshot has former values, and the rows of ordered namespaces.
-      if (operation.snapshot > 0) return prefix;
       // A scan that starts in a namespace goes on with later ones, unless its prefix ends it.
       const isOfAll = isNamed(key) && !isNamed(prefix);
       return !isOfAll && isGranted(grants, Right.Read, prefix) ? null : prefix;
@@ -177,7 +175,7 @@ function forbiddenKey(users: Users, name: string, operation: Operation): Key | n
       const right = operation.kind === OperationKind.Count ? Right.Read : Right.Write;
       return isGranted(grants, right, start) ? null : start;
     }
-    case OperationKind.Keep:
+    case OperationKind.Snapshot:
       return '';
     case OperationKind.Follow: {
       if (operation.ordered?.type !== 'follow') return key;

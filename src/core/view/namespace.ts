@@ -34,6 +34,8 @@ export interface Namespace {
   readonly previous?: boolean;
   /** Its quota: from this size on it accepts only writes that free space. Absent: none. */
   readonly maxBytes?: number;
+  /** Revision of an empty ordered namespace: the `versionFloor` at its creation. Absent: 1. */
+  readonly firstRevision?: number;
 }
 
 /** The namespace that always exists. Views do not list it, and its stored keys have no prefix. */

@@ -38,10 +38,8 @@ export function objection(
   { rows, epoch }: Pick<View, 'rows' | 'epoch'>,
 ): { readonly code: Code; readonly detail: string } | null {
   const { context, kind, ttlMs } = operation;
-  // A scan of a snapshot reads the records of all strong namespaces.
-  const isOfAll = kind === OperationKind.Scan && operation.snapshot > 0;
   // An operation on a namespace's key has a context.
-  if (context === null && !isOfAll && namesAny(operation)) {
+  if (context === null && namesAny(operation)) {
     return invalid('keys that begin with the bytes ff ff are reserved for namespaces');
   }
   if (ttlMs !== 0) {
@@ -85,7 +83,7 @@ export function objection(
     case OperationKind.ScanLog:
     case OperationKind.Count:
     case OperationKind.Clear:
-    case OperationKind.Keep:
+    case OperationKind.Snapshot:
     case OperationKind.Follow:
       if (kind === OperationKind.Clear && operation.client === '') {
         return invalid('a clear needs a client id and a request number');
@@ -101,14 +99,11 @@ export function objection(
         return invalid(`bucket ${operation.bucket} does not exist: there are ${rows.length}`);
       }
       // Their rows are no keys, so permissions for prefixes do not apply to them.
-      if (!isOfAll && isOrdered(operation.prefix)) {
+      if (isOrdered(operation.prefix)) {
         return invalid('an ordered namespace is read by ranges');
       }
-      if (operation.isReverse && operation.snapshot > 0) {
-        return invalid('a snapshot is not read in reverse');
-      }
-      if (kind === OperationKind.ScanLog && operation.snapshot > 0) {
-        return invalid('a scan of a whole log reads only the newest values');
+      if (kind === OperationKind.Snapshot && operation.snapshot === null) {
+        return invalid('the request is empty');
       }
       return null;
   }
@@ -122,6 +117,7 @@ function hasForeignPart(operation: Operation): boolean {
     return true;
   if (writes !== null && kind !== SetR) return true;
   if (reads !== null && kind !== GetR) return true;
+  if (operation.snapshot !== null && kind !== OperationKind.Snapshot) return true;
   if (end !== '' && kind !== Count && kind !== Clear) return true;
   return ordered !== null && kind !== OrderedRead && kind !== OrderedWrite && kind !== Follow;
 }

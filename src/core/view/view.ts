@@ -145,6 +145,8 @@ export interface ViewParameters {
   readonly slowAfterMs: number;
   /** `Namespace.maxBytes` of the namespace `default`, which views do not list. */
   readonly defaultMaxBytes?: number;
+  /** New versions, and the revisions of new namespaces, are higher. A restore raises it (B1). */
+  readonly versionFloor?: number;
 }
 
 /** Everything that the processes must agree on, at one epoch. Immutable. */

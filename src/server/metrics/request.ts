@@ -67,7 +67,7 @@ const NAMES: Readonly<Record<OperationKind, Name>> = {
   [OperationKind.Expire]: 'expire',
   [OperationKind.SetR]: 'setr',
   [OperationKind.Clear]: 'clear',
-  [OperationKind.Keep]: 'other',
+  [OperationKind.Snapshot]: 'other',
   [OperationKind.OrderedRead]: 'other',
   [OperationKind.OrderedWrite]: 'other',
   [OperationKind.Follow]: 'watch',

@@ -7,6 +7,7 @@ import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
 import type {
   KeptPageRequest,
+  KeptWrite,
   PageRequest,
   RecordCounts,
   RecordsByBucket,
@@ -344,19 +345,19 @@ export class Engine implements StateStore {
     }
   }
 
-  /**
-   * Keeps the records of these buckets as they are now, until they are no longer read. Ignores a
-   * number that is already kept, because the request may be a late copy.
-   */
-  keep(snapshot: number, buckets: readonly BucketId[]): void {
-    if (this.snapshots.has(snapshot)) return;
-    this.snapshots.keep(snapshot, this.stateOf({ ...WHOLE, buckets }));
+  /** See `Outbox.keep`. */
+  keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[] = []): void {
+    if (this.snapshots.has(snapshot, buckets[0]!)) return;
+    this.snapshots.keep(snapshot, buckets, this.stateOf({ ...WHOLE, buckets }), writes);
+  }
+
+  release(snapshot: string): void {
+    this.snapshots.release(snapshot);
   }
 
   /** Like `scan`, but reads a kept snapshot. Resolves to null if it is no longer kept. */
-  async scanKept(request: KeptPageRequest): Promise<ScanPage | null> {
-    const kept = this.snapshots.read(request);
-    return kept && pageOf(new Merge(this.database, this.values, kept, request), request);
+  scanKept(request: KeptPageRequest): Promise<ScanPage | null> {
+    return this.snapshots.read(request);
   }
 
   /** Computes a digest of the records of each bucket as of the call. Rejects with DamagedBucket. */

@@ -209,7 +209,7 @@ function takeFirst(
 }
 
 /** Returns the index of the first row that is beyond a place; all later ones are, too. */
-function beyond(rows: readonly OrderedRow[], isBeyond: (row: OrderedRow) => boolean): number {
+export function beyond<Row>(rows: readonly Row[], isBeyond: (row: Row) => boolean): number {
   let [low, high] = [0, rows.length];
   while (low < high) {
     const middle = (low + high) >>> 1;

@@ -1,8 +1,11 @@
-import { sizeOf } from '../../core/common/operation.js';
-import type { KeptPageRequest } from '../../core/protocol/outbox.js';
-import type { ValueFiles } from './value-files.js';
+import type { BucketId, Key } from '../../core/common/ids.js';
+import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
+import type { KeptPageRequest, KeptWrite } from '../../core/protocol/outbox.js';
+import { beyond } from './layer.js';
 import type { Database } from './open.js';
-import type { Source } from './scan.js';
+import { recordKey } from './rows.js';
+import { Merge, pageOf, type ScanPage, type Source } from './scan.js';
+import type { ValueFiles } from './value-files.js';
 
 /** Most snapshots at once, because each may hold the newest writes in memory a second time. */
 const MOST = 4;
@@ -14,31 +17,33 @@ const IDLE_MS = 600_000;
 /** The records of some buckets at one instant, apart from the rows in the engine. */
 export type State = Pick<Source, 'editions' | 'newer'>;
 
-type DatabaseSnapshot = ReturnType<Database['snapshot']>;
+/** The records of one log in a snapshot. */
+interface Part extends State {
+  readonly buckets: readonly BucketId[];
+  readonly rows: ReturnType<Database['snapshot']>;
+  readonly releaseFiles: () => void;
+}
 
-/** A kept snapshot. Its engine part closes when it is given up and its last reader has ended. */
+/** A kept snapshot. Its parts close when it is given up and its last reader has ended. */
 class Snapshot {
+  readonly parts: Part[] = [];
+  /** Size of the writes that the parts hold in memory. */
+  bytes = 0;
   private readers = 0;
   private isGivenUp = false;
-  private timer: NodeJS.Timeout | null = null;
+  private readonly timer: NodeJS.Timeout;
 
-  constructor(
-    readonly state: State,
-    readonly rows: DatabaseSnapshot,
-    private readonly releaseFiles: () => void,
-    private readonly onIdle: () => void,
-  ) {
-    this.touch();
+  constructor(onIdle: () => void) {
+    this.timer = setTimeout(onIdle, IDLE_MS).unref();
   }
 
-  /** Restarts the idle timer. */
-  touch(): void {
-    if (this.timer !== null) clearTimeout(this.timer);
-    this.timer = setTimeout(this.onIdle, IDLE_MS).unref();
+  partOf(bucket: BucketId): Part | undefined {
+    return this.parts.find(({ buckets }) => buckets.includes(bucket));
   }
 
-  /** Keeps the snapshot open until the returned function is called. */
+  /** Restarts the idle timer, and keeps the snapshot open until the result is called. */
   hold(): () => Promise<void> {
+    this.timer.refresh();
     this.readers += 1;
     return () => {
       this.readers -= 1;
@@ -47,22 +52,22 @@ class Snapshot {
   }
 
   giveUp(): void {
-    if (this.timer !== null) clearTimeout(this.timer);
+    clearTimeout(this.timer);
     this.isGivenUp = true;
     void this.closeIfUnused();
   }
 
   private async closeIfUnused(): Promise<void> {
     if (!this.isGivenUp || this.readers > 0) return;
-    this.releaseFiles();
-    await this.rows.close();
+    for (const { releaseFiles } of this.parts) releaseFiles();
+    await Promise.all(this.parts.map(({ rows }) => rows.close()));
   }
 }
 
-/** Snapshots of buckets, by the numbers that clients gave them. */
+/** This server's parts of snapshots of the cluster, by their ids. */
 export class Snapshots {
   /** In order of use, the latest last. */
-  private readonly kept = new Map<number, Snapshot>();
+  private readonly kept = new Map<string, Snapshot>();
 
   constructor(
     private readonly database: Database,
@@ -73,53 +78,94 @@ export class Snapshots {
     return this.kept.size === 0;
   }
 
-  has(number: number): boolean {
-    return this.kept.has(number);
+  has(id: string, bucket: BucketId): boolean {
+    return this.kept.get(id)?.partOf(bucket) !== undefined;
   }
 
-  keep(number: number, state: State): void {
+  /** Adds a part to a snapshot. `more` replaces records of `state`. */
+  keep(id: string, buckets: readonly BucketId[], state: State, more: readonly KeptWrite[]): void {
+    const replaced = new Set(more.map(({ key }) => key));
+    const writes = [...state.newer.writes.filter(({ key }) => !replaced.has(key)), ...more];
+    if (more.length > 0) writes.sort((left, right) => (left.key < right.key ? -1 : 1));
+    const snapshot = this.kept.get(id) ?? new Snapshot(() => this.release(id));
+    snapshot.parts.push({
+      buckets,
+      editions: state.editions,
+      newer: { writes, isCut: false },
+      rows: this.database.snapshot(),
+      releaseFiles: this.values.hold(),
+    });
+    snapshot.bytes += sizeOf(writes.flatMap(({ record }) => record ?? []));
+    this.use(id, snapshot);
     for (const oldest of this.kept.keys()) {
-      if (this.kept.size < MOST && this.bytes + bytesOf(state) <= MOST_BYTES) break;
+      if (oldest === id || (this.kept.size <= MOST && this.bytes <= MOST_BYTES)) break;
       this.release(oldest);
     }
-    const onIdle = (): void => this.release(number);
-    this.kept.set(
-      number,
-      new Snapshot(state, this.database.snapshot(), this.values.hold(), onIdle),
-    );
   }
 
-  /** Returns the records from `start` on; null if the snapshot is not kept. */
-  read({ snapshot: number, skipped, start, end }: KeptPageRequest): Source | null {
-    const snapshot = this.kept.get(number);
-    if (snapshot === undefined) return null;
-    snapshot.touch();
-    this.kept.delete(number);
-    this.kept.set(number, snapshot);
-    const { editions, newer } = snapshot.state;
-    const writes = newer.writes.filter(({ key }) => key >= start && (end === '' || key < end));
-    return {
-      editions: new Map([...editions].filter(([bucket]) => !skipped.includes(bucket))),
-      newer: { writes, isCut: false },
-      snapshot: snapshot.rows,
-      release: snapshot.hold(),
-    };
+  /** Resolves to null if the part is not kept. Rejects with DamagedBucket. */
+  async read(request: KeptPageRequest): Promise<ScanPage | null> {
+    const { snapshot: id, bucket, skipped, start, end, keys } = request;
+    const snapshot = this.kept.get(id);
+    const part = snapshot?.partOf(bucket);
+    if (snapshot === undefined || part === undefined) return null;
+    this.use(id, snapshot);
+    const editions = new Map([...part.editions].filter(([one]) => !skipped.includes(one)));
+    const release = snapshot.hold();
+    if (keys.length > 0) {
+      try {
+        return this.recordsAt({ ...part, editions }, request);
+      } finally {
+        await release();
+      }
+    }
+    const { writes } = part.newer;
+    const placeOf = (bound: Key): number => beyond(writes, ({ key }) => key >= bound);
+    const within = writes.slice(placeOf(start), end === '' ? writes.length : placeOf(end));
+    const newer = { writes: within, isCut: false };
+    const source = { editions, newer, snapshot: part.rows, release };
+    return pageOf(new Merge(this.database, this.values, source, request), request);
   }
 
-  private get bytes(): number {
-    return Array.from(this.kept.values()).reduce((sum, { state }) => sum + bytesOf(state), 0);
+  release(id: string): void {
+    this.kept.get(id)?.giveUp();
+    this.kept.delete(id);
   }
 
   releaseAll(): void {
-    for (const number of Array.from(this.kept.keys())) this.release(number);
+    for (const id of Array.from(this.kept.keys())) this.release(id);
   }
 
-  private release(number: number): void {
-    this.kept.get(number)?.giveUp();
-    this.kept.delete(number);
+  private recordsAt(part: Part, { bucket, keys, bytes: most }: KeptPageRequest): ScanPage {
+    const records: StoredRecord[] = [];
+    let bytes = 0;
+    for (const key of keys) {
+      if (bytes >= most) return { records, more: true };
+      const record = this.recordAt(part, bucket, key);
+      if (record === null) continue;
+      records.push(record);
+      bytes += sizeOf([record]);
+    }
+    return { records, more: false };
   }
-}
 
-function bytesOf({ newer }: State): number {
-  return sizeOf(newer.writes.flatMap(({ record }) => record ?? []));
+  private recordAt(part: Part, bucket: BucketId, key: Key): StoredRecord | null {
+    const { writes } = part.newer;
+    const write = writes[beyond(writes, (one) => one.key >= key)];
+    if (write?.key === key) return write.record;
+    const edition = part.editions.get(bucket);
+    if (edition === undefined) return null;
+    const rowKey = recordKey(bucket, edition, key);
+    const row = this.database.getSync(rowKey, { snapshot: part.rows });
+    return row === undefined ? null : this.values.decode(rowKey, row, false);
+  }
+
+  private use(id: string, snapshot: Snapshot): void {
+    this.kept.delete(id);
+    this.kept.set(id, snapshot);
+  }
+
+  private get bytes(): number {
+    return Array.from(this.kept.values()).reduce((sum, { bytes }) => sum + bytes, 0);
+  }
 }

@@ -7,6 +7,7 @@ import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster
 import { makeCertificates } from '../harness/certificates.js';
 import { exitOnInterrupt, withClusters } from '../harness/temporary-clusters.js';
 import { ATTACKS } from './attacks.js';
+import { backUpBanks, type BankOptions } from './bank.js';
 import { failPoints, killCoordinators } from './coordinators.js';
 import { cutInTwo } from './cut.js';
 import { fuzz, type FuzzOptions, MemoryCells } from './fuzz.js';
@@ -123,6 +124,17 @@ program
   .option('--times <n>', 'how often each', Number, 10)
   .action(({ times }: { times: number }) =>
     run((cluster) => killMovers(cluster, times, say), MOVE_OPTIONS),
+  );
+program
+  .command('backup')
+  .description('backups of a bank while a server is killed and another joins; each is restored')
+  .option('--servers <n...>', 'sizes of the clusters', ['4', '6', '9'])
+  .option('--times <n>', 'backups of each cluster', Number, 20)
+  .action(({ servers, times }: { servers: string[] } & Pick<BankOptions, 'times'>) =>
+    withClusters(
+      (create, directory) => backUpBanks(create, directory, { servers: servers.map(Number), times }, say),
+      sayKept,
+    ),
   );
 program
   .command('watch')

@@ -151,6 +151,11 @@ export class History {
     if (outcome !== 'unknown') call.completed = this.order++;
   }
 
+  /** Returns a new place in the order of all invocations and completions. */
+  mark(): number {
+    return this.order++;
+  }
+
   /** Returns the operations that touch a key, in the order of their invocation. */
   of(key: Key): Call[] {
     return this.calls.filter((call) => call.keys.includes(key));

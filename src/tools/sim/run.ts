@@ -4,6 +4,7 @@ import { bucketInPool } from '../../core/common/hash.js';
 import { CODES } from '../../core/common/codes.js';
 import { isSlow } from '../../core/view/slow-members.js';
 import { ChangePhase, isGivenUp, isUp, primaryOf } from '../../core/view/view.js';
+import { checkBackup } from '../checkers/backups.js';
 import { checkChanges } from '../checkers/changes.js';
 import { checkSpread } from '../checkers/spread.js';
 import { checkLists } from '../checkers/lists.js';
@@ -22,6 +23,7 @@ import { keyIn, Mode } from '../../core/view/namespace.js';
 import { bucketOf } from '../../core/view/key-location.js';
 import { FailedAssertion } from './assertions.js';
 import { BRIEF_NAMESPACE, BRIEF_TTL_MS, BriefClient } from './clients/brief-client.js';
+import { BackupClient } from './clients/backup-client.js';
 import { ContextForger } from './clients/context-forger.js';
 import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
@@ -76,6 +78,8 @@ const WITH_USERS = 0.4;
 const WITH_PIPELINES = 0.3;
 /** Share of the runs in which a client expires and clears keys. */
 const WITH_RANGE_OWNER = 0.4;
+/** Share of the runs in which a client takes backups. */
+const WITH_BACKUPS = 0.3;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
 
@@ -146,6 +150,7 @@ class Run {
   private readonly watchers: KeyWatcher[] = [];
   private previous: PreviousClients | null = null;
   private readonly owners: RangeOwner[] = [];
+  private backups: BackupClient | null = null;
 
   constructor(
     private readonly seed: number,
@@ -242,6 +247,7 @@ class Run {
     this.beginOrdered();
     this.beginWatchers();
     this.beginRangeOwner();
+    this.beginBackups();
     const only = this.limits.faults === undefined ? null : new Set(this.limits.faults);
     const early = this.limits.early === true;
     return new Faults(world, random.fork('faults'), settings, only, early, this.sabotage.faults);
@@ -328,6 +334,13 @@ class Run {
     const random = this.random.fork('range owner');
     const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_RANGE_OWNER);
     if (isDrawn || sabotage.rangeOwner) this.owners.push(new RangeOwner(world, random, play.over));
+  }
+
+  private beginBackups(): void {
+    const { world, history, play, limits, sabotage } = this;
+    const random = this.random.fork('backups');
+    const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_BACKUPS);
+    if (isDrawn || sabotage.backups) this.backups = new BackupClient(world, history, random, play.over);
   }
 
   private addClient(random: Prng, script: Script): void {
@@ -483,7 +496,7 @@ class Run {
     const untilMs = clock.now + answeredWithinMs(this.settings) * 2;
     const { ordered } = this;
     const { clients, sessions } = this;
-    const briefs = [...this.briefs, ...this.owners];
+    const briefs = [...this.briefs, ...this.owners, ...(this.backups ? [this.backups] : [])];
     const watchers = [...this.watchers, ...(this.previous?.all ?? [])];
     const all = [...clients, ...sessions, ...briefs, ...watchers, ...(ordered ? [ordered] : [])];
     while (clock.now < untilMs && all.some(({ idle }) => !idle)) clock.run(clock.now + 100);
@@ -506,6 +519,7 @@ class Run {
   private judge(): void {
     const { history, violations, play, settings } = this;
     const { accounts, lists, counters, sums } = play;
+    violations.push(...this.checkBackups());
     violations.push(...this.checkAnswered(), ...this.checkSettings());
     violations.push(...checkLastWrites(history));
     const { violations: found, undecided } = checkHistory(history, accounts);
@@ -533,6 +547,16 @@ class Run {
       violations.push({ promise: 'liveness', what: 'the range owner is not answered', keys: [] });
     }
     violations.push(...checkReplicas(world.view, recordsOf));
+  }
+
+  /** B1: checks each backup, and that one succeeds after the last fault. */
+  private checkBackups(): Violation[] {
+    const { backups, history, play } = this;
+    if (backups === null) return [];
+    const bank = { ...play, total: play.accounts.length * BALANCE };
+    const found = backups.taken.flatMap((backup) => checkBackup(history, backup, bank));
+    if (backups.idle) return found;
+    return [...found, { promise: 'B1', what: 'no backup succeeds after the last fault', keys: [] }];
   }
 
   /** D1, D3: checks that every operation after the last fault was answered in time. */

@@ -9,6 +9,8 @@ import type {
   Alarm,
   Completion,
   IndirectDeletion,
+  KeptPageRequest,
+  KeptWrite,
   LogRecord,
   Outbox,
   SelfMessage,
@@ -23,12 +25,20 @@ import type { Node } from './network.js';
 import { type PermissionChecker, ServerPermissions } from '../checkers/permissions.js';
 import type { Prng } from '../checkers/prng.js';
 import type { Settings } from './settings.js';
+import type { SimulatedStore } from './store.js';
 import type { Watch } from './watch.js';
 
 const TICK_MS = 20;
 const MOST_ENTRIES = 20;
 /** Extra time for a forward in a slow cluster. A late answer alone breaks no real stream. */
 const SLOW_ANSWER_MS = 2000;
+
+/** The records of one log in a snapshot. */
+interface KeptPart {
+  readonly snapshot: string;
+  readonly buckets: readonly BucketId[];
+  readonly store: SimulatedStore;
+}
 
 /** The part of a sabotage that acts on the processes of servers. */
 export interface ProcessSabotage {
@@ -70,6 +80,7 @@ export class ServerProcess implements Outbox {
   private readonly backlog: (() => void)[] = [];
   private readonly requests = new Map<number, (result: Result) => void>();
   private nextRequest = 1;
+  private kept: KeptPart[] = [];
   private readonly forwards = new Map<number, (result: Result | null) => void>();
   private nextForward = 1;
   private flushing = false;
@@ -265,14 +276,33 @@ export class ServerProcess implements Outbox {
     });
   }
 
-  keep(): void {
-    throw new Error('bug: simulated clients keep no snapshots');
+  keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[]): void {
+    if (this.keptPart(snapshot, buckets[0]!) !== undefined) return;
+    this.kept.push({ snapshot, buckets, store: this.disk.store.keep(buckets, writes) });
   }
 
-  scan(token: number, request: PageRequest): void {
+  release(snapshot: string): void {
+    this.kept = this.kept.filter((part) => part.snapshot !== snapshot);
+  }
+
+  drain(token: number): void {
+    this.completes(token, () => ({ type: 'ingested', token }));
+  }
+
+  private keptPart(snapshot: string, bucket: BucketId): KeptPart | undefined {
+    return this.kept.find((part) => part.snapshot === snapshot && part.buckets.includes(bucket));
+  }
+
+  scan(token: number, request: PageRequest | KeptPageRequest): void {
     const records = Math.min(request.records, this.random.whole(1, this.world.pageRecords));
     const completion = completionOf(token, () => {
-      return { type: 'scanned', token, ...this.disk.store.scan({ ...request, records }) };
+      if (!('snapshot' in request)) {
+        return { type: 'scanned', token, ...this.disk.store.scan({ ...request, records }) };
+      }
+      const part = this.keptPart(request.snapshot, request.bucket);
+      if (part === undefined) return { type: 'released', token };
+      const buckets = part.buckets.filter((bucket) => !request.skipped.includes(bucket));
+      return { type: 'scanned', token, ...part.store.scan({ ...request, buckets, records }) };
     });
     this.completes(token, () => completion);
   }

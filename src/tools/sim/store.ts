@@ -5,6 +5,7 @@ import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import {
   DamagedBucket,
+  type KeptWrite,
   type PageRequest,
   type RecordCounts,
   type RecordsByBucket,
@@ -186,6 +187,15 @@ export class SimulatedStore implements StateStore {
       return request.isHead ? { ...record, value: headOfValue(bucket, record.value) } : record;
     });
     return { records, more: found.length > limit };
+  }
+
+  /** Returns a store with these buckets as they are now, and with `writes`. */
+  keep(buckets: readonly BucketId[], writes: readonly KeptWrite[]): SimulatedStore {
+    const copy = new SimulatedStore(this.random);
+    for (const bucket of buckets) copy.live.set(bucket, new Map(this.live.get(bucket)));
+    for (const name of this.damaged) copy.damaged.add(name);
+    for (const write of writes) copy.write(write);
+    return copy;
   }
 
   /** Returns all records of a bucket in key order. */

@@ -1,4 +1,4 @@
-// Reads of whole buckets at the primary, and the snapshots that backups are read from.
+// Reads of whole buckets at the primary.
 import { describe, expect, jest, test } from '@jest/globals';
 
 import {
@@ -8,14 +8,11 @@ import {
   type Result,
 } from '../../../src/core/common/operation.js';
 import { Code } from '../../../src/core/common/codes.js';
-import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { bucketOf } from '../../../src/core/view/key-location.js';
 import { Carts, Session, viewOfCarts } from '../causal/carts.js';
 import { Cluster, type Node } from '../cluster.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { LOG, rowOf, viewOf, viewOfTwo, withBuckets } from '../views.js';
-
-const SNAPSHOT = 77;
 
 /** Two buckets with different primaries. `a` is in bucket 0, `b` in bucket 1. */
 function two(): Cluster {
@@ -25,15 +22,11 @@ function two(): Cluster {
   return cluster;
 }
 
-function operation(kind: OperationKind, bucket: number, limit = 0, snapshot = SNAPSHOT): Operation {
-  return Object.assign(Operation.of({ kind, key: '', bucket, limit, timeoutMs: 5000 }), {
-    snapshot,
-  });
+function operation(kind: OperationKind, bucket: number, limit = 0): Operation {
+  return Operation.of({ kind, key: '', bucket, limit, timeoutMs: 5000 });
 }
 
-const keep = (bucket: number): Operation => operation(OperationKind.Keep, bucket);
-const scan = (bucket: number, limit = 100): Operation =>
-  operation(OperationKind.Scan, bucket, limit);
+const scan = (bucket: number): Operation => operation(OperationKind.Scan, bucket, 100);
 
 function valuesOf(result: Result | undefined): string[] | undefined {
   return result?.records.map(({ value }) => Buffer.from(value).toString());
@@ -44,45 +37,29 @@ function write(key: string, text: string) {
   return { key, value, condition: ConditionKind.None, ifVersion: 0 };
 }
 
-describe('a snapshot of a log', () => {
-  test('scans read what was there when it was kept', () => {
-    const cluster = two();
-    cluster.run(1, cluster.set('a', 'old'));
-    expect(cluster.run(1, keep(0))).toMatchObject({ code: Code.Ok });
-    cluster.run(1, cluster.set('a', 'new'));
-    expect(valuesOf(cluster.run(1, scan(0)))).toEqual(['old']);
-    expect(valuesOf(cluster.run(1, operation(OperationKind.Scan, 0, 100, 0)))).toEqual(['new']);
-  });
-
-  test('a server that does not keep it says so', () => {
-    const cluster = two();
-    cluster.run(1, cluster.set('a', 'x'));
-    expect(cluster.run(1, scan(0))).toMatchObject({ code: Code.Ok, found: false, records: [] });
-  });
-
-  test('it has every transaction whose client knew the outcome, and does not wait for others', () => {
+describe('a scan', () => {
+  test('has every transaction whose client knew the outcome', () => {
     const cluster = two();
     cluster.lost = ({ message }) => message.type === 'decide';
     const transaction = cluster.run(1, cluster.setr([write('a', 'told'), write('b', 'told')]));
     expect(transaction?.code).toBe(Code.Ok);
     // The participant does not know the outcome yet.
-    const kept = cluster.submit(2, keep(1));
+    const request = cluster.submit(2, scan(1));
     cluster.settle();
-    expect(cluster.results.has(kept)).toBe(false);
+    expect(cluster.results.has(request)).toBe(false);
     cluster.lost = () => false;
     cluster.pass(1000);
-    expect(cluster.results.get(kept)?.code).toBe(Code.Ok);
-    expect(valuesOf(cluster.run(2, scan(1)))).toEqual(['told']);
+    expect(valuesOf(cluster.results.get(request))).toEqual(['told']);
   });
 
-  test('transactions that follow each other without a gap do not keep it waiting', () => {
+  test('does not wait for transactions that follow each other without a gap', () => {
     const cluster = two();
     const { intents } = cluster.node(2).machine['primaryOf'](LOG + 1)!.state;
     cluster.lost = ({ message }) => message.type === 'decide';
     const first = cluster.submit(1, cluster.setr([write('a', 'x'), write('b', 'x')]));
     cluster.settle();
     expect(cluster.results.get(first)?.code).toBe(Code.Ok);
-    const kept = cluster.submit(2, keep(1));
+    const request = cluster.submit(2, scan(1));
     cluster.settle();
     // Another one is undecided all the time from now on, as the server sees it.
     const [entry] = intents.values();
@@ -90,7 +67,7 @@ describe('a snapshot of a log', () => {
     cluster.lost = () => false;
     cluster.pass(1000);
     expect(intents.has('later')).toBe(true);
-    expect(cluster.results.get(kept)?.code).toBe(Code.Ok);
+    expect(cluster.results.get(request)?.code).toBe(Code.Ok);
   });
 });
 
@@ -110,11 +87,11 @@ describe('a scan for one record reads few pages', () => {
     const cluster = two();
     for (let index = 0; index < 100; index += 1) cluster.run(1, cluster.set(`a${index}`, 'x'));
     const pages = pagesOf(cluster.node(1));
-    const one = Object.assign(operation(OperationKind.Scan, 0, 1, 0), { prefix: 'zz' });
+    const one = Object.assign(operation(OperationKind.Scan, 0, 1), { prefix: 'zz' });
     expect(cluster.run(1, one)).toMatchObject({ code: Code.Ok, records: [], more: false });
     expect(pages()).toBe(1);
     const [first, second] = ['a', 'a1'].map((key) =>
-      cluster.run(1, Object.assign(operation(OperationKind.Scan, 0, 1, 0), { key, prefix: 'a' })),
+      cluster.run(1, Object.assign(operation(OperationKind.Scan, 0, 1), { key, prefix: 'a' })),
     );
     expect([first?.records.length, second?.records.length, first?.more]).toEqual([1, 1, true]);
     expect(second!.records[0]!.key > 'a1').toBe(true);
@@ -130,7 +107,7 @@ describe('a scan for one record reads few pages', () => {
     for (const key of ['m', 'n', 'o']) anna.set(1, key, key);
     const pages = pagesOf(carts.cluster.node(1));
     const [key, prefix] = ['', ''].map((start) => keyIn(1, start));
-    const one = Object.assign(operation(OperationKind.Scan, 0, 1, 0), {
+    const one = Object.assign(operation(OperationKind.Scan, 0, 1), {
       key,
       prefix,
       context: anna.context,
@@ -148,7 +125,7 @@ describe('a scan for one record reads few pages', () => {
       anna.set(1, key, key);
       anna.delete(1, key);
     }
-    const one = Object.assign(operation(OperationKind.Scan, 0, 1, 0), {
+    const one = Object.assign(operation(OperationKind.Scan, 0, 1), {
       key: keyIn(1, ''),
       context: anna.context,
       timeoutMs: 0,
@@ -164,7 +141,7 @@ describe('a scan of a log', () => {
     namespaces: viewOfCarts(1, [1]).namespaces,
   };
   const scanLog = (parts: Partial<Operation>): Operation =>
-    Object.assign(operation(OperationKind.ScanLog, 0, 100, 0), parts);
+    Object.assign(operation(OperationKind.ScanLog, 0, 100), parts);
 
   test('reads backwards, and sees later writes in one read of all buckets', () => {
     const { cluster } = new Carts([1, 2], [], view);
@@ -213,7 +190,7 @@ describe('a log with many records', () => {
   test('is counted in steps, each of which covers all its buckets', () => {
     const cluster = filled(keys.length);
     const countFrom = (key: string): Result | undefined =>
-      cluster.run(1, Object.assign(operation(OperationKind.Count, 0, 0, 0), { key }));
+      cluster.run(1, Object.assign(operation(OperationKind.Count, 0, 0), { key }));
     const first = countFrom('')!;
     expect(first).toMatchObject({
       more: true,
@@ -239,20 +216,5 @@ describe('a log with many records', () => {
       scans.mock.calls.some(([, { start, end }]) => key >= start && key < end);
     expect(keys.slice(0, 5000).filter(isRead)).toHaveLength(1024);
     for (const at of [0, 1024, 1025, 4999]) expire(keys[at]!);
-  });
-
-  test('is backed up past a damaged record of which it has the only copy', () => {
-    const cluster = filled(10);
-    const node = cluster.node(1);
-    cluster.run(1, keep(0));
-    const scanPage = node.scan.bind(node);
-    node.scan = (token, request) => {
-      if ('skipped' in request && request.skipped.includes(2)) scanPage(token, request);
-      else {
-        const error = new DamagedBucket(2, 'damaged');
-        node['completes'](() => ({ type: 'damaged', token, error }));
-      }
-    };
-    expect(cluster.run(1, scan(0))).toMatchObject({ code: Code.Ok, found: true, count: 1 });
   });
 });

@@ -4,6 +4,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Code } from '../../../src/core/common/codes.js';
 import { type Operation, OperationKind } from '../../../src/core/common/operation.js';
 import { Field, only, PLAIN_READ, type Step } from '../../../src/core/common/ordered.js';
+import { snapshotRequest, SnapshotStep } from '../../../src/core/common/snapshot.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import { Right } from '../../../src/core/view/access.js';
 import { FIRST_ORDERED } from '../../../src/core/view/namespace.js';
@@ -205,7 +206,8 @@ test('a transaction that is refused while it waits to read a range delays no oth
 test('a scan reads neither a snapshot of an administrator nor the rows of a history', () => {
   const cluster = ordered();
   setUsers(cluster, ANN);
-  const ofSnapshot = as('ann', cluster.scan(0), { snapshot: 1 });
+  const ofSnapshot = as('ann', cluster.scan(0), {
+ kind: OperationKind.Snapshot, snapshot: snapshotRequest(SnapshotStep.Read, { id: '1', server: 1 }) });
   expect(cluster.run(1, ofSnapshot)?.code).toBe(NotAllowed);
   const ofRows = as('ann', cluster.scan(0), { prefix: `${PREFIX}\0`, context: NO_CONTEXT });
   expect(cluster.run(1, ofRows)?.code).toBe(Code.Invalid);

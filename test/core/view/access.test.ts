@@ -26,7 +26,7 @@ import {
 } from '../../../src/core/view/namespace.js';
 import { sweep } from '../../support/suite.js';
 
-const { Add, Get, ConfirmedGet, GetR, Set, Delete, SetR, Scan, Count, Keep } = OperationKind;
+const { Add, Get, ConfirmedGet, GetR, Set, Delete, SetR, Scan, Count, Snapshot } = OperationKind;
 const { Follow } = OperationKind;
 
 function usersWith(grants: readonly Grant[], more: Partial<User> = {}): Users {
@@ -208,7 +208,7 @@ test('administrators and root may do everything', () => {
     false,
   ]);
   const reader = usersWith([{ namespace: 0, prefix: '', right: Right.Read }]);
-  expect(mayCarryOut(reader, 'ann', operation(Keep, ''))).toBe(false);
+  expect(mayCarryOut(reader, 'ann', operation(Snapshot, ''))).toBe(false);
 });
 
 test('a refusal names the client, what is missing, and keys only if they are printable', () => {
@@ -235,7 +235,7 @@ test('a refusal names the client, what is missing, and keys only if they are pri
     'ann may not read all keys that begin with "a" in namespace carts',
   );
   expect(said(operation(Count, ''))).toBe('ann may not read all keys');
-  expect(said(operation(Keep, ''))).toBe(
-    'only an administrator may keep snapshots, and ann is none',
+  expect(said(operation(Snapshot, ''))).toBe(
+    'only an administrator may use snapshots, and ann is none',
   );
 });

@@ -13,6 +13,7 @@ import {
   type Watch,
   type OrderedNamespace,
 } from '../../../src/client/index.js';
+import { ClusterSnapshot } from '../../../src/cli/backup/cluster-snapshot.js';
 import { internals } from '../../../src/client/internal.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 
@@ -257,17 +258,20 @@ const CLIENT: Record<string, Case> = {
     const later = (await reopen()).kvs.namespace(name, { kind: 'causal' }).session(session.token);
     expect(text(await later.get(a))).toBe('3');
   },
-  'internal.keepLog': after(async ({ kvs, a }) => {
-    const snapshot = await internals(kvs).keepLog([(await kvs.admin.locate(a)).bucket]);
-    const pages = await all(snapshot.pages());
-    expect(pages.flatMap(({ records }) => records).map(({ key }) => String(key))).toContain(a);
+  'internal.snapshot': after(async ({ kvs, a }) => {
+    const snapshot = await ClusterSnapshot.take(internals(kvs));
+    const part = snapshot.partOf((await kvs.admin.locate(a)).bucket);
+    const pages = await all(snapshot.pages(part, { start: a, end: `${a}\0` }));
+    await snapshot.release();
+    expect(pages.flat()).toMatchObject([{ key: a }]);
   }),
-  'internal.keptLog': async ({ kvs, a, event }) => {
-    const { buckets, number } = await internals(kvs).keepLog([(await kvs.admin.locate(a)).bucket]);
-    await event();
-    const pages = await all((await internals(kvs).keptLog(buckets, number)).pages());
-    expect(pages.flatMap(({ records }) => records).map(({ key }) => String(key))).toContain(a);
-  },
+  'internal.wholeView': after(async ({ kvs }) => {
+    expect((await internals(kvs).wholeView(0)).members.size).toBeGreaterThanOrEqual(3);
+  }),
+  'internal.restoreView': after(async ({ kvs }) => {
+    const nothing = { versionFloor: 0, users: [], replace: false };
+    expect(await internals(kvs).restoreView(nothing)).toBeGreaterThan(0);
+  }),
   'Admin.status': after(async ({ kvs }) => {
     expect((await kvs.admin.status()).servers.length).toBeGreaterThanOrEqual(3);
   }),
@@ -505,5 +509,5 @@ export const CASES: Readonly<Record<string, Case>> = { ...CLIENT, ...CAUSAL, ...
 
 /** True for a case that only an administrator can run. Others run with permissions on keys. */
 export function needsAdministrator(name: string): boolean {
-  return /^\w+Admin\.|\.(keepLog|keptLog|restore)$/.test(name);
+  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|restore)$/.test(name);
 }

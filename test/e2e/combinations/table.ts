@@ -24,7 +24,6 @@ const RESULTS: Readonly<Record<string, string>> = {
   gone: 'WRONG_NAMESPACE',
   other: 'WRONG_CLUSTER',
   lost: 'LOST',
-  dropped: 'SnapshotGone',
   'too-old': 'COMPACTED',
   /** The kind of namespace does not have the operation. */
   none: 'INVALID',
@@ -91,8 +90,9 @@ Namespace.clear                 c     none    none    none    none    none    no
 KvsClient.namespace             hoc   denied  denied  ok      ok      ok      ok      ok        other
 KvsClient.namespace/kind        o     denied  denied  ok      ok      ok      ok      ok        other
 CausalNamespace.session         c     denied  denied  ok      ok      ok      ok      gone      other
-internal.keepLog                p     denied  denied  ok      ok      ok      ok      ok        other
-internal.keptLog                p     denied  denied  dropped dropped dropped ok      ok        other
+internal.snapshot               p     denied  denied  ok      ok      ok      ok      ok        other
+internal.wholeView              p     denied  denied  ok      ok      ok      ok      ok        other
+internal.restoreView            p     denied  denied  ok      ok      ok      ok      ok        other
 Admin.status                    p     ok      ok      ok      ok      ok      ok      ok        other
 internal.view                   p     ok      ok      ok      ok      ok      ok      ok        ok
 Admin.locate                    phoc  ok      ok      ok      ok      ok      ok      ok        ok

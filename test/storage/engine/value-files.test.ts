@@ -203,14 +203,14 @@ describe('garbage collection', () => {
   test('leaves a snapshot its files until it is released, but no later ones', async () => {
     const directory = await stored(four(0));
     const engine = await open(directory);
-    engine.keep(1, [BUCKET]);
+    engine.keep('1', [BUCKET]);
     await remove(engine, 0, 1, 2);
     await remove(engine, 3);
     expect(filesOf(directory)).toHaveLength(1);
-    const kept = await engine.scanKept(keptAfter(1, '', 100));
+    const kept = await engine.scanKept(keptAfter('1', BUCKET, '', 100));
     expect(plain(kept!.records)).toEqual(plain(four(0)));
     // Four newer snapshots displace it, and do not need the file.
-    for (let snapshot = 2; snapshot <= 5; snapshot += 1) engine.keep(snapshot, [BUCKET]);
+    for (let snapshot = 2; snapshot <= 5; snapshot += 1) engine.keep(`${snapshot}`, [BUCKET]);
     await waitFor('the file to go', 20_000, () => filesOf(directory).length === 0);
     await engine.close();
   });
@@ -218,7 +218,7 @@ describe('garbage collection', () => {
   test('copies the files that a snapshot does not need, also while scans overlap', async () => {
     const directory = await stored(...[0, 1, 2, 3].map((key) => [large(key)]));
     const engine = await open(directory);
-    engine.keep(1, [BUCKET]);
+    engine.keep('1', [BUCKET]);
     await remove(engine, 0, 1, 2, 3);
     await write(engine, ...four(4));
     const path = filesOf(directory).at(-1)!;
@@ -439,7 +439,7 @@ test('any sequence of steps leaves the records of a model, and exact counts of t
         } else if (does === 'settle') await engine.settled();
         else if (does === 'drain') void engine.settled();
         else if (does === 'keep') {
-          engine.keep(version, [BUCKET]);
+          engine.keep(`${version}`, [BUCKET]);
           kept = { number: version, records: plain(model.values()) };
         } else if (does === 'reopen') {
           await engine.close();
@@ -450,7 +450,7 @@ test('any sequence of steps leaves the records of a model, and exact counts of t
         const found = engine.get(BUCKET, key);
         expect(found && textOf(found)).toBe(model.has(key) ? textOf(model.get(key)!) : undefined);
       }
-      const snapshot = kept && (await engine.scanKept(keptAfter(kept.number, '', 100)));
+      const snapshot = kept && (await engine.scanKept(keptAfter(`${kept.number}`, BUCKET, '', 100)));
       expect(snapshot && plain(snapshot.records)).toEqual(kept && kept.records);
       await engine.close();
       engine = await open(directory);

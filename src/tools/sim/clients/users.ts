@@ -6,6 +6,7 @@ import type { StepResult } from '../../../core/common/ordered.js';
 import type { PermissionChange } from '../../../core/view-leader/user-commands.js';
 import { CLIENTS, type Node } from '../network.js';
 import type { Users, World } from '../world.js';
+import { BACKUP_NODE } from './backup-client.js';
 import { INTRUDER, INTRUDER_NODE } from './intruder.js';
 import { LONE_NODE } from './lone-writer.js';
 
@@ -56,8 +57,8 @@ export class SimulatedUsers implements Users {
 
   private nameOf(node: Node): string {
     if (node === INTRUDER_NODE) return INTRUDER;
-    // The lone writer must get an answer in time, also during the faults.
-    if (node < CLIENTS || node === LONE_NODE || this.isOver) return '';
+    // The lone writer must get an answer in time, and a backup reads all keys.
+    if (node < CLIENTS || node === LONE_NODE || node === BACKUP_NODE || this.isOver) return '';
     return NAMES[node % NAMES.length]!;
   }
 

@@ -1,3 +1,4 @@
+import { BACKUPS } from './backups.js';
 import { CALL_ORDER } from './call-order.js';
 import { CAUSAL } from './causal.js';
 import { CAUSAL_CLOCKS } from './causal-clocks.js';
@@ -43,4 +44,5 @@ export const SABOTAGES: readonly Sabotage[] = [
   ...PERMISSIONS,
   ...CALL_ORDER,
   ...RANGES,
+  ...BACKUPS,
 ];

@@ -31,6 +31,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly pipelines?: boolean;
   /** True if a client must expire and clear keys. Other sabotages run without it. */
   readonly rangeOwner?: boolean;
+  /** True if a client must take backups. Other sabotages run without it. */
+  readonly backups?: boolean;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }

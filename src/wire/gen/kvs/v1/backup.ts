@@ -6,7 +6,8 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { HistoryLimits } from "./view.js";
+import { KeyVersion, RestoredLease } from "./ordered.js";
+import { View } from "./view.js";
 
 export const protobufPackage = "kvs.v1";
 
@@ -15,81 +16,87 @@ export const protobufFileName = "kvs/v1/backup.proto";
 export interface BackupBlock {
   /** Exactly one of these fields is set. */
   header: BackupHeader | undefined;
-  part: BackupPart | undefined;
   page: BackupPage | undefined;
+  history: BackupHistory | undefined;
   end: BackupEnd | undefined;
 }
 
-/** The first block. */
-export interface BackupHeader {
-  /** Always 3. Other formats are refused. */
-  format: number;
-  clusterId: string;
-  /** Milliseconds since 1970. */
-  createdMs: number;
-}
-
-export interface BackupNamespace {
-  number: number;
-  name: string;
-  /** True for a causal namespace, false for a strong one. */
-  causal: boolean;
-  ttlMs: number;
-  replicas: number;
-  /** Only ordered namespaces have these limits. */
-  history?:
-    | HistoryLimits
-    | undefined;
-  /** Writes of a hashed namespace log the values that they replace, for watches. */
-  previous?:
-    | boolean
-    | undefined;
-  /** The quota; absent: none. */
-  maxBytes?: number | undefined;
-}
-
 /**
- * Begins the records of a snapshot of one log, or of a causal namespace. The part ends at the next
- * part or at the end of the file.
+ * The first block. A backup that starts again and cannot rewind its output writes another header,
+ * which makes all earlier blocks void.
  */
-export interface BackupPart {
-  /** Buckets of the log. */
-  buckets: number[];
-  /** The snapshot on the primary that the records are read from. */
-  snapshot: number;
-  /** Number of the causal namespace that the records belong to. The other fields are 0 then. */
-  namespace: number;
+export interface BackupHeader {
+  /** Other formats than the reader's own are refused. */
+  format: number;
+  /** Version of the kvs-client that wrote the backup. */
+  build: string;
+  /** The instant of the backup, in milliseconds since 1970. */
+  createdMs: number;
+  /** The view at that instant or just after it, with namespaces, settings and users. */
+  view:
+    | View
+    | undefined;
+  /** The highest version that the cluster had given out. */
+  version: number;
 }
 
+/** Records of hashed and causal namespaces. */
 export interface BackupPage {
   records: BackupRecord[];
-  /** Reading resumes after the stored key `after`. The last page of a part has neither. */
-  more: boolean;
-  after: Buffer;
-  /** Time at which the page was read, in milliseconds since 1970. */
+  /** The time from which `ttl_ms` counts, in milliseconds since 1970. */
   readMs: number;
 }
 
 export interface BackupRecord {
-  /** Number of the record's namespace; 0: none. */
+  /** Number of the record's namespace; 0: `default`. */
   namespace: number;
   key: Buffer;
   value: Buffer;
-  /** Remaining time to live when the record was read, in milliseconds; 0: no expiry. */
+  /** Remaining time to live in milliseconds; 0: no expiry. */
   ttlMs: number;
 }
 
-/** The last block. A file without it is not complete. */
+/**
+ * A part of an ordered namespace. Its keys come first, then its changes, then its leases: see
+ * OrderedRestore.
+ */
+export interface BackupHistory {
+  namespace: number;
+  /** The oldest revision that can be read. */
+  oldest: number;
+  /** The keys of that revision, and present keys that no change has marked as present. */
+  keys: BackupVersion[];
+  changes: BackupChange[];
+  leases: RestoredLease[];
+  /** The last part has no keys, changes or leases. */
+  last: boolean;
+}
+
+export interface BackupVersion {
+  version:
+    | KeyVersion
+    | undefined;
+  /** Set once for each key that exists, on its newest version. */
+  present: boolean;
+}
+
+export interface BackupChange {
+  revision: number;
+  versions: BackupVersion[];
+}
+
+/** The last block. A backup without it is not complete. */
 export interface BackupEnd {
+  /** Number of records and of present keys. */
   records: number;
-  /** A namespace that has records in the file but is missing here was deleted during the backup. */
-  namespaces: BackupNamespace[];
-  /** The quota of the namespace `default`; absent: none. */
-  defaultMaxBytes?: number | undefined;
+  /** Number of places at which records are missing, because their only copy was damaged. */
+  damaged: number;
+  /** Ordered namespaces that are left out, because they were being restored. */
+  omitted: number[];
 }
 
 function createBaseBackupBlock(): BackupBlock {
-  return { header: undefined, part: undefined, page: undefined, end: undefined };
+  return { header: undefined, page: undefined, history: undefined, end: undefined };
 }
 
 export const BackupBlock: MessageFns<BackupBlock> = {
@@ -97,11 +104,11 @@ export const BackupBlock: MessageFns<BackupBlock> = {
     if (message.header !== undefined) {
       BackupHeader.encode(message.header, writer.uint32(10).fork()).join();
     }
-    if (message.part !== undefined) {
-      BackupPart.encode(message.part, writer.uint32(18).fork()).join();
-    }
     if (message.page !== undefined) {
-      BackupPage.encode(message.page, writer.uint32(26).fork()).join();
+      BackupPage.encode(message.page, writer.uint32(18).fork()).join();
+    }
+    if (message.history !== undefined) {
+      BackupHistory.encode(message.history, writer.uint32(26).fork()).join();
     }
     if (message.end !== undefined) {
       BackupEnd.encode(message.end, writer.uint32(34).fork()).join();
@@ -135,7 +142,7 @@ export const BackupBlock: MessageFns<BackupBlock> = {
               break;
             }
 
-            message.part = BackupPart.decode(reader, reader.uint32());
+            message.page = BackupPage.decode(reader, reader.uint32());
             continue;
           }
           case 3: {
@@ -143,7 +150,7 @@ export const BackupBlock: MessageFns<BackupBlock> = {
               break;
             }
 
-            message.page = BackupPage.decode(reader, reader.uint32());
+            message.history = BackupHistory.decode(reader, reader.uint32());
             continue;
           }
           case 4: {
@@ -174,11 +181,11 @@ export const BackupBlock: MessageFns<BackupBlock> = {
     message.header = (object.header !== undefined && object.header !== null)
       ? BackupHeader.fromPartial(object.header)
       : undefined;
-    message.part = (object.part !== undefined && object.part !== null)
-      ? BackupPart.fromPartial(object.part)
-      : undefined;
     message.page = (object.page !== undefined && object.page !== null)
       ? BackupPage.fromPartial(object.page)
+      : undefined;
+    message.history = (object.history !== undefined && object.history !== null)
+      ? BackupHistory.fromPartial(object.history)
       : undefined;
     message.end = (object.end !== undefined && object.end !== null) ? BackupEnd.fromPartial(object.end) : undefined;
     return message;
@@ -186,7 +193,7 @@ export const BackupBlock: MessageFns<BackupBlock> = {
 };
 
 function createBaseBackupHeader(): BackupHeader {
-  return { format: 0, clusterId: "", createdMs: 0 };
+  return { format: 0, build: "", createdMs: 0, view: undefined, version: 0 };
 }
 
 export const BackupHeader: MessageFns<BackupHeader> = {
@@ -194,11 +201,17 @@ export const BackupHeader: MessageFns<BackupHeader> = {
     if (message.format !== 0) {
       writer.uint32(8).uint32(message.format);
     }
-    if (message.clusterId !== "") {
-      writer.uint32(18).string(message.clusterId);
+    if (message.build !== "") {
+      writer.uint32(34).string(message.build);
     }
     if (message.createdMs !== 0) {
       writer.uint32(24).uint64(message.createdMs);
+    }
+    if (message.view !== undefined) {
+      View.encode(message.view, writer.uint32(42).fork()).join();
+    }
+    if (message.version !== 0) {
+      writer.uint32(48).uint64(message.version);
     }
     return writer;
   },
@@ -224,12 +237,12 @@ export const BackupHeader: MessageFns<BackupHeader> = {
             message.format = reader.uint32();
             continue;
           }
-          case 2: {
-            if (tag !== 18) {
+          case 4: {
+            if (tag !== 34) {
               break;
             }
 
-            message.clusterId = reader.string();
+            message.build = reader.string();
             continue;
           }
           case 3: {
@@ -238,6 +251,22 @@ export const BackupHeader: MessageFns<BackupHeader> = {
             }
 
             message.createdMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.view = View.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.version = longToNumber(reader.uint64());
             continue;
           }
         }
@@ -258,257 +287,16 @@ export const BackupHeader: MessageFns<BackupHeader> = {
   fromPartial(object: DeepPartial<BackupHeader>): BackupHeader {
     const message = createBaseBackupHeader();
     message.format = object.format ?? 0;
-    message.clusterId = object.clusterId ?? "";
+    message.build = object.build ?? "";
     message.createdMs = object.createdMs ?? 0;
-    return message;
-  },
-};
-
-function createBaseBackupNamespace(): BackupNamespace {
-  return {
-    number: 0,
-    name: "",
-    causal: false,
-    ttlMs: 0,
-    replicas: 0,
-    history: undefined,
-    previous: undefined,
-    maxBytes: undefined,
-  };
-}
-
-export const BackupNamespace: MessageFns<BackupNamespace> = {
-  encode(message: BackupNamespace, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.number !== 0) {
-      writer.uint32(8).uint32(message.number);
-    }
-    if (message.name !== "") {
-      writer.uint32(18).string(message.name);
-    }
-    if (message.causal !== false) {
-      writer.uint32(24).bool(message.causal);
-    }
-    if (message.ttlMs !== 0) {
-      writer.uint32(32).uint64(message.ttlMs);
-    }
-    if (message.replicas !== 0) {
-      writer.uint32(40).uint32(message.replicas);
-    }
-    if (message.history !== undefined) {
-      HistoryLimits.encode(message.history, writer.uint32(50).fork()).join();
-    }
-    if (message.previous !== undefined) {
-      writer.uint32(56).bool(message.previous);
-    }
-    if (message.maxBytes !== undefined) {
-      writer.uint32(160).uint64(message.maxBytes);
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): BackupNamespace {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseBackupNamespace();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 8) {
-              break;
-            }
-
-            message.number = reader.uint32();
-            continue;
-          }
-          case 2: {
-            if (tag !== 18) {
-              break;
-            }
-
-            message.name = reader.string();
-            continue;
-          }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.causal = reader.bool();
-            continue;
-          }
-          case 4: {
-            if (tag !== 32) {
-              break;
-            }
-
-            message.ttlMs = longToNumber(reader.uint64());
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.replicas = reader.uint32();
-            continue;
-          }
-          case 6: {
-            if (tag !== 50) {
-              break;
-            }
-
-            message.history = HistoryLimits.decode(reader, reader.uint32());
-            continue;
-          }
-          case 7: {
-            if (tag !== 56) {
-              break;
-            }
-
-            message.previous = reader.bool();
-            continue;
-          }
-          case 20: {
-            if (tag !== 160) {
-              break;
-            }
-
-            message.maxBytes = longToNumber(reader.uint64());
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-
-  create(base?: DeepPartial<BackupNamespace>): BackupNamespace {
-    return BackupNamespace.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<BackupNamespace>): BackupNamespace {
-    const message = createBaseBackupNamespace();
-    message.number = object.number ?? 0;
-    message.name = object.name ?? "";
-    message.causal = object.causal ?? false;
-    message.ttlMs = object.ttlMs ?? 0;
-    message.replicas = object.replicas ?? 0;
-    message.history = (object.history !== undefined && object.history !== null)
-      ? HistoryLimits.fromPartial(object.history)
-      : undefined;
-    message.previous = object.previous ?? undefined;
-    message.maxBytes = object.maxBytes ?? undefined;
-    return message;
-  },
-};
-
-function createBaseBackupPart(): BackupPart {
-  return { buckets: [], snapshot: 0, namespace: 0 };
-}
-
-export const BackupPart: MessageFns<BackupPart> = {
-  encode(message: BackupPart, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.buckets.length !== 0) {
-      writer.uint32(42).fork();
-      for (const v of message.buckets) {
-        writer.uint32(v);
-      }
-      writer.join();
-    }
-    if (message.snapshot !== 0) {
-      writer.uint32(24).uint64(message.snapshot);
-    }
-    if (message.namespace !== 0) {
-      writer.uint32(32).uint32(message.namespace);
-    }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): BackupPart {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseBackupPart();
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 5: {
-            if (tag === 40) {
-              message.buckets.push(reader.uint32());
-
-              continue;
-            }
-
-            if (tag === 42) {
-              const end2 = reader.uint32() + reader.pos;
-              while (reader.pos < end2) {
-                message.buckets.push(reader.uint32());
-              }
-
-              continue;
-            }
-
-            break;
-          }
-          case 3: {
-            if (tag !== 24) {
-              break;
-            }
-
-            message.snapshot = longToNumber(reader.uint64());
-            continue;
-          }
-          case 4: {
-            if (tag !== 32) {
-              break;
-            }
-
-            message.namespace = reader.uint32();
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-
-  create(base?: DeepPartial<BackupPart>): BackupPart {
-    return BackupPart.fromPartial(base ?? {});
-  },
-  fromPartial(object: DeepPartial<BackupPart>): BackupPart {
-    const message = createBaseBackupPart();
-    message.buckets = object.buckets?.map((e) => e) || [];
-    message.snapshot = object.snapshot ?? 0;
-    message.namespace = object.namespace ?? 0;
+    message.view = (object.view !== undefined && object.view !== null) ? View.fromPartial(object.view) : undefined;
+    message.version = object.version ?? 0;
     return message;
   },
 };
 
 function createBaseBackupPage(): BackupPage {
-  return { records: [], more: false, after: Buffer.alloc(0), readMs: 0 };
+  return { records: [], readMs: 0 };
 }
 
 export const BackupPage: MessageFns<BackupPage> = {
@@ -516,14 +304,8 @@ export const BackupPage: MessageFns<BackupPage> = {
     for (const v of message.records) {
       BackupRecord.encode(v!, writer.uint32(10).fork()).join();
     }
-    if (message.more !== false) {
-      writer.uint32(16).bool(message.more);
-    }
-    if (message.after.length !== 0) {
-      writer.uint32(34).bytes(message.after);
-    }
     if (message.readMs !== 0) {
-      writer.uint32(40).uint64(message.readMs);
+      writer.uint32(16).uint64(message.readMs);
     }
     return writer;
   },
@@ -554,22 +336,6 @@ export const BackupPage: MessageFns<BackupPage> = {
               break;
             }
 
-            message.more = reader.bool();
-            continue;
-          }
-          case 4: {
-            if (tag !== 34) {
-              break;
-            }
-
-            message.after = Buffer.from(reader.bytes());
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
             message.readMs = longToNumber(reader.uint64());
             continue;
           }
@@ -591,8 +357,6 @@ export const BackupPage: MessageFns<BackupPage> = {
   fromPartial(object: DeepPartial<BackupPage>): BackupPage {
     const message = createBaseBackupPage();
     message.records = object.records?.map((e) => BackupRecord.fromPartial(e)) || [];
-    message.more = object.more ?? false;
-    message.after = object.after ?? Buffer.alloc(0);
     message.readMs = object.readMs ?? 0;
     return message;
   },
@@ -689,8 +453,259 @@ export const BackupRecord: MessageFns<BackupRecord> = {
   },
 };
 
+function createBaseBackupHistory(): BackupHistory {
+  return { namespace: 0, oldest: 0, keys: [], changes: [], leases: [], last: false };
+}
+
+export const BackupHistory: MessageFns<BackupHistory> = {
+  encode(message: BackupHistory, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.namespace !== 0) {
+      writer.uint32(8).uint32(message.namespace);
+    }
+    if (message.oldest !== 0) {
+      writer.uint32(16).uint64(message.oldest);
+    }
+    for (const v of message.keys) {
+      BackupVersion.encode(v!, writer.uint32(26).fork()).join();
+    }
+    for (const v of message.changes) {
+      BackupChange.encode(v!, writer.uint32(34).fork()).join();
+    }
+    for (const v of message.leases) {
+      RestoredLease.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.last !== false) {
+      writer.uint32(48).bool(message.last);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): BackupHistory {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBackupHistory();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.namespace = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.oldest = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.keys.push(BackupVersion.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.changes.push(BackupChange.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.leases.push(RestoredLease.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.last = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<BackupHistory>): BackupHistory {
+    return BackupHistory.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BackupHistory>): BackupHistory {
+    const message = createBaseBackupHistory();
+    message.namespace = object.namespace ?? 0;
+    message.oldest = object.oldest ?? 0;
+    message.keys = object.keys?.map((e) => BackupVersion.fromPartial(e)) || [];
+    message.changes = object.changes?.map((e) => BackupChange.fromPartial(e)) || [];
+    message.leases = object.leases?.map((e) => RestoredLease.fromPartial(e)) || [];
+    message.last = object.last ?? false;
+    return message;
+  },
+};
+
+function createBaseBackupVersion(): BackupVersion {
+  return { version: undefined, present: false };
+}
+
+export const BackupVersion: MessageFns<BackupVersion> = {
+  encode(message: BackupVersion, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.version !== undefined) {
+      KeyVersion.encode(message.version, writer.uint32(10).fork()).join();
+    }
+    if (message.present !== false) {
+      writer.uint32(16).bool(message.present);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): BackupVersion {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBackupVersion();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.version = KeyVersion.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.present = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<BackupVersion>): BackupVersion {
+    return BackupVersion.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BackupVersion>): BackupVersion {
+    const message = createBaseBackupVersion();
+    message.version = (object.version !== undefined && object.version !== null)
+      ? KeyVersion.fromPartial(object.version)
+      : undefined;
+    message.present = object.present ?? false;
+    return message;
+  },
+};
+
+function createBaseBackupChange(): BackupChange {
+  return { revision: 0, versions: [] };
+}
+
+export const BackupChange: MessageFns<BackupChange> = {
+  encode(message: BackupChange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.revision !== 0) {
+      writer.uint32(8).uint64(message.revision);
+    }
+    for (const v of message.versions) {
+      BackupVersion.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): BackupChange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBackupChange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.revision = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.versions.push(BackupVersion.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<BackupChange>): BackupChange {
+    return BackupChange.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BackupChange>): BackupChange {
+    const message = createBaseBackupChange();
+    message.revision = object.revision ?? 0;
+    message.versions = object.versions?.map((e) => BackupVersion.fromPartial(e)) || [];
+    return message;
+  },
+};
+
 function createBaseBackupEnd(): BackupEnd {
-  return { records: 0, namespaces: [], defaultMaxBytes: undefined };
+  return { records: 0, damaged: 0, omitted: [] };
 }
 
 export const BackupEnd: MessageFns<BackupEnd> = {
@@ -698,11 +713,15 @@ export const BackupEnd: MessageFns<BackupEnd> = {
     if (message.records !== 0) {
       writer.uint32(8).uint64(message.records);
     }
-    for (const v of message.namespaces) {
-      BackupNamespace.encode(v!, writer.uint32(18).fork()).join();
+    if (message.damaged !== 0) {
+      writer.uint32(16).uint64(message.damaged);
     }
-    if (message.defaultMaxBytes !== undefined) {
-      writer.uint32(24).uint64(message.defaultMaxBytes);
+    if (message.omitted.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.omitted) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -729,20 +748,30 @@ export const BackupEnd: MessageFns<BackupEnd> = {
             continue;
           }
           case 2: {
-            if (tag !== 18) {
+            if (tag !== 16) {
               break;
             }
 
-            message.namespaces.push(BackupNamespace.decode(reader, reader.uint32()));
+            message.damaged = longToNumber(reader.uint64());
             continue;
           }
           case 3: {
-            if (tag !== 24) {
-              break;
+            if (tag === 24) {
+              message.omitted.push(reader.uint32());
+
+              continue;
             }
 
-            message.defaultMaxBytes = longToNumber(reader.uint64());
-            continue;
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.omitted.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -762,8 +791,8 @@ export const BackupEnd: MessageFns<BackupEnd> = {
   fromPartial(object: DeepPartial<BackupEnd>): BackupEnd {
     const message = createBaseBackupEnd();
     message.records = object.records ?? 0;
-    message.namespaces = object.namespaces?.map((e) => BackupNamespace.fromPartial(e)) || [];
-    message.defaultMaxBytes = object.defaultMaxBytes ?? undefined;
+    message.damaged = object.damaged ?? 0;
+    message.omitted = object.omitted?.map((e) => e) || [];
     return message;
   },
 };

@@ -36,10 +36,7 @@ export enum OperationKind {
   OPERATION_KIND_SET = 2,
   OPERATION_KIND_DELETE = 3,
   OPERATION_KIND_SETR = 4,
-  /**
-   * OPERATION_KIND_SCAN - Reads one page of one bucket's records. With `snapshot` it reads all buckets of that snapshot,
-   * and `count` in the result is the number of damaged buckets whose records the page lacks.
-   */
+  /** OPERATION_KIND_SCAN - Reads one page of one bucket's records. */
   OPERATION_KIND_SCAN = 5,
   /** OPERATION_KIND_CONFIRMED_GET - A get that does not depend on clocks: every other replica confirms the primary first. */
   OPERATION_KIND_CONFIRMED_GET = 6,
@@ -50,12 +47,8 @@ export enum OperationKind {
    * the result has `more`, its only record has the last key that was read.
    */
   OPERATION_KIND_COUNT = 8,
-  /**
-   * OPERATION_KIND_KEEP - Takes a snapshot of the bucket's log, for scans that name the same `snapshot`. A server keeps a
-   * limited number of snapshots, each for ten minutes after its last use. The result has the number
-   * of the log in `log`.
-   */
-  OPERATION_KIND_KEEP = 9,
+  /** OPERATION_KIND_SNAPSHOT - A step of a snapshot of all strong namespaces, which `snapshot` names. For administrators. */
+  OPERATION_KIND_SNAPSHOT = 9,
   /**
    * OPERATION_KIND_ADD - Adds an integer to the value of a key, which is decimal text. An absent key counts as 0. The
    * result has the sum as its value. All numbers are from -(2^53 - 1) to 2^53 - 1.
@@ -165,6 +158,35 @@ export enum ResultCode {
   RESULT_CODE_STALE_CLOCK = 60,
 }
 
+/**
+ * A snapshot has the records of all logs at one instant, in one part for each log. A server keeps
+ * its parts of at most four snapshots, each for ten minutes after its last use.
+ */
+export enum SnapshotStep {
+  SNAPSHOT_STEP_UNSPECIFIED = 0,
+  /**
+   * SNAPSHOT_STEP_PREPARE - Like a check, and waits until the primary's recent writes are in its state engine. That keeps
+   * the pause of a take short.
+   */
+  SNAPSHOT_STEP_PREPARE = 1,
+  /** SNAPSHOT_STEP_TAKE - Takes a snapshot: the server sends a check, a pause and a keep to every log. */
+  SNAPSHOT_STEP_TAKE = 2,
+  /** SNAPSHOT_STEP_CHECK - Reports the state of the bucket's log. */
+  SNAPSHOT_STEP_CHECK = 3,
+  /** SNAPSHOT_STEP_PAUSE - The same, and pauses its commits until the keep, for at most 90 ms. */
+  SNAPSHOT_STEP_PAUSE = 4,
+  /** SNAPSHOT_STEP_KEEP - Keeps the records of the log, unless it has committed an entry since the pause. */
+  SNAPSHOT_STEP_KEEP = 5,
+  /**
+   * SNAPSHOT_STEP_READ - Reads a page of the part that has the bucket, with keys and values as they are stored. The result
+   * has `found` false if the part is gone, and in `count` the number of damaged buckets whose records
+   * the page lacks.
+   */
+  SNAPSHOT_STEP_READ = 6,
+  /** SNAPSHOT_STEP_RELEASE - Drops all parts that a server keeps of the snapshot. */
+  SNAPSHOT_STEP_RELEASE = 7,
+}
+
 /** One key of a setr. In an Operation it is a hashed key: ordered namespaces have transactions. */
 export interface Write {
   key: Buffer;
@@ -255,12 +277,9 @@ export interface Operation {
    * namespace. An add uses it only if it creates the key, and otherwise keeps the expiry.
    */
   ttlMs: number;
-  /**
-   * A keep stores the snapshot under this number, which the client chooses. A scan reads the
-   * snapshot with this number, or with 0 the current records. The result of the scan has `found`
-   * false if the server has no such snapshot.
-   */
-  snapshot: number;
+  snapshot?:
+    | SnapshotRequest
+    | undefined;
   /**
    * Timestamp that orders a write in a causal namespace, in 1/1024 ms since 1970. It must be later
    * than the clock of the context. All attempts carry the same timestamp, so that the write takes
@@ -349,10 +368,10 @@ export interface OperationResult {
   lease: string;
   /**
    * For a count: the number of records. For a clear or a setr: the existing keys that it deleted.
-   * For a scan of a snapshot: see OPERATION_KIND_SCAN.
+   * For a read of a snapshot: see SNAPSHOT_STEP_READ.
    */
   count: number;
-  /** For a scan of a log, a count, a clear or a new snapshot: the number of that log. */
+  /** For a scan of a log, a count, a clear or a step of a snapshot: the number of that log. */
   log: number;
   /**
    * For a getr in one log: the ballot of its primary, and a counter of the entries that may have
@@ -362,6 +381,45 @@ export interface OperationResult {
   deletes: number;
   /** For a get or an add: the time until the key expires, in milliseconds. 0: it does not expire. */
   ttlMs: number;
+  snapshot?: SnapshotAnswer | undefined;
+}
+
+/** A transaction that its coordinator has committed, and that a participant may not have resolved. */
+export interface CommittedTransaction {
+  transaction: Buffer;
+  version: number;
+}
+
+export interface SnapshotRequest {
+  step: SnapshotStep;
+  /** Chosen by the server that takes the snapshot. */
+  id: string;
+  /** For a read or a release: the server that keeps the part. */
+  server: number;
+  /** For a keep: the commit point that the pause has reported, and the transactions of all pauses. */
+  sequence: number;
+  committed: CommittedTransaction[];
+  /** For a read: stored keys from `start` on and before `end`, or those in `keys`, in that order. */
+  start: Buffer;
+  end: Buffer;
+  keys: Buffer[];
+}
+
+export interface SnapshotPart {
+  buckets: number[];
+  server: number;
+  /** Commit point of the log, the highest version that it has given out, and its clock. */
+  sequence: number;
+  version: number;
+  clockMs: number;
+}
+
+export interface SnapshotAnswer {
+  id: string;
+  /** For a take, one for each log. Otherwise that of the bucket's log. */
+  parts: SnapshotPart[];
+  /** For a pause. */
+  committed: CommittedTransaction[];
 }
 
 export interface ExchangeResponse {
@@ -609,6 +667,13 @@ export interface WatchResponse {
   token: string;
   /** True if the changes were cut after 1 MiB, and continue in the next message. */
   more: boolean;
+}
+
+export interface GetWholeViewRequest {
+}
+
+export interface GetWholeViewResponse {
+  view: View | undefined;
 }
 
 export interface GetServerViewRequest {
@@ -1002,7 +1067,7 @@ function createBaseOperation(): Operation {
     holdMs: 0,
     context: undefined,
     ttlMs: 0,
-    snapshot: 0,
+    snapshot: undefined,
     clock: 0,
     firm: false,
     prefix: Buffer.alloc(0),
@@ -1074,8 +1139,8 @@ export const Operation: MessageFns<Operation> = {
     if (message.ttlMs !== 0) {
       writer.uint32(136).uint64(message.ttlMs);
     }
-    if (message.snapshot !== 0) {
-      writer.uint32(144).uint64(message.snapshot);
+    if (message.snapshot !== undefined) {
+      SnapshotRequest.encode(message.snapshot, writer.uint32(146).fork()).join();
     }
     if (message.clock !== 0) {
       writer.uint32(480).uint64(message.clock);
@@ -1272,11 +1337,11 @@ export const Operation: MessageFns<Operation> = {
             continue;
           }
           case 18: {
-            if (tag !== 144) {
+            if (tag !== 146) {
               break;
             }
 
-            message.snapshot = longToNumber(reader.uint64());
+            message.snapshot = SnapshotRequest.decode(reader, reader.uint32());
             continue;
           }
           case 60: {
@@ -1380,7 +1445,9 @@ export const Operation: MessageFns<Operation> = {
       ? Context.fromPartial(object.context)
       : undefined;
     message.ttlMs = object.ttlMs ?? 0;
-    message.snapshot = object.snapshot ?? 0;
+    message.snapshot = (object.snapshot !== undefined && object.snapshot !== null)
+      ? SnapshotRequest.fromPartial(object.snapshot)
+      : undefined;
     message.clock = object.clock ?? 0;
     message.firm = object.firm ?? false;
     message.prefix = object.prefix ?? Buffer.alloc(0);
@@ -1590,6 +1657,7 @@ function createBaseOperationResult(): OperationResult {
     ballot: 0,
     deletes: 0,
     ttlMs: 0,
+    snapshot: undefined,
   };
 }
 
@@ -1663,6 +1731,9 @@ export const OperationResult: MessageFns<OperationResult> = {
     }
     if (message.ttlMs !== 0) {
       writer.uint32(184).uint64(message.ttlMs);
+    }
+    if (message.snapshot !== undefined) {
+      SnapshotAnswer.encode(message.snapshot, writer.uint32(242).fork()).join();
     }
     return writer;
   },
@@ -1864,6 +1935,14 @@ export const OperationResult: MessageFns<OperationResult> = {
             message.ttlMs = longToNumber(reader.uint64());
             continue;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.snapshot = SnapshotAnswer.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1908,6 +1987,420 @@ export const OperationResult: MessageFns<OperationResult> = {
     message.ballot = object.ballot ?? 0;
     message.deletes = object.deletes ?? 0;
     message.ttlMs = object.ttlMs ?? 0;
+    message.snapshot = (object.snapshot !== undefined && object.snapshot !== null)
+      ? SnapshotAnswer.fromPartial(object.snapshot)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseCommittedTransaction(): CommittedTransaction {
+  return { transaction: Buffer.alloc(0), version: 0 };
+}
+
+export const CommittedTransaction: MessageFns<CommittedTransaction> = {
+  encode(message: CommittedTransaction, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.transaction.length !== 0) {
+      writer.uint32(10).bytes(message.transaction);
+    }
+    if (message.version !== 0) {
+      writer.uint32(16).uint64(message.version);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CommittedTransaction {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCommittedTransaction();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.transaction = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.version = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CommittedTransaction>): CommittedTransaction {
+    return CommittedTransaction.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CommittedTransaction>): CommittedTransaction {
+    const message = createBaseCommittedTransaction();
+    message.transaction = object.transaction ?? Buffer.alloc(0);
+    message.version = object.version ?? 0;
+    return message;
+  },
+};
+
+function createBaseSnapshotRequest(): SnapshotRequest {
+  return {
+    step: 0,
+    id: "",
+    server: 0,
+    sequence: 0,
+    committed: [],
+    start: Buffer.alloc(0),
+    end: Buffer.alloc(0),
+    keys: [],
+  };
+}
+
+export const SnapshotRequest: MessageFns<SnapshotRequest> = {
+  encode(message: SnapshotRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.step !== 0) {
+      writer.uint32(8).int32(message.step);
+    }
+    if (message.id !== "") {
+      writer.uint32(18).string(message.id);
+    }
+    if (message.server !== 0) {
+      writer.uint32(24).uint32(message.server);
+    }
+    if (message.sequence !== 0) {
+      writer.uint32(32).uint64(message.sequence);
+    }
+    for (const v of message.committed) {
+      CommittedTransaction.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.start.length !== 0) {
+      writer.uint32(50).bytes(message.start);
+    }
+    if (message.end.length !== 0) {
+      writer.uint32(58).bytes(message.end);
+    }
+    for (const v of message.keys) {
+      writer.uint32(66).bytes(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SnapshotRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSnapshotRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.step = reader.int32() as any;
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.server = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.sequence = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.committed.push(CommittedTransaction.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.start = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.end = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.keys.push(Buffer.from(reader.bytes()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<SnapshotRequest>): SnapshotRequest {
+    return SnapshotRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<SnapshotRequest>): SnapshotRequest {
+    const message = createBaseSnapshotRequest();
+    message.step = object.step ?? 0;
+    message.id = object.id ?? "";
+    message.server = object.server ?? 0;
+    message.sequence = object.sequence ?? 0;
+    message.committed = object.committed?.map((e) => CommittedTransaction.fromPartial(e)) || [];
+    message.start = object.start ?? Buffer.alloc(0);
+    message.end = object.end ?? Buffer.alloc(0);
+    message.keys = object.keys?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseSnapshotPart(): SnapshotPart {
+  return { buckets: [], server: 0, sequence: 0, version: 0, clockMs: 0 };
+}
+
+export const SnapshotPart: MessageFns<SnapshotPart> = {
+  encode(message: SnapshotPart, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.buckets.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.buckets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.server !== 0) {
+      writer.uint32(16).uint32(message.server);
+    }
+    if (message.sequence !== 0) {
+      writer.uint32(24).uint64(message.sequence);
+    }
+    if (message.version !== 0) {
+      writer.uint32(32).uint64(message.version);
+    }
+    if (message.clockMs !== 0) {
+      writer.uint32(40).uint64(message.clockMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SnapshotPart {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSnapshotPart();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.buckets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.buckets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.server = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.sequence = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.version = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.clockMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<SnapshotPart>): SnapshotPart {
+    return SnapshotPart.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<SnapshotPart>): SnapshotPart {
+    const message = createBaseSnapshotPart();
+    message.buckets = object.buckets?.map((e) => e) || [];
+    message.server = object.server ?? 0;
+    message.sequence = object.sequence ?? 0;
+    message.version = object.version ?? 0;
+    message.clockMs = object.clockMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseSnapshotAnswer(): SnapshotAnswer {
+  return { id: "", parts: [], committed: [] };
+}
+
+export const SnapshotAnswer: MessageFns<SnapshotAnswer> = {
+  encode(message: SnapshotAnswer, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    for (const v of message.parts) {
+      SnapshotPart.encode(v!, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.committed) {
+      CommittedTransaction.encode(v!, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SnapshotAnswer {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSnapshotAnswer();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.parts.push(SnapshotPart.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.committed.push(CommittedTransaction.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<SnapshotAnswer>): SnapshotAnswer {
+    return SnapshotAnswer.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<SnapshotAnswer>): SnapshotAnswer {
+    const message = createBaseSnapshotAnswer();
+    message.id = object.id ?? "";
+    message.parts = object.parts?.map((e) => SnapshotPart.fromPartial(e)) || [];
+    message.committed = object.committed?.map((e) => CommittedTransaction.fromPartial(e)) || [];
     return message;
   },
 };
@@ -4255,6 +4748,104 @@ export const WatchResponse: MessageFns<WatchResponse> = {
   },
 };
 
+function createBaseGetWholeViewRequest(): GetWholeViewRequest {
+  return {};
+}
+
+export const GetWholeViewRequest: MessageFns<GetWholeViewRequest> = {
+  encode(_: GetWholeViewRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): GetWholeViewRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGetWholeViewRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<GetWholeViewRequest>): GetWholeViewRequest {
+    return GetWholeViewRequest.fromPartial(base ?? {});
+  },
+  fromPartial(_: DeepPartial<GetWholeViewRequest>): GetWholeViewRequest {
+    const message = createBaseGetWholeViewRequest();
+    return message;
+  },
+};
+
+function createBaseGetWholeViewResponse(): GetWholeViewResponse {
+  return { view: undefined };
+}
+
+export const GetWholeViewResponse: MessageFns<GetWholeViewResponse> = {
+  encode(message: GetWholeViewResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.view !== undefined) {
+      View.encode(message.view, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): GetWholeViewResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGetWholeViewResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.view = View.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<GetWholeViewResponse>): GetWholeViewResponse {
+    return GetWholeViewResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<GetWholeViewResponse>): GetWholeViewResponse {
+    const message = createBaseGetWholeViewResponse();
+    message.view = (object.view !== undefined && object.view !== null) ? View.fromPartial(object.view) : undefined;
+    return message;
+  },
+};
+
 function createBaseGetServerViewRequest(): GetServerViewRequest {
   return {};
 }
@@ -4498,6 +5089,20 @@ export const KeyValueServiceService = {
       Buffer.from(GetServerViewResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GetServerViewResponse => GetServerViewResponse.decode(value),
   },
+  /**
+   * Like GetServerView, with the users, their permissions and the hashes of their tokens. For
+   * administrators.
+   */
+  getWholeView: {
+    path: "/kvs.v1.KeyValueService/GetWholeView" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: GetWholeViewRequest): Buffer => Buffer.from(GetWholeViewRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): GetWholeViewRequest => GetWholeViewRequest.decode(value),
+    responseSerialize: (value: GetWholeViewResponse): Buffer =>
+      Buffer.from(GetWholeViewResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): GetWholeViewResponse => GetWholeViewResponse.decode(value),
+  },
   /** Returns this server's recent load, slowest operations and watches. */
   getActivity: {
     path: "/kvs.v1.KeyValueService/GetActivity" as const,
@@ -4541,6 +5146,11 @@ export interface KeyValueServiceServer extends UntypedServiceImplementation {
   watch: handleServerStreamingCall<WatchRequest, WatchResponse>;
   /** Returns the server's own copy of the view. Works while the view leader is down. */
   getServerView: handleUnaryCall<GetServerViewRequest, GetServerViewResponse>;
+  /**
+   * Like GetServerView, with the users, their permissions and the hashes of their tokens. For
+   * administrators.
+   */
+  getWholeView: handleUnaryCall<GetWholeViewRequest, GetWholeViewResponse>;
   /** Returns this server's recent load, slowest operations and watches. */
   getActivity: handleUnaryCall<GetActivityRequest, GetActivityResponse>;
 }
@@ -4718,6 +5328,25 @@ export interface KeyValueServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: GetServerViewResponse) => void,
+  ): ClientUnaryCall;
+  /**
+   * Like GetServerView, with the users, their permissions and the hashes of their tokens. For
+   * administrators.
+   */
+  getWholeView(
+    request: GetWholeViewRequest,
+    callback: (error: ServiceError | null, response: GetWholeViewResponse) => void,
+  ): ClientUnaryCall;
+  getWholeView(
+    request: GetWholeViewRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: GetWholeViewResponse) => void,
+  ): ClientUnaryCall;
+  getWholeView(
+    request: GetWholeViewRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: GetWholeViewResponse) => void,
   ): ClientUnaryCall;
   /** Returns this server's recent load, slowest operations and watches. */
   getActivity(

@@ -22,7 +22,17 @@ import {
   type ServiceError,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { ConsistencyMode, HistoryLimits, LogSize, Member, MemberState, Namespace, View, ViewUpdate } from "./view.js";
+import {
+  ConsistencyMode,
+  HistoryLimits,
+  LogSize,
+  Member,
+  MemberState,
+  Namespace,
+  User,
+  View,
+  ViewUpdate,
+} from "./view.js";
 
 export const protobufPackage = "kvs.v1";
 
@@ -305,6 +315,22 @@ export interface CreateTokenRequest {
 }
 
 export interface CreateTokenResponse {
+  epoch: number;
+}
+
+export interface RestoreViewRequest {
+  /** Ignored unless it is higher than `ViewParameters.version_floor`. */
+  versionFloor: number;
+  /**
+   * Their grants have the numbers of this cluster's namespaces. An existing user gets the grants and
+   * the tokens in addition to its own.
+   */
+  users: User[];
+  /** The other fields of existing users are replaced. */
+  replace: boolean;
+}
+
+export interface RestoreViewResponse {
   epoch: number;
 }
 
@@ -3566,6 +3592,140 @@ export const CreateTokenResponse: MessageFns<CreateTokenResponse> = {
   },
   fromPartial(object: DeepPartial<CreateTokenResponse>): CreateTokenResponse {
     const message = createBaseCreateTokenResponse();
+    message.epoch = object.epoch ?? 0;
+    return message;
+  },
+};
+
+function createBaseRestoreViewRequest(): RestoreViewRequest {
+  return { versionFloor: 0, users: [], replace: false };
+}
+
+export const RestoreViewRequest: MessageFns<RestoreViewRequest> = {
+  encode(message: RestoreViewRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.versionFloor !== 0) {
+      writer.uint32(8).uint64(message.versionFloor);
+    }
+    for (const v of message.users) {
+      User.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.replace !== false) {
+      writer.uint32(24).bool(message.replace);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestoreViewRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestoreViewRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.versionFloor = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.users.push(User.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.replace = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<RestoreViewRequest>): RestoreViewRequest {
+    return RestoreViewRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RestoreViewRequest>): RestoreViewRequest {
+    const message = createBaseRestoreViewRequest();
+    message.versionFloor = object.versionFloor ?? 0;
+    message.users = object.users?.map((e) => User.fromPartial(e)) || [];
+    message.replace = object.replace ?? false;
+    return message;
+  },
+};
+
+function createBaseRestoreViewResponse(): RestoreViewResponse {
+  return { epoch: 0 };
+}
+
+export const RestoreViewResponse: MessageFns<RestoreViewResponse> = {
+  encode(message: RestoreViewResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).uint64(message.epoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RestoreViewResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRestoreViewResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<RestoreViewResponse>): RestoreViewResponse {
+    return RestoreViewResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RestoreViewResponse>): RestoreViewResponse {
+    const message = createBaseRestoreViewResponse();
     message.epoch = object.epoch ?? 0;
     return message;
   },
@@ -7905,6 +8065,16 @@ export const LeaderServiceService = {
     responseSerialize: (value: RevokeTokenResponse): Buffer => Buffer.from(RevokeTokenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RevokeTokenResponse => RevokeTokenResponse.decode(value),
   },
+  /** Adds the users of a backup, and raises the floor of versions. */
+  restoreView: {
+    path: "/kvs.v1.LeaderService/RestoreView" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RestoreViewRequest): Buffer => Buffer.from(RestoreViewRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RestoreViewRequest => RestoreViewRequest.decode(value),
+    responseSerialize: (value: RestoreViewResponse): Buffer => Buffer.from(RestoreViewResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RestoreViewResponse => RestoreViewResponse.decode(value),
+  },
   /** Lists the users that have permissions or tokens. */
   listUsers: {
     path: "/kvs.v1.LeaderService/ListUsers" as const,
@@ -7968,6 +8138,8 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   createToken: handleUnaryCall<CreateTokenRequest, CreateTokenResponse>;
   /** Revokes one token of a user, or all of them, immediately. */
   revokeToken: handleUnaryCall<RevokeTokenRequest, RevokeTokenResponse>;
+  /** Adds the users of a backup, and raises the floor of versions. */
+  restoreView: handleUnaryCall<RestoreViewRequest, RestoreViewResponse>;
   /** Lists the users that have permissions or tokens. */
   listUsers: handleUnaryCall<ListUsersRequest, ListUsersResponse>;
 }
@@ -8354,6 +8526,22 @@ export interface LeaderServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RevokeTokenResponse) => void,
+  ): ClientUnaryCall;
+  /** Adds the users of a backup, and raises the floor of versions. */
+  restoreView(
+    request: RestoreViewRequest,
+    callback: (error: ServiceError | null, response: RestoreViewResponse) => void,
+  ): ClientUnaryCall;
+  restoreView(
+    request: RestoreViewRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RestoreViewResponse) => void,
+  ): ClientUnaryCall;
+  restoreView(
+    request: RestoreViewRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RestoreViewResponse) => void,
   ): ClientUnaryCall;
   /** Lists the users that have permissions or tokens. */
   listUsers(

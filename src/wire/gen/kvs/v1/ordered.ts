@@ -277,7 +277,10 @@ export interface OrderedRestore {
   changes: OrderedChange[];
   /** Leases that no part names end when the namespace is opened. */
   leases: RestoredLease[];
-  /** The last part has no keys, changes or leases. */
+  /**
+   * The last part has no keys, changes or leases. Revisions then continue from
+   * `ViewParameters.version_floor`, and those that are skipped count as compacted.
+   */
   last: boolean;
 }
 

@@ -175,7 +175,11 @@ export interface ViewParameters {
   /** Minimum delay at which a replica counts as slow; 0 disables the detection. */
   slowAfterMs: number;
   /** Quota of the namespace `default`: see Namespace.max_bytes. */
-  defaultMaxBytes?: number | undefined;
+  defaultMaxBytes?:
+    | number
+    | undefined;
+  /** New versions, and the revisions of new namespaces, are higher than this. A restore raises it. */
+  versionFloor?: number | undefined;
 }
 
 /** Retention of an ordered namespace. Old versions are compacted when they exceed either limit. */
@@ -210,7 +214,11 @@ export interface Namespace {
     | boolean
     | undefined;
   /** Quota: from this size on it accepts only writes that free space. Absent: none. */
-  maxBytes?: number | undefined;
+  maxBytes?:
+    | number
+    | undefined;
+  /** Revision of an empty ordered namespace: `version_floor` at its creation. Absent: 1. */
+  firstRevision?: number | undefined;
 }
 
 /** Size of a namespace in one log, as its primary counts: see NamespaceSize. */
@@ -1204,6 +1212,7 @@ function createBaseViewParameters(): ViewParameters {
     shardSpread: "",
     slowAfterMs: 0,
     defaultMaxBytes: undefined,
+    versionFloor: undefined,
   };
 }
 
@@ -1244,6 +1253,9 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     }
     if (message.defaultMaxBytes !== undefined) {
       writer.uint32(120).uint64(message.defaultMaxBytes);
+    }
+    if (message.versionFloor !== undefined) {
+      writer.uint32(240).uint64(message.versionFloor);
     }
     return writer;
   },
@@ -1357,6 +1369,14 @@ export const ViewParameters: MessageFns<ViewParameters> = {
             message.defaultMaxBytes = longToNumber(reader.uint64());
             continue;
           }
+          case 30: {
+            if (tag !== 240) {
+              break;
+            }
+
+            message.versionFloor = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1386,6 +1406,7 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     message.shardSpread = object.shardSpread ?? "";
     message.slowAfterMs = object.slowAfterMs ?? 0;
     message.defaultMaxBytes = object.defaultMaxBytes ?? undefined;
+    message.versionFloor = object.versionFloor ?? undefined;
     return message;
   },
 };
@@ -1469,6 +1490,7 @@ function createBaseNamespace(): Namespace {
     history: undefined,
     previous: undefined,
     maxBytes: undefined,
+    firstRevision: undefined,
   };
 }
 
@@ -1503,6 +1525,9 @@ export const Namespace: MessageFns<Namespace> = {
     }
     if (message.maxBytes !== undefined) {
       writer.uint32(160).uint64(message.maxBytes);
+    }
+    if (message.firstRevision !== undefined) {
+      writer.uint32(240).uint64(message.firstRevision);
     }
     return writer;
   },
@@ -1600,6 +1625,14 @@ export const Namespace: MessageFns<Namespace> = {
             message.maxBytes = longToNumber(reader.uint64());
             continue;
           }
+          case 30: {
+            if (tag !== 240) {
+              break;
+            }
+
+            message.firstRevision = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1629,6 +1662,7 @@ export const Namespace: MessageFns<Namespace> = {
       : undefined;
     message.previous = object.previous ?? undefined;
     message.maxBytes = object.maxBytes ?? undefined;
+    message.firstRevision = object.firstRevision ?? undefined;
     return message;
   },
 };

@@ -1,0 +1,97 @@
+import { crc32 } from 'node:zlib';
+
+import { checkFormat } from '../../core/common/formats.js';
+import { BackupBlock } from '../../wire/gen/kvs/v1/backup.js';
+import { CommandError, Exit } from '../exit-code.js';
+import type { BackupSink, BackupSource } from './storage.js';
+
+/** Size of the length and checksum before each block. */
+const HEAD_BYTES = 8;
+/** Largest block. A view or a transaction has at most half of this. */
+const MOST_BYTES = 32 * 1024 * 1024;
+const NO_BLOCK: BackupBlock = {
+  header: undefined,
+  page: undefined,
+  history: undefined,
+  end: undefined,
+};
+
+/** Returns the error for a backup that is damaged or incomplete. */
+export function badBackup(message: string): CommandError {
+  return new CommandError('BAD_BACKUP', message, 'use another backup', Exit.Refused);
+}
+
+/** Writes blocks as `proto/kvs/v1/backup.proto` describes them. */
+export class BlockWriter {
+  /** Size of the output in bytes. */
+  bytes = 0;
+  private checksum = 0;
+
+  constructor(private readonly sink: BackupSink) {}
+
+  async write(block: Partial<BackupBlock>): Promise<void> {
+    const bytes = BackupBlock.encode({ ...NO_BLOCK, ...block }).finish();
+    const all = Buffer.allocUnsafe(HEAD_BYTES + bytes.length);
+    this.checksum = crc32(bytes, this.checksum);
+    all.writeUInt32LE(bytes.length);
+    all.writeUInt32LE(this.checksum, 4);
+    all.set(bytes, HEAD_BYTES);
+    await this.sink.write(all);
+    this.bytes += all.length;
+  }
+
+  /** Discards all blocks, if the sink can. */
+  async rewind(): Promise<void> {
+    if (this.sink.rewind === undefined) return;
+    await this.sink.rewind();
+    this.bytes = 0;
+    this.checksum = 0;
+  }
+}
+
+/**
+ * Yields the blocks of a backup in order, each with the number of bytes up to its end. Throws
+ * BAD_BACKUP or UnknownFormat.
+ */
+export async function* blocksOf(
+  source: BackupSource,
+): AsyncGenerator<{ readonly block: BackupBlock; readonly end: number }> {
+  let chunks: Uint8Array[] = [];
+  let [held, needed, at, checksum] = [0, HEAD_BYTES, 0, 0];
+  const damaged = (): CommandError =>
+    badBackup(`${source.name} is ${at === 0 ? 'not a backup of kvs' : `damaged at byte ${at}`}`);
+  for await (const chunk of source.read()) {
+    chunks.push(chunk);
+    held += chunk.length;
+    if (held < needed) continue;
+    let rest = Buffer.concat(chunks);
+    for (;;) {
+      needed = HEAD_BYTES + (rest.length < HEAD_BYTES ? 0 : rest.readUInt32LE());
+      if (needed > MOST_BYTES) throw damaged();
+      if (rest.length < needed) break;
+      const bytes = rest.subarray(HEAD_BYTES, needed);
+      checksum = crc32(bytes, checksum);
+      const block = checksum === rest.readUInt32LE(4) ? decoded(bytes) : null;
+      if (block === null || (at === 0 && block.header === undefined)) throw damaged();
+      if (block.header !== undefined) checkFormat('backup', source.name, block.header.format);
+      at += needed;
+      rest = rest.subarray(needed);
+      yield { block, end: at };
+    }
+    chunks = [rest];
+    held = rest.length;
+  }
+  // If not even the first block is complete, the file may be anything.
+  if (at === 0) throw damaged();
+  if (held > 0) throw badBackup(`${source.name} is not complete: it ends within a block`);
+}
+
+/** Returns null for bytes that are no block, or an empty one. */
+function decoded(bytes: Buffer): BackupBlock | null {
+  try {
+    const block = BackupBlock.decode(bytes);
+    return Object.values(block).some((part) => part !== undefined) ? block : null;
+  } catch {
+    return null;
+  }
+}

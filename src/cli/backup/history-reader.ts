@@ -1,0 +1,218 @@
+import type { Key } from '../../core/common/ids.js';
+import { LIMITS } from '../../core/common/limits.js';
+import { FIRST_REVISION, type KeyVersion, type Revision } from '../../core/common/ordered.js';
+import {
+  APART,
+  BEFORE_KEYS,
+  firstIn,
+  keyOfNewest,
+  leaseIn,
+  newestRow,
+  NO_STATE,
+  Row,
+  type SpaceState,
+  unpackFormer,
+  unpackLease,
+  unpackState,
+  unpackVersion,
+  valueRow,
+} from '../../core/ordered/rows.js';
+import { loggedBytes } from '../../core/ordered/transaction-writes.js';
+import { type ChangedRow, recordsIn } from '../../core/records/history-block.js';
+import { justAfter } from '../../core/records/scan-pages.js';
+import { bare, STAMP_BYTES } from '../../core/records/stored-value.js';
+import { bucketOf, type Spaces } from '../../core/view/key-location.js';
+import { keyIn, plainKey } from '../../core/view/namespace.js';
+import { versionToWire } from '../../wire/convert-ordered.js';
+import type { BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.js';
+import type { RestoredLease } from '../../wire/gen/kvs/v1/ordered.js';
+import type { ClusterSnapshot } from './cluster-snapshot.js';
+
+/** Size of a part by `loggedBytes`, unless one transaction is larger. */
+const PART_BYTES = 1024 * 1024;
+
+/** Rows of the history are missing, because their only copy is damaged. */
+export class BrokenHistory extends Error {
+  override readonly name = 'BrokenHistory';
+
+  constructor(readonly namespace: number) {
+    super(`the history of namespace ${namespace} is damaged`);
+  }
+}
+
+/** A version whose value may still be `APART`. */
+interface Found extends KeyVersion {
+  readonly loggedBytes: number;
+  readonly present: boolean;
+}
+
+/**
+ * Converts the rows of an ordered namespace (`core/ordered/rows.ts`) in a snapshot into the order in
+ * which a restore needs them. So a restore reads its input in sequence, and the format of a backup
+ * does not depend on that of the rows.
+ */
+export class HistoryReader {
+  private readonly prefix: Key;
+  private readonly bucket: number;
+  private state: SpaceState | null = null;
+  private oldest: Revision = 0;
+
+  constructor(
+    private readonly snapshot: ClusterSnapshot,
+    view: Spaces,
+    private readonly namespace: number,
+    /** True after a BrokenHistory: only the present keys and the leases are read. */
+    private readonly isBroken: boolean,
+  ) {
+    this.prefix = keyIn(namespace, '');
+    this.bucket = bucketOf(this.prefix, view);
+  }
+
+  /** Resolves to false if the namespace was being restored, so that it has only some keys. */
+  async open(): Promise<boolean> {
+    const rows = await this.rowsNamed([Row.state, Row.restore]);
+    const row = rows.get(Row.state);
+    this.state = row === undefined ? null : unpackState(row);
+    const { compacted, gapEnd, revision } = this.state ?? NO_STATE;
+    // A namespace has at most one gap, and the next restore adds one.
+    this.oldest = Math.max(compacted, gapEnd);
+    if (this.isBroken) {
+      this.oldest = revision;
+      for await (const { modified } of this.presentKeys()) this.oldest = Math.max(this.oldest, modified);
+    }
+    return !rows.has(Row.restore);
+  }
+
+  /** Yields the parts in order. Throws BrokenHistory or SnapshotGone. */
+  async *parts(): AsyncGenerator<BackupHistory> {
+    const { namespace, oldest } = this;
+    const empty = { namespace, oldest, keys: [], changes: [], leases: [], last: false };
+    for await (const keys of batchesOf(this.keys(), (key) => key.loggedBytes)) {
+      const whole = await this.completer(keys);
+      yield { ...empty, keys: keys.flatMap(whole) };
+    }
+    const bytesOf = (all: readonly Found[]): number => all.reduce((sum, one) => sum + one.loggedBytes, 0);
+    for await (const batch of batchesOf(this.changes(), bytesOf)) {
+      const whole = await this.completer(batch.flat());
+      const changes = batch.map((all) => ({ revision: all[0]!.modified, versions: all.flatMap(whole) }));
+      yield { ...empty, changes };
+    }
+    for await (const leases of batchesOf(this.leases(), () => 0)) yield { ...empty, leases };
+    yield { ...empty, last: true };
+  }
+
+  /** Yields the keys of the oldest revision that were replaced since, and then the present ones. */
+  private async *keys(): AsyncGenerator<Found> {
+    const { oldest } = this;
+    for await (const changed of oldest === 0 ? [] : this.transactions(oldest + 1)) {
+      for (const { name, former } of changed) {
+        const found = former.length === 0 ? null : foundIn(name, former, false);
+        if (found !== null && found.created > 0 && found.modified <= oldest) yield found;
+      }
+    }
+    for await (const found of this.presentKeys()) {
+      if (this.state === null && !this.isBroken) throw new BrokenHistory(this.namespace);
+      if (!this.isInChange(found)) yield found;
+    }
+  }
+
+  /** True for a large value of the history. It is saved only once, with its change. */
+  private isInChange({ value, modified }: KeyVersion): boolean {
+    return value === APART && modified > this.oldest;
+  }
+
+  private async *presentKeys(): AsyncGenerator<Found> {
+    for await (const { name, value } of this.rows(BEFORE_KEYS, '')) yield foundIn(name, value, true);
+  }
+
+  private async *changes(): AsyncGenerator<Found[]> {
+    for await (const changed of this.transactions(this.oldest)) {
+      yield changed.map(({ name, row }) => foundIn(name, row.subarray(STAMP_BYTES), false));
+    }
+  }
+
+  private async *leases(): AsyncGenerator<RestoredLease> {
+    for await (const { name, value } of this.rows(Row.lease)) {
+      const { ttlMs, owner, endsWithKeys } = unpackLease(value);
+      if (ttlMs > 0) yield { lease: String(leaseIn(name)), ttlMs, owner, endsWithKeys };
+    }
+  }
+
+  /** Yields the transactions from a revision on. Only that of `oldest` may be missing. */
+  private async *transactions(from: Revision): AsyncGenerator<readonly ChangedRow[]> {
+    if (this.isBroken) return;
+    let next = Math.max(this.oldest, FIRST_REVISION) + 1;
+    for await (const { name, value } of this.rows(Row.block)) {
+      const first = firstIn(name);
+      if (first > next || this.state === null) throw new BrokenHistory(this.namespace);
+      let revision = Math.max(first, from);
+      for (const changed of recordsIn(value, revision - first)) {
+        revision += 1;
+        next = Math.max(next, revision);
+        yield changed;
+      }
+    }
+    if (next <= (this.state?.revision ?? 0)) throw new BrokenHistory(this.namespace);
+  }
+
+  /** Reads the large values of these versions, and returns a function that adds them. */
+  private async completer(all: readonly Found[]): Promise<(found: Found) => BackupVersion[]> {
+    const large = all.filter(({ value }) => value === APART);
+    const values = large.map(({ key, modified }) => valueRow(key, modified));
+    const newest = large.filter((one) => this.isInChange(one)).map(({ key }) => newestRow(key));
+    const rows = await this.rowsNamed([...values, ...new Set(newest)]);
+    return (found) => {
+      const { loggedBytes: _, present, ...version } = found;
+      const { key, modified } = version;
+      const value = version.value === APART ? rows.get(valueRow(key, modified)) : version.value;
+      if (value === undefined && this.isBroken) return [];
+      if (value === undefined) throw new BrokenHistory(this.namespace);
+      const row = this.isInChange(version) ? rows.get(newestRow(key)) : undefined;
+      const isNewest = row !== undefined && unpackVersion(key, row).modified === modified;
+      return [{ version: versionToWire({ ...version, value }), present: present || isNewest }];
+    };
+  }
+
+  private async rowsNamed(names: readonly string[]): Promise<Map<string, Uint8Array>> {
+    const keys = names.map((name) => this.prefix + name);
+    const records = await this.snapshot.records(this.bucket, keys);
+    return new Map(records.map((record) => [plainKey(record.key), bare(record)]));
+  }
+
+  /** Yields rows from `first` on and before `end`; by default those that begin with `first`. */
+  private async *rows(
+    first: string,
+    end = justAfter(first),
+  ): AsyncGenerator<{ readonly name: string; readonly value: Uint8Array }> {
+    const { prefix, snapshot } = this;
+    const range = { start: prefix + first, end: end === '' ? justAfter(prefix) : prefix + end };
+    for await (const records of snapshot.pages(snapshot.partOf(this.bucket), range)) {
+      for (const record of records) yield { name: plainKey(record.key), value: bare(record) };
+    }
+  }
+}
+
+function foundIn(name: string, row: Uint8Array, present: boolean): Found {
+  const version = unpackVersion(keyOfNewest(name), row);
+  const apartBytes = version.value === APART ? unpackFormer(row).apartBytes : 0;
+  return { ...version, loggedBytes: loggedBytes([version]) + apartBytes, present };
+}
+
+async function* batchesOf<T>(
+  items: AsyncIterable<T>,
+  bytesOf: (item: T) => number,
+): AsyncGenerator<T[]> {
+  let batch: T[] = [];
+  let bytes = 0;
+  for await (const item of items) {
+    const own = bytesOf(item);
+    if (batch.length === LIMITS.restoredItems || (batch.length > 0 && bytes + own > PART_BYTES)) {
+      yield batch;
+      batch = [];
+      bytes = 0;
+    }
+    batch.push(item);
+    bytes += own;
+  }
+  if (batch.length > 0) yield batch;
+}

@@ -1,0 +1,111 @@
+import type { Settings } from '../../client/api/admin.js';
+import { LIMITS } from '../../core/common/limits.js';
+import { isExpired, type User } from '../../core/view/access.js';
+import { Mode, type Namespace, namespaceNamed } from '../../core/view/namespace.js';
+import type { View } from '../../core/view/view.js';
+import { CommandError, Exit } from '../exit-code.js';
+import { durationText } from '../output.js';
+import type { Contents, SavedSpace } from './contents.js';
+
+/** More versions than a log gives out in a millisecond. */
+const VERSIONS_PER_MS = 1000;
+/** Covers a clock that is 19 hours late, or 16 accepted losses of data, which skip versions (D6). */
+const VERSIONS_SPARE = 2 ** 36;
+
+export interface RestoreOptions {
+  /** What to do with records that the cluster has. Absent: it must have none. */
+  readonly existing?: 'keep' | 'replace' | undefined;
+  /** The only namespace that is restored, and its new name. */
+  readonly namespace?: string | undefined;
+  readonly as?: string | undefined;
+}
+
+/** A namespace of the backup, with its name in the cluster. */
+export interface Target {
+  readonly saved: SavedSpace;
+  readonly name: string;
+}
+
+/** Returns the namespaces to restore. Throws if the backup lacks the one that is named. */
+export function targetsOf({ spaces }: Contents, { namespace, as }: RestoreOptions): Target[] {
+  const all = Array.from(spaces.values(), (saved) => ({ saved, name: saved.space.name }));
+  if (namespace === undefined) return all;
+  const found = all.find(({ name }) => name === namespace);
+  if (found !== undefined) return [{ ...found, name: as ?? namespace }];
+  const hint = '`kvs-client backup verify` lists its namespaces';
+  throw new CommandError('NAMESPACE', `the backup has no namespace ${namespace}`, hint, Exit.Refused);
+}
+
+export function kindOf({ mode, history }: Namespace): 'causal' | 'hashed' | 'ordered' {
+  return mode === Mode.Causal ? 'causal' : history === undefined ? 'hashed' : 'ordered';
+}
+
+/** Throws if the cluster has a namespace of this name that cannot take the records. */
+export function refuseOtherKind({ saved: { space }, name }: Target, view: View): void {
+  const present = namespaceNamed(view, name);
+  if (present === undefined) return;
+  const described = (one: Namespace): string =>
+    kindOf(one) + (one.ttlMs > 0 ? ` with a time to live of ${durationText(one.ttlMs)}` : '');
+  if (kindOf(present) === kindOf(space) && present.ttlMs === space.ttlMs) return;
+  const what = `namespace ${name} is ${described(present)} here, and ${described(space)} in the backup`;
+  const hint = 'nothing was written; delete it, or restore it with `--namespace NAME --as OTHER`';
+  throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
+}
+
+/** Returns a number above all versions and revisions that the backup's cluster can have by now. */
+export function versionFloorOf({ version, createdMs }: Contents, wallMs: number): number {
+  const since = Math.max(0, wallMs - createdMs) * VERSIONS_PER_MS;
+  return Math.min(LIMITS.versionFloor, version + since + VERSIONS_SPARE);
+}
+
+export function settingsOf({ parameters: saved }: View, { parameters }: View): Settings {
+  const { rebalanceRateBytes, slowAfterMs } = saved;
+  // With shards, the number of replicas follows from the servers.
+  const hasShards = saved.policy === 'shards' || parameters.policy === 'shards';
+  const replicas = hasShards ? parameters.replicaCount : saved.replicaCount;
+  return { replicas, minInSync: Math.min(saved.minInSync, replicas), rebalanceRateBytes, slowAfterMs };
+}
+
+/**
+ * True if the cluster still has the very namespace of the backup. Its quota and its permissions are
+ * then newer than those of the backup.
+ */
+export function isOriginal({ saved, name }: Target, backup: View, view: View): boolean {
+  const isSameCluster = view.clusterId === backup.clusterId;
+  return isSameCluster && namespaceNamed(view, name)?.number === saved.space.number;
+}
+
+/**
+ * Returns what the cluster gets of the users of the backup. `view` has all target namespaces. A
+ * token or a permission that the backup's own cluster has revoked only comes back with `replace`.
+ */
+export function usersOf(
+  backup: View,
+  view: View,
+  targets: readonly Target[],
+  { existing, namespace }: RestoreOptions,
+): User[] {
+  const replaces = existing === 'replace';
+  const isOther = view.clusterId !== backup.clusterId;
+  const granted = targets.filter((target) => replaces || !isOriginal(target, backup, view));
+  const numbers = new Map<number, number>();
+  for (const { saved, name } of granted) {
+    const present = namespaceNamed(view, name);
+    if (present !== undefined) numbers.set(saved.space.number, present.number);
+  }
+  return Array.from(backup.users.values()).flatMap((user): User[] => {
+    const grants = user.grants.flatMap((grant) => {
+      const number = numbers.get(grant.namespace);
+      return number === undefined ? [] : { ...grant, namespace: number };
+    });
+    const tokens = user.tokens.filter((token) => !isExpired(token, Date.now()));
+    if (namespace === undefined && (isOther || replaces)) return [{ ...user, grants, tokens }];
+    if (grants.length === 0) return [];
+    const permitted = { name: user.name, isAdmin: false, grants, tokens: [] };
+    // A token for an existing user would also get the permissions that this user has here.
+    if (view.users.has(user.name) || !(isOther || replaces)) return [permitted];
+    // Without its binding, the user would get the namespace of unbound users.
+    const bound = targets.find(({ saved }) => saved.space.name === user.bound)?.name ?? user.bound;
+    return [{ ...permitted, tokens, ...(bound !== undefined && { bound }) }];
+  });
+}

@@ -1,0 +1,264 @@
+import { createHash } from 'node:crypto';
+
+import { type KvsClient, KvsError } from '../../client/index.js';
+import { type Internals, internals } from '../../client/internal.js';
+import { int64Of } from '../../core/common/int64.js';
+import type { KeyVersion, RestorePart } from '../../core/common/ordered.js';
+import { SnapshotStep } from '../../core/common/snapshot.js';
+import { liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
+import type { View } from '../../core/view/view.js';
+import { required } from '../../wire/binary.js';
+import { versionFromWire } from '../../wire/convert-ordered.js';
+import { usersToWire } from '../../wire/convert-view.js';
+import type { BackupBlock, BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.js';
+import { CommandError, Exit } from '../exit-code.js';
+import { WritePool } from '../files/write-pool.js';
+import { type Keys, keysIn } from '../keys.js';
+import { plural } from '../output.js';
+import type { BackupCallbacks } from './backup.js';
+import { badBackup, blocksOf } from './blocks.js';
+import { askEachLog } from './cluster-snapshot.js';
+import { type Contents, recordsIn, type SavedRecord } from './contents.js';
+import {
+  isOriginal,
+  kindOf,
+  refuseOtherKind,
+  type RestoreOptions,
+  settingsOf,
+  type Target,
+  targetsOf,
+  usersOf,
+  versionFloorOf,
+} from './restore-plan.js';
+import type { BackupSource } from './storage.js';
+
+/** Writes a backup into a cluster (B1). Every step can be repeated. */
+export class Restore {
+  /** Number of records written. */
+  records = 0;
+  /** Size of their keys and values in bytes. */
+  bytes = 0;
+  /** Number of existing records that were kept. */
+  kept = 0;
+  /** Number of records that had expired. */
+  expired = 0;
+  /** Number of transactions in the restored histories. */
+  transactions = 0;
+  users = 0;
+  /** True once the cluster may have been changed. */
+  hasBegun = false;
+  readonly targets: readonly Target[];
+  private readonly inside: Internals;
+  /** Identifies the backup, so that no restore continues that of another one. */
+  private readonly id: number;
+  /** The namespaces that get records one by one, by their numbers in the backup. */
+  private readonly spaces = new Map<number, Keys>();
+  /** The ordered namespaces that get their history. */
+  private readonly histories = new Map<number, Internals>();
+  private readonly writes = new WritePool();
+  private failure: unknown = null;
+
+  constructor(
+    private readonly client: KvsClient,
+    private readonly contents: Contents,
+    private readonly options: RestoreOptions,
+    private readonly callbacks: BackupCallbacks,
+  ) {
+    this.inside = internals(client);
+    this.targets = targetsOf(contents, options);
+    const name = `${contents.view.clusterId} ${contents.createdMs}`;
+    this.id = 1 + createHash('sha256').update(name).digest().readUIntBE(0, 6);
+  }
+
+  /** Rejects with the first failure. */
+  async run(source: BackupSource): Promise<void> {
+    const { inside, targets, contents } = this;
+    const { existing, namespace } = this.options;
+    const view = await inside.wholeView((await inside.view()).epoch);
+    for (const target of targets) refuseOtherKind(target, view);
+    const use = existing === 'replace' ? '' : await this.useOf(view);
+    if (use !== '' && existing === undefined) throw notEmpty(use);
+    const versionFloor = versionFloorOf(contents, Date.now());
+    let epoch = await inside.restoreView({ versionFloor, users: [], replace: false });
+    this.hasBegun = true;
+    await askEachLog(inside, SnapshotStep.Check, epoch);
+    const isNew = use === '' && view.clusterId !== contents.view.clusterId;
+    if (namespace === undefined && (isNew || existing === 'replace')) await this.changeSettings(view);
+    for (const target of targets) epoch = Math.max(epoch, await this.open(target, view));
+    await this.writeAll(source);
+    // Applications get access last, and a namespace may have been above its quota.
+    const now = await inside.wholeView(epoch);
+    await this.setQuotas(now);
+    await this.addUsers(now);
+  }
+
+  /** Returns what the namespaces that count have already, or ''. */
+  private async useOf(view: View): Promise<string> {
+    const isTarget = (name: string): boolean => this.targets.some((one) => one.name === name);
+    for (const { name, history, firstRevision = 1 } of liveNamespaces(view)) {
+      if (this.options.namespace !== undefined && !isTarget(name)) continue;
+      const { keys } = await keysIn(this.client, name);
+      const records = await keys.count().catch((error: unknown) => {
+        if (error instanceof KvsError && error.code === 'DAMAGED') return null;
+        throw error;
+      });
+      if (records === null) return `namespace ${name} has damaged records`;
+      if (records > 0) return `namespace ${name} has ${plural(records, 'record')} already`;
+      if (history === undefined || !isTarget(name) || this.options.existing !== undefined) continue;
+      if ((await keys.revision()) > firstRevision) return `namespace ${name} has revisions already`;
+    }
+    return '';
+  }
+
+  private async changeSettings(view: View): Promise<void> {
+    const { effects } = await this.client.admin.settings.change(settingsOf(this.contents.view, view));
+    for (const effect of effects) this.callbacks.note(`settings of the backup: ${effect}`);
+  }
+
+  /** Creates a namespace if it is missing. Resolves to an epoch that has it. */
+  private async open({ saved, name }: Target, view: View): Promise<number> {
+    const { number, ttlMs, history, previous = false } = saved.space;
+    const replicas = view.parameters.policy === 'shards' ? 0 : saved.space.replicas;
+    const settings = { kind: kindOf(saved.space), ttlMs, replicas, previous, ...(history && { history }) };
+    const isThere = namespaceNamed(view, name) !== undefined;
+    const { epoch } = isThere ? view : await this.client.admin.namespaces.create(name, settings);
+    const keys = await keysIn(this.client, name);
+    // The first part closes the namespace to clients, and adds nothing to it.
+    const first = { backup: this.id, oldest: saved.oldest, keys: [], changes: [], leases: [] };
+    if (history !== undefined && (await keys.inside.restore({ ...first, isLast: false }))) {
+      this.histories.set(number, keys.inside);
+      return epoch;
+    }
+    this.spaces.set(number, keys);
+    if (history !== undefined) {
+      this.callbacks.note(
+        `namespace ${name} has revisions already, so it gets only present keys without a lease, ` +
+          'as new writes; a new namespace would get the history, the leases and higher revisions',
+      );
+    }
+    return epoch;
+  }
+
+  private async writeAll(source: BackupSource): Promise<void> {
+    const { start, createdMs, bytes } = this.contents;
+    let isComplete = false;
+    try {
+      for await (const { block, end } of blocksOf(source)) {
+        this.callbacks.interrupted.throwIfAborted();
+        const isSame = end === start ? block.header?.createdMs === createdMs : !block.header;
+        if (this.failure !== null || (end >= start && !isSame)) break;
+        if (end > start) await this.writeBlock(block);
+        isComplete = block.end !== undefined && end === bytes;
+      }
+    } finally {
+      await this.writes.end();
+    }
+    if (this.failure !== null) throw this.failure;
+    if (!isComplete) throw badBackup(`${source.name} has changed since it was checked`);
+  }
+
+  private async writeBlock(block: BackupBlock): Promise<void> {
+    const { page, history } = block;
+    const target = history && this.histories.get(history.namespace);
+    if (target === undefined) {
+      const passedMs = Math.max(0, Date.now() - (page?.readMs ?? 0));
+      for (const record of recordsIn(block)) await this.start(record, passedMs);
+      return;
+    }
+    // False if another restore of this backup has finished the namespace.
+    const isWritten = await target.restore(partOf(history!, this.id));
+    if (isWritten) this.transactions += history!.changes.length;
+    for (const record of recordsIn(block)) this.count(record, isWritten);
+  }
+
+  private async start(record: SavedRecord, passedMs: number): Promise<void> {
+    const { namespace, key, value, ttlMs, lease = '0' } = record;
+    const space = this.spaces.get(namespace);
+    if (space === undefined || lease !== '0') return;
+    if (ttlMs > 0 && ttlMs <= passedMs) {
+      this.expired += 1;
+      return;
+    }
+    const name = `${namespace} ${key.toString('latin1')}`;
+    await this.writes.add(name, key.length + value.length, async () => {
+      try {
+        const isWritten = await this.write(space, record, ttlMs > 0 ? { ttlMs: ttlMs - passedMs } : {});
+        // The write has given it the default of its namespace.
+        if (isWritten && ttlMs === 0 && space.space.ttlMs > 0) await space.keys.expire(key, null);
+        this.count(record, isWritten);
+      } catch (error) {
+        this.failure ??= error;
+      }
+    });
+  }
+
+  private count({ key, value }: SavedRecord, isWritten: boolean): void {
+    if (isWritten) {
+      this.records += 1;
+      this.bytes += key.length + value.length;
+    } else this.kept += 1;
+    this.callbacks.onProgress();
+  }
+
+  /** Writes a record. Returns false if an existing one was kept. */
+  private async write(
+    { keys, space }: Keys,
+    { key, value }: SavedRecord,
+    options: { readonly ttlMs?: number },
+  ): Promise<boolean> {
+    const replaces = this.options.existing === 'replace';
+    // Causal namespaces support no conditions.
+    if (replaces || space.mode === Mode.Causal) {
+      if (!replaces && (await keys.get(key)) !== null) return false;
+      await keys.set(key, value, options);
+      return true;
+    }
+    try {
+      await keys.set(key, value, { ...options, ifAbsent: true });
+    } catch (error) {
+      const { code = '' } = error instanceof KvsError ? error : {};
+      if (code === 'CONDITION_NOT_MET') return false;
+      // The cluster has only a damaged record, which a write replaces (D7).
+      if (code !== 'DAMAGED') throw error;
+      await keys.set(key, value, options);
+    }
+    return true;
+  }
+
+  private async setQuotas(view: View): Promise<void> {
+    for (const target of this.targets) {
+      const { maxBytes } = target.saved.space;
+      const hasOwn = namespaceNamed(view, target.name)?.maxBytes !== undefined;
+      const isKept = hasOwn || isOriginal(target, this.contents.view, view);
+      if (maxBytes === undefined || (isKept && this.options.existing !== 'replace')) continue;
+      await this.client.admin.namespaces.change(target.name, { maxBytes });
+    }
+  }
+
+  private async addUsers(view: View): Promise<void> {
+    const users = usersOf(this.contents.view, view, this.targets, this.options);
+    if (users.length === 0) return;
+    const sent = usersToWire(new Map(users.map((user) => [user.name, user])));
+    const replace = this.options.existing === 'replace';
+    const epoch = await this.inside.restoreView({ versionFloor: 0, users: sent, replace });
+    // Their tokens work when the command has ended.
+    await askEachLog(this.inside, SnapshotStep.Check, epoch);
+    this.users = users.length;
+  }
+}
+
+/** Converts a part of a backup into the request that restores it. */
+export function partOf(history: BackupHistory, backup: number): RestorePart {
+  const { oldest, last: isLast } = history;
+  const versionOf = ({ version }: BackupVersion): KeyVersion =>
+    versionFromWire(required(version, 'version'));
+  const keys = history.keys.map(versionOf).filter(({ modified }) => modified <= oldest);
+  const changes = history.changes.map((one) => ({ ...one, versions: one.versions.map(versionOf) }));
+  const leases = history.leases.map((one) => ({ ...one, lease: int64Of(one.lease) }));
+  return { backup, oldest, keys, changes, leases, isLast };
+}
+
+function notEmpty(use: string): CommandError {
+  const hint = 'add `--existing keep` to write only what is missing, or `--existing replace`';
+  return new CommandError('NOT_EMPTY', `${use}; nothing was written`, hint, Exit.Refused);
+}

@@ -1,0 +1,65 @@
+import type { BucketId, Key, Ordinal, Sequence, Version } from './ids.js';
+
+/** The numbers are those of `SnapshotStep` on the wire, where each step is described. */
+export const SnapshotStep = {
+  Prepare: 1,
+  Take: 2,
+  Check: 3,
+  Pause: 4,
+  Keep: 5,
+  Read: 6,
+  Release: 7,
+} as const;
+export type SnapshotStep = (typeof SnapshotStep)[keyof typeof SnapshotStep];
+
+/** A transaction that its coordinator has committed. A participant may not have resolved it. */
+export interface CommittedTransaction {
+  /** See `transactionKey`. */
+  readonly transaction: string;
+  readonly version: Version;
+}
+
+/** One step of a snapshot of the cluster: see `SnapshotRequest` in `kv.proto`. */
+export interface SnapshotRequest {
+  readonly step: SnapshotStep;
+  readonly id: string;
+  /** For a read or a release: the server that keeps the part. */
+  readonly server: Ordinal;
+  /** For a keep: the commit point that the pause has reported. */
+  readonly sequence: Sequence;
+  /** For a keep: what the pauses of all logs have reported. */
+  readonly committed: readonly CommittedTransaction[];
+  /** For a read: a range of stored keys, unless it has `keys`. */
+  readonly start: Key;
+  readonly end: Key;
+  /** For a read: stored keys of the operation's bucket. */
+  readonly keys: readonly Key[];
+}
+
+/** The committed state of one log. */
+export interface SnapshotPart {
+  readonly buckets: readonly BucketId[];
+  readonly server: Ordinal;
+  readonly sequence: Sequence;
+  /** The highest version that the log has given out. Revisions grow no faster. */
+  readonly version: Version;
+  /** Clock of the log, by which its values expire, ms. */
+  readonly clockMs: number;
+}
+
+export interface SnapshotAnswer {
+  readonly id: string;
+  /** For a take, one for each log. Otherwise that of the operation's log. */
+  readonly parts: readonly SnapshotPart[];
+  /** Set for a pause. */
+  readonly committed: readonly CommittedTransaction[];
+}
+
+/** Returns a request whose other fields are empty. */
+export function snapshotRequest(
+  step: SnapshotStep,
+  fields: Partial<SnapshotRequest> = {},
+): SnapshotRequest {
+  const empty = { id: '', server: 0, sequence: 0, committed: [], start: '', end: '', keys: [] };
+  return { ...empty, ...fields, step };
+}

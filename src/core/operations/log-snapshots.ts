@@ -1,0 +1,199 @@
+import { Code } from '../common/codes.js';
+import type { BucketId, LogId } from '../common/ids.js';
+import { LIMITS } from '../common/limits.js';
+import { type Operation, Result } from '../common/operation.js';
+import {
+  type CommittedTransaction,
+  type SnapshotRequest,
+  SnapshotStep,
+} from '../common/snapshot.js';
+import type { KeptWrite } from '../protocol/outbox.js';
+import type { ServerContext } from '../protocol/server-context.js';
+import { SCAN_BYTES } from '../records/scan-pages.js';
+import type { ReplicaState } from '../replication/replica-state.js';
+import { isUp, type LogRow } from '../view/view.js';
+import type { ServedPrimary } from './serving.js';
+import { SnapshotTaker } from './snapshot-taker.js';
+
+/**
+ * Longest pause of commits, ms. A transaction may meet it twice, at a participant and at its
+ * coordinator, and clients are to wait at most 200 ms (B1).
+ */
+export const PAUSE_MS = 90;
+/** After a pause, a log commits for this multiple of its length before it pauses again. */
+const REST = 3;
+const MOVED_ON =
+  `a log has committed writes while the snapshot was taken, because the servers needed more ` +
+  `than ${PAUSE_MS} ms to agree on its instant`;
+
+interface Pause {
+  readonly id: string;
+  readonly primary: ServedPrimary;
+  readonly sinceMs: number;
+  untilMs: number;
+}
+
+/** A server's part in snapshots of the cluster: see `SnapshotTaker`. */
+export class LogSnapshots {
+  private readonly pauses = new Map<LogId, Pause>();
+  /** Time before which each log does not pause again. */
+  private readonly rests = new Map<LogId, number>();
+  private taken = 0;
+
+  constructor(
+    private readonly host: ServerContext,
+    /** Distinguishes this process from all others. */
+    private readonly name: string,
+    private readonly isLeading: (primary: ServedPrimary) => boolean,
+  ) {}
+
+  /**
+   * Carries out the steps that need no primary, and returns false for the others. A part is read
+   * from the server that kept it, also after its buckets have moved.
+   */
+  takes(request: number, operation: Operation, asked: SnapshotRequest, row: LogRow): boolean {
+    const { host } = this;
+    const { step, id, server } = asked;
+    if (step === SnapshotStep.Take) {
+      this.taken += 1;
+      new SnapshotTaker(host, request, operation, `${this.name}-${this.taken}`).start();
+      return true;
+    }
+    if (step !== SnapshotStep.Read && step !== SnapshotStep.Release) return false;
+    if (server !== host.self) {
+      const mayReach = isUp(host.view, server) && operation.hops < LIMITS.hops;
+      if (mayReach) host.forward(server, request, operation, row);
+      else host.answer(request, Result.from(host, operation.bucket));
+    } else if (step === SnapshotStep.Read) this.read(request, operation, asked, []);
+    else {
+      for (const pause of this.pauses.values()) if (pause.id === id) pause.untilMs = host.now;
+      host.outbox.release(id);
+      host.answer(request, Result.from(host, operation.bucket));
+    }
+    return true;
+  }
+
+  /** Carries out a step at the primary of the operation's bucket. */
+  submit(request: number, operation: Operation, primary: ServedPrimary): void {
+    const { host } = this;
+    const asked = operation.snapshot!;
+    // Only a primary that no other one has succeeded knows the newest commit point.
+    if (primary.serving.unleased(request, operation)) return;
+    const { state } = primary;
+    if (asked.step === SnapshotStep.Pause) this.pause(request, operation, primary);
+    else if (asked.step === SnapshotStep.Keep) this.keep(request, operation, state);
+    else if (asked.step === SnapshotStep.Check) this.answer(request, operation, state);
+    else host.outbox.drain(host.expect(() => this.answer(request, operation, state)));
+  }
+
+  /** Ends the pauses that are over. Call at the end of a batch, when no commit is under way. */
+  flush(): void {
+    const { pauses, rests } = this;
+    if (pauses.size === 0) return;
+    const { now } = this.host;
+    for (const [log, untilMs] of rests) if (now >= untilMs) rests.delete(log);
+    for (const [log, { primary, sinceMs, untilMs }] of pauses) {
+      if (now < untilMs) continue;
+      pauses.delete(log);
+      rests.set(log, now + REST * Math.min(PAUSE_MS, now - sinceMs));
+      primary.isPaused = false;
+      if (this.isLeading(primary)) primary.tryCommit();
+    }
+  }
+
+  private pause(request: number, operation: Operation, primary: ServedPrimary): void {
+    const { host } = this;
+    const { now } = host;
+    const { state } = primary;
+    const { id: log, intents, decisions } = state;
+    for (const { transaction } of intents.values()) {
+      // The snapshot would lack the log that decides this transaction.
+      if ((transaction?.coordinatorBucket ?? 0) < host.view.rows.length) continue;
+      host.refuse(request, log, Code.Unavailable, 'this server waits for a newer view');
+      return;
+    }
+    if (!this.pauses.has(log) && now >= (this.rests.get(log) ?? now)) {
+      const { id } = operation.snapshot!;
+      this.pauses.set(log, { id, primary, sinceMs: now, untilMs: now + PAUSE_MS });
+      primary.isPaused = true;
+      host.outbox.flushIn(PAUSE_MS);
+    }
+    // A decision stays until all participants have committed their resolves.
+    const committed = Array.from(decisions).flatMap(([transaction, entry]) => {
+      return entry.transaction?.commit === true ? { transaction, version: entry.version } : [];
+    });
+    this.answer(request, operation, state, committed);
+  }
+
+  private keep(request: number, operation: Operation, state: ReplicaState): void {
+    const { host } = this;
+    const { id, sequence, committed } = operation.snapshot!;
+    const pause = this.pauses.get(state.id);
+    if (pause?.id === id) pause.untilMs = host.now;
+    if (this.hasMoved(state, sequence)) {
+      host.refuse(request, state.id, Code.Unavailable, MOVED_ON);
+      return;
+    }
+    host.outbox.keep(id, state.buckets, this.unresolved(state, committed));
+    this.answer(request, operation, state);
+  }
+
+  private hasMoved({ commitPoint }: ReplicaState, sequence: number): boolean {
+    return commitPoint !== sequence;
+  }
+
+  /** Returns the writes of the committed transactions of which this log only has the intent. */
+  private unresolved(state: ReplicaState, committed: readonly CommittedTransaction[]): KeptWrite[] {
+    return committed.flatMap(({ transaction, version }) => {
+      const writes = state.intents.get(transaction)?.transaction?.writes ?? [];
+      return writes.map(({ key, value }) => {
+        return { key, bucket: state.bucketOf(key), record: value && { key, value, version } };
+      });
+    });
+  }
+
+  private answer(
+    request: number,
+    { bucket, snapshot }: Operation,
+    state: ReplicaState,
+    committed: readonly CommittedTransaction[] = [],
+  ): void {
+    const { host } = this;
+    const { buckets, commitPoint: sequence, version } = state;
+    const clockMs = state.clock.at(host.now);
+    const result = Result.read(host, bucket, null, 0);
+    result.log = state.id;
+    const parts = [{ buckets, server: host.self, sequence, version, clockMs }];
+    result.snapshot = { id: snapshot!.id, parts, committed };
+    host.answer(request, result);
+  }
+
+  /** `skipped`: see `KeptPageRequest`. */
+  private read(
+    request: number,
+    operation: Operation,
+    asked: SnapshotRequest,
+    skipped: readonly BucketId[],
+  ): void {
+    const { host } = this;
+    const { bucket, limit } = operation;
+    const token = host.expect((completion) => {
+      if (completion.type === 'scanned') {
+        const result = Result.page(host, bucket, completion.records);
+        result.more = completion.more;
+        result.count = skipped.length;
+        host.answer(request, result);
+        return;
+      }
+      // A backup saves what is left, unless a new snapshot can come from another replica.
+      const damaged = completion.type === 'damaged' ? completion.error.bucket : -1;
+      const { replicas = [] } = host.view.rows[damaged] ?? {};
+      if (replicas.length === 1 && replicas[0] === host.self && !skipped.includes(damaged)) {
+        this.read(request, operation, asked, [...skipped, damaged]);
+      } else host.answer(request, Result.from(host, bucket));
+    });
+    const { id: snapshot, start, end, keys } = asked;
+    const page = { start, end, keys, records: Math.max(1, limit), bytes: SCAN_BYTES };
+    host.outbox.scan(token, { ...page, snapshot, bucket, skipped });
+  }
+}

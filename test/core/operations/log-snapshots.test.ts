@@ -1,0 +1,154 @@
+// B1: snapshots of all logs at one instant.
+import { describe, expect, test } from '@jest/globals';
+
+import { Code } from '../../../src/core/common/codes.js';
+import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
+import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
+import {
+  type SnapshotAnswer,
+  type SnapshotRequest,
+  snapshotRequest,
+  SnapshotStep,
+} from '../../../src/core/common/snapshot.js';
+import { PAUSE_MS } from '../../../src/core/operations/log-snapshots.js';
+import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
+import { RESERVED } from '../../../src/core/view/namespace.js';
+import { Cluster, threeServers } from '../cluster.js';
+import { answerOf, asked, PREFIX, put, transaction } from '../ordered/namespace.js';
+import { spread, two, write } from '../transactions/two-logs.js';
+import { rowOf, viewOf } from '../views.js';
+
+const { Check, Keep, Pause, Read, Release, Take } = SnapshotStep;
+
+function step(which: SnapshotStep, fields: Partial<SnapshotRequest> = {}, bucket = 0): Operation {
+  const snapshot = snapshotRequest(which, fields);
+  const kind = OperationKind.Snapshot;
+  return Operation.of({ kind, key: '', bucket, snapshot, limit: 100, timeoutMs: 5000 });
+}
+
+function take(cluster: Cluster, at = 3): SnapshotAnswer {
+  return cluster.run(at, step(Take))!.snapshot!;
+}
+
+/** Returns the keys of `default` with their values; null for a part that is gone. */
+function recordsOf(cluster: Cluster, { id, parts }: SnapshotAnswer, at = 3): (string | null)[] {
+  return parts.flatMap(({ server, buckets }) => {
+    const page = cluster.run(at, step(Read, { id, server, end: RESERVED }, buckets[0]))!;
+    return page.found ? page.records.map(({ key, value }) => `${key}=${Buffer.from(value)}`) : [null];
+  });
+}
+
+describe('a snapshot', () => {
+  test('stays as it was until it is released, and delays no later write', () => {
+    const cluster = two();
+    for (const key of 'ab') cluster.run(3, cluster.set(key, 'old'));
+    const snapshot = take(cluster);
+    for (const key of 'ab') expect(cluster.run(3, cluster.set(key, 'new'))?.code).toBe(Code.Ok);
+    expect(recordsOf(cluster, snapshot)).toEqual(['a=old', 'b=old']);
+    cluster.run(3, step(Release, { id: snapshot.id, server: 2 }));
+    expect(recordsOf(cluster, snapshot)).toEqual(['a=old', null]);
+  });
+
+  test('has all of a committed transaction that a participant has not resolved', () => {
+    const cluster = two();
+    cluster.run(3, cluster.set('b', 'old'));
+    cluster.lost = ({ message }) => message.type === 'decide';
+    cluster.run(1, cluster.setr([write('a'), { ...write('b'), value: null }]));
+    expect(recordsOf(cluster, take(cluster))).toEqual(['a=x']);
+  });
+
+  test('has nothing of a transaction that is not decided', () => {
+    const cluster = two();
+    cluster.lost = ({ message }) => message.type === 'vote';
+    cluster.run(1, cluster.setr([write('a'), write('b')]));
+    expect(recordsOf(cluster, take(cluster))).toEqual([]);
+  });
+
+  test('has a write under a lock that only the log of the lock has committed', () => {
+    const { cluster, far } = spread();
+    const taken = answerOf(cluster, 1, asked(transaction([put('lock', '')]), 1000))!.ordered!;
+    const lock = { key: `${PREFIX}lock`, value: null, condition: ConditionKind.IfHeld };
+    const under = cluster.setr([{ ...lock, ifVersion: taken.revision }, write(far)]);
+    cluster.lost = ({ message }) => message.type === 'decide';
+    const context = { ...NO_CONTEXT, epoch: 1 };
+    expect(cluster.run(3, Object.assign(under, { context }))?.code).toBe(Code.Ok);
+    expect(recordsOf(cluster, take(cluster))).toEqual([`${far}=x`]);
+  });
+
+  test('is read from a server that is no longer the primary, and is gone after a restart', () => {
+    const cluster = threeServers();
+    cluster.run(1, cluster.set('a', 'old'));
+    const snapshot = take(cluster);
+    cluster.adopt(viewOf(2, rowOf(2, [2, 3]), [1, 2, 3]));
+    cluster.pass(1000);
+    expect(recordsOf(cluster, snapshot)).toEqual(['a=old']);
+    cluster.restart(1, 2);
+    expect(recordsOf(cluster, snapshot)).toEqual([null]);
+  });
+
+  test('pauses no log while another one is unavailable', () => {
+    const cluster = two();
+    cluster.isCut = (_, to) => to === 2;
+    expect(cluster.run(3, step(Take))).toBeUndefined();
+    expect(cluster.run(1, cluster.set('a', 'x'))?.code).toBe(Code.Ok);
+  });
+
+  test('is read past a damaged record of which the server has the only copy', () => {
+    const cluster = new Cluster([1]);
+    cluster.adopt(viewOf(1, rowOf(1, [1]), [1]));
+    cluster.pass(300);
+    const { id } = take(cluster, 1);
+    const node = cluster.node(1);
+    const scanPage = node.scan.bind(node);
+    node.scan = (token, request) => {
+      if ('skipped' in request && request.skipped.includes(0)) scanPage(token, request);
+      else node['completes'](() => ({ type: 'damaged', token, error: new DamagedBucket(0, '') }));
+    };
+    expect(cluster.run(1, step(Read, { id, server: 1 }))).toMatchObject({ found: true, count: 1 });
+  });
+});
+
+describe('a pause', () => {
+  test('ends by itself, lets reads pass, and is void once the log has committed', () => {
+    const cluster = threeServers();
+    const { sequence } = cluster.run(1, step(Pause, { id: 'a' }))!.snapshot!.parts[0]!;
+    const request = cluster.submit(1, cluster.set('a', 'x'));
+    expect(cluster.run(1, cluster.get('a'))).toMatchObject({ code: Code.Ok, found: false });
+    expect(cluster.results.has(request)).toBe(false);
+    cluster.pass(PAUSE_MS);
+    expect(cluster.results.get(request)?.code).toBe(Code.Ok);
+    expect(cluster.run(1, step(Keep, { id: 'a', sequence }))?.code).toBe(Code.Unavailable);
+    expect(cluster.node(1).kept.size).toBe(0);
+  });
+
+  test('delays no write for 200 ms, however often it is requested', () => {
+    const cluster = two();
+    let worstMs = 0;
+    for (let round = 0; round < 30; round += 1) {
+      const startMs = cluster.now;
+      const request = cluster.submit(1, cluster.setr([write('a'), write('b')]));
+      while (!cluster.results.has(request)) {
+        // The coordinator's log pauses later, so that a transaction meets both pauses.
+        cluster.submit(2, step(Pause, { id: `${cluster.now}` }, 1));
+        if (cluster.now - startMs >= PAUSE_MS - 20) cluster.submit(1, step(Pause, { id: 'a' }));
+        cluster.pass(1);
+      }
+      worstMs = Math.max(worstMs, cluster.now - startMs);
+    }
+    expect(worstMs).toBeGreaterThan(PAUSE_MS);
+    expect(worstMs).toBeLessThanOrEqual(200);
+  });
+});
+
+test('versions continue above the floor of the view, also at the next primary', () => {
+  const cluster = threeServers();
+  const floored = (epoch: number, replicas: number[], versionFloor: number): void => {
+    const view = viewOf(epoch, rowOf(replicas[0]!, replicas), [1, 2, 3]);
+    cluster.adopt({ ...view, parameters: { ...view.parameters, versionFloor } });
+    cluster.pass(1000);
+  };
+  floored(2, [1, 2, 3], 1e9);
+  expect(cluster.run(1, step(Check))?.snapshot?.parts).toMatchObject([{ version: 1e9 }]);
+  floored(3, [3, 1, 2], 2e9);
+  expect(cluster.run(3, cluster.set('a', 'x'))?.version).toBe(2e9 + 1);
+});
