@@ -1,6 +1,6 @@
 // Each kind of stored data has one format. Any other is refused in the same way, and is kept.
 import { Buffer } from 'node:buffer';
-import { open, readdir, readFile, writeFile } from 'node:fs/promises';
+import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 
@@ -72,7 +72,9 @@ const KINDS: Record<StoredKind, (path: string, format: number) => Promise<Stored
     const name = join(path, 'backup');
     const sink = await sinkAt(name);
     const writer = new BlockWriter(sink);
-    await writer.write({ header: { format, build: '', createdMs: 1, view: viewToWire(NO_VIEW), version: 0 } });
+    await writer.write({
+      header: { format, build: '', createdMs: 1, view: viewToWire(NO_VIEW), version: 0 },
+    });
     await writer.write({ end: { records: 0, damaged: 0, omitted: [] } });
     await sink.commit();
     return { read: () => verify(sourceAt(name)), bytes: () => readFile(name) };

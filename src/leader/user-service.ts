@@ -23,7 +23,13 @@ export function userService(
   ready: Ready,
 ): Pick<
   LeaderServiceServer,
-  'grantAccess' | 'revokeAccess' | 'bindUser' | 'createToken' | 'revokeToken' | 'restoreView' | 'listUsers'
+  | 'grantAccess'
+  | 'revokeAccess'
+  | 'bindUser'
+  | 'createToken'
+  | 'revokeToken'
+  | 'restoreView'
+  | 'listUsers'
 > {
   /** Carries out a change, and answers with the epoch that has it. */
   const change = async (

@@ -359,7 +359,7 @@ export class Driver implements Outbox {
     this.storage.store.release(snapshot);
   }
 
-  drain(token: number): void {
+  writeBack(token: number): void {
     this.completes(token, this.storage.store.settled(false), () => ({ type: 'ingested', token }));
   }
 

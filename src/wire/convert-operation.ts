@@ -15,7 +15,12 @@ import { contextFromWire, contextToWire } from './convert-causal.js';
 import { int64Of } from '../core/common/int64.js';
 import type { Lineage } from '../core/common/ordered.js';
 import { answerFromWire, answerToWire, orderedFromWire, orderedToWire } from './convert-ordered.js';
-import { partsFromWire, partsToWire, snapshotFromWire, snapshotToWire } from './convert-snapshot.js';
+import {
+  partsFromWire,
+  partsToWire,
+  snapshotFromWire,
+  snapshotToWire,
+} from './convert-snapshot.js';
 import type * as wire from './gen/kvs/v1/kv.js';
 
 const CONDITIONS = new Set<number>(Object.values(ConditionKind));

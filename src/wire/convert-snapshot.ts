@@ -9,11 +9,17 @@ import type * as wire from './gen/kvs/v1/kv.js';
 
 /** Steps of snapshots and their answers, as declared in `kv.proto`. */
 
-function committedToWire({ transaction, version }: CommittedTransaction): wire.CommittedTransaction {
+function committedToWire({
+  transaction,
+  version,
+}: CommittedTransaction): wire.CommittedTransaction {
   return { transaction: fromBinary(transaction), version };
 }
 
-function committedFromWire({ transaction, version }: wire.CommittedTransaction): CommittedTransaction {
+function committedFromWire({
+  transaction,
+  version,
+}: wire.CommittedTransaction): CommittedTransaction {
   return { transaction: toBinary(transaction), version };
 }
 

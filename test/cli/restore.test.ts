@@ -116,7 +116,10 @@ function answersOf(cluster: Cluster, last = NEWEST + 1): unknown[] {
 }
 
 function rowsOf(cluster: Cluster): string[] {
-  return cluster.node(1).store.page(0, PREFIX, Infinity).records.map(({ key }) => key);
+  return cluster
+    .node(1)
+    .store.page(0, PREFIX, Infinity)
+    .records.map(({ key }) => key);
 }
 
 test.each([0, 14, 17, NEWEST])('a history from revision %i on is restored', async (oldest) => {
@@ -181,7 +184,10 @@ describe('the revisions that the lost cluster may have given out', () => {
     const cluster = ordered();
     const { view } = cluster.node(1).machine;
     const space = { ...view.namespaces.get(FIRST_ORDERED)!, number: FIRST_ORDERED + 1 };
-    const namespaces = new Map(view.namespaces).set(space.number, { ...space, firstRevision: FLOOR });
+    const namespaces = new Map(view.namespaces).set(space.number, {
+      ...space,
+      firstRevision: FLOOR,
+    });
     cluster.adopt({ ...view, epoch: 3, namespaces });
     const ask = (request: OrderedRequest) =>
       cluster.run(1, Object.assign(asked(request), { key: '\xff\xff\x80\x01' }));
@@ -249,19 +255,36 @@ test('a backup that is short, longer, changed or lacks a block is refused', asyn
 });
 
 describe('users', () => {
-  const space = (number: number, name: string) => [number, { ...DEFAULT_NAMESPACE, number, name }] as const;
+  const space = (number: number, name: string) =>
+    [number, { ...DEFAULT_NAMESPACE, number, name }] as const;
   const grant = (namespace: number) => ({ namespace, prefix: 'a/', right: Right.Read });
   const tokens = [{ hash: 'aa', expiresMs: 0 }];
-  const ann: User = { name: 'ann', isAdmin: true, grants: [grant(0), grant(1)], tokens, bound: 'orders' };
+  const ann: User = {
+    name: 'ann',
+    isAdmin: true,
+    grants: [grant(0), grant(1)],
+    tokens,
+    bound: 'orders',
+  };
   const users = new Map([['ann', { ...ann, tokens: [...tokens, { hash: 'bb', expiresMs: 1 }] }]]);
-  const backup = { ...NO_VIEW, clusterId: 'lost', namespaces: new Map([space(1, 'orders')]), users };
+  const backup = {
+    ...NO_VIEW,
+    clusterId: 'lost',
+    namespaces: new Map([space(1, 'orders')]),
+    users,
+  };
   const saved = [[0, DEFAULT_NAMESPACE] as const, space(1, 'orders')];
   const contents = { spaces: new Map(saved.map(([number, one]) => [number, { space: one }])) };
   const namespaces = new Map([space(5, 'orders'), space(6, 'copy')]);
   const other = { ...NO_VIEW, clusterId: 'new', namespaces };
   const usersIn = (view: View, options: Parameters<typeof targetsOf>[1] = {}): User[] =>
     usersOf(backup, view, targetsOf(contents as never, options), options);
-  const permitted = (namespace: number) => ({ name: 'ann', isAdmin: false, grants: [grant(namespace)], tokens: [] });
+  const permitted = (namespace: number) => ({
+    name: 'ann',
+    isAdmin: false,
+    grants: [grant(namespace)],
+    tokens: [],
+  });
 
   test('come back with the new numbers of their namespaces', () => {
     expect(usersIn(other)).toEqual([{ ...ann, grants: [grant(0), grant(5)] }]);

@@ -226,10 +226,11 @@ export class Node implements Outbox {
   }
 
   release(snapshot: string): void {
-    for (const name of this.kept.keys()) if (name.startsWith(`${snapshot} `)) this.kept.delete(name);
+    for (const name of this.kept.keys())
+      if (name.startsWith(`${snapshot} `)) this.kept.delete(name);
   }
 
-  drain(token: number): void {
+  writeBack(token: number): void {
     this.completes(() => ({ type: 'ingested', token }));
   }
 

@@ -99,7 +99,9 @@ test('a backup is restored into a cluster of another size, and an export importe
 
 /** Returns the fields that a restore brings back, each with its values in the view. */
 function restoredIn(view: View): Map<string, unknown[]> {
-  const spaces = Array.from(view.namespaces.values()).toSorted((one, other) => one.name.localeCompare(other.name));
+  const spaces = Array.from(view.namespaces.values()).toSorted((one, other) =>
+    one.name.localeCompare(other.name),
+  );
   const users = Array.from(view.users.values());
   const parts: Record<Exclude<keyof typeof VIEW_FIELDS, 'view'>, readonly object[]> = {
     parameters: [view.parameters],
@@ -115,7 +117,11 @@ function restoredIn(view: View): Map<string, unknown[]> {
   const found = new Map<string, unknown[]>();
   for (const [part, objects] of Object.entries(parts)) {
     for (const [field, fate] of Object.entries(VIEW_FIELDS[part as keyof typeof parts])) {
-      if (fate === 'restored') found.set(`${part}.${field}`, objects.map((one) => Reflect.get(one, field)));
+      if (fate === 'restored')
+        found.set(
+          `${part}.${field}`,
+          objects.map((one) => Reflect.get(one, field)),
+        );
     }
   }
   return found;
@@ -213,14 +219,25 @@ longTest('large values pass through pipes, and a bad file changes nothing', asyn
 
   const [told] = await Promise.all([run(target, 'restore', pipe), writeFile(pipe, bytes)]);
   expect(told).toMatchObject({ records: 40 });
-  for (const kind of kinds) expect((await to.namespace(kind).get('19'))?.value.equals(value)).toBe(true);
+  for (const kind of kinds)
+    expect((await to.namespace(kind).get('19'))?.value.equals(value)).toBe(true);
   // A namespace that is in use keeps its revisions.
   await to.namespace('ordered').delete('19');
   writeFileSync(file, bytes);
-  expect(await run(target, 'restore', file, '--existing', 'keep')).toMatchObject({ records: 1, kept: 39 });
+  expect(await run(target, 'restore', file, '--existing', 'keep')).toMatchObject({
+    records: 1,
+    kept: 39,
+  });
 
   await source.killAll();
-  const failed = await target.client(['backup', `${file}2`, '--leader', '127.0.0.1:1', '--timeout', '100ms']);
+  const failed = await target.client([
+    'backup',
+    `${file}2`,
+    '--leader',
+    '127.0.0.1:1',
+    '--timeout',
+    '100ms',
+  ]);
   expect(failed.code).toBe(5);
   expect(readdirSync(directory).toSorted()).toEqual(['file', 'pipe']);
 });

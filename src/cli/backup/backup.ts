@@ -111,7 +111,11 @@ export class Backup {
     }
   }
 
-  private async writeHashed(snapshot: ClusterSnapshot, part: SnapshotPart, view: View): Promise<void> {
+  private async writeHashed(
+    snapshot: ClusterSnapshot,
+    part: SnapshotPart,
+    view: View,
+  ): Promise<void> {
     for await (const stored of snapshot.pages(part, HASHED)) {
       const records: BackupRecord[] = [];
       for (const record of stored) {

@@ -47,7 +47,8 @@ export async function askEachLog(
     }
     const asked = missing.map((bucket) => calls.snapshot(bucket, snapshotRequest(step)));
     const answers = (await Promise.all(asked)).filter((answer) => answer.epoch >= epoch);
-    for (const { snapshot } of answers) for (const one of snapshot!.parts[0]!.buckets) done.add(one);
+    for (const { snapshot } of answers)
+      for (const one of snapshot!.parts[0]!.buckets) done.add(one);
     if (answers.length < asked.length) await sleep(AGAIN_MS);
   }
 }

@@ -47,7 +47,7 @@ interface Found extends KeyVersion {
 }
 
 /**
- * Converts the rows of an ordered namespace (`core/ordered/rows.ts`) in a snapshot into the order in
+ * Reads the rows of an ordered namespace (`core/ordered/rows.ts`) from a snapshot, in the order in
  * which a restore needs them. So a restore reads its input in sequence, and the format of a backup
  * does not depend on that of the rows.
  */
@@ -78,7 +78,8 @@ export class HistoryReader {
     this.oldest = Math.max(compacted, gapEnd);
     if (this.isBroken) {
       this.oldest = revision;
-      for await (const { modified } of this.presentKeys()) this.oldest = Math.max(this.oldest, modified);
+      for await (const { modified } of this.presentKeys())
+        this.oldest = Math.max(this.oldest, modified);
     }
     return !rows.has(Row.restore);
   }
@@ -91,10 +92,12 @@ export class HistoryReader {
       const whole = await this.completer(keys);
       yield { ...empty, keys: keys.flatMap(whole) };
     }
-    const bytesOf = (all: readonly Found[]): number => all.reduce((sum, one) => sum + one.loggedBytes, 0);
-    for await (const batch of batchesOf(this.changes(), bytesOf)) {
+    for await (const batch of batchesOf(this.changes(), bytesIn)) {
       const whole = await this.completer(batch.flat());
-      const changes = batch.map((all) => ({ revision: all[0]!.modified, versions: all.flatMap(whole) }));
+      const changes = batch.map((all) => ({
+        revision: all[0]!.modified,
+        versions: all.flatMap(whole),
+      }));
       yield { ...empty, changes };
     }
     for await (const leases of batchesOf(this.leases(), () => 0)) yield { ...empty, leases };
@@ -122,7 +125,8 @@ export class HistoryReader {
   }
 
   private async *presentKeys(): AsyncGenerator<Found> {
-    for await (const { name, value } of this.rows(BEFORE_KEYS, '')) yield foundIn(name, value, true);
+    for await (const { name, value } of this.rows(BEFORE_KEYS, ''))
+      yield foundIn(name, value, true);
   }
 
   private async *changes(): AsyncGenerator<Found[]> {
@@ -196,6 +200,10 @@ function foundIn(name: string, row: Uint8Array, present: boolean): Found {
   const version = unpackVersion(keyOfNewest(name), row);
   const apartBytes = version.value === APART ? unpackFormer(row).apartBytes : 0;
   return { ...version, loggedBytes: loggedBytes([version]) + apartBytes, present };
+}
+
+function bytesIn(all: readonly Found[]): number {
+  return all.reduce((sum, one) => sum + one.loggedBytes, 0);
 }
 
 async function* batchesOf<T>(

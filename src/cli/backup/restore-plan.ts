@@ -9,7 +9,7 @@ import type { Contents, SavedSpace } from './contents.js';
 
 /** More versions than a log gives out in a millisecond. */
 const VERSIONS_PER_MS = 1000;
-/** Covers a clock that is 19 hours late, or 16 accepted losses of data, which skip versions (D6). */
+/** Covers a clock that is 19 hours late, or the versions that 16 accepted losses skip (D6). */
 const VERSIONS_SPARE = 2 ** 36;
 
 export interface RestoreOptions {
@@ -21,19 +21,24 @@ export interface RestoreOptions {
 }
 
 /** A namespace of the backup, with its name in the cluster. */
-export interface Target {
+export interface RestoreTarget {
   readonly saved: SavedSpace;
   readonly name: string;
 }
 
 /** Returns the namespaces to restore. Throws if the backup lacks the one that is named. */
-export function targetsOf({ spaces }: Contents, { namespace, as }: RestoreOptions): Target[] {
+export function targetsOf({ spaces }: Contents, { namespace, as }: RestoreOptions): RestoreTarget[] {
   const all = Array.from(spaces.values(), (saved) => ({ saved, name: saved.space.name }));
   if (namespace === undefined) return all;
   const found = all.find(({ name }) => name === namespace);
   if (found !== undefined) return [{ ...found, name: as ?? namespace }];
   const hint = '`kvs-client backup verify` lists its namespaces';
-  throw new CommandError('NAMESPACE', `the backup has no namespace ${namespace}`, hint, Exit.Refused);
+  throw new CommandError(
+    'NAMESPACE',
+    `the backup has no namespace ${namespace}`,
+    hint,
+    Exit.Refused,
+  );
 }
 
 export function kindOf({ mode, history }: Namespace): 'causal' | 'hashed' | 'ordered' {
@@ -41,13 +46,14 @@ export function kindOf({ mode, history }: Namespace): 'causal' | 'hashed' | 'ord
 }
 
 /** Throws if the cluster has a namespace of this name that cannot take the records. */
-export function refuseOtherKind({ saved: { space }, name }: Target, view: View): void {
+export function refuseOtherKind({ saved: { space }, name }: RestoreTarget, view: View): void {
   const present = namespaceNamed(view, name);
   if (present === undefined) return;
   const described = (one: Namespace): string =>
     kindOf(one) + (one.ttlMs > 0 ? ` with a time to live of ${durationText(one.ttlMs)}` : '');
   if (kindOf(present) === kindOf(space) && present.ttlMs === space.ttlMs) return;
-  const what = `namespace ${name} is ${described(present)} here, and ${described(space)} in the backup`;
+  const [here, saved] = [present, space].map(described);
+  const what = `namespace ${name} is ${here} here, and ${saved} in the backup`;
   const hint = 'nothing was written; delete it, or restore it with `--namespace NAME --as OTHER`';
   throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
 }
@@ -63,14 +69,19 @@ export function settingsOf({ parameters: saved }: View, { parameters }: View): S
   // With shards, the number of replicas follows from the servers.
   const hasShards = saved.policy === 'shards' || parameters.policy === 'shards';
   const replicas = hasShards ? parameters.replicaCount : saved.replicaCount;
-  return { replicas, minInSync: Math.min(saved.minInSync, replicas), rebalanceRateBytes, slowAfterMs };
+  return {
+    replicas,
+    minInSync: Math.min(saved.minInSync, replicas),
+    rebalanceRateBytes,
+    slowAfterMs,
+  };
 }
 
 /**
  * True if the cluster still has the very namespace of the backup. Its quota and its permissions are
  * then newer than those of the backup.
  */
-export function isOriginal({ saved, name }: Target, backup: View, view: View): boolean {
+export function isOriginal({ saved, name }: RestoreTarget, backup: View, view: View): boolean {
   const isSameCluster = view.clusterId === backup.clusterId;
   return isSameCluster && namespaceNamed(view, name)?.number === saved.space.number;
 }
@@ -82,7 +93,7 @@ export function isOriginal({ saved, name }: Target, backup: View, view: View): b
 export function usersOf(
   backup: View,
   view: View,
-  targets: readonly Target[],
+  targets: readonly RestoreTarget[],
   { existing, namespace }: RestoreOptions,
 ): User[] {
   const replaces = existing === 'replace';

@@ -25,7 +25,7 @@ import {
   refuseOtherKind,
   type RestoreOptions,
   settingsOf,
-  type Target,
+  type RestoreTarget,
   targetsOf,
   usersOf,
   versionFloorOf,
@@ -47,7 +47,7 @@ export class Restore {
   users = 0;
   /** True once the cluster may have been changed. */
   hasBegun = false;
-  readonly targets: readonly Target[];
+  readonly targets: readonly RestoreTarget[];
   private readonly inside: Internals;
   /** Identifies the backup, so that no restore continues that of another one. */
   private readonly id: number;
@@ -83,7 +83,8 @@ export class Restore {
     this.hasBegun = true;
     await askEachLog(inside, SnapshotStep.Check, epoch);
     const isNew = use === '' && view.clusterId !== contents.view.clusterId;
-    if (namespace === undefined && (isNew || existing === 'replace')) await this.changeSettings(view);
+    if (namespace === undefined && (isNew || existing === 'replace'))
+      await this.changeSettings(view);
     for (const target of targets) epoch = Math.max(epoch, await this.open(target, view));
     await this.writeAll(source);
     // Applications get access last, and a namespace may have been above its quota.
@@ -111,15 +112,23 @@ export class Restore {
   }
 
   private async changeSettings(view: View): Promise<void> {
-    const { effects } = await this.client.admin.settings.change(settingsOf(this.contents.view, view));
+    const { effects } = await this.client.admin.settings.change(
+      settingsOf(this.contents.view, view),
+    );
     for (const effect of effects) this.callbacks.note(`settings of the backup: ${effect}`);
   }
 
   /** Creates a namespace if it is missing. Resolves to an epoch that has it. */
-  private async open({ saved, name }: Target, view: View): Promise<number> {
+  private async open({ saved, name }: RestoreTarget, view: View): Promise<number> {
     const { number, ttlMs, history, previous = false } = saved.space;
     const replicas = view.parameters.policy === 'shards' ? 0 : saved.space.replicas;
-    const settings = { kind: kindOf(saved.space), ttlMs, replicas, previous, ...(history && { history }) };
+    const settings = {
+      kind: kindOf(saved.space),
+      ttlMs,
+      replicas,
+      previous,
+      ...(history && { history }),
+    };
     const isThere = namespaceNamed(view, name) !== undefined;
     const { epoch } = isThere ? view : await this.client.admin.namespaces.create(name, settings);
     const keys = await keysIn(this.client, name);
@@ -182,7 +191,11 @@ export class Restore {
     const name = `${namespace} ${key.toString('latin1')}`;
     await this.writes.add(name, key.length + value.length, async () => {
       try {
-        const isWritten = await this.write(space, record, ttlMs > 0 ? { ttlMs: ttlMs - passedMs } : {});
+        const isWritten = await this.write(
+          space,
+          record,
+          ttlMs > 0 ? { ttlMs: ttlMs - passedMs } : {},
+        );
         // The write has given it the default of its namespace.
         if (isWritten && ttlMs === 0 && space.space.ttlMs > 0) await space.keys.expire(key, null);
         this.count(record, isWritten);
@@ -250,12 +263,14 @@ export class Restore {
 /** Converts a part of a backup into the request that restores it. */
 export function partOf(history: BackupHistory, backup: number): RestorePart {
   const { oldest, last: isLast } = history;
-  const versionOf = ({ version }: BackupVersion): KeyVersion =>
-    versionFromWire(required(version, 'version'));
   const keys = history.keys.map(versionOf).filter(({ modified }) => modified <= oldest);
   const changes = history.changes.map((one) => ({ ...one, versions: one.versions.map(versionOf) }));
   const leases = history.leases.map((one) => ({ ...one, lease: int64Of(one.lease) }));
   return { backup, oldest, keys, changes, leases, isLast };
+}
+
+function versionOf({ version }: BackupVersion): KeyVersion {
+  return versionFromWire(required(version, 'version'));
 }
 
 function notEmpty(use: string): CommandError {

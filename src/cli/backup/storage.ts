@@ -54,14 +54,16 @@ export function sourceAt(target: string): BackupSource {
 export function streamSink(name: string, stream: Writable): BackupSink {
   // The callbacks get the error.
   stream.on('error', () => undefined);
-  const call = (start: (done: (error?: Error | null) => void) => void): Promise<void> =>
-    new Promise((resolve, reject) => start((error) => (error ? reject(error) : resolve())));
   return {
     name,
-    write: (bytes) => call((done) => stream.write(bytes, done)),
-    commit: () => call((done) => stream.end(done)),
+    write: (bytes) => awaited((done) => stream.write(bytes, done)),
+    commit: () => awaited((done) => stream.end(done)),
     abort: () => Promise.resolve(void stream.destroy()),
   };
+}
+
+function awaited(start: (done: (error?: Error | null) => void) => void): Promise<void> {
+  return new Promise((resolve, reject) => start((error) => (error ? reject(error) : resolve())));
 }
 
 export function streamSource(name: string, stream: Readable): BackupSource {
@@ -71,15 +73,23 @@ export function streamSource(name: string, stream: Readable): BackupSource {
 }
 
 /** Copies a stream into a temporary file, because a restore checks all of it before it writes. */
-export async function withCopy(source: BackupSource, use: (copy: BackupSource) => Promise<void>): Promise<void> {
+export async function withCopy(
+  source: BackupSource,
+  use: (copy: BackupSource) => Promise<void>,
+): Promise<void> {
   const directory = await mkdtemp(join(tmpdir(), 'kvs-restore-'));
   // Without a name, the file disappears with this process, however that ends.
-  const file = await open(join(directory, 'backup'), 'wx+', 0o600).finally(() => rm(directory, { recursive: true }));
+  const file = await open(join(directory, 'backup'), 'wx+', 0o600).finally(() =>
+    rm(directory, { recursive: true }),
+  );
   try {
     await writeFile(file, source.read());
     async function* read(): AsyncGenerator<Uint8Array> {
       for (let position = 0; ;) {
-        const { buffer, bytesRead } = await file.read({ buffer: Buffer.allocUnsafe(CHUNK_BYTES), position });
+        const { buffer, bytesRead } = await file.read({
+          buffer: Buffer.allocUnsafe(CHUNK_BYTES),
+          position,
+        });
         if (bytesRead === 0) return;
         position += bytesRead;
         yield buffer.subarray(0, bytesRead);

@@ -14,7 +14,9 @@ import type { Session } from '../session.js';
 export function addBackupCommands(program: Command, session: Session): void {
   program
     .command('backup')
-    .description('save the cluster as it is at one instant: records, namespaces, settings and users')
+    .description(
+      'save the cluster as it is at one instant: records, namespaces, settings and users',
+    )
     .argument('<file>', 'a new file')
     .addHelpText('after', '\nExample:\n  $ kvs-client backup monday.kvs')
     .action((file: string) => backUp(session, file))
@@ -82,7 +84,11 @@ async function backUp(session: Session, target: string): Promise<void> {
     await session.withClient(async (client) => {
       const startMs = performance.now();
       const text = (): string => `${plural(backup.records, 'record')}, ${size(backup.bytes)}`;
-      const backup: InstanceType<typeof Backup> = new Backup(client, sink, callbacksOf(session, progress, text));
+      const backup: InstanceType<typeof Backup> = new Backup(
+        client,
+        sink,
+        callbacksOf(session, progress, text),
+      );
       await backup.run().finally(() => progress.end());
       const { records, bytes, damaged } = backup;
       const seconds = secondsSince(startMs);
@@ -124,11 +130,16 @@ async function verify(session: Session, source: BackupSource): Promise<void> {
   const users = view.users.size;
   const own = { file: source.name, format, build, cluster_id: view.clusterId, created };
   const lines = [
-    `${source.name} is complete: ${plural(records, 'record')}, ${plural(users, 'user')}, ${size(bytes)}`,
+    `${source.name} is complete: ${plural(records, 'record')}, ${plural(users, 'user')}, ` + size(bytes),
     `cluster ${view.clusterId} at ${created}; format ${format}, written by kvs ${build}`,
-    ...namespaces.map((one) => `namespace ${one.name}: ${one.kind}, ${plural(one.records, 'record')}`),
+    ...namespaces.map(
+      (one) => `namespace ${one.name}: ${one.kind}, ${plural(one.records, 'record')}`,
+    ),
   ];
-  await session.output.result({ ...own, records, bytes, users, namespaces, damaged }, lines.join('\n'));
+  await session.output.result(
+    { ...own, records, bytes, users, namespaces, damaged },
+    lines.join('\n'),
+  );
 }
 
 function noteGaps(session: Session, { damaged, omitted }: Contents): void {
@@ -138,7 +149,11 @@ function noteGaps(session: Session, { damaged, omitted }: Contents): void {
   }
 }
 
-async function restore(session: Session, source: BackupSource, options: RestoreOptions): Promise<void> {
+async function restore(
+  session: Session,
+  source: BackupSource,
+  options: RestoreOptions,
+): Promise<void> {
   if (!source.isRepeatable) return withCopy(source, (copy) => restore(session, copy, options));
   const restoring = await import('../backup/restore.js');
   const contents = await contentsOf(session, source);
@@ -150,7 +165,12 @@ async function restore(session: Session, source: BackupSource, options: RestoreO
       const total = run.targets.reduce((sum, { saved }) => sum + saved.records, 0);
       return `${count(run.records + run.kept)} of ${count(total)} records${historyText(run)}`;
     };
-    const run: Restore = new restoring.Restore(client, contents, options, callbacksOf(session, progress, text));
+    const run: Restore = new restoring.Restore(
+      client,
+      contents,
+      options,
+      callbacksOf(session, progress, text),
+    );
     try {
       await run.run(source).finally(() => progress.end());
     } catch (error) {

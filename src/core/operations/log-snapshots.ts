@@ -83,7 +83,7 @@ export class LogSnapshots {
     if (asked.step === SnapshotStep.Pause) this.pause(request, operation, primary);
     else if (asked.step === SnapshotStep.Keep) this.keep(request, operation, state);
     else if (asked.step === SnapshotStep.Check) this.answer(request, operation, state);
-    else host.outbox.drain(host.expect(() => this.answer(request, operation, state)));
+    else host.outbox.writeBack(host.expect(() => this.answer(request, operation, state)));
   }
 
   /** Ends the pauses that are over. Call at the end of a batch, when no commit is under way. */

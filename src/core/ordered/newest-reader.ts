@@ -1,11 +1,6 @@
 import type { CacheBudget } from '../common/cache-budget.js';
 import type { Key } from '../common/ids.js';
-import {
-  type Change,
-  type KeyRange,
-  type KeyVersion,
-  type Space,
-} from '../common/ordered.js';
+import { type Change, type KeyRange, type KeyVersion, type Space } from '../common/ordered.js';
 import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
 import type { RangeReader } from './range-reader.js';
 import { APART, beforeNewest, isUnused, keyOfNewest, unpackVersion } from './rows.js';

@@ -15,7 +15,17 @@ import type { EntryWrite } from '../protocol/entry.js';
 import { packed, Unpacker } from '../records/packing.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
-import { ENDED_LEASE, isUnused, leaseRow, newestRow, NO_STATE, packLease, packState, Row, skippedTo } from './rows.js';
+import {
+  ENDED_LEASE,
+  isUnused,
+  leaseRow,
+  newestRow,
+  NO_STATE,
+  packLease,
+  packState,
+  Row,
+  skippedTo,
+} from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { keptRowsOf, loggedBytes, oldestRowsOf } from './transaction-writes.js';
 

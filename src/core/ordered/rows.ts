@@ -93,7 +93,14 @@ export const NO_STATE: SpaceState = {
 /** Returns the state that continues at `revision`, if that is later. It must have no gap yet. */
 export function skippedTo(state: SpaceState, revision: Revision): SpaceState {
   if (revision <= state.revision) return state;
-  return { ...state, revision, block: 0, blockBytes: 0, gapAfter: state.revision, gapEnd: revision };
+  return {
+    ...state,
+    revision,
+    block: 0,
+    blockBytes: 0,
+    gapAfter: state.revision,
+    gapEnd: revision,
+  };
 }
 
 /** True if the namespace has had no transaction. */
@@ -102,7 +109,10 @@ export function isUnused({ revision, gapAfter, gapEnd }: SpaceState): boolean {
 }
 
 /** Returns the oldest revision from `wanted` on that is neither compacted nor skipped. */
-export function readableFrom({ compacted, gapAfter, gapEnd }: SpaceState, wanted: Revision): Revision {
+export function readableFrom(
+  { compacted, gapAfter, gapEnd }: SpaceState,
+  wanted: Revision,
+): Revision {
   const kept = Math.max(wanted, compacted);
   return kept > gapAfter ? Math.max(kept, gapEnd) : kept;
 }

@@ -130,7 +130,8 @@ export class SpaceRows {
     const known = this.committedStates.get(prefix);
     if (known !== undefined) return known;
     const row = this.committed(space, Row.state);
-    const stored = row === null ? skippedTo(NO_STATE, this.firstRevision(prefix)) : unpackState(row);
+    const stored =
+      row === null ? skippedTo(NO_STATE, this.firstRevision(prefix)) : unpackState(row);
     const block = stored.block === 0 ? null : this.committed(space, blockRow(stored.block));
     const state = block === null ? stored : withBlock(stored, block);
     this.committedStates.set(prefix, state);

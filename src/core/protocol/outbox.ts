@@ -128,7 +128,7 @@ export type Completion =
     }
   /** Answer to `scan`: the snapshot is not kept any more. */
   | { readonly type: 'released'; readonly token: number }
-  /** Answer to `ingest` and `drain`: the state store is durable up to these records. */
+  /** Answer to `ingest` and `writeBack`: the state store is durable up to these records. */
   | { readonly type: 'ingested'; readonly token: number }
   /** Answer to `readLog`: durable entries from `from` on; null if they are not kept any more. */
   | {
@@ -178,7 +178,7 @@ export interface Outbox {
   keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[]): void;
   release(snapshot: string): void;
   /** Moves the writes that the state store has in memory to its disk, so that `keep` copies few. */
-  drain(token: number): void;
+  writeBack(token: number): void;
   /**
    * Writes snapshot records durably, and with them all earlier writes to the state store. `first`
    * empties all buckets of `parts` before.

@@ -135,7 +135,7 @@ export class UserCommands {
 
   /**
    * Adds the users of a backup, all or none. Existing users lose no permission and no token, and
-   * keep their other fields unless `replaces`. Grants have the numbers of this cluster's namespaces.
+   * keep their other fields unless `replaces`. Grants name namespaces of this cluster.
    */
   restore(users: readonly User[], replaces: boolean): UserAnswer {
     const { namespaces } = this.draft;
@@ -223,7 +223,8 @@ function withUser(users: Users, user: User): Users {
 
 function joined(present: User, restored: User, replaces: boolean): User {
   const grants = [...present.grants];
-  for (const grant of restored.grants) if (!grants.some((one) => isSame(one, grant))) grants.push(grant);
+  for (const grant of restored.grants)
+    if (!grants.some((one) => isSame(one, grant))) grants.push(grant);
   const tokens = new Map([...restored.tokens, ...present.tokens].map((one) => [one.hash, one]));
   const others = replaces ? { ...present, ...restored } : { ...restored, ...present };
   const isAdmin = present.isAdmin || restored.isAdmin;

@@ -30,7 +30,10 @@ const MOST_SPARE_MS = 1000;
 const NO_OPTIONS = {};
 
 type Service = typeof KeyValueServiceService;
-type Name = Exclude<keyof Service, 'exchange' | 'watch' | 'getServerView' | 'getWholeView' | 'getActivity'>;
+type Name = Exclude<
+  keyof Service,
+  'exchange' | 'watch' | 'getServerView' | 'getWholeView' | 'getActivity'
+>;
 
 /** The fields that are the same in all requests that have them. */
 interface Common extends NumberedRequest {

@@ -135,7 +135,9 @@ class Bank {
   private async serve(teller: number): Promise<void> {
     const space = this.client.namespace(this.name);
     for (let turn = 0; this.isOpen; turn += 1) {
-      const keys = [turn, turn + 7].map((at) => ACCOUNTS[teller * ACCOUNTS_EACH + (at % ACCOUNTS_EACH)]!);
+      const keys = [turn, turn + 7].map(
+        (at) => ACCOUNTS[teller * ACCOUNTS_EACH + (at % ACCOUNTS_EACH)]!,
+      );
       const amount = 1 + (turn % 50);
       try {
         const found = await Promise.all(keys.map((key) => space.get(key)));

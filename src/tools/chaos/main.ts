@@ -132,7 +132,8 @@ program
   .option('--times <n>', 'backups of each cluster', Number, 20)
   .action(({ servers, times }: { servers: string[] } & Pick<BankOptions, 'times'>) =>
     withClusters(
-      (create, directory) => backUpBanks(create, directory, { servers: servers.map(Number), times }, say),
+      (create, directory) =>
+        backUpBanks(create, directory, { servers: servers.map(Number), times }, say),
       sayKept,
     ),
   );

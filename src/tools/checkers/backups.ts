@@ -24,10 +24,6 @@ export function checkBackup(history: History, backup: TakenBackup, bank: Bank): 
   const { accounts, total } = bank;
   const changes = history.calls.flatMap((call) => call.changes);
   const deleted = new Set(changes.filter(({ value }) => value === null).map(({ key }) => key));
-  const broken = (what: string, ...calls: Call[]): Violation[] => {
-    const described = calls.map((call) => call.describe()).join(' and ');
-    return [{ promise: 'B1', what: `a backup ${what}: ${described}`, keys: calls[0]!.keys }];
-  };
   let lastIn: Call | null = null;
   let firstOut: Call | null = null;
   for (const call of history.calls) {
@@ -54,4 +50,9 @@ export function checkBackup(history: History, backup: TakenBackup, bank: Bank): 
   }
   const expected = accounts.some((key) => records.has(key)) ? total : 0;
   return checkTotal(accounts, records, expected).map((one) => ({ ...one, promise: 'B1' }));
+}
+
+function broken(what: string, ...calls: Call[]): Violation[] {
+  const described = calls.map((call) => call.describe()).join(' and ');
+  return [{ promise: 'B1', what: `a backup ${what}: ${described}`, keys: calls[0]!.keys }];
 }

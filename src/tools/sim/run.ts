@@ -340,7 +340,8 @@ class Run {
     const { world, history, play, limits, sabotage } = this;
     const random = this.random.fork('backups');
     const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_BACKUPS);
-    if (isDrawn || sabotage.backups) this.backups = new BackupClient(world, history, random, play.over);
+    if (isDrawn || sabotage.backups)
+      this.backups = new BackupClient(world, history, random, play.over);
   }
 
   private addClient(random: Prng, script: Script): void {

@@ -285,7 +285,7 @@ export class ServerProcess implements Outbox {
     this.kept = this.kept.filter((part) => part.snapshot !== snapshot);
   }
 
-  drain(token: number): void {
+  writeBack(token: number): void {
     this.completes(token, () => ({ type: 'ingested', token }));
   }
 

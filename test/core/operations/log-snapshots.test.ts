@@ -34,7 +34,9 @@ function take(cluster: Cluster, at = 3): SnapshotAnswer {
 function recordsOf(cluster: Cluster, { id, parts }: SnapshotAnswer, at = 3): (string | null)[] {
   return parts.flatMap(({ server, buckets }) => {
     const page = cluster.run(at, step(Read, { id, server, end: RESERVED }, buckets[0]))!;
-    return page.found ? page.records.map(({ key, value }) => `${key}=${Buffer.from(value)}`) : [null];
+    return page.found
+      ? page.records.map(({ key, value }) => `${key}=${Buffer.from(value)}`)
+      : [null];
   });
 }
 

@@ -207,7 +207,9 @@ test('a scan reads neither a snapshot of an administrator nor the rows of a hist
   const cluster = ordered();
   setUsers(cluster, ANN);
   const ofSnapshot = as('ann', cluster.scan(0), {
- kind: OperationKind.Snapshot, snapshot: snapshotRequest(SnapshotStep.Read, { id: '1', server: 1 }) });
+    kind: OperationKind.Snapshot,
+    snapshot: snapshotRequest(SnapshotStep.Read, { id: '1', server: 1 }),
+  });
   expect(cluster.run(1, ofSnapshot)?.code).toBe(NotAllowed);
   const ofRows = as('ann', cluster.scan(0), { prefix: `${PREFIX}\0`, context: NO_CONTEXT });
   expect(cluster.run(1, ofRows)?.code).toBe(Code.Invalid);

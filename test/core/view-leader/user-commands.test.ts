@@ -123,6 +123,26 @@ describe('permissions', () => {
   });
 });
 
+test('the users of a backup are added all or none, and take nothing away', () => {
+  const harness = founded(1);
+  run(harness, (users) => users.createToken('ann', HASH, 0, 0));
+  const grant = { namespace: 0, prefix: 'a/', right: Right.Read };
+  const token = { hash: OTHER, expiresMs: 0 };
+  const ann: User = { name: 'ann', isAdmin: false, grants: [grant], tokens: [token], bound: 'one' };
+  const bob = { ...ann, name: 'bob', grants: [{ ...grant, namespace: 9 }] };
+  const refused = run(harness, (users) => users.restore([ann, bob], false));
+  expect(refused).toMatchObject({ answer: { code: 'NOT_FOUND' }, isNewEpoch: false });
+  const tokens = [token, { hash: HASH, expiresMs: 0 }];
+  for (const [bound, replaces, expected] of [
+    ['one', false, 'one'],
+    ['two', false, 'one'],
+    ['two', true, 'two'],
+  ] as const) {
+    const { users } = run(harness, (all) => all.restore([{ ...ann, bound }], replaces));
+    expect(users.get('ann')).toEqual({ ...ann, tokens, bound: expected });
+  }
+});
+
 describe('a token', () => {
   test('overlaps with its successor, and ends alone or with all others', () => {
     const harness = founded(1);

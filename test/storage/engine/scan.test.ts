@@ -143,7 +143,9 @@ test('a snapshot can be read past a damaged bucket', async () => {
   await rows.close();
   const engine = await open(directory);
   engine.keep('1', BUCKETS);
-  await expect(engine.scanKept(keptAfter('1', BUCKETS[0]!, '', 10))).rejects.toMatchObject({ bucket });
+  await expect(engine.scanKept(keptAfter('1', BUCKETS[0]!, '', 10))).rejects.toMatchObject({
+    bucket,
+  });
   const rest = await engine.scanKept({ ...keptAfter('1', BUCKETS[0]!, '', 10), skipped: [bucket] });
   const others = MANY.filter((name) => bucketFor(name) !== bucket);
   expect(rest?.records.map((one) => one.key)).toEqual(others.slice(0, 10));

@@ -88,7 +88,10 @@ describe('a snapshot', () => {
     const request = { ...keptAfter('1', 1, '', 10), keys };
     const { records } = (await engine.scanKept(request))!;
     expect(records.map(({ version }) => version)).toEqual([2, 1, 2, 1, 2]);
-    expect(await engine.scanKept({ ...request, bytes: 1 })).toMatchObject({ records: [{}], more: true });
+    expect(await engine.scanKept({ ...request, bytes: 1 })).toMatchObject({
+      records: [{}],
+      more: true,
+    });
     await engine.close();
   });
 });

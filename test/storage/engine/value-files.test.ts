@@ -450,7 +450,8 @@ test('any sequence of steps leaves the records of a model, and exact counts of t
         const found = engine.get(BUCKET, key);
         expect(found && textOf(found)).toBe(model.has(key) ? textOf(model.get(key)!) : undefined);
       }
-      const snapshot = kept && (await engine.scanKept(keptAfter(`${kept.number}`, BUCKET, '', 100)));
+      const snapshot =
+        kept && (await engine.scanKept(keptAfter(`${kept.number}`, BUCKET, '', 100)));
       expect(snapshot && plain(snapshot.records)).toEqual(kept && kept.records);
       await engine.close();
       engine = await open(directory);

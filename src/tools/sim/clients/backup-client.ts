@@ -81,11 +81,22 @@ export class BackupClient {
   }
 
   /** Sends a request to any server, and again until it succeeds or its time is over. */
-  private ask(bucket: BucketId, snapshot: SnapshotRequest, done: (result: Result | null) => void): void {
+  private ask(
+    bucket: BucketId,
+    snapshot: SnapshotRequest,
+    done: (result: Result | null) => void,
+  ): void {
     const { world, random } = this;
     const untilMs = world.clock.now + TIMEOUT_MS;
     const kind = OperationKind.Snapshot;
-    const operation = Operation.of({ kind, key: '', bucket, snapshot, limit: 100, timeoutMs: AGAIN_MS });
+    const operation = Operation.of({
+      kind,
+      key: '',
+      bucket,
+      snapshot,
+      limit: 100,
+      timeoutMs: AGAIN_MS,
+    });
     let [turn, isDone] = [0, false];
     const end = (result: Result | null): void => {
       if (isDone) return;
@@ -102,7 +113,9 @@ export class BackupClient {
         if (result.code === Code.Ok) end(result);
         else world.clock.after(random.between(10, 100), () => send(own + 1));
       });
-      world.clock.after(snapshot.server > 0 ? world.settings.attemptMs : AGAIN_MS, () => send(own + 1));
+      world.clock.after(snapshot.server > 0 ? world.settings.attemptMs : AGAIN_MS, () =>
+        send(own + 1),
+      );
     };
     send(0);
   }
