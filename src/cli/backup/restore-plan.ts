@@ -27,7 +27,10 @@ export interface RestoreTarget {
 }
 
 /** Returns the namespaces to restore. Throws if the backup lacks the one that is named. */
-export function targetsOf({ spaces }: Contents, { namespace, as }: RestoreOptions): RestoreTarget[] {
+export function targetsOf(
+  { spaces }: Contents,
+  { namespace, as }: RestoreOptions,
+): RestoreTarget[] {
   const all = Array.from(spaces.values(), (saved) => ({ saved, name: saved.space.name }));
   if (namespace === undefined) return all;
   const found = all.find(({ name }) => name === namespace);

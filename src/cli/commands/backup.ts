@@ -130,7 +130,8 @@ async function verify(session: Session, source: BackupSource): Promise<void> {
   const users = view.users.size;
   const own = { file: source.name, format, build, cluster_id: view.clusterId, created };
   const lines = [
-    `${source.name} is complete: ${plural(records, 'record')}, ${plural(users, 'user')}, ` + size(bytes),
+    `${source.name} is complete: ${plural(records, 'record')}, ${plural(users, 'user')}, ` +
+      size(bytes),
     `cluster ${view.clusterId} at ${created}; format ${format}, written by kvs ${build}`,
     ...namespaces.map(
       (one) => `namespace ${one.name}: ${one.kind}, ${plural(one.records, 'record')}`,
