@@ -18,6 +18,7 @@ const FEATURES = [
   'test/e2e/causal.test.ts',
   'test/e2e/cluster.test.ts',
   'test/e2e/command-line.test.ts',
+  'test/e2e/console/calls.test.ts',
   'test/e2e/embedded.test.ts',
   'test/e2e/etcd/kv.test.ts',
   'test/e2e/etcd/streams.test.ts',
