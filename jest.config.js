@@ -20,6 +20,7 @@ const FEATURES = [
   'test/e2e/command-line.test.ts',
   'test/e2e/console/calls.test.ts',
   'test/e2e/embedded.test.ts',
+  'test/e2e/etcd/json.test.ts',
   'test/e2e/etcd/kv.test.ts',
   'test/e2e/etcd/streams.test.ts',
   'test/e2e/faults/damage.test.ts',

@@ -180,6 +180,7 @@ describe.each(Object.entries(CLIENTS))('over %s', (_, ask) => {
     expect(await renew('{"ID":20}{"ID":13}')).toBe(`200 ${lines[0]}${failure}`);
     expect(await renew('{"ID":13}')).toBe(`503 ${failure}`);
     expect(await renew('')).toBe('200 ');
+    expect(await ask(address, '/v3/watch', '{}', { 'grpc-timeout': '1m' })).toMatch(/^504 /);
     expect(await renew('{"ID":')).toMatch(/^400 \{"error":\{"grpc_code":3,/);
   });
 

@@ -35,6 +35,7 @@ const PART_BYTES = 4 * 1024 * 1024;
 /** Memory of the call and its parser. */
 const CALL_BYTES = 4096;
 const EMPTY = Buffer.alloc(0);
+const LATE = { code: status.DEADLINE_EXCEEDED, details: 'context deadline exceeded' };
 const CLOSED = new Error('the stream is closed');
 
 /** What the gRPC call has written: one or more messages, of which `at` is the next. */
@@ -75,6 +76,8 @@ export class JsonCall implements StreamOwner, CallStream {
 
   constructor(
     private readonly stream: CallStream,
+    /** From `Grpc-Timeout`. A gRPC client would cancel its call then. */
+    private readonly deadline: Date | number,
     codec: Promise<JsonCodec>,
     begin: (stream: CallStream) => StreamOwner,
   ) {
@@ -112,7 +115,8 @@ export class JsonCall implements StreamOwner, CallStream {
   }
 
   onTime(now: number): void {
-    if (this.trailers === null) this.call.onTime?.(now);
+    if (Date.now() >= Number(this.deadline)) this.abort(LATE);
+    else if (this.trailers === null) this.call.onTime?.(now);
   }
 
   onDrain(): void {

@@ -2,6 +2,7 @@ import { isIP } from 'node:net';
 
 import { status } from '@grpc/grpc-js';
 
+import { deadlineOf } from '../../../transport/grpc/method.js';
 import { type HeaderField, type HeaderFields, valueOf } from '../../../transport/http2/hpack.js';
 import type { RequestHead } from '../../../transport/http2/request-head.js';
 import type { CallStream, StreamOwner } from '../../../transport/http2/stream.js';
@@ -54,7 +55,7 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     codecs ??= import('./codec.js');
     const inner = { ...head, path: method, fields: metadataOf(head.fields) };
     const codec = codecs.then((loaded) => loaded.codecOf(method));
-    return new JsonCall(stream, codec, (own) => call(own, inner));
+    return new JsonCall(stream, deadlineOf(inner.fields), codec, (own) => call(own, inner));
   };
 }
 
