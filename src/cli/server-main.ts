@@ -133,6 +133,14 @@ export function main(argv: string[]): Promise<number> {
         .argParser(parseDuration)
         .default(ETCD_DEFAULTS.progressMs, '10m'),
     )
+    .addOption(
+      setting(
+        '--etcd-json-calls <number>',
+        "calls of each user to etcd's JSON gateway that run at once, while more wait; 0: unlimited",
+      )
+        .argParser(wholeNumber(0, 1e9))
+        .default(ETCD_DEFAULTS.jsonCalls),
+    )
     .addHelpText(
       'after',
       '\nExamples:\n  $ kvs-server --dev\n' +
@@ -153,6 +161,7 @@ export function main(argv: string[]): Promise<number> {
         etcd: {
           requestBytes: options['etcdMaxRequest'],
           progressMs: options['etcdProgressInterval'],
+          jsonCalls: options['etcdJsonCalls'],
         },
         ...limitOptions(options),
       };

@@ -138,6 +138,7 @@ export class ServerProcess {
       gateway: jsonGateway({
         problem: (isLocal) => this.healthProblem(isLocal),
         acceptsHost: (host) => this.acceptsHost(host),
+        mostCalls: (options.etcd ?? ETCD_DEFAULTS).jsonCalls,
       }),
       onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
     });

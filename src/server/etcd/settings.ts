@@ -4,10 +4,16 @@ export interface EtcdSettings {
   readonly requestBytes: number;
   /** Interval of progress notifications to a watch without events. */
   readonly progressMs: number;
+  /** Most calls of one user to the JSON gateway that run at once; 0: unlimited. */
+  readonly jsonCalls: number;
 }
 
 /** The defaults of etcd. */
-export const ETCD_DEFAULTS: EtcdSettings = { requestBytes: 1.5 * 1024 * 1024, progressMs: 600_000 };
+export const ETCD_DEFAULTS: EtcdSettings = {
+  requestBytes: 1.5 * 1024 * 1024,
+  progressMs: 600_000,
+  jsonCalls: 0,
+};
 
 /** The version that servers report. Clients choose features by it, such as progress requests. */
 export const ETCD_VERSION = '3.5.21';

@@ -135,6 +135,11 @@ export class MemoryShare {
     return this.account.owner === UNLIMITED ? this : this.account;
   }
 
+  /** See `ownerOf`. */
+  get ownerName(): string {
+    return this.account.owner;
+  }
+
   get isOfStranger(): boolean {
     return this.account.owner === STRANGERS;
   }

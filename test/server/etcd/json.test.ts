@@ -36,12 +36,13 @@ const MiB = 1024 * 1024;
 type Done = Parameters<Handler>[1];
 
 /** Starts a port. Put echoes its request, Range answers `port.range`, and a watch is left open. */
-async function open(options: Partial<ListenerOptions> = {}) {
+async function open(options: Partial<ListenerOptions> = {}, mostCalls = 0) {
   const faults: Error[] = [];
   const { memory = new Memory() } = options;
   const gateway = jsonGateway({
     problem: (isLocal) => Promise.resolve(isLocal ? '' : 'RAFT NO LEADER'),
     acceptsHost: (host) => host === 'db1',
+    mostCalls,
   });
   const onFault = (error: Error): void => void faults.push(error);
   const listener = new Listener([], { gateway, memory, onFault, ...options });
@@ -385,10 +386,10 @@ describe('with certificates', () => {
   });
   afterAll(() => rmSync(certs, { recursive: true }));
 
-  async function openSecure(options: Partial<ListenerOptions> = {}) {
+  async function openSecure(options: Partial<ListenerOptions> = {}, mostCalls = 0) {
     const users = new Map([userOf('app', hashOf(TOKEN))]);
     const files = CertificateFiles.ofNode(certs, () => undefined);
-    const port = await open({ guard: new TlsGuard(files, () => users), ...options });
+    const port = await open({ guard: new TlsGuard(files, () => users), ...options }, mostCalls);
     const [host, number] = parseAddress(port.address, null);
     const secure = (more: object = {}): Socket => {
       const socket = connectTls({ host, port: number, ca: file('ca.crt'), ...more });
@@ -421,6 +422,20 @@ describe('with certificates', () => {
     expect(await text(stream)).toBe('{"prev_kv":{}}');
     session.close();
     expect(puts.map(({ sender }) => sender.name)).toEqual(['ann', 'app', 'app', 'ann']);
+  });
+
+  test('calls beyond the limit of a user wait, and those of another user do not', async () => {
+    const { secure, ann, puts, watches } = await openSecure({}, 1);
+    const put = (...fields: string[]): string =>
+      requestOf('/v3/kv/put', '{}', 'connection: close', ...fields);
+    secure(ann).write(requestOf('/v3/watch', '{}'));
+    await until(() => watches.length === 1);
+    const waiting = said(secure(ann), put());
+    expect(await said(secure(ann), put('grpc-timeout: 200m'))).toMatch(/ 504 /);
+    expect(await said(secure(), put(`authorization: ${TOKEN}`))).toMatch(/ 200 /);
+    watches[0]!.end();
+    expect(await waiting).toMatch(/ 200 /);
+    expect(puts.map(({ sender }) => sender.name)).toEqual(['app', 'ann']);
   });
 
   test('an idle watch ends when its token is revoked', async () => {

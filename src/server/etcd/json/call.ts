@@ -22,6 +22,7 @@ import {
   sendHead,
   sendText,
 } from './answers.js';
+import type { CallLimit } from './call-limit.js';
 import type { JsonCodec } from './codec.js';
 import type { JsonReader } from './reader.js';
 import { inTurn } from './turns.js';
@@ -45,6 +46,15 @@ interface Output {
   at: number;
 }
 
+interface JsonCallOptions {
+  /** From `Grpc-Timeout`. A gRPC client would cancel its call then. */
+  readonly deadline: Date | number;
+  readonly codec: Promise<JsonCodec>;
+  readonly limit: CallLimit;
+  /** Begins the gRPC call on this stream. */
+  readonly begin: (stream: CallStream) => StreamOwner;
+}
+
 /**
  * One request to the JSON gateway. It owns the client's stream, and is itself the stream of a gRPC
  * call, which therefore has the checks and limits of any other. It converts in short steps, and
@@ -52,6 +62,10 @@ interface Output {
  */
 export class JsonCall implements StreamOwner, CallStream {
   private readonly call: StreamOwner;
+  private readonly deadlineMs: number;
+  /** False while the call waits for `CallLimit`. It gets no request until then. */
+  private isAdmitted = false;
+  private leave: (() => void) | null;
   /** Null while it is loaded. */
   private codec: JsonCodec | null = null;
   /** Null before and after the body. */
@@ -76,12 +90,15 @@ export class JsonCall implements StreamOwner, CallStream {
 
   constructor(
     private readonly stream: CallStream,
-    /** From `Grpc-Timeout`. A gRPC client would cancel its call then. */
-    private readonly deadline: Date | number,
-    codec: Promise<JsonCodec>,
-    begin: (stream: CallStream) => StreamOwner,
+    { deadline, codec, limit, begin }: JsonCallOptions,
   ) {
+    this.deadlineMs = Number(deadline);
     this.call = begin(this);
+    // After `begin`, which assigns the connection to the user of a token.
+    this.leave = limit.enter(this.memory.ownerName, () => {
+      this.isAdmitted = true;
+      this.schedule();
+    });
     codec.then((loaded) => this.onLoaded(loaded)).catch((error: unknown) => this.fail(error));
   }
 
@@ -115,7 +132,7 @@ export class JsonCall implements StreamOwner, CallStream {
   }
 
   onTime(now: number): void {
-    if (Date.now() >= Number(this.deadline)) this.abort(LATE);
+    if (Date.now() >= this.deadlineMs) this.abort(LATE);
     else if (this.trailers === null) this.call.onTime?.(now);
   }
 
@@ -205,8 +222,9 @@ export class JsonCall implements StreamOwner, CallStream {
 
   /** Passes a part of the body on. Returns false if there is nothing to do. */
   private readSome(): boolean {
+    if (!this.isAdmitted || this.isPaused) return false;
     const isEnd = this.unread.length === 0;
-    if (this.body === 'read' || this.isPaused || (isEnd && this.body === 'arriving')) return false;
+    if (this.body === 'read' || (isEnd && this.body === 'arriving')) return false;
     const reader = (this.reader ??= this.codec!.newReader());
     let messages: Buffer[];
     try {
@@ -319,8 +337,10 @@ export class JsonCall implements StreamOwner, CallStream {
     this.conclude(decodeFields(statusBlock(refusal, false)));
   }
 
-  /** Gives back all memory. */
+  /** Gives back all that the call holds. */
   private drop(): void {
+    this.leave?.();
+    this.leave = null;
     this.stopReading();
     this.text = '';
     this.recount();

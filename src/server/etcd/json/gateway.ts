@@ -12,6 +12,7 @@ import { BEARER } from '../../../transport/security/guard.js';
 import { ETCD_VERSION } from '../settings.js';
 import { errorText, NO_TRAILERS, sendHead, sendText } from './answers.js';
 import { JsonCall } from './call.js';
+import { CallLimit } from './call-limit.js';
 import type { JsonCodec } from './codec.js';
 import { ROUTES } from './routes.js';
 
@@ -31,11 +32,14 @@ export interface JsonGatewayOptions {
   readonly problem: (isLocal: boolean) => Promise<string>;
   /** Returns true if requests may name this host, which is neither an address nor `localhost`. */
   readonly acceptsHost: (host: string) => boolean;
+  /** See `EtcdSettings.jsonCalls`. */
+  readonly mostCalls: number;
 }
 
 /** Returns etcd's JSON gateway: `/version`, `/health`, and each gRPC method below `/v3/`. */
 export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
   let codecs: Promise<{ codecOf(path: string): JsonCodec }> | null = null;
+  const limit = new CallLimit(options.mostCalls);
   return (stream, head, call) => {
     const objection = objectionTo(head.fields, options);
     if (objection !== '') return refuse(stream, head, 403, status.PERMISSION_DENIED, objection);
@@ -54,8 +58,12 @@ export function jsonGateway(options: JsonGatewayOptions): HttpGateway {
     if (head.method !== 'POST') return refuse(stream, head, 501, status.UNIMPLEMENTED, 'use POST');
     codecs ??= import('./codec.js');
     const inner = { ...head, path: method, fields: metadataOf(head.fields) };
-    const codec = codecs.then((loaded) => loaded.codecOf(method));
-    return new JsonCall(stream, deadlineOf(inner.fields), codec, (own) => call(own, inner));
+    return new JsonCall(stream, {
+      deadline: deadlineOf(inner.fields),
+      codec: codecs.then((loaded) => loaded.codecOf(method)),
+      limit,
+      begin: (own) => call(own, inner),
+    });
   };
 }
 
