@@ -27,8 +27,8 @@ import type { JsonCodec } from './codec.js';
 import type { JsonReader } from './reader.js';
 import { inTurn } from './turns.js';
 
-/** Part of the body that one step reads. It can hold a thousand requests. */
-const STEP_BYTES = 2048;
+/** Part of the body that one step reads. It can hold 128 requests, which take about 1 ms. */
+const STEP_BYTES = 256;
 /** The client is not read, or nothing is converted for it, while more than this waits. */
 const WAITING_BYTES = 64 * 1024;
 /** A longer text is sent in parts. Some clients take each part of a stream for one message. */
