@@ -91,6 +91,16 @@ export const LARGE_KEY = 'large';
 /** Valid requests that take much time or memory. The sender may not read the answers. */
 const GREED: readonly Attack[] = [
   (random) => {
+    const [start, repeated] = random.pick([
+      ['', '{}'],
+      ['{"a":', '['],
+      ['{"ID":', '9'],
+      ['{"value":"', '\\u0041'],
+      ['{"success":[', '{},'],
+    ] as const);
+    return [jsonRequest(random, start + repeated.repeat(random.whole(1, 500_000)))];
+  },
+  (random) => {
     const key = Buffer.concat([Buffer.of(10, LARGE_KEY.length), Buffer.from(LARGE_KEY)]);
     const { get, scan, watch } = KeyValueServiceService;
     // An empty request scans all keys, and field 4 asks a watch for a snapshot of them.
@@ -167,17 +177,8 @@ function randomJson(random: Prng, depth = 0): string {
   return `"${randomBytes(random, 40).toString('base64')}"`;
 }
 
-/** Returns a request to the JSON gateway over HTTP/1.1, which may be expensive or damaged. */
-function jsonRequest(random: Prng): Buffer {
-  const [start, repeated] = random.pick([
-    ['', '{}'],
-    ['{"a":', '['],
-    ['{"ID":', '9'],
-    ['{"value":"', '\\u0041'],
-    ['{"success":[', '{},'],
-  ] as const);
-  const isLarge = random.chance(0.02);
-  const text = isLarge ? start + repeated.repeat(random.whole(1, 500_000)) : randomJson(random);
+/** Returns a request to the JSON gateway over HTTP/1.1, which may be damaged. */
+function jsonRequest(random: Prng, text = randomJson(random)): Buffer {
   const framed = random.chance(0.5)
     ? `content-length: ${text.length}\r\n\r\n${text}`
     : `transfer-encoding: chunked\r\n\r\n${text.length.toString(16)}\r\n${text}\r\n0\r\n\r\n`;

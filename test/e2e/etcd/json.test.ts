@@ -37,9 +37,8 @@ async function ask(...args: Parameters<typeof send>): Promise<string> {
 
 /** Returns a function that resolves to the next line of a streamed answer. */
 function linesOf(response: IncomingMessage): () => Promise<string> {
-  const lines = createInterface(response)
-    .on('error', () => undefined)
-    [Symbol.asyncIterator]();
+  const reader = createInterface(response).on('error', () => undefined);
+  const lines = reader[Symbol.asyncIterator]();
   return async () => plain(String((await lines.next()).value));
 }
 
