@@ -1,6 +1,7 @@
 import { int64Of } from '../core/common/int64.js';
 import {
   type Branches,
+  type Change,
   Field,
   type KeyRange,
   type KeyVersion,
@@ -17,11 +18,11 @@ import type * as wire from './gen/kvs/v1/ordered.js';
 
 /** Requests to ordered namespaces and their answers, as declared in `ordered.proto`. */
 
-function rangeToWire({ start, end }: KeyRange): wire.KeyRange {
+export function rangeToWire({ start, end }: KeyRange): wire.KeyRange {
   return { start: fromBinary(start), end: fromBinary(end) };
 }
 
-function rangeFromWire(range: wire.KeyRange | undefined): KeyRange {
+export function rangeFromWire(range: wire.KeyRange | undefined): KeyRange {
   const { start, end } = required(range, 'range');
   return { start: toBinary(start), end: toBinary(end) };
 }
@@ -205,9 +206,7 @@ export function orderedToWire(ordered: OrderedRequest): wire.OrderedRequest {
     case 'restore': {
       const { backup, oldest, isLast: last } = ordered;
       const keys = ordered.keys.map(versionToWire);
-      const changes = ordered.changes.map(({ revision, versions }) => {
-        return { revision, versions: versions.map(versionToWire), previous: [] };
-      });
+      const changes = ordered.changes.map(changeToWire);
       const value = {
         backup,
         oldest,
@@ -259,9 +258,7 @@ export function orderedFromWire({ request }: wire.OrderedRequest): OrderedReques
       const { backup, oldest, last: isLast } = asked.value;
       const leases = asked.value.leases.map(leasedFromWire);
       const keys = asked.value.keys.map(versionFromWire);
-      const changes = asked.value.changes.map(({ revision, versions }) => {
-        return { revision, versions: versions.map(versionFromWire) };
-      });
+      const changes = asked.value.changes.map(changeFromWire);
       return { type: 'restore', backup, oldest, keys, changes, leases, isLast };
     }
     case 'leases':
@@ -284,6 +281,22 @@ export function versionFromWire({ key, value, deleted, ...numbers }: wire.KeyVer
   return { key: toBinary(key), value: deleted ? null : value, ...leasedFromWire(numbers) };
 }
 
+function changeToWire(change: Change): wire.OrderedChange {
+  const { revision, versions, previous = [], deleted = [] } = change;
+  return {
+    revision,
+    versions: versions.map(versionToWire),
+    previous: previous.map(versionToWire),
+    deleted: deleted.map(rangeToWire),
+  };
+}
+
+/** Leaves out the replaced versions. */
+function changeFromWire({ revision, versions, deleted }: wire.OrderedChange): Change {
+  const change = { revision, versions: versions.map(versionFromWire) };
+  return deleted.length === 0 ? change : { ...change, deleted: deleted.map(rangeFromWire) };
+}
+
 export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
   const { results, changes, leases, buckets, newest = 0, ...more } = answer;
   return {
@@ -296,13 +309,7 @@ export function answerToWire(answer: OrderedAnswer): wire.OrderedAnswer {
     results: results.map(({ versions, count, hasMore = false, restAt = 0, succeeded = false }) => {
       return { versions: versions.map(versionToWire), count, more: hasMore, restAt, succeeded };
     }),
-    changes: changes.map(({ revision, versions, previous = [] }) => {
-      return {
-        revision,
-        versions: versions.map(versionToWire),
-        previous: previous.map(versionToWire),
-      };
-    }),
+    changes: changes.map(changeToWire),
   };
 }
 
@@ -321,12 +328,8 @@ export function answerFromWire(answer: wire.OrderedAnswer): OrderedAnswer {
       ...(restAt > 0 && { restAt }),
       ...(succeeded && { succeeded }),
     })),
-    changes: changes.map(({ revision, versions, previous }) => {
-      return {
-        revision,
-        versions: versions.map(versionFromWire),
-        previous: previous.map(versionFromWire),
-      };
+    changes: changes.map((change) => {
+      return { ...changeFromWire(change), previous: change.previous.map(versionFromWire) };
     }),
   };
 }

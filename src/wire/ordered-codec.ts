@@ -62,8 +62,8 @@ const MOST = {
 } as const;
 
 /** True for an answer that `writeAnswer` can write. */
-export function isHotAnswer({ leases }: OrderedAnswer): boolean {
-  return leases.length === 0;
+export function isHotAnswer({ leases, changes }: OrderedAnswer): boolean {
+  return leases.length === 0 && changes.every(({ deleted }) => deleted === undefined);
 }
 
 /** Returns about the size of an encoded answer. */

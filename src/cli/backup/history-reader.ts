@@ -5,25 +5,30 @@ import {
   APART,
   BEFORE_KEYS,
   firstIn,
+  isHidden,
   keyOfNewest,
   leaseIn,
   newestRow,
   NO_STATE,
+  revisionOfPart,
   Row,
   type SpaceState,
+  type Sweep,
   unpackFormer,
   unpackLease,
   unpackState,
+  unpackSweep,
   unpackVersion,
   valueRow,
 } from '../../core/ordered/rows.js';
 import { loggedBytes } from '../../core/ordered/transaction-writes.js';
-import { type ChangedRow, recordsIn } from '../../core/records/history-block.js';
+import { type ChangedRow, changesWith, Effect, type Recorded, transactionsIn } from '../../core/records/history-block.js';
+import { NO_RANGES, type RangeList } from '../../core/records/range-lists.js';
 import { justAfter } from '../../core/records/scan-pages.js';
 import { bare, STAMP_BYTES } from '../../core/records/stored-value.js';
 import { bucketOf, type Spaces } from '../../core/view/key-location.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
-import { versionToWire } from '../../wire/convert-ordered.js';
+import { rangeToWire, versionToWire } from '../../wire/convert-ordered.js';
 import type { BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.js';
 import type { RestoredLease } from '../../wire/gen/kvs/v1/ordered.js';
 import type { ClusterSnapshot } from './cluster-snapshot.js';
@@ -46,6 +51,11 @@ interface Found extends KeyVersion {
   readonly present: boolean;
 }
 
+interface FoundChange {
+  readonly versions: readonly Found[];
+  readonly deleted: RangeList;
+}
+
 /**
  * Reads the rows of an ordered namespace (`core/ordered/rows.ts`) from a snapshot, in the order in
  * which a restore needs them. So a restore reads its input in sequence, and the format of a backup
@@ -55,6 +65,7 @@ export class HistoryReader {
   private readonly prefix: Key;
   private readonly bucket: number;
   private state: SpaceState | null = null;
+  private sweep: Sweep | null = null;
   private oldest: Revision = 0;
 
   constructor(
@@ -70,15 +81,17 @@ export class HistoryReader {
 
   /** Resolves to false if the namespace was being restored, so that it has only some keys. */
   async open(): Promise<boolean> {
-    const rows = await this.rowsNamed([Row.state, Row.restore]);
+    const rows = await this.rowsNamed([Row.state, Row.restore, Row.sweep]);
+    const sweep = rows.get(Row.sweep);
+    this.sweep = sweep === undefined ? null : unpackSweep(sweep);
     const row = rows.get(Row.state);
     this.state = row === undefined ? null : unpackState(row);
     const { compacted, gapEnd, revision } = this.state ?? NO_STATE;
     // A namespace has at most one gap, and the next restore adds one.
     this.oldest = Math.max(compacted, gapEnd);
     if (this.isBroken) {
-      this.oldest = revision;
-      for await (const { modified } of this.presentKeys())
+      this.oldest = Math.max(revision, this.sweep?.revision ?? 0);
+      for await (const { modified } of this.newestKeys())
         this.oldest = Math.max(this.oldest, modified);
     }
     return !rows.has(Row.restore);
@@ -93,10 +106,11 @@ export class HistoryReader {
       yield { ...empty, keys: keys.flatMap(whole) };
     }
     for await (const batch of batchesOf(this.changes(), bytesIn)) {
-      const whole = await this.completer(batch.flat());
-      const changes = batch.map((all) => ({
-        revision: all[0]!.modified,
-        versions: all.flatMap(whole),
+      const whole = await this.completer(batch.flatMap(({ versions }) => versions));
+      const changes = batch.map(({ versions, deleted }) => ({
+        revision: versions[0]!.modified,
+        versions: versions.flatMap(whole),
+        deleted: deleted.map(rangeToWire),
       }));
       yield { ...empty, changes };
     }
@@ -107,16 +121,30 @@ export class HistoryReader {
   /** Yields the keys of the oldest revision that were replaced since, and then the present ones. */
   private async *keys(): AsyncGenerator<Found> {
     const { oldest } = this;
-    for await (const changed of oldest === 0 ? [] : this.transactions(oldest + 1)) {
+    for await (const changed of oldest === 0 ? [] : this.laterChanges()) {
       for (const { name, former } of changed) {
         const found = former.length === 0 ? null : foundIn(name, former, false);
         if (found !== null && found.created > 0 && found.modified <= oldest) yield found;
       }
     }
-    for await (const found of this.presentKeys()) {
+    for await (const found of this.newestKeys()) {
       if (this.state === null && !this.isBroken) throw new BrokenHistory(this.namespace);
-      if (!this.isInChange(found)) yield found;
+      const isOldest = found.modified <= oldest && !isHidden(this.sweep, found, oldest);
+      if (found.present ? !this.isInChange(found) : isOldest) yield found;
     }
+  }
+
+  /** Yields what the transactions after the oldest revision changed, also in deleted ranges. */
+  private async *laterChanges(): AsyncGenerator<Iterable<ChangedRow>> {
+    if (this.isBroken) return;
+    for await (const { changed } of this.transactions(this.oldest + 1)) yield changed;
+    const { parts, trimmedParts } = this.state ?? NO_STATE;
+    let missing = parts - trimmedParts;
+    for await (const { value } of this.rows(Row.part)) {
+      missing -= 1;
+      if (revisionOfPart(value) > this.oldest) yield changesWith(value, Effect.Deletes);
+    }
+    if (missing > 0) throw new BrokenHistory(this.namespace);
   }
 
   /** True for a large value of the history. It is saved only once, with its change. */
@@ -124,14 +152,18 @@ export class HistoryReader {
     return value === APART && modified > this.oldest;
   }
 
-  private async *presentKeys(): AsyncGenerator<Found> {
-    for await (const { name, value } of this.rows(BEFORE_KEYS, ''))
-      yield foundIn(name, value, true);
+  /** Yields the rows of keys. Those that a range tombstone hides are not `present`. */
+  private async *newestKeys(): AsyncGenerator<Found> {
+    for await (const { name, value } of this.rows(BEFORE_KEYS, '')) {
+      const found = foundIn(name, value, true);
+      yield isHidden(this.sweep, found) ? { ...found, present: false } : found;
+    }
   }
 
-  private async *changes(): AsyncGenerator<Found[]> {
-    for await (const changed of this.transactions(this.oldest)) {
-      yield changed.map(({ name, row }) => foundIn(name, row.subarray(STAMP_BYTES), false));
+  private async *changes(): AsyncGenerator<FoundChange> {
+    for await (const { changed, deleted = NO_RANGES } of this.transactions(this.oldest)) {
+      const versions = changed.map(({ name, row }) => foundIn(name, row.subarray(STAMP_BYTES), false));
+      yield { versions, deleted };
     }
   }
 
@@ -143,17 +175,17 @@ export class HistoryReader {
   }
 
   /** Yields the transactions from a revision on. Only that of `oldest` may be missing. */
-  private async *transactions(from: Revision): AsyncGenerator<readonly ChangedRow[]> {
+  private async *transactions(from: Revision): AsyncGenerator<Recorded> {
     if (this.isBroken) return;
     let next = Math.max(this.oldest, FIRST_REVISION) + 1;
     for await (const { name, value } of this.rows(Row.block)) {
       const first = firstIn(name);
       if (first > next || this.state === null) throw new BrokenHistory(this.namespace);
       let revision = Math.max(first, from);
-      for (const changed of recordsIn(value, revision - first)) {
+      for (const recorded of transactionsIn(value, revision - first)) {
         revision += 1;
         next = Math.max(next, revision);
-        yield changed;
+        yield recorded;
       }
     }
     if (next <= (this.state?.revision ?? 0)) throw new BrokenHistory(this.namespace);
@@ -171,7 +203,8 @@ export class HistoryReader {
       const value = version.value === APART ? rows.get(valueRow(key, modified)) : version.value;
       if (value === undefined && this.isBroken) return [];
       if (value === undefined) throw new BrokenHistory(this.namespace);
-      const row = this.isInChange(version) ? rows.get(newestRow(key)) : undefined;
+      const mayBeNewest = this.isInChange(version) && !isHidden(this.sweep, version);
+      const row = mayBeNewest ? rows.get(newestRow(key)) : undefined;
       const isNewest = row !== undefined && unpackVersion(key, row).modified === modified;
       return [{ version: versionToWire({ ...version, value }), present: present || isNewest }];
     };
@@ -202,8 +235,8 @@ function foundIn(name: string, row: Uint8Array, present: boolean): Found {
   return { ...version, loggedBytes: loggedBytes([version]) + apartBytes, present };
 }
 
-function bytesIn(all: readonly Found[]): number {
-  return all.reduce((sum, one) => sum + one.loggedBytes, 0);
+function bytesIn({ versions, deleted }: FoundChange): number {
+  return versions.reduce((sum, one) => sum + one.loggedBytes, loggedBytes([], deleted));
 }
 
 async function* batchesOf<T>(

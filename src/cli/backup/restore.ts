@@ -8,7 +8,7 @@ import { SnapshotStep } from '../../core/common/snapshot.js';
 import { liveNamespaces, Mode, namespaceNamed } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { required } from '../../wire/binary.js';
-import { versionFromWire } from '../../wire/convert-ordered.js';
+import { rangeFromWire, versionFromWire } from '../../wire/convert-ordered.js';
 import { usersToWire } from '../../wire/convert-view.js';
 import type { BackupBlock, BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
@@ -264,7 +264,10 @@ export class Restore {
 export function partOf(history: BackupHistory, backup: number): RestorePart {
   const { oldest, last: isLast } = history;
   const keys = history.keys.map(versionOf).filter(({ modified }) => modified <= oldest);
-  const changes = history.changes.map((one) => ({ ...one, versions: one.versions.map(versionOf) }));
+  const changes = history.changes.map(({ revision, versions, deleted }) => {
+    const change = { revision, versions: versions.map(versionOf) };
+    return deleted.length === 0 ? change : { ...change, deleted: deleted.map(rangeFromWire) };
+  });
   const leases = history.leases.map((one) => ({ ...one, lease: int64Of(one.lease) }));
   return { backup, oldest, keys, changes, leases, isLast };
 }

@@ -134,7 +134,7 @@ export interface Selection {
 
 /**
  * One step of a transaction. `set` takes a `lease` or a `ttlMs`, as the method does. With
- * `previous: false`, the result of `deleteAll` is empty, and the deleted values may have any size.
+ * `previous: false`, the result of `deleteAll` is empty, and its range may have any size.
  */
 export type Action<V = Buffer> =
   | { readonly get: Bytes }
@@ -148,8 +148,8 @@ export type Action<V = Buffer> =
   | { readonly deleteAll: Range; readonly previous?: boolean | undefined };
 
 /**
- * At most 256 conditions, and 256 steps in each branch. The steps read and write at most 3 MiB, and
- * change fewer than 10,000 keys.
+ * At most 256 conditions, and 256 steps in each branch. The steps read and write at most 3 MiB. A
+ * `deleteAll` returns at most 10,000 entries.
  */
 export interface Transaction<V = Buffer> {
   /** The conditions. Default: none. */

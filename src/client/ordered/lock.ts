@@ -16,6 +16,7 @@ import type { TokenScope } from '../token-scope.js';
 import { closedError } from '../view-source.js';
 import { isOutage, Lease } from './lease.js';
 import type { OrderedStore } from './ordered-store.js';
+import { changeOf } from '../../core/records/range-lists.js';
 
 const TTL_MS = 10_000;
 /** Longest wait of a request for changes, ms. Its timeout is twice its wait. */
@@ -282,7 +283,10 @@ export class Lock implements PublicLock, Fence {
           this.#store.changes(range, after, quietMs, signal),
           signal,
         );
-        const versions = answer.changes.flatMap((change) => change.versions);
+        const versions = answer.changes.flatMap((change) => {
+          if (change.deleted === undefined) return change.versions;
+          return sorted.flatMap((key) => changeOf(change, key) ?? []);
+        });
         for (const version of versions) if (version.key === own) this.#verify(version);
         after = answer.revision;
         if (versions.some(({ key, value }) => value === null && names.has(key))) return after;

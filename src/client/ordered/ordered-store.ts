@@ -52,6 +52,7 @@ import {
   versionOf,
 } from '../store/store.js';
 import { progressFor, WatchTokens } from '../watch/watch-tokens.js';
+import { deletedKeysOf } from './deleted-keys.js';
 import {
   ended,
   Lease,
@@ -232,11 +233,14 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
         const replaced = previous
           ? await untilAnswered(() => this.replacedBy(change, call), signal)
           : [];
-        yield { ...at(change.revision), versions: change.versions, previous: replaced };
+        const listed = { ...at(change.revision), versions: change.versions, previous: replaced };
+        if (change.deleted === undefined) yield listed;
+        else yield* this.withDeleted(listed, change, options);
       }
       // The watch may begin in the future.
       after = Math.max(after, ordered.revision);
-      if (ordered.changes.length === 0 && progressMs > 0) yield at(after);
+      const isQuiet = ordered.changes.every(({ versions }) => versions.length === 0);
+      if (isQuiet && progressMs > 0) yield at(after);
     }
   }
 
@@ -341,6 +345,26 @@ export class OrderedStore<Through extends StoreConnection = Connection> implemen
     call: CallOptions,
   ): Promise<Answered> {
     return this.ask({ type: 'read', range, options: { ...FIRST_KEY, ...wanted } }, call);
+  }
+
+  /** Yields the listed changes of a transaction together with the keys of its deleted ranges. */
+  private async *withDeleted(
+    listed: ChangeBatch & { readonly previous: readonly KeyVersion[] },
+    change: Change,
+    { signal, timeoutMs, previous: wantsPrevious = false, inParts = false }: FollowOptions,
+  ): AsyncGenerator<ChangeBatch, void> {
+    const ask = (request: OrderedRequest): Promise<Answered> =>
+      untilAnswered(() => this.ask(request, { signal, timeoutMs }), signal);
+    let [versions, previous] = [[...listed.versions], [...listed.previous]];
+    for await (const page of deletedKeysOf(change, wantsPrevious, ask)) {
+      if (inParts && versions.length > 0) {
+        yield { versions, previous, token: '', hasMore: true };
+        [versions, previous] = [[], []];
+      }
+      versions.push(...page.versions);
+      previous.push(...page.previous!);
+    }
+    if (versions.length > 0) yield { ...listed, versions, previous };
   }
 
   /** Also reads the replaced values that were too large for the answer to a watch. */

@@ -116,6 +116,8 @@ export interface Pages {
 
 export interface FollowOptions extends WatchOptions, AfterRevision {
   readonly signal: AbortSignal;
+  /** A large delete comes in several batches, which bounds the memory: see `ChangeBatch.hasMore`. */
+  readonly inParts?: boolean;
 }
 
 /** An element of a watch. */
@@ -127,6 +129,8 @@ export interface ChangeBatch {
   readonly token: string;
   /** In an ordered namespace: the revision of the token. */
   readonly revision?: Revision;
+  /** True if the next batch has more changes of the same transaction. Then the token is ''. */
+  readonly hasMore?: boolean;
 }
 
 /** Returns a key of a snapshot as a change. */

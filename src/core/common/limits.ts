@@ -14,7 +14,7 @@ export const LIMITS = {
   longScanRecords: 4096,
   /** Keys that one step of a clear deletes. */
   clearedKeys: 512,
-  /** Keys that a transaction of an ordered namespace may change, and that a lease may hold. */
+  /** Keys in one entry of an ordered namespace, of one lease, and that one delete returns. */
   orderedKeys: 10_000,
   /** Keys in one page of a range of an ordered namespace. */
   rangeKeys: 10_000,

@@ -127,7 +127,10 @@ export type KeyStep =
       /** Granted for the key if the step creates it. An existing key keeps its lease. */
       readonly ifNew?: LeaseGrant;
     }
-  /** With `countOnly`, the result has no versions, and no large value is read. */
+  /**
+   * With `countOnly`, the result has no versions, and the range may have any number of keys.
+   * Otherwise more than `LIMITS.orderedKeys` are refused.
+   */
   | { readonly type: 'delete'; readonly range: KeyRange; readonly countOnly?: boolean };
 
 /** Inclusive bounds of the revisions of the keys that a read returns; 0: none. */
@@ -224,10 +227,7 @@ export interface RestorePart {
   /** Keys as that revision left them. */
   readonly keys: readonly KeyVersion[];
   /** Later transactions, without gaps. That of `oldest` may come first, for watchers. */
-  readonly changes: readonly {
-    readonly revision: Revision;
-    readonly versions: readonly KeyVersion[];
-  }[];
+  readonly changes: readonly Pick<Change, 'revision' | 'versions' | 'deleted'>[];
   readonly leases: readonly RestoredLease[];
   readonly isLast: boolean;
 }
@@ -280,6 +280,11 @@ export interface Change {
    * must be read at the revision before: it was too large for the answer, or it is compacted.
    */
   readonly previous?: readonly KeyVersion[];
+  /**
+   * Ranges in key order whose other keys it deleted, too. A read at the revision before has these
+   * keys, which may be none. Absent if `versions` has all changes.
+   */
+  readonly deleted?: readonly KeyRange[];
   /** At the primary: the first transaction of the block of the history that has this one. */
   readonly block?: Revision;
 }

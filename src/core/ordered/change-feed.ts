@@ -13,7 +13,6 @@ import {
   type Revision,
   type Space,
 } from '../common/ordered.js';
-import { countedBytes } from '../protocol/slices.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { FormerVersions } from './former-versions.js';
@@ -21,7 +20,7 @@ import { LaggingWatchers } from './lagging-watchers.js';
 import type { RangeReader } from './range-reader.js';
 import { type BlockPosition, readableFrom, watchableAfter } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import { changeIn, type Watcher, Watchers } from '../watches/watchers.js';
+import { bytesOfChange, changeIn, type Watcher, Watchers } from '../watches/watchers.js';
 
 type ChangesRequest = Extract<OrderedRequest, { type: 'changes' }>;
 
@@ -56,9 +55,10 @@ export class ChangeFeed {
   }
 
   /** Call when a transaction is committed. */
-  onCommitted(prefix: Key, { revision, versions, block = 0 }: Change): void {
+  onCommitted(prefix: Key, { revision, versions, block = 0, deleted }: Change): void {
     if (!this.watchers.follows(prefix)) return;
-    const change = { revision, block, versions: versions.map((one) => new KeptVersion(one)) };
+    const listed = { revision, block, versions: versions.map((one) => new KeptVersion(one)) };
+    const change = deleted === undefined ? listed : { ...listed, deleted };
     this.watchers.onCommitted(prefix, change, (watcher, own) => {
       const { request, space, operation } = watcher;
       // Another primary may have continued from here.
@@ -199,7 +199,7 @@ export class ChangeFeed {
       const found = change.revision <= newest ? changeIn(change, range) : null;
       if (found === null) continue;
       const part = this.shownTo(watcher, found);
-      bytes += countedBytes(part.versions) + sizeOf(part.previous ?? []);
+      bytes += bytesOfChange(part) + sizeOf(part.previous ?? []);
       if (own.length > 0 && bytes > LIMITS.getrBytes) {
         upTo = change.revision - 1;
         break;

@@ -13,6 +13,7 @@ import {
   type LeaseGrant,
   type LeaseId,
   type OrderedRequest,
+  onlyKeyOf,
   PLAIN_READ,
   rangeOfStep,
   Relation,
@@ -22,6 +23,7 @@ import {
 } from '../common/ordered.js';
 import { compared, numberOf, Page, Room, signOf } from './page.js';
 import { type Base, KeyState, NO_CURSOR, type Reading, select } from './select.js';
+import { deletionOf, including, NO_RANGES } from '../records/range-lists.js';
 
 export type TransactRequest = Extract<OrderedRequest, { type: 'transact' }>;
 type StepOf<T extends Step['type']> = Extract<Step, { type: T }>;
@@ -32,9 +34,20 @@ const READS_TOO_MUCH = 'the transaction reads more than 3 MiB';
 const CANNOT_CONTINUE =
   `${READS_TOO_MUCH} or ${LIMITS.rangeKeys} keys of a range as no revision has it; ` +
   'read the range before the steps that change it, or after all of them';
-export const CHANGES_TOO_MUCH =
-  `the transaction changes more than ${LIMITS.orderedKeys} keys, or fewer large ones; ` +
-  'nothing was changed; delete a large range in parts';
+const RETURNS_TOO_MANY =
+  `a delete returns at most ${LIMITS.orderedKeys} keys; nothing was changed; ` +
+  'delete the range without its previous values, and read them at the revision before';
+/** A key counts as listed once for each of this number of bytes. */
+const LISTED_BYTES = 512;
+const NO_COUNTS: ReadonlyMap<number, number> = new Map();
+
+/** How a transaction deletes ranges with many keys. */
+export interface LargeDeletes {
+  /** Most keys of ranges that it lists. A delete that would exceed this is a range tombstone. */
+  readonly listedKeys: number;
+  /** For a retry: see `Sweep`. */
+  readonly counts?: ReadonlyMap<number, number>;
+}
 
 /** What a transaction does, given the state before it. Each step sees the changes before it. */
 export class Evaluation {
@@ -44,6 +57,10 @@ export class Evaluation {
   readonly results: StepResult[] = [];
   /** New versions, one for each changed key. */
   readonly changed = new Map<Key, KeyVersion>();
+  /** See `Changes`. If it has a range, `changed` is not empty. */
+  deleted = NO_RANGES;
+  /** See `Sweep`. */
+  counts = NO_COUNTS;
   /** See `Changes`. */
   readonly grown = new Map<Key, number>();
   /** The leases that the steps grant for their keys. */
@@ -55,10 +72,15 @@ export class Evaluation {
   private readonly room: Room;
   /** Indexes of the steps that have changed keys. */
   private readonly writers: number[] = [];
+  /** Keys of ranges that were put into `changed`. */
+  private listed = 0;
+  /** A key of the base that is in `deleted`. */
+  private deletedKey: Key | null = null;
 
   constructor(
     private readonly transaction: TransactRequest,
     readonly base: Base,
+    private readonly large: LargeDeletes = { listedKeys: Infinity },
   ) {
     this.before = new KeyState(base);
     this.now = new KeyState(base, 0, this);
@@ -82,6 +104,9 @@ export class Evaluation {
         return this;
       }
     }
+    const { deletedKey: key, changed } = this;
+    // The record of a transaction is logged as a write of one of its keys.
+    if (key !== null && changed.size === 0) changed.set(key, deletionOf(key, this.base.revision + 1));
     if (hasShort) this.placeRests();
     return this;
   }
@@ -165,23 +190,48 @@ export class Evaluation {
 
   private *delete(step: StepOf<'delete' | 'clear'>): Reading<StepResult | null> {
     const { changed, grown } = this;
-    const most = step.type === 'clear' ? LIMITS.clearedKeys : LIMITS.orderedKeys + 1;
+    const isOne = onlyKeyOf(step.range) !== null;
     const versions: KeyVersion[] = [];
-    yield* this.now.walk(step.range, (version) => versions.push(version) < most);
-    const modified = this.base.revision + 1;
+    let listed = this.listed;
+    yield* this.now.walk(step.range, (version) => {
+      versions.push(version);
+      if (step.type === 'clear') return versions.length < LIMITS.clearedKeys;
+      if (!isOne && !changed.has(version.key)) listed += Math.ceil(version.key.length / LISTED_BYTES);
+      return listed <= this.large.listedKeys;
+    });
+    if (step.type === 'delete' && listed > this.large.listedKeys) {
+      this.deletedKey = versions.at(-1)!.key;
+      return yield* this.deleteLarge(step);
+    }
+    this.listed = listed;
     for (const { key } of versions) {
       // A key that the transaction itself has created was never there.
       if (grown.delete(key)) changed.delete(key);
       else {
         grown.set(key, -1);
-        changed.set(key, { key, value: null, created: 0, modified, writes: 0, lease: 0 });
+        changed.set(key, deletionOf(key, this.base.revision + 1));
       }
-    }
-    if (Math.max(changed.size, versions.length) > LIMITS.orderedKeys) {
-      return this.refuse(Code.TooLarge, CHANGES_TOO_MUCH);
     }
     if (versions.length > 0) this.writers.push(this.steps.length);
     return this.resultOf(step, versions);
+  }
+
+  /** Deletes a range without listing its keys. */
+  private *deleteLarge({ range, countOnly }: StepOf<'delete'>): Reading<StepResult | null> {
+    const { changed, grown, now, steps } = this;
+    const count = this.large.counts?.get(steps.length) ?? (yield* now.count(range));
+    const page = new Page(PLAIN_READ, this.room, this.base.whole);
+    if (countOnly !== true) {
+      if (count > LIMITS.orderedKeys) return this.refuse(Code.TooLarge, RETURNS_TOO_MANY);
+      yield* now.walk(range, (version) => page.take(version));
+    }
+    for (const key of changed.keys()) {
+      if (isInRange(key, range) && changed.delete(key)) grown.delete(key);
+    }
+    this.deleted = including(this.deleted, range);
+    this.counts = new Map(this.counts).set(steps.length, count);
+    this.writers.push(steps.length);
+    return page.resultWith(count);
   }
 
   private write(before: KeyVersion | undefined, key: Key, value: Uint8Array, lease: LeaseId): void {

@@ -7,6 +7,7 @@ import { STAMP_BYTES } from '../records/stored-value.js';
 import {
   APART,
   blockRow,
+  isHidden,
   newestRow,
   type BlockPosition,
   type SpaceState,
@@ -26,7 +27,7 @@ const KEPT_TICKS = 20;
 export class FormerVersions {
   /**
    * Transactions that were read, because a range often has many keys of one. By namespace and
-   * revision, then by name of the row.
+   * revision or part, then by name of the row.
    */
   private readonly known: CachedMap<string, ReadonlyMap<string, ChangedRow>>;
   private idleTicks = 0;
@@ -53,6 +54,7 @@ export class FormerVersions {
     isBare = false,
   ): KeyVersion | undefined {
     const name = newestRow(key);
+    const { sweep } = this.rows.stateOf(space, true);
     let found = row;
     let later = Infinity;
     while (found !== null && found.length > 0) {
@@ -63,6 +65,7 @@ export class FormerVersions {
       }
       later = version.revision;
       if (version.revision <= revision) {
+        if (sweep !== null && isHidden(sweep, { key, modified: later }, revision)) return undefined;
         return isBare ? versionFrom(key, found, () => APART) : this.versionIn(space, key, found);
       }
       // The oldest of them is the last one.
@@ -127,11 +130,11 @@ export class FormerVersions {
     { revision, block }: BlockPosition,
   ): ReadonlyMap<string, ChangedRow> {
     this.idleTicks = 0;
-    const id = `${space.prefix}${revision}`;
+    const id = `${space.prefix}${block < 0 ? block : revision}`;
     const known = this.known.get(id);
     if (known !== undefined) return known;
     const bytes = this.rows.peekCommitted(space, blockRow(block));
-    const [record = []] = bytes === null ? [] : recordsIn(bytes, revision - block);
+    const [record = []] = bytes === null ? [] : recordsIn(bytes, block < 0 ? 0 : revision - block);
     if (record.length === 0) this.onMissing(space, revision);
     const changes = new Map(record.map((change) => [change.name, copyOf(change)]));
     let size = CHANGE_BYTES;

@@ -13,6 +13,7 @@ import {
   keyOfNewest,
   packState,
   readableFrom,
+  revisionOfPart,
   Row,
   unpackFormer,
   unpackVersion,
@@ -61,6 +62,7 @@ export class HistoryTrimmer {
       for (let left = MOST_ENTRIES - 1; left > 0 && hasMore && this.isTooLarge(space); left -= 1) {
         hasMore = this.trim(space);
       }
+      hasMore = this.trimPart(space) || hasMore;
       this.nextMs.set(space.prefix, hasMore ? now : now + LOOK_MS);
     }
   }
@@ -109,6 +111,22 @@ export class HistoryTrimmer {
     removed.push({ key: Row.state, value: packState(next) });
     this.spaces.logRows(null, space, removed, answerAt(state.revision));
     return removedBytes > 0;
+  }
+
+  /** Removes the oldest part if its transaction was removed. Returns true if it did. */
+  private trimPart(space: Space): boolean {
+    const { rows } = this.spaces;
+    const state = rows.stateOf(space, false);
+    const trimmedParts = state.trimmedParts + 1;
+    if (trimmedParts > rows.stateOf(space, true).parts) return false;
+    const name = blockRow(-trimmedParts);
+    const part = rows.committed(space, name);
+    if (part !== null && revisionOfPart(part) > state.trimmed) return false;
+    const removed: EntryWrite[] = [{ key: name, value: null }];
+    if (part !== null) this.endOf(space, part, removed);
+    removed.push({ key: Row.state, value: packState({ ...state, trimmedParts }) });
+    this.spaces.logRows(null, space, removed, answerAt(state.revision));
+    return true;
   }
 
   /** True if the first transaction of the newest block is old, so the next one begins a block. */

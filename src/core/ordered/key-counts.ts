@@ -5,7 +5,7 @@ import type { EntryWrite } from '../protocol/entry.js';
 import { changesIn, Effect, isTransaction } from '../records/history-block.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { BEFORE_KEYS, keyOfNewest, newestRow, unpackVersion } from './rows.js';
+import { BEFORE_KEYS, isHidden, keyOfNewest, newestRow, type Sweep, unpackVersion } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
 /** Keys of a new segment. */
@@ -30,6 +30,8 @@ interface Segment extends KeyRange {
 interface Load {
   /** Keys that the page may not show as they are now. */
   readonly changed: Set<Key>;
+  /** The one from before the page was read. A later one drops all segments. */
+  readonly sweep: Sweep | null;
   readonly waiting: ((isWhole: boolean) => void)[];
 }
 
@@ -210,7 +212,8 @@ export class KeyCounts {
       return;
     }
     // The page begins after the first key.
-    const load: Load = { changed: new Set(start === '' ? [] : [start]), waiting: [done] };
+    const changed = new Set(start === '' ? [] : [start]);
+    const load: Load = { changed, sweep: this.rows.stateOf(space, true).sweep, waiting: [done] };
     segments.loads.set(start, load);
     const onPage = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
       segments.loads.delete(start);
@@ -219,7 +222,7 @@ export class KeyCounts {
       if (found !== null && isNeeded) {
         const last = hasMore ? `${keyOfNewest(found.at(-1)!.name)}\0` : '';
         const end = next !== undefined && (last === '' || next < last) ? next : last;
-        segments.add(this.segmentOf(space, { start, end }, found, load.changed));
+        segments.add(this.segmentOf(space, { start, end }, found, load));
       }
       for (const callback of load.waiting) callback(found !== null);
     };
@@ -230,14 +233,16 @@ export class KeyCounts {
     space: Space,
     range: KeyRange,
     page: readonly NamedRow[],
-    changed: ReadonlySet<Key>,
+    { changed, sweep }: Load,
   ): Segment {
     let count = 0;
     let changedAt = this.rows.stateOf(space, true).deleted;
     const note = (key: Key, row: Uint8Array | null): void => {
       if (row === null || !isInRange(key, range)) return;
+      const version = unpackVersion(key, row);
+      if (isHidden(sweep, version)) return;
       count += 1;
-      changedAt = Math.max(changedAt, unpackVersion(key, row).created);
+      changedAt = Math.max(changedAt, version.created);
     };
     for (const { name, bytes } of page) {
       const key = keyOfNewest(name);

@@ -59,7 +59,8 @@ export class KeyOperations {
     }
     const key = keyWithin(space.prefix, operation.key);
     const { condition, ifVersion } = operation;
-    const { revision } = spaces.rows.stateOf(space, false);
+    const { revision, sweep } = spaces.rows.stateOf(space, false);
+    if (sweep !== null) spaces.sweep(space, [key]);
     const former = spaces.rows.formerOf(space, newestRow(key));
     const exists = former !== null && former.created > 0;
     const current = { exists, version: exists ? former.revision : 0, sequence: 0 };

@@ -1,7 +1,7 @@
 import type { Change, KeyVersion, Revision, Space } from '../common/ordered.js';
 import { KeptVersion } from '../common/kept-version.js';
 import { Turns } from '../common/turns.js';
-import { type ChangedRow, recordsIn } from '../records/history-block.js';
+import { type ChangedRow, type Recorded, transactionsIn } from '../records/history-block.js';
 import { STAMP_BYTES } from '../records/stored-value.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import { Cohort } from '../watches/cohort.js';
@@ -131,9 +131,9 @@ export class LaggingWatchers {
     const { space } = first;
     cohort.join(first);
     for (const one of this.waiting) if (one.space.prefix === space.prefix) cohort.join(one);
-    for (const { block, changed } of recordsAfter(cohort.upTo, blocks)) {
+    for (const { block, changed, deleted } of recordsAfter(cohort.upTo, blocks)) {
       const versions = changed.flatMap((row) => this.versionOf(space, row) ?? []);
-      cohort.add({ revision: cohort.upTo + 1, block, versions });
+      cohort.add({ revision: cohort.upTo + 1, block, versions, ...(deleted && { deleted }) });
       if (cohort.isFull) return;
     }
   }
@@ -174,21 +174,20 @@ export class LaggingWatchers {
   }
 }
 
-interface Recorded {
+interface InBlock extends Recorded {
   readonly block: Revision;
-  readonly changed: readonly ChangedRow[];
 }
 
 /** Yields the transactions after a revision from blocks of the history, up to the first gap. */
-function* recordsAfter(after: Revision, blocks: readonly NamedRow[]): Generator<Recorded> {
+function* recordsAfter(after: Revision, blocks: readonly NamedRow[]): Generator<InBlock> {
   let next = after + 1;
   for (const { name, bytes } of blocks) {
     if (!name.startsWith(Row.block)) return;
     const block = firstIn(name);
     if (block > next) return;
-    for (const changed of recordsIn(bytes, next - block)) {
+    for (const recorded of transactionsIn(bytes, next - block)) {
       next += 1;
-      yield { block, changed };
+      yield { block, ...recorded };
     }
   }
 }

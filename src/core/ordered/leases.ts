@@ -5,7 +5,6 @@ import type { Operation } from '../common/operation.js';
 import {
   answerAt,
   hasEnded,
-  type KeyVersion,
   type LeaseGrant,
   type LeaseId,
   type LeaseStatus,
@@ -33,6 +32,8 @@ import {
 } from './rows.js';
 import type { SpaceWriter } from './space-writer.js';
 import { keysShownBy } from './transaction-writes.js';
+import { deletionOf, meets } from '../records/range-lists.js';
+import { justAfter } from '../records/scan-pages.js';
 
 /** Leases that end one after the other while writes wait. */
 const ENDED_AT_ONCE = 64;
@@ -92,6 +93,17 @@ export class Leases {
     return (
       !this.isThere(space, lease) && this.spaces.rows.committed(space, leaseRow(lease)) !== null
     );
+  }
+
+  /** True if the row of the lease may still count keys that a range tombstone has deleted. */
+  mayHoldHidden(space: Space, lease: LeaseId, isCommitted: boolean): boolean {
+    const { rows } = this.spaces;
+    const { sweep } = rows.stateOf(space, isCommitted);
+    if (sweep === null) return false;
+    const name = leaseRow(lease);
+    const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
+    const { keys, start } = row === null ? ENDED_LEASE : unpackLease(row);
+    return keys > 0 && meets(sweep.ranges, { start, end: justAfter(start) });
   }
 
   /** Creates a lease, unless it exists. */
@@ -289,7 +301,7 @@ export class Leases {
     const { host, log } = this;
     const { lease, withKeys } = asked;
     if (this.access.allowed(request, operation, space, [lease]) === null) return;
-    if (!withKeys) {
+    if (!withKeys || this.mayHoldHidden(space, lease, true)) {
       this.report(request, operation, space, lease);
       return;
     }
@@ -316,6 +328,10 @@ export class Leases {
   ): void {
     if (this.isEnding(space, lease)) {
       this.awaitEnd(request, operation, space, lease);
+      return;
+    }
+    if (this.mayHoldHidden(space, lease, true)) {
+      this.spaces.awaitSweep(request, operation, space);
       return;
     }
     const status = this.statusOf(space, lease);
@@ -351,6 +367,10 @@ export class Leases {
       const own = rows.filter(({ name }) => name.startsWith(Row.lease));
       // A lease may have changed since the page was read.
       const leases = own.flatMap(({ name }) => this.statusOf(space, leaseIn(name)) ?? []);
+      if (leases.some(({ lease }) => this.mayHoldHidden(space, lease, true))) {
+        this.spaces.awaitSweep(request, operation, space);
+        return;
+      }
       const last = own.at(-1);
       const isLast = !hasMore || last === undefined || own.length < rows.length;
       if (leases.length === 0 && !isLast) {
@@ -544,9 +564,9 @@ export class Leases {
       this.start(space, lease, row.ttlMs, this.leftOf(row));
       return;
     }
-    const deleted = held.map((key): KeyVersion => {
-      return { key, value: null, created: 0, modified, writes: 0, lease: 0 };
-    });
+    // Otherwise the sweep would count hidden keys against the next lease with this id.
+    if (held.length < keys.length) this.spaces.sweep(space, keys);
+    const deleted = held.map((key) => deletionOf(key, modified));
     const end = [{ key: leaseRow(lease), value: null }];
     if (deleted.length > 0) this.spaces.write(revoker, space, deleted, {}, end);
     else this.spaces.logRows(revoker, space, end, answerAt(modified - 1));

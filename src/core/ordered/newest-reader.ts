@@ -3,7 +3,7 @@ import type { Key } from '../common/ids.js';
 import { type Change, type KeyRange, type KeyVersion, type Space } from '../common/ordered.js';
 import { NewestKeys, type Runs, type Visit } from './newest-keys.js';
 import type { RangeReader } from './range-reader.js';
-import { APART, beforeNewest, isUnused, keyOfNewest, unpackVersion } from './rows.js';
+import { APART, beforeNewest, isHidden, isUnused, keyOfNewest, unpackVersion } from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
 /** Keys that are read from the store at once. */
@@ -58,13 +58,14 @@ export class NewestReader {
       begun.waiting.push(onLoaded);
       return;
     }
+    const { sweep } = this.rows.stateOf(space, true);
     const load: Load = { prefix: space.prefix, changed: new Set(), waiting: [onLoaded] };
     this.loads.set(id, load);
     const done = (isLoaded: boolean): void => {
       for (const callback of load.waiting) callback(isLoaded);
     };
     const onPage: Parameters<RangeReader['page']>[2] = (found, hasMore) => {
-      // False after the end of the role.
+      // False after `forget`, and after the end of the role.
       const isCurrent = this.loads.get(id) === load && this.loads.delete(id);
       const versions = new Map<Key, KeyVersion>();
       const last = found?.at(-1);
@@ -72,7 +73,7 @@ export class NewestReader {
       for (const { name, bytes } of found ?? []) {
         const key = keyOfNewest(name);
         const version = unpackVersion(key, bytes);
-        if (key < start || version.value === null) continue;
+        if (key < start || version.value === null || isHidden(sweep, version)) continue;
         if (version.value === APART) {
           end = key;
           break;
@@ -106,6 +107,13 @@ export class NewestReader {
     for (const version of versions) {
       keys.change(version.key, version.value === null ? null : version);
     }
+  }
+
+  /** Drops the keys of a namespace, because a transaction has changed some without listing them. */
+  forget(prefix: Key): void {
+    this.known.get(prefix)?.shrinkTo(0);
+    this.known.delete(prefix);
+    for (const [id, load] of this.loads) if (load.prefix === prefix) this.loads.delete(id);
   }
 
   end(): void {

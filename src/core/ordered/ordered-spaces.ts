@@ -14,7 +14,6 @@ import {
   hasEnded,
   isInFuture,
   type KeyVersion,
-  type LeaseId,
   type OrderedAnswer,
   type OrderedRequest,
   type Revision,
@@ -42,9 +41,11 @@ import { Reservations } from './reservations.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
-import type { BareOf, Former, LeaseRow } from './rows.js';
-import { rowsOf } from './transaction-writes.js';
+import { type BareOf, type Former, newestRow, packSweep, Row, type Sweep } from './rows.js';
+import { Sweeps } from './sweeps.js';
+import { type Before, partRowsOf, rowsOf } from './transaction-writes.js';
 import { OrderedTransactions } from './transactions.js';
+import { covers } from '../records/range-lists.js';
 
 /** Stands for all operations without a reservation. */
 const NO_HOLDER = 0;
@@ -77,6 +78,7 @@ export class OrderedSpaces implements SpaceWriter {
   private readonly leases: Leases;
   private readonly history: HistoryTrimmer;
   private readonly restores: Restores;
+  private readonly sweeps: Sweeps;
 
   constructor(
     private readonly log: OrderedLog,
@@ -100,6 +102,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed = new ChangeFeed(this, log, host, this.reader, this.former);
     this.leases = new Leases(this, log, host, this.reader);
     this.history = new HistoryTrimmer(this, log, host);
+    this.sweeps = new Sweeps(this, log, host, this.reader);
     this.counts = new KeyCounts(this.rows, this.reader, host, (space) => {
       return this.restores.isUnderWay(space);
     });
@@ -188,11 +191,16 @@ export class OrderedSpaces implements SpaceWriter {
     this.rows.onCommitted(writes);
     if (change !== null) {
       assert(this.rows.isAt(prefix, change.revision), 'revisions are committed one by one');
+      if (change.deleted !== undefined) {
+        this.newest.forget(prefix);
+        this.counts.forget(prefix);
+      }
       this.newest.onCommitted(prefix, change);
       this.counts.onCommitted(prefix, change.revision, writes[0]!);
       this.feed.onCommitted(prefix, change);
     }
     this.host.guarded(() => this.leases.onCommitted(prefix));
+    this.sweeps.onCommitted(prefix, change?.deleted !== undefined);
   }
 
   /** Returns the answer to the operation that logged the entry, once it is committed. */
@@ -235,6 +243,7 @@ export class OrderedSpaces implements SpaceWriter {
     if (!this.log.mayAct) return;
     this.host.guarded(() => this.leases.tick(this.open));
     this.host.guarded(() => this.history.tick(this.open));
+    this.sweeps.tick();
   }
 
   /** The namespaces that are not being restored. */
@@ -246,6 +255,7 @@ export class OrderedSpaces implements SpaceWriter {
     this.feed.end();
     this.leases.end();
     this.restores.end();
+    this.sweeps.end();
     this.rows.clear();
     this.former.forget();
     this.newest.end();
@@ -312,6 +322,7 @@ export class OrderedSpaces implements SpaceWriter {
     for (let sequence = log.commitPoint + 1; sequence <= last && left >= 0; sequence += 1) {
       const logged = this.logged.get(sequence);
       if (logged?.prefix !== space.prefix || logged.change === null) continue;
+      if (logged.change.deleted !== undefined) return undefined;
       revision += 1;
       left -= logged.change.versions.length;
       for (const version of logged.change.versions) versions.set(version.key, version);
@@ -338,20 +349,78 @@ export class OrderedSpaces implements SpaceWriter {
     more: readonly EntryWrite[] = [],
     former?: Former | null,
   ): Entry {
-    const { rows, log } = this;
     const { prefix } = space;
-    const state = rows.stateOf(space, false);
-    const leaseOf = (lease: LeaseId): LeaseRow | null => rows.leaseOf(space, lease);
-    const formerOf = (name: string): Former | null =>
-      former === undefined ? rows.formerOf(space, name) : former;
-    const written = rowsOf(versions, { prefix, state, formerOf, leaseOf }, log.clockMs);
+    if (former === undefined && this.rows.stateOf(space, false).sweep !== null) {
+      // The history of each key has its deletion before its next version.
+      this.sweep(space, versions.map(({ key }) => key));
+    }
+    const before = this.before(space, former);
+    const written = rowsOf(versions, before, this.log.clockMs);
     for (const { key, value } of more) written.push({ key: prefix + key, value });
-    if (written.length > 1) this.leases.onWritten(space, written);
     const { block } = headOf(written[0] as TransactionWrite);
-    const change = { revision: state.revision + 1, versions, block };
+    const change = { revision: before.state.revision + 1, versions, block };
     const replaced = former && former.created > 0 ? former.revision : 0;
+    if (written.length > 1) this.leases.onWritten(space, written);
     const whole = answerAt(change.revision, answer);
     return this.logStored(operation, space, written, whole, change, replaced);
+  }
+
+  writeWithRanges(
+    operation: Operation | null,
+    space: Space,
+    versions: readonly KeyVersion[],
+    { ranges, counts }: Pick<Sweep, 'ranges' | 'counts'>,
+    answer: Partial<OrderedAnswer> = {},
+  ): Entry {
+    const { prefix, user = '' } = space;
+    const before = this.before(space);
+    assert(before.state.sweep === null, 'a namespace has one range tombstone at a time');
+    const revision = before.state.revision + 1;
+    const written = rowsOf(versions, before, this.log.clockMs, ranges);
+    written.push({ key: prefix + Row.sweep, value: packSweep({ revision, ranges, counts, user }) });
+    const { block } = headOf(written[0] as TransactionWrite);
+    const change = { revision, versions, block, deleted: ranges };
+    this.leases.onWritten(space, written);
+    return this.logStored(operation, space, written, answerAt(revision, answer), change);
+  }
+
+  sweep(space: Space, named: readonly Key[]): Entry | null {
+    const { rows, host } = this;
+    const { sweep, revision } = rows.stateOf(space, false);
+    if (sweep === null) return null;
+    const keys = named.filter((key) => {
+      const former = covers(sweep.ranges, key) ? rows.formerOf(space, newestRow(key)) : null;
+      return former !== null && former.created > 0 && former.revision < sweep.revision;
+    });
+    if (keys.length === 0) return null;
+    const written = partRowsOf(keys, this.before(space), this.log.clockMs);
+    this.leases.onWritten(space, written);
+    const entry = this.logStored(null, space, written, answerAt(revision), null);
+    host.outbox.deleted({
+      cause: 'DeleteRange',
+      user: sweep.user,
+      keys: keys.map((key) => space.prefix + key),
+      revision: sweep.revision,
+      lease: 0,
+      isSwept: true,
+    });
+    return entry;
+  }
+
+  awaitSweep(request: number, operation: Operation, { prefix }: Space): void {
+    const why = 'the keys of a large delete are still being removed';
+    this.host.parking.add(request, operation, this.log.id, Code.Unavailable, why, prefix);
+  }
+
+  /** `former`: see `write`. */
+  private before(space: Space, former?: Former | null): Before {
+    const { rows } = this;
+    return {
+      prefix: space.prefix,
+      state: rows.stateOf(space, false),
+      formerOf: (name) => (former === undefined ? rows.formerOf(space, name) : former),
+      leaseOf: (lease) => rows.leaseOf(space, lease),
+    };
   }
 
   logRows(

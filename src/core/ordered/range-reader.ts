@@ -11,6 +11,7 @@ import {
   BEFORE_KEYS,
   beforeNewest,
   deletedRow,
+  isHidden,
   keyOfNewest,
   nameIn,
   newestRow,
@@ -131,11 +132,13 @@ export class RangeReader {
     done: (isWhole: boolean) => void,
     isReverse = false,
   ): void {
+    // The sweep may end between the read of a page and its arrival.
+    const { sweep } = this.rows.stateOf(space, true);
     const visitRow = ({ name, bytes }: NamedRow): boolean => {
       const key = keyOfNewest(name);
       const isInside = key >= start && (end === '' || key < end);
       const version = isInside ? this.former.at(space, key, revision, bytes, true) : undefined;
-      return version === undefined || visit(version);
+      return version === undefined || isHidden(sweep, version, revision) || visit(version);
     };
     const isBeyond = ({ name }: NamedRow): boolean => {
       const key = keyOfNewest(name);

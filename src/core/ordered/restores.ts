@@ -37,6 +37,9 @@ export const BEING_RESTORED =
 const OTHER_BACKUP =
   'the namespace has a part of another backup: finish that restore, or delete the namespace';
 
+/** Stands for the reason if the rest of a part must wait for the end of a sweep. */
+const SWEEPING = 'sweeping';
+
 /** Rows that may repeat a written key beyond `loggedBytes`: its value, and those of its leases. */
 const MORE_NAMES = 3;
 /** Most bytes of these names in a transaction of a client. */
@@ -79,7 +82,7 @@ export class Restores {
       log.awaits(pending, request, operation, 'again');
       return;
     }
-    if (isTooLarge(versionsOf(part))) {
+    if (isTooLarge(part)) {
       const why = `a part of a backup has at most ${LIMITS.orderedKeys} keys, and fewer large ones`;
       host.refuse(request, log.id, Code.TooLarge, why);
       return;
@@ -88,6 +91,7 @@ export class Restores {
     const isOurs = this.backupOf(space) === part.backup;
     const why = isOurs ? (this.addKeys(space, part) ?? this.addChanges(space, part)) : OTHER_BACKUP;
     if (why === null) this.conclude(request, operation, space, part);
+    else if (why === SWEEPING) spaces.awaitSweep(request, operation, space);
     else host.refuse(request, log.id, Code.Invalid, why);
   }
 
@@ -134,10 +138,11 @@ export class Restores {
 
   /** Logs the missing transactions. Returns why one of them is refused, or null. */
   private addChanges(space: Space, { changes }: RestorePart): string | null {
-    for (const { revision, versions } of changes) {
+    for (const { revision, versions, deleted: ranges } of changes) {
       const state = this.spaces.rows.stateOf(space, false);
       const next = state.revision + 1;
-      if (revision === state.compacted && state.kept === 0) {
+      // A watch cannot begin with deleted ranges whose keys are not in the history.
+      if (revision === state.compacted && state.kept === 0 && ranges === undefined) {
         if (!this.hasLeft(space, versions))
           return `the keys of the backup lack transaction ${revision}`;
         this.spaces.logRows(null, space, keptRowsOf(versions, state), answerAt(state.revision));
@@ -145,8 +150,10 @@ export class Restores {
       if (revision < next) continue;
       if (revision > next) return `transaction ${next} of the backup must come before ${revision}`;
       const why = this.overfullLease(space, versions);
+      if (state.sweep !== null && (why !== null || ranges !== undefined)) return SWEEPING;
       if (why !== null) return why;
-      this.spaces.write(null, space, versions);
+      if (ranges === undefined) this.spaces.write(null, space, versions);
+      else this.spaces.writeWithRanges(null, space, versions, { ranges, counts: new Map() });
     }
     return null;
   }
@@ -193,8 +200,9 @@ export class Restores {
 }
 
 /** True if the rows of the versions may not fit into one message between servers. */
-function isTooLarge(versions: readonly KeyVersion[]): boolean {
-  const bytes = loggedBytes(versions);
+function isTooLarge(part: RestorePart): boolean {
+  const versions = versionsOf(part);
+  const bytes = loggedBytes(versions, part.changes.flatMap(({ deleted = [] }) => deleted));
   const names = versions.reduce((sum, { key, value }) => sum + (value ? key.length : 0), 0);
   return Math.max(bytes, bytes + MORE_NAMES * names - MORE_NAMES_BYTES) > LIMITS.orderedBytes;
 }

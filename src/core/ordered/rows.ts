@@ -2,9 +2,11 @@ import type { Key } from '../common/ids.js';
 import { int64Of } from '../common/int64.js';
 import type { StoredRecord } from '../common/operation.js';
 import { FIRST_REVISION, type KeyVersion, type LeaseId, type Revision } from '../common/ordered.js';
-import { ascending, BLOCK, DELETED, NUMBER_BYTES } from '../records/history-block.js';
+import { ascending, BLOCK, changesWith, DELETED, Effect, NUMBER_BYTES, PART } from '../records/history-block.js';
 import { packed, Packer, Unpacker } from '../records/packing.js';
 import { justBefore } from '../records/scan-pages.js';
+import { covers, packRanges, type RangeList, unpackRanges } from '../records/range-lists.js';
+import { STAMP_BYTES } from '../records/stored-value.js';
 
 /**
  * An ordered namespace in records of the state store, so replication, snapshots and checks treat it
@@ -14,6 +16,8 @@ import { justBefore } from '../records/scan-pages.js';
  *   00 00 d KEY          the deletion of a key that does not exist any more
  *   00 00 s              the state: see `SpaceState`
  *   00 00 h REVISION     transactions from this one on: see `records/history-block.ts`
+ *   00 00 p NUMBER       a part of the keys of deleted ranges: see there, too
+ *   00 00 w              the latest range tombstone: see `Sweep`
  *   00 00 v REVISION KEY a large value
  *   00 00 l LEASE        a lease: see `LeaseRow`
  *   00 00 a LEASE KEY    a key that the lease holds
@@ -22,6 +26,8 @@ import { justBefore } from '../records/scan-pages.js';
 export const Row = {
   state: '\0\0s',
   block: BLOCK,
+  part: PART,
+  sweep: '\0\0w',
   deleted: DELETED,
   value: '\0\0v',
   lease: '\0\0l',
@@ -45,6 +51,44 @@ export const APART = new Uint8Array(0);
 
 /** Removes from a record what the store adds to values in namespaces. */
 export type BareOf = (record: StoredRecord) => Uint8Array;
+
+/**
+ * A range tombstone: a transaction has deleted ranges with more keys than its entry lists. Their
+ * rows are hidden from then on, until `Sweeps` or a write of the key moves them into the history.
+ * A namespace has one at a time.
+ */
+export interface Sweep {
+  readonly revision: Revision;
+  /** Empty once no row is hidden any more. */
+  readonly ranges: RangeList;
+  /** The keys that these deletes counted, by the index of their results, for retries (D4). */
+  readonly counts: ReadonlyMap<number, number>;
+  /** The user of the transaction, for the audit log. */
+  readonly user: string;
+}
+
+/** True if the version in the row of a key is deleted at a revision, by default the newest one. */
+export function isHidden(
+  sweep: Sweep | null,
+  { key, modified }: Pick<KeyVersion, 'key' | 'modified'>,
+  revision = Infinity,
+): boolean {
+  if (sweep === null || modified >= sweep.revision || revision < sweep.revision) return false;
+  return covers(sweep.ranges, key);
+}
+
+export function packSweep({ revision, ranges, counts, user }: Sweep): Uint8Array {
+  packRanges(packer.stamp().number(revision), ranges).text(user).number(counts.size);
+  for (const [index, count] of counts) packer.number(index).number(count);
+  return packer.take();
+}
+
+export function unpackSweep(bytes: Uint8Array): Sweep {
+  const from = new Unpacker(bytes);
+  const [revision, ranges, user] = [from.number(), unpackRanges(from), from.text()];
+  const pairs = Array.from({ length: from.number() }, () => [from.number(), from.number()] as const);
+  return { revision, ranges, counts: new Map(pairs), user };
+}
 
 /** The row of the state is written when a block begins, and the block tells what came after it. */
 export interface SpaceState {
@@ -75,6 +119,11 @@ export interface SpaceState {
    */
   readonly gapAfter: Revision;
   readonly gapEnd: Revision;
+  /** Number of the newest part, and of the last one that was removed. `historyBytes` lacks them. */
+  readonly parts: number;
+  readonly trimmedParts: number;
+  /** Null unless rows are hidden. It is stored in a row of its own. */
+  readonly sweep: Sweep | null;
 }
 
 export const NO_STATE: SpaceState = {
@@ -88,6 +137,9 @@ export const NO_STATE: SpaceState = {
   deleted: 0,
   gapAfter: 0,
   gapEnd: 0,
+  parts: 0,
+  trimmedParts: 0,
+  sweep: null,
 };
 
 /** Returns the state that continues at `revision`, if that is later. It must have no gap yet. */
@@ -206,13 +258,20 @@ function numberIn(row: string): number {
   return number;
 }
 
+/** `first`: below 0 for a part. */
 export function blockRow(first: Revision): string {
-  return Row.block + ascending(first);
+  return first < 0 ? Row.part + ascending(-first) : Row.block + ascending(first);
 }
 
 /** Returns the first transaction of a block. */
 export function firstIn(row: string): Revision {
   return numberIn(row);
+}
+
+/** Returns the transaction that a part belongs to. `part`: without its stamp. */
+export function revisionOfPart(part: Uint8Array): Revision {
+  const [first] = changesWith(part, Effect.Deletes);
+  return unpackVersion('', first!.row, STAMP_BYTES).modified;
 }
 
 export function valueRow(key: Key, revision: Revision): string {
@@ -269,10 +328,10 @@ export function unpackLease(bytes: Uint8Array): LeaseRow {
 export function packState(state: SpaceState): Uint8Array {
   const { revision, compacted, historyBytes, trimmed, kept, block, blockBytes, deleted } = state;
   const numbers = [revision, compacted, historyBytes - blockBytes, trimmed, kept, block, deleted];
-  return packed([...numbers, state.gapAfter, state.gapEnd]);
+  return packed([...numbers, state.gapAfter, state.gapEnd, state.parts, state.trimmedParts]);
 }
 
-/** Returns the state without the transactions of the newest block. */
+/** Returns the state without its sweep, and without the transactions of the newest block. */
 export function unpackState(bytes: Uint8Array): SpaceState {
   const from = new Unpacker(bytes);
   return {
@@ -286,10 +345,13 @@ export function unpackState(bytes: Uint8Array): SpaceState {
     deleted: from.number(),
     gapAfter: from.number(),
     gapEnd: from.number(),
+    parts: from.number(),
+    trimmedParts: from.number(),
+    sweep: null,
   };
 }
 
-/** A transaction, and the first one of its block. */
+/** A transaction, and the first one of its block or the negative number of its part. */
 export interface BlockPosition {
   readonly revision: Revision;
   readonly block: Revision;

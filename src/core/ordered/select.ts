@@ -13,6 +13,7 @@ import {
 import { COMPARED_BYTES } from '../protocol/slices.js';
 import { restOf } from '../records/scan-pages.js';
 import { mostOf, orderOf, Page, passes, Ranking, type Room } from './page.js';
+import { covers, NO_RANGES, outside, type RangeList } from '../records/range-lists.js';
 
 /** Returns false to end a walk. A large value is missing until `Base.whole` reads it. */
 export type VisitKey = (version: KeyVersion) => boolean;
@@ -47,11 +48,13 @@ export interface Base {
 export interface Changes {
   /** New versions, one for each changed key. */
   readonly changed: ReadonlyMap<Key, KeyVersion>;
-  /** 1 for each key that the base lacks, and -1 for each key of the base that is deleted. */
+  /** Ranges whose keys are deleted, unless `changed` has them. */
+  readonly deleted: RangeList;
+  /** 1 for each key that the base without `deleted` lacks, and -1 for each other deleted key. */
   readonly grown: ReadonlyMap<Key, number>;
 }
 
-const NO_CHANGES: Changes = { changed: new Map(), grown: new Map() };
+const NO_CHANGES: Changes = { changed: new Map(), deleted: NO_RANGES, grown: new Map() };
 
 /** The keys of a base, of a former revision, or of a base with changes. */
 export class KeyState {
@@ -63,16 +66,19 @@ export class KeyState {
 
   *walk(range: KeyRange, visit: VisitKey, isReverse = false): Reading<void> {
     const { base, revision } = this;
-    const { changed } = this.changes;
+    const { changed, deleted } = this.changes;
     const key = onlyKeyOf(range);
     if (key !== null && revision === 0 && !base.isUsedUp) {
-      const version = changed.get(key) ?? base.get(key);
+      const version = changed.get(key) ?? (covers(deleted, key) ? undefined : base.get(key));
       if (version !== undefined && version.value !== null) visit(version);
       return;
     }
-    base.spend(COMPARED_BYTES * changed.size);
+    base.spend(COMPARED_BYTES * (changed.size + deleted.length));
     const merged = overlay(changed, { range, isReverse }, visit);
-    yield { range, revision, isReverse, visit: merged.visit };
+    const parts = outside(deleted, range);
+    for (const part of isReverse ? parts.toReversed() : parts) {
+      if (merged.goesOn()) yield { range: part, revision, isReverse, visit: merged.visit };
+    }
     merged.end();
   }
 
@@ -89,9 +95,12 @@ export class KeyState {
   *count(range: KeyRange): Reading<number> {
     const key = onlyKeyOf(range);
     if (key !== null) return (yield* this.get(key)) === undefined ? 0 : 1;
-    const { grown } = this.changes;
-    this.base.spend(COMPARED_BYTES * grown.size);
-    let count = yield { range, revision: this.revision, isReverse: false, visit: null };
+    const { grown, deleted } = this.changes;
+    this.base.spend(COMPARED_BYTES * (grown.size + deleted.length));
+    let count = 0;
+    for (const part of outside(deleted, range)) {
+      count += yield { range: part, revision: this.revision, isReverse: false, visit: null };
+    }
     for (const [one, sign] of grown) if (isInRange(one, range)) count += sign;
     return count;
   }
@@ -102,7 +111,7 @@ export function overlay(
   changed: ReadonlyMap<Key, KeyVersion>,
   { range, isReverse }: Pick<Need, 'range' | 'isReverse'>,
   visit: VisitKey,
-): { readonly visit: VisitKey; end(): void } {
+): { readonly visit: VisitKey; goesOn(): boolean; end(): void } {
   const order = orderOf({ isReverse });
   /** The next one is the last. */
   const own: KeyVersion[] = [];
@@ -119,6 +128,7 @@ export function overlay(
       if (goesOn && !changed.has(version.key)) goesOn = visit(version);
       return goesOn;
     },
+    goesOn: () => goesOn,
     end: () => {
       while (goesOn && own.length > 0) goesOn = visit(own.pop()!);
     },

@@ -12,6 +12,7 @@ import {
   blockRow,
   deletedRow,
   type Former,
+  isHidden,
   type LeaseRow,
   leaseRow,
   newestRow,
@@ -20,9 +21,11 @@ import {
   skippedTo,
   type SpaceState,
   storedKey,
+  type Sweep,
   unpackFormer,
   unpackLease,
   unpackState,
+  unpackSweep,
   unpackVersion,
   valueRow,
 } from './rows.js';
@@ -133,7 +136,8 @@ export class SpaceRows {
     const stored =
       row === null ? skippedTo(NO_STATE, this.firstRevision(prefix)) : unpackState(row);
     const block = stored.block === 0 ? null : this.committed(space, blockRow(stored.block));
-    const state = block === null ? stored : withBlock(stored, block);
+    const sweep = openSweep(this.committed(space, Row.sweep));
+    const state = { ...(block === null ? stored : withBlock(stored, block)), sweep };
     this.committedStates.set(prefix, state);
     return state;
   }
@@ -146,11 +150,24 @@ export class SpaceRows {
   /** Returns the key's newest version, or undefined if it does not exist. */
   versionOf(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
     const rowOf = (name: string): Uint8Array | null => this.read(space, name, isCommitted);
-    return versionFrom(key, rowOf(newestRow(key)), rowOf);
+    return this.unlessHidden(space, versionFrom(key, rowOf(newestRow(key)), rowOf), isCommitted);
+  }
+
+  /** Returns the version in the row of a key, unless a range tombstone has deleted it. */
+  unlessHidden(
+    space: Space,
+    version: KeyVersion | undefined,
+    isCommitted: boolean,
+  ): KeyVersion | undefined {
+    if (version === undefined) return undefined;
+    return isHidden(this.stateOf(space, isCommitted).sweep, version) ? undefined : version;
   }
 
   /** Like `versionOf`, but the value is only valid until the next write. */
   peek(space: Space, key: Key, isCommitted: boolean): KeyVersion | undefined {
+    // First, because it may read the store, which ends the validity of a value.
+    const { sweep } = this.stateOf(space, isCommitted);
+    if (sweep !== null) return this.versionOf(space, key, isCommitted);
     if (isCommitted) {
       // The way of every get, with as few objects as possible.
       const record = this.store().peek(space.bucket, storedKey(space.prefix, newestRow(key)));
@@ -170,7 +187,7 @@ export class SpaceRows {
     return record === undefined ? null : this.bareOf(record);
   }
 
-  /** Returns what the newest row of a key has. It is only valid until the next write. */
+  /** Returns what the newest row of a key has, even if hidden. It is valid until the next write. */
   formerOf(space: Space, name: string): Former | null {
     const row = this.peekAt(space, name, false) ?? this.deletionOf(space, name);
     return row === null ? null : unpackFormer(row);
@@ -207,8 +224,9 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
   const { key, value } = write;
   if (isTransaction(write)) {
     const { block, effects } = headOf(write);
+    if (block < 0) return state;
     const { length } = write.value;
-    const { compacted, trimmed, kept, gapAfter, gapEnd } = state;
+    const { compacted, trimmed, kept, gapAfter, gapEnd, parts, trimmedParts, sweep } = state;
     const revision = state.revision + 1;
     return {
       revision,
@@ -221,14 +239,27 @@ function stateAfter(state: SpaceState, write: EntryWrite): SpaceState {
       deleted: (effects & Effect.Deletes) === 0 ? state.deleted : revision,
       gapAfter,
       gapEnd,
+      parts,
+      trimmedParts,
+      sweep,
     };
   }
-  if (value === null || !key.startsWith(Row.state, SPACE_BYTES)) return state;
-  const stored = unpackState(value.subarray(STAMP_BYTES));
+  if (value === null) return state;
+  if (key.startsWith(Row.sweep, SPACE_BYTES)) {
+    return { ...state, sweep: openSweep(value.subarray(STAMP_BYTES)) };
+  }
+  if (!key.startsWith(Row.state, SPACE_BYTES)) return state;
+  const stored = { ...unpackState(value.subarray(STAMP_BYTES)), sweep: state.sweep };
   if (stored.block === 0) return stored;
   const { revision, blockBytes, deleted } = state;
   const historyBytes = stored.historyBytes + blockBytes;
   return { ...stored, revision, historyBytes, blockBytes, deleted };
+}
+
+/** Returns the sweep in a row, unless it has ended. */
+function openSweep(row: Uint8Array | null): Sweep | null {
+  const sweep = row && unpackSweep(row);
+  return sweep !== null && sweep.ranges.length > 0 ? sweep : null;
 }
 
 /** Returns the state after the transactions of the newest block. `block`: without its stamp. */

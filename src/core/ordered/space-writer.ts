@@ -1,6 +1,6 @@
 import type { Space, KeyVersion, OrderedAnswer } from '../common/ordered.js';
 import type { Key } from '../common/ids.js';
-import type { Former } from './rows.js';
+import type { Former, Sweep } from './rows.js';
 import type { Operation } from '../common/operation.js';
 import type { Entry, EntryWrite } from '../protocol/entry.js';
 import type { Reservations } from './reservations.js';
@@ -29,6 +29,18 @@ export interface SpaceWriter {
     more?: readonly EntryWrite[],
     former?: Former | null,
   ): Entry;
+  /** Like `write`, for a transaction that also deletes ranges. No other sweep may be open. */
+  writeWithRanges(
+    operation: Operation | null,
+    space: Space,
+    versions: readonly KeyVersion[],
+    large: Pick<Sweep, 'ranges' | 'counts'>,
+    answer?: Partial<OrderedAnswer>,
+  ): Entry;
+  /** Moves those of the keys that are hidden into the history. Returns null if there are none. */
+  sweep(space: Space, keys: readonly Key[]): Entry | null;
+  /** Routes a request again later, because it must wait until no row is hidden. */
+  awaitSweep(request: number, operation: Operation, space: Space): void;
   /** Logs rows that are no transaction. */
   logRows(
     operation: Operation | null,

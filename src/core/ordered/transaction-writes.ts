@@ -6,6 +6,7 @@ import { BLOCK_BYTES, Effect, TransactionPacker } from '../records/history-block
 import { packed } from '../records/packing.js';
 import {
   ancestryAfter,
+  type BlockPosition,
   blockRow,
   COPIED_BYTES,
   EMPTY_ROW,
@@ -23,9 +24,10 @@ import {
   storedKey,
   valueRow,
 } from './rows.js';
+import { bytesOfRanges, deletionOf, NO_RANGES } from '../records/range-lists.js';
 
 /** The state before a transaction. */
-interface Before {
+export interface Before {
   /** Beginning of the namespace's stored keys. */
   readonly prefix: Key;
   readonly state: SpaceState;
@@ -46,9 +48,11 @@ const packer = new TransactionPacker();
 /** Returns what a transaction logs. `atMs`: clock of the log. */
 export function rowsOf(
   versions: readonly KeyVersion[],
-  { prefix, state, formerOf, leaseOf }: Before,
+  before: Before,
   atMs: number,
+  deleted = NO_RANGES,
 ): EntryWrite[] {
+  const { prefix, state } = before;
   const revision: Revision = state.revision + 1;
   // A block with large values may be all that the history is allowed to have.
   const isLarge = versions.some(({ value }) => (value?.length ?? 0) > COPIED_BYTES);
@@ -56,28 +60,9 @@ export function rowsOf(
   const block = isFirst ? revision : state.block;
   /** Rows beside those of the keys. */
   const rows: EntryWrite[] = [];
-  const moved: MovedKey[] = [];
-  let { historyBytes } = state;
   packer.begin(block, atMs, versions.length);
-  for (const version of versions) {
-    const { key, value, lease } = version;
-    const name = newestRow(key);
-    const former = formerOf(name);
-    const row = packer.beginRow(effectsOf(version, former), name, former?.row ?? null);
-    packVersion(row, version, ancestryAfter(former, { revision, block }));
-    packer.endRow();
-    if (value !== null && value.length > COPIED_BYTES) {
-      rows.push({ key: prefix + valueRow(key, revision), value: packed([], value) });
-    }
-    const formerLease = former?.lease ?? 0;
-    if (formerLease !== lease) moved.push({ key, from: formerLease, to: lease });
-    historyBytes += former?.apartBytes ?? 0;
-  }
-  if (moved.length > 0) {
-    for (const { key, value } of leaseRowsOf(moved, leaseOf))
-      rows.push({ key: prefix + key, value });
-  }
-  const value = packer.end();
+  let historyBytes = state.historyBytes + packKeys(versions, { revision, block }, before, rows);
+  const value = packer.end(deleted);
   const blockBytes = value.length + (isFirst ? 0 : state.blockBytes);
   if (isFirst || historyBytes > state.historyBytes) {
     historyBytes += value.length;
@@ -86,6 +71,51 @@ export function rowsOf(
   }
   const key = storedKey(prefix, newestRow(versions[0]!.key));
   return [{ key, value }, ...rows];
+}
+
+/** Returns the rows that move hidden keys into the next part of the history. */
+export function partRowsOf(keys: readonly Key[], before: Before, atMs: number): EntryWrite[] {
+  const { prefix, state } = before;
+  const { revision } = state.sweep!;
+  const parts = state.parts + 1;
+  const versions = keys.map((key) => deletionOf(key, revision));
+  const rows = [{ key: prefix + Row.state, value: packState({ ...state, parts }) }];
+  packer.begin(-parts, atMs, keys.length);
+  packKeys(versions, { revision, block: -parts }, before, rows);
+  return [{ key: prefix + newestRow(keys[0]!), value: packer.end() }, ...rows];
+}
+
+/**
+ * Packs the keys of the record that has begun, and adds the other rows that they change. Returns
+ * the size of the large values that they replace.
+ */
+function packKeys(
+  versions: readonly KeyVersion[],
+  position: BlockPosition,
+  { prefix, formerOf, leaseOf }: Before,
+  rows: EntryWrite[],
+): number {
+  const moved: MovedKey[] = [];
+  let replacedBytes = 0;
+  for (const version of versions) {
+    const { key, value, lease } = version;
+    const name = newestRow(key);
+    const former = formerOf(name);
+    const row = packer.beginRow(effectsOf(version, former), name, former?.row ?? null);
+    packVersion(row, version, ancestryAfter(former, position));
+    packer.endRow();
+    if (value !== null && value.length > COPIED_BYTES) {
+      rows.push({ key: prefix + valueRow(key, position.revision), value: packed([], value) });
+    }
+    const formerLease = former?.lease ?? 0;
+    if (formerLease !== lease) moved.push({ key, from: formerLease, to: lease });
+    replacedBytes += former?.apartBytes ?? 0;
+  }
+  if (moved.length > 0) {
+    for (const { key, value } of leaseRowsOf(moved, leaseOf))
+      rows.push({ key: prefix + key, value });
+  }
+  return replacedBytes;
 }
 
 /**
@@ -194,8 +224,11 @@ const ROW_BYTES = Math.floor(LIMITS.orderedBytes / LIMITS.orderedKeys);
 const NAMES = 2;
 
 /** Returns an upper bound of the bytes that an entry with these changes has. */
-export function loggedBytes(changed: Iterable<Pick<KeyVersion, 'key' | 'value'>>): number {
-  let bytes = 0;
+export function loggedBytes(
+  changed: Iterable<Pick<KeyVersion, 'key' | 'value'>>,
+  deleted = NO_RANGES,
+): number {
+  let bytes = NAMES * bytesOfRanges(deleted);
   for (const { key, value } of changed) {
     bytes += bytesToDelete(key) + (value?.length ?? 0);
   }

@@ -6,15 +6,17 @@ import {
   type LeaseStatus,
   onlyKeyOf,
   type OrderedAnswer,
+  type Revision,
   type Step,
 } from '../common/ordered.js';
-import { newestRow } from './rows.js';
+import { newestRow, Row, unpackSweep } from './rows.js';
 import { Code } from '../common/codes.js';
 import { LIMITS } from '../common/limits.js';
 import { LOCK_LOST, type Operation, OperationKind, Result } from '../common/operation.js';
+import type { Entry } from '../protocol/entry.js';
 import type { DedupResult } from '../protocol/messages.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
-import { CHANGES_TOO_MUCH, Evaluation, type TransactRequest } from './evaluation.js';
+import { Evaluation, type LargeDeletes, type TransactRequest } from './evaluation.js';
 import { attachObjection } from './lease-access.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
@@ -22,6 +24,10 @@ import type { RangeReads } from './range-reads.js';
 import type { Base } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
+
+const CHANGES_TOO_MUCH =
+  'the keys and values that the transaction changes are too large for one entry of the log; ' +
+  'nothing was changed; divide it';
 
 /**
  * The transactions of ordered namespaces (O1). Each is judged when it arrives, against the newest
@@ -31,6 +37,8 @@ import { loggedBytes } from './transaction-writes.js';
 export class OrderedTransactions {
   /** Set while a request is routed again after its ranges were read from the store. */
   private fetched: { readonly request: number; readonly evaluation: Evaluation } | null = null;
+  /** The sweep that an operation waits for, so that it is not evaluated at each tick. */
+  private readonly awaited = new WeakMap<Operation, Revision>();
 
   constructor(
     private readonly spaces: SpaceWriter,
@@ -50,6 +58,11 @@ export class OrderedTransactions {
     if (isWrite && !spaces.reservations.isFreeFor(space, request)) {
       const why = 'a transaction reads ranges of the namespace';
       this.host.parking.add(request, operation, log.id, Code.Unavailable, why, space.prefix);
+      return;
+    }
+    const { sweep } = spaces.rows.stateOf(space, false);
+    if (sweep !== null && this.awaited.get(operation) === sweep.revision) {
+      spaces.awaitSweep(request, operation, space);
       return;
     }
     const { under } = transaction;
@@ -76,17 +89,19 @@ export class OrderedTransactions {
     isWrite: boolean,
   ): void {
     const { log, spaces } = this;
-    const { base, succeeded, steps, results, changed } = evaluation;
+    const { base, succeeded, steps, results, changed, deleted: ranges, counts } = evaluation;
     if (!isWrite) {
       spaces.answer(request, space, answerAt(base.revision, { succeeded, results }));
       return;
     }
     for (const grant of evaluation.grants) this.leases.provide(space, grant, operation.identity);
     const answer = this.answerOf(space, evaluation);
-    const entry =
-      changed.size > 0
-        ? spaces.write(operation, space, Array.from(changed.values()), answer)
-        : spaces.logRows(operation, space, [], answerAt(base.revision, answer));
+    const versions = Array.from(changed.values());
+    let entry: Entry;
+    if (ranges.length > 0) {
+      entry = spaces.writeWithRanges(operation, space, versions, { ranges, counts }, answer);
+    } else if (versions.length > 0) entry = spaces.write(operation, space, versions, answer);
+    else entry = spaces.logRows(operation, space, [], answerAt(base.revision, answer));
     log.awaits(entry.sequence, request, operation, 'written');
     this.reportRanges(operation, steps, changed);
     if (evaluation.grants.length > 0) this.leases.keepPace(space);
@@ -109,7 +124,11 @@ export class OrderedTransactions {
       untilMs: host.now + operation.timeoutMs,
       isBounded: false,
     };
-    reads.readings.inPages(run, evaluating(transaction), (outcome) => {
+    // Counting millions of keys in the history would outlast each attempt.
+    const row = hasChanged ? this.spaces.rows.committed(space, Row.sweep) : null;
+    const sweep = row && unpackSweep(row);
+    const known = sweep?.revision === revision ? { counts: sweep.counts } : {};
+    reads.readings.inPages(run, this.evaluating(transaction, known), (outcome) => {
       if (outcome.type === 'damaged' || outcome.type === 'late') {
         reads.onFailed(request, operation, space, outcome);
       } else if (!log.mayAnswer(request)) {
@@ -146,7 +165,8 @@ export class OrderedTransactions {
   private isLost(request: number, operation: Operation, space: Space, lock: HeldLock): boolean {
     const { host, log, spaces } = this;
     if (spaces.rows.peek(space, lock.key, false)?.created === lock.created) return false;
-    const pending = spaces.rows.pendingAt(space, newestRow(lock.key));
+    const { rows } = spaces;
+    const pending = rows.pendingAt(space, newestRow(lock.key)) || rows.pendingAt(space, Row.sweep);
     if (pending > 0) log.awaits(pending, request, operation, 'again');
     else if (!log.unleased(request, operation)) {
       host.refuse(request, log.id, Code.LockLost, LOCK_LOST);
@@ -169,18 +189,19 @@ export class OrderedTransactions {
     this.host.outbox.deleted({ cause: 'DeleteRange', user, keys, revision, lease: 0 });
   }
 
-  /** Returns true if the transaction is refused, or waits for the end of a lease. */
+  /** Returns true if the transaction is refused, or waits for the end of a lease or a sweep. */
   private isRefused(
     request: number,
     operation: Operation,
     space: Space,
-    { refusal, steps, changed, grants }: Evaluation,
+    { refusal, steps, changed, deleted, grants }: Evaluation,
   ): boolean {
     if (refusal !== null) {
       this.refuse(request, operation, space, refusal);
       return true;
     }
-    const bytes = loggedBytes(changed.values());
+    if (deleted.length > 0 && this.awaitsSweep(request, operation, space)) return true;
+    const bytes = loggedBytes(changed.values(), deleted);
     let why = bytes > LIMITS.orderedBytes ? CHANGES_TOO_MUCH : '';
     for (const step of steps) {
       const named = leaseNamedBy(step);
@@ -199,12 +220,24 @@ export class OrderedTransactions {
         return true;
       }
       // One entry must be able to delete all of its keys.
-      const { heldBytes = 0 } = row ?? {};
-      if (heldBytes + bytes > LIMITS.orderedBytes)
-        why = `the transaction gives lease ${lease} too many keys`;
+      const { heldBytes = 0, endsWithKeys = false } = row ?? {};
+      const isFull = heldBytes + bytes > LIMITS.orderedBytes;
+      if ((isFull || endsWithKeys) && this.leases.mayHoldHidden(space, lease, false)) {
+        return this.awaitsSweep(request, operation, space);
+      }
+      if (isFull) why = `the transaction gives lease ${lease} too many keys`;
     }
     if (why === '') return grants.length > 0 && this.leases.refusesNew(request, operation, space);
     this.host.refuse(request, this.log.id, Code.TooLarge, why);
+    return true;
+  }
+
+  /** Lets the transaction wait, and returns true, if rows of the namespace are hidden. */
+  private awaitsSweep(request: number, operation: Operation, space: Space): boolean {
+    const { sweep } = this.spaces.rows.stateOf(space, false);
+    if (sweep === null) return false;
+    this.awaited.set(operation, sweep.revision);
+    this.spaces.awaitSweep(request, operation, space);
     return true;
   }
 
@@ -235,7 +268,7 @@ export class OrderedTransactions {
       const { revision } = this.spaces.rows.stateOf(space, false);
       if (!isWrite || fetched.evaluation.base.revision === revision) return fetched.evaluation;
     }
-    return this.reads.readings.atOnce(space, !isWrite, evaluating(transaction));
+    return this.reads.readings.atOnce(space, !isWrite, this.evaluating(transaction));
   }
 
   /** Evaluates a transaction with the store, then routes it again. Other writes wait for it. */
@@ -255,7 +288,7 @@ export class OrderedTransactions {
     }
     const { revision } = spaces.rows.stateOf(space, true);
     const run = { space, revision, untilMs: host.now + operation.timeoutMs, isBounded: isWrite };
-    reads.readings.inPages(run, evaluating(transaction), (outcome) => {
+    reads.readings.inPages(run, this.evaluating(transaction), (outcome) => {
       // The operation reserves the namespace again if it must read again.
       spaces.reservations.end(space, request);
       if (outcome.type === 'read') {
@@ -266,10 +299,14 @@ export class OrderedTransactions {
       spaces.onFree(space);
     });
   }
-}
 
-function evaluating(transaction: TransactRequest): (base: Base) => ReturnType<Evaluation['run']> {
-  return (base) => new Evaluation(transaction, base).run();
+  private evaluating(
+    transaction: TransactRequest,
+    known?: Pick<LargeDeletes, 'counts'>,
+  ): (base: Base) => ReturnType<Evaluation['run']> {
+    const large = { listedKeys: this.host.settings.deletedAtOnce, ...known };
+    return (base) => new Evaluation(transaction, base, large).run();
+  }
 }
 
 /** Returns the lease that a step may give its key; 0: none. */

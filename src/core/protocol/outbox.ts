@@ -69,6 +69,8 @@ export interface IndirectDeletion {
   readonly revision: Revision;
   /** 0 for a range. */
   readonly lease: LeaseId;
+  /** True if an earlier entry has decided it, and the permissions of that time apply. */
+  readonly isSwept?: boolean;
 }
 
 /** Thrown by a state store that finds a record of the bucket damaged (D7). */

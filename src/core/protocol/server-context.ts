@@ -32,6 +32,8 @@ export interface ServerSettings {
   readonly cacheBytes: number;
   /** Work for waiting operations in one batch of inputs: see `Slices`. */
   readonly sliceBytes: number;
+  /** Keys of a range delete in one entry, at most `LIMITS.scanRecords`: see `Sweep`. */
+  readonly deletedAtOnce: number;
   readonly bounds: ResourceBounds;
 }
 
@@ -46,6 +48,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   windowBytes: 4 * 1024 * 1024,
   cacheBytes: 64 * 1024 * 1024,
   sliceBytes: 8 * 1024 * 1024,
+  deletedAtOnce: 1024,
   bounds: {},
 };
 

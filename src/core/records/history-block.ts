@@ -6,6 +6,7 @@ import type { EntryWrite } from '../protocol/entry.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
 import { Packer, Unpacker } from './packing.js';
 import { STAMP_BYTES } from './stored-value.js';
+import { NO_RANGES, packRanges, type RangeList, unpackRanges } from './range-lists.js';
 
 /**
  * The history of an ordered namespace is stored in blocks of transactions, because a row for each
@@ -16,18 +17,28 @@ import { STAMP_BYTES } from './stored-value.js';
  *
  *   stamp, length of the rest, first transaction of its block, clock of the log (ms), `Effect` of
  *   all keys together, number of keys, and for each key: its `Effect`, the name of its row, the
- *   former row without its stamp, the new row
+ *   former row without its stamp, the new row; then the deleted ranges, if `Effect` says so
  *
  * Each replica writes the new rows, and appends the record to the block. The row of a deleted key
  * has another name, so that reads of present keys do not pass over it.
+ *
+ * The keys of deleted ranges follow later, in *parts*. A part is a record in a row of its own, and
+ * the parts of a namespace are numbered from 1. Where a block is named, part N is block -N.
  */
 export const BLOCK = '\0\0h';
+export const PART = '\0\0p';
 export const DELETED = '\0\0d';
 /** A block is complete when it has this size. */
 export const BLOCK_BYTES = 32 * 1024;
 
-/** What a change of a key does besides writing a value. Flags. */
-export const Effect = { Deletes: 1, Recreates: 2, ReplacesLarge: 4 } as const;
+/** What a change of a key does besides writing a value. Flags. Only records have the last two. */
+export const Effect = {
+  Deletes: 1,
+  Recreates: 2,
+  ReplacesLarge: 4,
+  DeletesRanges: 8,
+  IsPart: 16,
+} as const;
 
 /** Length of a number in the name of a row. */
 export const NUMBER_BYTES = 7;
@@ -72,9 +83,9 @@ export class TransactionPacker {
   begin(block: Revision, atMs: number, changes: number): void {
     // The last transaction may have been given up, because a row was damaged.
     this.packer.length = 0;
-    this.effects = 0;
+    this.effects = block < 0 ? Effect.IsPart : 0;
     this.rest = this.packer.stamp().begin();
-    this.all = this.packer.number(block).number(atMs).length;
+    this.all = this.packer.number(Math.abs(block)).number(atMs).length;
     this.packer.number(0).number(changes);
   }
 
@@ -92,7 +103,11 @@ export class TransactionPacker {
     this.packer.end(this.row);
   }
 
-  end(): Uint8Array {
+  end(deleted = NO_RANGES): Uint8Array {
+    if (deleted.length > 0) {
+      this.effects |= Effect.Deletes | Effect.DeletesRanges;
+      packRanges(this.packer, deleted);
+    }
     this.packer.replace(this.all, this.effects);
     return this.packer.end(this.rest).take();
   }
@@ -103,7 +118,12 @@ export function headOf({ value }: TransactionWrite): { block: Revision; effects:
   const from = new Unpacker(value, HEAD_BYTES);
   const block = from.number();
   from.number();
-  return { block, effects: from.number() };
+  const effects = from.number();
+  return { block: signed(block, effects), effects };
+}
+
+function signed(block: number, effects: number): number {
+  return (effects & Effect.IsPart) === 0 ? block : -block;
 }
 
 /**
@@ -115,9 +135,9 @@ export function visitRows(
   visit: (key: Key, row: Uint8Array | null) => void,
 ): Revision {
   const from = new Unpacker(value, HEAD_BYTES);
-  const block = from.number();
+  const number = from.number();
   from.number();
-  from.number();
+  const block = signed(number, from.number());
   for (let left = from.number(), isFirst = true; left > 0; left -= 1, isFirst = false) {
     const effects = from.number();
     // The write names the first one.
@@ -140,7 +160,9 @@ export function visitRows(
 function isWhole({ value }: TransactionWrite): boolean {
   const from = new Unpacker(value, STAMP_BYTES);
   if (value.length < HEAD_BYTES || from.partEnd() !== value.length) return false;
-  for (let skipped = 0; skipped < 3; skipped += 1) from.number();
+  from.number();
+  from.number();
+  const hasRanges = (from.number() & Effect.DeletesRanges) !== 0;
   for (let left = from.number(); left > 0; left -= 1) {
     from.number();
     const nameBytes = from.number();
@@ -150,6 +172,11 @@ function isWhole({ value }: TransactionWrite): boolean {
     from.at = from.partEnd();
     from.at = from.partEnd();
     if (!(from.at <= value.length)) return false;
+  }
+  for (let left = hasRanges ? 2 * from.number() : 0; left > 0; left -= 1) {
+    const boundBytes = from.number();
+    from.at += boundBytes;
+    if (boundBytes > 2 * LIMITS.keyBytes || !(from.at <= value.length)) return false;
   }
   return from.isAtEnd;
 }
@@ -170,7 +197,8 @@ export function applyTransaction(
     if (bytes === null) store.remove(bucket, row);
     else store.put(bucket, { key: row, value: bytes, version });
   });
-  store.append(bucket, { key: blockKey(placedPart(key), block), value, version });
+  if (block < 0) store.put(bucket, { key: placedPart(key) + PART + ascending(-block), value, version });
+  else store.append(bucket, { key: blockKey(placedPart(key), block), value, version });
 }
 
 let lastBlock = { prefix: '', block: 0, key: '' };
@@ -219,6 +247,21 @@ function* placedIn(block: Uint8Array, index = 0): Generator<Placed> {
 /** Yields the changes of each transaction of a block: see `placedIn`. */
 export function* recordsIn(block: Uint8Array, index = 0): Generator<readonly ChangedRow[]> {
   for (const { from } of placedIn(block, index)) yield unpackChanges(from);
+}
+
+/** A transaction in the history. */
+export interface Recorded {
+  readonly changed: readonly ChangedRow[];
+  /** See `Change.deleted`. */
+  readonly deleted?: RangeList;
+}
+
+/** Like `recordsIn`, with the deleted ranges. */
+export function* transactionsIn(block: Uint8Array, index = 0): Generator<Recorded> {
+  for (const { from, end } of placedIn(block, index)) {
+    const changed = unpackChanges(from);
+    yield from.at < end ? { changed, deleted: unpackRanges(from) } : { changed };
+  }
 }
 
 /** What a block has, without the changes themselves. */

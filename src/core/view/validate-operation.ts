@@ -275,12 +275,20 @@ function restoreObjection(part: RestorePart): { code: Code; detail: string } | n
   if (!arePossible(keys) || keys.some((one) => one.value === null || one.modified > oldest)) {
     return invalid(`the backup has keys that revision ${oldest} cannot have left`);
   }
-  for (const { revision, versions } of changes) {
+  for (const { revision, versions, deleted = [] } of changes) {
     const isOwn = versions.length > 0 && versions.every(({ modified }) => modified === revision);
-    if (isOwn && revision > FIRST_REVISION && arePossible(versions)) continue;
+    if (isOwn && revision > FIRST_REVISION && arePossible(versions) && areInOrder(deleted)) continue;
     return invalid(`the backup has changes that transaction ${revision} cannot have made`);
   }
   return leases.map(grantObjection).find((problem) => problem !== null) ?? null;
+}
+
+/** True if no range is empty, and each ends before the next one begins. */
+function areInOrder(ranges: readonly KeyRange[]): boolean {
+  return ranges.every(({ start, end }, at) => {
+    const next = ranges[at + 1];
+    return end === '' ? next === undefined : start < end && end <= (next?.start ?? end);
+  });
 }
 
 /** True if the versions are of different keys, and transactions can have made them. */

@@ -1,8 +1,8 @@
 import { LIMITS } from '../common/limits.js';
 import type { Change, KeyRange, Revision } from '../common/ordered.js';
-import { COMPARED_BYTES, countedBytes } from '../protocol/slices.js';
+import { COMPARED_BYTES } from '../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
-import { changeIn } from './watchers.js';
+import { bytesOfChange, changeIn } from './watchers.js';
 
 /** Bytes of the changes that are read, and of those that are passed on, for one cohort. */
 const COHORT_BYTES = 2 * LIMITS.getrBytes;
@@ -51,9 +51,9 @@ export class Cohort<T extends Lagging> {
   add(change: Change): void {
     const { revision, versions } = change;
     this.upTo = revision;
-    this.bytes += countedBytes(versions);
+    this.bytes += bytesOfChange(change);
     const [first] = this.members.values();
-    for (const member of this.byKey.find(versions)) {
+    for (const member of this.byKey.concernedBy(change)) {
       if (member.after >= revision) continue;
       // One large transaction may concern all watchers. Those that leave wait for a later read.
       if (this.bytes >= 2 * COHORT_BYTES && member !== first) {
@@ -64,7 +64,7 @@ export class Cohort<T extends Lagging> {
       const own = changeIn(change, member.range)!;
       member.found.push(own);
       const skipped = versions.length - own.versions.length;
-      this.bytes += countedBytes(own.versions) + COMPARED_BYTES * skipped;
+      this.bytes += bytesOfChange(own) + COMPARED_BYTES * skipped;
     }
   }
 

@@ -1,5 +1,6 @@
 import type { Key } from '../common/ids.js';
-import type { KeyRange } from '../common/ordered.js';
+import type { Change, KeyRange } from '../common/ordered.js';
+import { meets } from '../records/range-lists.js';
 
 interface Ranged {
   readonly range: KeyRange;
@@ -41,6 +42,15 @@ export class RangeIndex<T extends Ranged> {
     if (node === undefined) return;
     this.nodes.delete(item);
     this.root = without(this.root!, node);
+  }
+
+  /** Like `find`, and also returns the items that meet a deleted range. */
+  concernedBy({ versions, deleted }: Pick<Change, 'versions' | 'deleted'>): T[] {
+    const found = this.find(versions);
+    if (deleted === undefined) return found;
+    const all = new Set(found);
+    for (const item of this.nodes.keys()) if (meets(deleted, item.range)) all.add(item);
+    return Array.from(all);
   }
 
   /** Returns each item once, however many of the keys its range has. */

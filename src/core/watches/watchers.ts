@@ -11,6 +11,7 @@ import { LIMITS } from '../common/limits.js';
 import type { Operation } from '../common/operation.js';
 import { COMPARED_BYTES, countedBytes, type Slices } from '../protocol/slices.js';
 import { RangeIndex } from './range-index.js';
+import { bytesOfRanges, inside } from '../records/range-lists.js';
 
 /** Transactions of a namespace that are kept for watchers. Older ones are read from the store. */
 const KEPT_CHANGES = 4096;
@@ -24,7 +25,7 @@ class RecentChanges implements Cache {
 
   add(change: Change): void {
     this.changes.push(change);
-    this.budget.charge(this, countedBytes(change.versions));
+    this.budget.charge(this, bytesOfChange(change));
     if (this.changes.length > 2 * KEPT_CHANGES) this.shrinkTo(Infinity);
   }
 
@@ -33,7 +34,7 @@ class RecentChanges implements Cache {
     const { changes } = this;
     let first = 0;
     while (this.bytes > bytes || changes.length - first > KEPT_CHANGES) {
-      this.budget.charge(this, -countedBytes(changes[first]!.versions));
+      this.budget.charge(this, -bytesOfChange(changes[first]!));
       first += 1;
     }
     this.changes = changes.slice(first);
@@ -56,8 +57,19 @@ export interface Watcher {
 /** Returns the part of a transaction that changed keys of the range; null if there is none. */
 export function changeIn(change: Change, range: KeyRange): Change | null {
   const own = change.versions.filter(({ key }) => isInRange(key, range));
+  if (change.deleted !== undefined) {
+    const { deleted: all, ...listed } = { ...change, versions: own };
+    const deleted = inside(all!, range);
+    if (deleted.length > 0) return { ...listed, deleted };
+    return own.length === 0 ? null : listed;
+  }
   if (own.length === 0) return null;
   return own.length === change.versions.length ? change : { ...change, versions: own };
+}
+
+/** Returns what a transaction counts as, in memory and in an answer. */
+export function bytesOfChange({ versions, deleted }: Change): number {
+  return countedBytes(versions) + (deleted === undefined ? 0 : bytesOfRanges(deleted));
 }
 
 /** A range is kept for this time after its last request would have ended, ms. */
@@ -152,7 +164,7 @@ export class Watchers implements Cache {
     const { revision } = change;
     let idle = 0;
     // Notes it everywhere first, because `tell` may route a watcher again.
-    const found = watched.byKey.find(change.versions).filter((one) => {
+    const found = watched.byKey.concernedBy(change).filter((one) => {
       const { changed } = one;
       if (revision <= (changed.at(-1) ?? one.since)) return false;
       if (changed.length === MOST_NOTED) one.since = changed.splice(0, MOST_NOTED / 2).at(-1)!;
@@ -170,7 +182,7 @@ export class Watchers implements Cache {
           slices.defer(watcher);
           continue;
         }
-        if (own === null) slices.spend(COMPARED_BYTES * change.versions.length);
+        if (own === null) slices.spend(COMPARED_BYTES * (change.versions.length + (change.deleted?.length ?? 0)));
         own ??= changeIn(change, one.range)!;
         tell(watcher, own);
       }

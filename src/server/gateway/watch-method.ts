@@ -63,6 +63,7 @@ async function stream(connection: GatewayCall, call: WatchCall): Promise<void> {
     from: token || undefined,
     snapshot,
     previous,
+    inParts: true,
     progressMs: progressMs && Math.max(LEAST_PROGRESS_MS, progressMs),
   });
   const check = (): void => {
@@ -120,5 +121,5 @@ function* messagesOf(batch: ChangeBatch): Generator<[WatchResponse, number]> {
     changes.push({ key: fromBinary(key), ...content, previous });
     bytes += key.length + content.value.length + (previous?.value.length ?? 0);
   }
-  yield [{ changes, token: batch.token, more: false }, bytes];
+  yield [{ changes, token: batch.token, more: batch.hasMore === true }, bytes];
 }

@@ -120,8 +120,8 @@ export class ServerPermissions {
     }
   }
 
-  deleted({ cause, user, keys }: IndirectDeletion): void {
-    if (cause !== 'ExpireLease') this.judge([user], keys, [this.users()]);
+  deleted({ cause, user, keys, isSwept = false }: IndirectDeletion): void {
+    if (cause !== 'ExpireLease' && !isSwept) this.judge([user], keys, [this.users()]);
   }
 
   private onCausal({ key, writer, clock, origin }: CausalRecord): void {

@@ -2,7 +2,6 @@
 import { expect, jest, test } from '@jest/globals';
 
 import { Code } from '../../../src/core/common/codes.js';
-import { LIMITS } from '../../../src/core/common/limits.js';
 import {
   Field,
   type KeyRange,
@@ -201,20 +200,6 @@ test('contenders find the first key of a lock without the store, and without wai
     expect(results).toMatchObject([3, 4, 5].map((count) => ({ count, versions: [{ key: 'z' }] })));
   });
   expect(scanned).toBe(0);
-});
-
-test('a delete of too many keys changes nothing, and one of fewer is one revision', () => {
-  const keys = LIMITS.orderedKeys + 1;
-  const cluster = filled(keys);
-  const remove = (start: string) =>
-    settled(
-      cluster,
-      asked(transaction([{ type: 'delete', range: { start, end: '' }, countOnly: true }])),
-    );
-  expect(remove('')?.code).toBe(Code.TooLarge);
-  const { revision, results } = remove(nameOf(201))!.ordered!;
-  expect(results).toEqual([{ versions: [], count: keys - 201 }]);
-  expect([countOf(cluster, ALL, revision - 1), countOf(cluster)]).toEqual([keys, 201]);
 });
 
 test('each refusal of a transaction has a code of its own, and no effect', () => {

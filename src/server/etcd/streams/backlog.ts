@@ -1,3 +1,4 @@
+import { deletedKeysOf } from '../../../client/ordered/deleted-keys.js';
 import type { Key } from '../../../core/common/ids.js';
 import {
   type Change,
@@ -18,9 +19,11 @@ const RESPONSE_REVISIONS = 1000;
 const RESPONSE_BYTES = 12 * 1024 * 1024;
 
 /** All selected events up to a revision that are not in an earlier batch. */
-interface Batch {
+export interface Batch {
   readonly revision: Revision;
   readonly events: Event[];
+  /** Further changes of the only transaction, which has deleted ranges of any size. */
+  readonly rest?: AsyncIterable<Change>;
 }
 
 /** One read of the history, for a watcher that is behind the shared feed. */
@@ -55,8 +58,15 @@ export class Backlog {
           const part = selected(change, this.selection);
           const isWhole = part.previous?.every(({ value }) => value !== null) ?? true;
           // A transaction that needs further reads comes alone, because it may be of any size.
-          if (!isWhole && this.found.length > 0) return this.batchesUpTo(change.revision - 1);
-          this.add(isWhole ? part : await this.completed(part));
+          const isAlone = !isWhole || part.deleted !== undefined;
+          if (isAlone && this.found.length > 0) return this.batchesUpTo(change.revision - 1);
+          const listed = isWhole ? part : await this.completed(part);
+          if (part.deleted !== undefined) {
+            // With all listed keys, because a filter may have left out puts in these ranges.
+            const rest = deletedKeysOf({ ...change, deleted: part.deleted }, previous, this.ask);
+            return [{ revision: change.revision, events: eventsOf(listed), rest }];
+          }
+          this.add(listed);
           if (!isWhole) end = change.revision;
         }
         upTo = Math.max(upTo, end);

@@ -28,6 +28,7 @@ import type { EtcdCall } from '../etcd-call.js';
 import type { EtcdHandlers } from '../handlers.js';
 import { grant } from './lease.js';
 import { type Ask, askPatiently, isRefusal, storeFor } from './requests.js';
+import { changeOf } from '../../../core/records/range-lists.js';
 
 /** Time to live of the lease of a contender that names none, as in etcd, ms. */
 const SESSION_MS = 60_000;
@@ -161,8 +162,8 @@ async function contend(
       if (before === undefined) return { key, lease, created, revision };
       mayBeHeld = false;
       // Only the next contender wakes when a key goes.
-      for await (const { versions } of changesOf(ask, only(before.key), revision)) {
-        if (versions[0]!.value === null) break;
+      for await (const change of changesOf(ask, only(before.key), revision)) {
+        if (changeOf(change, before.key)!.value === null) break;
       }
     }
   } catch (error) {
@@ -214,8 +215,8 @@ async function* leadersOf(ask: Ask, range: KeyRange): AsyncGenerator<[KeyVersion
     // After a compaction the same leader is read again.
     if (leader.modified !== last) yield [leader, revision];
     last = leader.modified;
-    for await (const { versions } of changesOf(ask, only(leader.key), revision)) {
-      const version = versions[0]!;
+    for await (const change of changesOf(ask, only(leader.key), revision)) {
+      const version = changeOf(change, leader.key)!;
       if (version.value === null) break;
       last = version.modified;
       yield [version, last];

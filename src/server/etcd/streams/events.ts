@@ -6,6 +6,7 @@ import { serializes } from '../../../transport/methods.js';
 import { type Event, Event_EventType as EventType } from '../../../wire/gen/etcd/mvcc.js';
 import { type ResponseHeader, WatchResponse } from '../../../wire/gen/etcd/rpc.js';
 import { keyValueOf } from '../convert.js';
+import { inside, NO_RANGES } from '../../../core/records/range-lists.js';
 
 /** Upper bound of the encoded numbers of a key, and of a response without its events. */
 export const FIELD_BYTES = 64;
@@ -26,13 +27,16 @@ export function nameOf({ range, wantsPuts, wantsDeletes, wantsPrevious }: Select
 }
 
 /** Returns the part of a transaction that is selected. */
-export function selected({ revision, versions, previous = [] }: Change, by: Selection): Change {
+export function selected(change: Change, by: Selection): Change {
+  const { revision, versions, previous = [] } = change;
   const own = versions.filter(({ key, value }) => {
     return (value === null ? by.wantsDeletes : by.wantsPuts) && isInRange(key, by.range);
   });
-  if (!by.wantsPrevious) return { revision, versions: own };
+  const deleted = change.deleted && by.wantsDeletes ? inside(change.deleted, by.range) : NO_RANGES;
+  const part = deleted.length > 0 ? { revision, versions: own, deleted } : { revision, versions: own };
+  if (!by.wantsPrevious) return part;
   const keys = new Set(own.map(({ key }) => key));
-  return { revision, versions: own, previous: previous.filter(({ key }) => keys.has(key)) };
+  return { ...part, previous: previous.filter(({ key }) => keys.has(key)) };
 }
 
 /** The replaced versions must have their values. */

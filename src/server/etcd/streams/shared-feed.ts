@@ -163,7 +163,7 @@ export class SharedFeed {
   private deliver(change: Change, round: Round): void {
     const { workOf, isChecked } = round;
     const deliveries = new Map<string, Delivery | null>();
-    for (const follower of this.index.find(change.versions)) {
+    for (const follower of this.index.concernedBy(change)) {
       // An earlier offer may have ended it.
       if (follower.after >= change.revision || !this.followers.has(follower)) continue;
       const { stream, selection } = follower;
@@ -183,10 +183,11 @@ export class SharedFeed {
     }
   }
 
-  /** Returns null if the answer lacks replaced values that are selected. */
+  /** Returns null if the answer lacks replaced values or deleted keys that are selected. */
   private deliveryOf(change: Change, by: Selection, { hasPrevious }: Round): Delivery | null {
     if (by.wantsPrevious && !hasPrevious) return null;
     const part = selected(change, by);
+    if (part.deleted !== undefined) return null;
     if (part.previous?.some(({ value }) => value === null) === true) return null;
     const events = eventsOf(part);
     return { header: this.source.header(change.revision), events, bytes: bytesOf(events) };

@@ -5,6 +5,7 @@ import type { KeyRange, Revision } from '../../../core/common/ordered.js';
 import { clock, sleep, type Timer } from '../../../runtime/clock.js';
 import type { MemoryShare } from '../../../transport/http2/memory.js';
 import type { Quota } from '../../../transport/security/client-limits.js';
+import type { Event } from '../../../wire/gen/etcd/mvcc.js';
 import {
   type ResponseHeader,
   type WatchCreateRequest,
@@ -16,8 +17,8 @@ import { rangeOf } from '../convert.js';
 import { ERRORS } from '../errors.js';
 import type { Send } from '../etcd-call.js';
 import type { EtcdSettings } from '../settings.js';
-import { Backlog } from './backlog.js';
-import { bytesOf, FIELD_BYTES, fragmentsOf, nameOf, responseOf } from './events.js';
+import { Backlog, type Batch } from './backlog.js';
+import { bytesOf, eventsOf, FIELD_BYTES, fragmentsOf, nameOf, responseOf } from './events.js';
 import { type Ask, isRefusal, newestRevision } from './requests.js';
 import type { Delivery, Follower, FollowingStream, SharedFeed } from './shared-feed.js';
 
@@ -27,6 +28,8 @@ export const MOST_WATCHERS = 65_536;
 const WATCHER_BYTES = 1024;
 /** A stream whose client has not read this number of bytes takes no events and no requests. */
 export const UNSENT_BYTES = 4 * 1024 * 1024;
+/** The events of a delete of ranges are sent as fragments when they exceed this size. */
+const FRAGMENT_BYTES = 1024 * 1024;
 /** Unanswered progress requests. A further one replaces the last, and they share an answer. */
 const MOST_AWAITED = 16;
 /** The id of a refused watcher, and of a response to all watchers. */
@@ -85,6 +88,11 @@ export class WatchStream implements FollowingStream {
   /** Watchers that start after the revision that was the newest at their creation. */
   private readonly early = new Set<Watcher>();
   private queue: WatchResponse[] = [];
+  /**
+   * Not null between the fragments of a large delete: the other responses, which must follow the
+   * last fragment because the Go client would drop them.
+   */
+  private deferred: WatchResponse[] | null = null;
   private queuedBytes = 0;
   private unsentBytes = 0;
   private onRoom: (() => void)[] = [];
@@ -106,7 +114,7 @@ export class WatchStream implements FollowingStream {
   async serve(requests: AsyncIterable<WatchRequest>): Promise<void> {
     const { quota, signal } = this.host;
     for await (const { requestUnion: request } of requests) {
-      await this.room();
+      await this.room(true);
       if (request?.$case === 'createRequest') await this.create(request.value);
       else if (request?.$case === 'cancelRequest') {
         this.cancel(this.watchers.get(request.value.watchId));
@@ -122,7 +130,7 @@ export class WatchStream implements FollowingStream {
   offer(watcher: Watcher, delivery: Delivery): boolean {
     this.checkPermissions();
     if (!this.has(watcher)) return true;
-    if (this.unsentBytes + this.queuedBytes >= UNSENT_BYTES) return false;
+    if (this.deferred !== null || this.unsentBytes + this.queuedBytes >= UNSENT_BYTES) return false;
     if (this.queue.length === 0 && (this.host.quota?.waitMs ?? 0) > 0) return false;
     this.enqueueEvents(watcher, delivery);
     return true;
@@ -277,6 +285,7 @@ export class WatchStream implements FollowingStream {
   }
 
   private notifyIdle(): void {
+    if (this.deferred !== null) return;
     const { position } = this.feed;
     const header = this.host.header(position);
     for (const watcher of this.watchers.values()) {
@@ -297,8 +306,9 @@ export class WatchStream implements FollowingStream {
       try {
         await this.advance(watcher);
       } catch (error) {
-        this.cancel(watcher, reasonOf(error));
+        this.cancel(watcher, reasonOf(error, watcher.after));
       }
+      this.endFragments();
       this.flush();
     }
     this.isCatchingUp = false;
@@ -310,37 +320,88 @@ export class WatchStream implements FollowingStream {
     const batches = await new Backlog(host.ask, host.memory, watcher).read(watcher.after, feed);
     this.checkPermissions();
     if (!this.has(watcher)) return;
-    for (const { revision, events } of batches) {
-      watcher.after = revision;
+    for (const batch of batches) {
+      const events = batch.rest === undefined ? batch.events : await this.sendLarge(watcher, batch);
+      if (!this.has(watcher)) return;
+      watcher.after = batch.revision;
       if (events.length === 0) continue;
-      const header = host.header(revision);
+      const header = host.header(batch.revision);
       this.enqueueEvents(watcher, { header, events, bytes: bytesOf(events) });
     }
     this.behind.delete(watcher);
     if (!feed.join(watcher)) this.behind.add(watcher);
   }
 
-  private enqueueEvents(watcher: Watcher, { header, events, bytes }: Delivery): void {
+  /**
+   * Sends the events of a transaction as fragments while it reads them, even if the watcher has not
+   * asked for fragments, because one response would have no bound (R1). Returns the last events.
+   */
+  private async sendLarge(watcher: Watcher, batch: Batch): Promise<Event[]> {
+    const { host } = this;
+    let { events } = batch;
+    let bytes = bytesOf(events);
+    host.memory.add(bytes);
+    try {
+      for await (const page of batch.rest!) {
+        if (bytes >= FRAGMENT_BYTES) await this.room();
+        this.checkPermissions();
+        if (!this.has(watcher)) return [];
+        if (bytes >= FRAGMENT_BYTES) {
+          this.deferred ??= [];
+          this.enqueueEvents(watcher, { header: host.header(batch.revision), events, bytes }, true);
+          this.flush();
+          host.memory.add(-bytes);
+          [events, bytes] = [[], 0];
+        }
+        const more = eventsOf(page);
+        const moreBytes = bytesOf(more);
+        events.push(...more);
+        bytes += moreBytes;
+        host.memory.add(moreBytes);
+      }
+      this.checkPermissions();
+      return events;
+    } finally {
+      host.memory.add(-bytes);
+    }
+  }
+
+  private endFragments(): void {
+    if (this.deferred === null) return;
+    this.queue = this.queue.concat(this.deferred);
+    this.deferred = null;
+    this.wake();
+  }
+
+  /** `hasMore`: further events of the same transaction follow. */
+  private enqueueEvents(watcher: Watcher, delivery: Delivery, hasMore = false): void {
+    const { header, events, bytes } = delivery;
     const { requestBytes } = this.host.settings;
     watcher.hadEvents = true;
     this.queuedBytes += bytes;
     if (!watcher.wantsFragments || bytes + FIELD_BYTES <= requestBytes) {
-      this.enqueue(responseOf(header, watcher.id, events));
+      const response = responseOf(header, watcher.id, events);
+      this.enqueue(hasMore ? { ...response, fragment: true } : response);
       return;
     }
     fragmentsOf(events, requestBytes).forEach((some, at, all) => {
-      this.enqueue({ ...responseOf(header, watcher.id, some), fragment: at < all.length - 1 });
+      this.enqueue({ ...responseOf(header, watcher.id, some), fragment: hasMore || at < all.length - 1 });
     });
   }
 
   private enqueue(response: WatchResponse): void {
-    this.queue.push(response);
+    ((response.events.length === 0 && this.deferred) || this.queue).push(response);
     this.queuedBytes += FIELD_BYTES;
   }
 
-  /** Resolves when the client has read enough, or the call has ended. */
-  private async room(): Promise<void> {
-    while (this.unsentBytes >= UNSENT_BYTES && !this.host.signal.aborted) {
+  /**
+   * Resolves when the client has read enough, or the call has ended. `isRequest`: also waits for
+   * the last fragment of a large delete.
+   */
+  private async room(isRequest = false): Promise<void> {
+    const isFull = (): boolean =>
+      this.unsentBytes >= UNSENT_BYTES || (isRequest && this.deferred !== null);
+    while (isFull() && !this.host.signal.aborted) {
       await new Promise<void>((resolve) => this.onRoom.push(resolve));
     }
   }
@@ -359,8 +420,11 @@ export class WatchStream implements FollowingStream {
 }
 
 /** Returns why a watcher ends that could not read its backlog. Throws if the stream must end. */
-function reasonOf(error: unknown): Partial<WatchResponse> {
-  if (isRefusal(error, 'COMPACTED')) return { compactRevision: error.oldestRevision ?? 1 };
+function reasonOf(error: unknown, after: Revision): Partial<WatchResponse> {
+  // A watch cannot begin with a compacted delete of ranges, so it must begin after that.
+  if (isRefusal(error, 'COMPACTED')) {
+    return { compactRevision: Math.max(error.oldestRevision ?? 1, after + 2) };
+  }
   if (isRefusal(error, 'NOT_ALLOWED')) return { cancelReason: REASONS.denied };
   if (error === ERRORS.tooManyRequests) return { cancelReason: REASONS.tooLarge };
   throw error;

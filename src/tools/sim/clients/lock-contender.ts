@@ -145,13 +145,16 @@ export class LockContender {
     const { history, name: client, world } = this.caller;
     const watched = { range, after, previous: false };
     const request = { type: 'changes', ...watched, waitMs: WAIT_MS } as const;
-    this.caller.send(request, world.settings.attemptMs, ignore, (result) => {
-      const answer = result?.code === Code.Ok ? result.ordered : null;
+    const onAnswer = (answer: OrderedAnswer | null): void => {
       if (answer === null) this.look();
       else {
         history.sawChanges({ client, ...watched, answer }, false, world.clock.now);
         done(answer);
       }
+    };
+    this.caller.send(request, world.settings.attemptMs, ignore, (result) => {
+      if (result?.code === Code.Ok) this.caller.listDeleted(result.ordered!, onAnswer);
+      else onAnswer(null);
     });
   }
 

@@ -10,7 +10,10 @@ import {
 import type { Key } from '../../../core/common/ids.js';
 import {
   answerAt,
+  type Change,
+  type OrderedAnswer,
   type OrderedRequest,
+  PLAIN_READ,
   type Revision,
   type Step,
 } from '../../../core/common/ordered.js';
@@ -24,6 +27,7 @@ import type { Prng } from '../../checkers/prng.js';
 import { CLIENTS } from '../network.js';
 import { answeredWithinMs } from '../settings.js';
 import type { World } from '../world.js';
+import { deletionOf } from '../../../core/records/range-lists.js';
 
 /** A hashed key that is only written under the lock. */
 const LOCKED_KEY = 'written under the lock';
@@ -175,6 +179,44 @@ export class OrderedCaller {
       onMore,
       done,
     );
+  }
+
+  /**
+   * Adds the keys of deleted ranges to the changes of a watch. `done` gets null if they could not
+   * be read, and then also whether that was because of a compaction.
+   */
+  listDeleted(
+    answer: OrderedAnswer,
+    done: (answer: OrderedAnswer | null, isCompacted?: boolean) => void,
+  ): void {
+    const change = answer.changes.find(({ deleted }) => deleted !== undefined);
+    if (change === undefined) {
+      done({ ...answer, changes: answer.changes.filter(({ versions }) => versions.length > 0) });
+      return;
+    }
+    const { revision, versions, previous = [], deleted = [] } = change;
+    const [range, ...others] = deleted;
+    const options = { ...PLAIN_READ, revision: revision - 1 };
+    const request = { type: 'read', range: range!, options } as const;
+    this.send(request, this.world.settings.attemptMs, ignore, (result) => {
+      if (result?.code !== Code.Ok) {
+        const isCompacted = result?.code === Code.Compacted;
+        if (isCompacted) this.history.checkCompacted(this.name, revision - 1);
+        done(null, isCompacted);
+        return;
+      }
+      const former = result.ordered!.results[0]!.versions.filter(({ key }) => {
+        return !versions.some((one) => one.key === key);
+      });
+      const listed: Change = {
+        revision,
+        versions: [...versions, ...former.map(({ key }) => deletionOf(key, revision))],
+        previous: [...previous, ...former],
+        ...(others.length > 0 && { deleted: others }),
+      };
+      const changes = answer.changes.map((one) => (one === change ? listed : one));
+      this.listDeleted({ ...answer, changes }, done);
+    });
   }
 
   private repeat(

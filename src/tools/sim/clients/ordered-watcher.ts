@@ -1,5 +1,5 @@
 import { Code } from '../../../core/common/codes.js';
-import type { KeyRange, Revision } from '../../../core/common/ordered.js';
+import type { KeyRange, OrderedAnswer, Revision } from '../../../core/common/ordered.js';
 import type { Prng } from '../../checkers/prng.js';
 import { answeredWithinMs } from '../settings.js';
 import type { OrderedCaller } from './ordered-caller.js';
@@ -43,19 +43,22 @@ export class OrderedWatcher {
     const request = { type: 'changes', range, after, waitMs, previous } as const;
     const { attemptMs } = world.settings;
     const patienceMs = answeredWithinMs(world.settings);
-    caller.send(request, attemptMs, ignore, (result) => {
-      const answer = result?.code === Code.Ok ? result.ordered : null;
+    const onAnswer = (answer: OrderedAnswer | null, isCompacted = false): void => {
       if (answer !== null) {
         const watched = { client: caller.name, range, after, previous, answer };
         history.sawChanges(watched, this.isOfAll, clock.now);
         this.after = Math.max(after, answer.revision);
         this.silentMs = clock.now;
       }
-      if (result?.code === Code.Compacted) {
-        this.onCompacted(result.version);
-      } else if (hadAll && this.after >= seen && answer?.changes.length === 0) this.idle = true;
+      if (isCompacted) this.restart();
+      else if (hadAll && this.after >= seen && answer?.changes.length === 0) this.idle = true;
       else if (hadAll && clock.now - this.silentMs > patienceMs) this.giveUp();
       else clock.after(random.between(0, 5), () => this.watch());
+    };
+    caller.send(request, attemptMs, ignore, (result) => {
+      if (result?.code === Code.Compacted) this.onCompacted(result.version);
+      else if (result?.code === Code.Ok) caller.listDeleted(result.ordered!, onAnswer);
+      else onAnswer(null);
     });
   }
 

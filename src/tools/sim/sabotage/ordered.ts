@@ -311,6 +311,21 @@ export const ORDERED: readonly Sabotage[] = [
     install: () => wrap(SpaceRows.prototype, 'atMost', (_, __, [, revision]) => revision),
   },
   {
+    name: 'sweep-skips-keys',
+    breaks: 'O1: keys that a range tombstone has deleted are back after its sweep',
+    ordered: CLIENTS,
+    install: () =>
+      wrap(OrderedSpaces.prototype, 'sweep', (original, _, [space, keys]) =>
+        original(space, keys.length > 1 ? keys.slice(1) : keys),
+      ),
+  },
+  {
+    name: 'tombstone-ignored',
+    breaks: 'O1: a key that a range tombstone has deleted is read until it is swept',
+    ordered: CLIENTS,
+    install: () => wrap(SpaceRows.prototype, 'unlessHidden', (_, __, [, version]) => version),
+  },
+  {
     name: 'transaction-ignores-lock',
     breaks: 'L1: a transaction under a lost lock is carried out',
     ordered: CLIENTS,

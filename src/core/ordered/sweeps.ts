@@ -1,0 +1,97 @@
+import type { Key, Sequence } from '../common/ids.js';
+import { answerAt, isInRange, type Revision, type Space } from '../common/ordered.js';
+import type { ReplicationContext } from '../replication/replication-context.js';
+import type { OrderedLog } from './ordered-log.js';
+import type { NamedRow, RangeReader } from './range-reader.js';
+import { beforeNewest, keyOfNewest, packSweep, Row } from './rows.js';
+import type { SpaceWriter } from './space-writer.js';
+
+/** How far this primary has come with the sweep of a namespace. */
+interface Progress {
+  readonly space: Space;
+  readonly revision: Revision;
+  /** Index of the present range. */
+  range: number;
+  /** The last row of it that was passed; null at its beginning. */
+  after: string | null;
+  isReading: boolean;
+  /** The last entry that was logged. */
+  sequence: Sequence;
+}
+
+/**
+ * Moves the keys that a range tombstone hides into the history: see `Sweep`. One page or one entry
+ * of a namespace is under way at a time, so other requests get their turns. A new primary begins at
+ * the first range again, where it finds only the rows that are left.
+ */
+export class Sweeps {
+  private readonly running = new Map<Key, Progress>();
+
+  constructor(
+    private readonly spaces: SpaceWriter,
+    private readonly log: OrderedLog,
+    private readonly host: ReplicationContext,
+    private readonly reader: RangeReader,
+  ) {}
+
+  tick(): void {
+    for (const space of this.log.spaces) this.host.guarded(() => this.advance(space));
+  }
+
+  /** Call when an entry of the namespace is committed. `isBegun`: it has a range tombstone. */
+  onCommitted(prefix: Key, isBegun: boolean): void {
+    if (!isBegun && (this.running.size === 0 || !this.running.has(prefix))) return;
+    const space = this.log.spaces.find((one) => one.prefix === prefix);
+    if (space !== undefined) this.host.guarded(() => this.advance(space));
+  }
+
+  end(): void {
+    this.running.clear();
+  }
+
+  private advance(space: Space): void {
+    const { spaces, log, host, running } = this;
+    const { sweep, revision: newest } = spaces.rows.stateOf(space, false);
+    // Pages have only committed rows.
+    if (sweep === null || spaces.rows.pendingAt(space, Row.sweep) > 0) {
+      running.delete(space.prefix);
+      return;
+    }
+    const { revision } = sweep;
+    const known = running.get(space.prefix);
+    const progress =
+      known?.revision === revision
+        ? known
+        : { space, revision, range: 0, after: null, isReading: false, sequence: 0 };
+    running.set(space.prefix, progress);
+    if (progress.isReading || progress.sequence > log.commitPoint || !log.mayAct) return;
+    const range = sweep.ranges[progress.range];
+    if (range === undefined) {
+      const ended = [{ key: Row.sweep, value: packSweep({ ...sweep, ranges: [] }) }];
+      spaces.logRows(null, space, ended, answerAt(newest));
+      return;
+    }
+    const onPage = (rows: readonly NamedRow[] | null, hasMore: boolean): void => {
+      progress.isReading = false;
+      // Otherwise the next tick reads the page again.
+      if (rows === null || !this.mayLog(progress)) return;
+      const keys = rows.map(({ name }) => keyOfNewest(name));
+      const own = keys.filter((key) => isInRange(key, range));
+      progress.sequence = spaces.sweep(space, own)?.sequence ?? 0;
+      const isEnd = !hasMore || (range.end !== '' && keys.at(-1)! >= range.end);
+      progress.after = isEnd ? null : rows.at(-1)!.name;
+      if (isEnd) progress.range += 1;
+      this.advance(space);
+    };
+    progress.isReading = true;
+    const after = progress.after ?? beforeNewest(range.start);
+    this.reader.page(space, after, onPage, host.settings.deletedAtOnce);
+  }
+
+  /** False if the role has ended or the namespace was deleted, or while the log takes no entries. */
+  private mayLog(progress: Progress): boolean {
+    const { prefix } = progress.space;
+    if (this.running.get(prefix) !== progress || !this.log.mayAct) return false;
+    return this.log.spaces.some((one) => one.prefix === prefix);
+  }
+}
