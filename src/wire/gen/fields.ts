@@ -196,6 +196,7 @@ export const FIELDS = {
     revision: [1, 'uint64'],
     versions: [2, 'KeyVersion', 'repeated'],
     previous: [3, 'KeyVersion', 'repeated'],
+    deleted: [4, 'KeyRange', 'repeated'],
   },
   LeaseStatus: {
     lease: [1, 'int64'],

@@ -1,4 +1,6 @@
 // Requests to an ordered namespace on a handful of servers.
+import { jest } from '@jest/globals';
+
 import { Operation, OperationKind, type Result } from '../../../src/core/common/operation.js';
 import {
   type Comparison,
@@ -12,6 +14,7 @@ import {
 } from '../../../src/core/common/ordered.js';
 import { ancestryAfter, packVersion, type SpaceState } from '../../../src/core/ordered/rows.js';
 import { SpaceRows } from '../../../src/core/ordered/space-rows.js';
+import { Sweeps } from '../../../src/core/ordered/sweeps.js';
 import { Packer } from '../../../src/core/records/packing.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import {
@@ -107,6 +110,13 @@ export function settled(cluster: Cluster, operation: Operation): Result | undefi
   // A transaction is logged after its ranges were read.
   cluster.settle();
   return cluster.results.get(request);
+}
+
+/** Stops all sweeps until the returned function is called. */
+export function holdSweeps(): () => void {
+  const sweeps = Sweeps.prototype as unknown as { advance(): void };
+  const spy = jest.spyOn(sweeps, 'advance').mockImplementation(() => undefined);
+  return () => spy.mockRestore();
 }
 
 /** Returns the committed state of the namespace in the store of server 1. */

@@ -39,7 +39,7 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 
 /** A namespace whose requests and answers are under way until the test moves them. */
 class Primary {
-  readonly history: Required<Omit<Change, 'block'>>[] = [];
+  readonly history: Required<Omit<Change, 'block' | 'deleted'>>[] = [];
   compacted = 0;
   epoch = 1;
   /** Most transactions in an answer. */

@@ -665,7 +665,7 @@ export interface WatchResponse {
   changes: KeyChange[];
   /** A watch that continues here misses nothing. Empty until a snapshot is complete, and with `more`. */
   token: string;
-  /** True if the changes were cut after 1 MiB, and continue in the next message. */
+  /** True if the changes were cut, at the latest after 1 MiB, and continue in the next message. */
   more: boolean;
 }
 

@@ -332,6 +332,11 @@ export interface OrderedChange {
    * revision.
    */
   previous: KeyVersion[];
+  /**
+   * The transaction also deleted all other keys of these ranges, which are in key order. A read at
+   * the previous revision returns these keys, which may be none.
+   */
+  deleted: KeyRange[];
 }
 
 export interface LeaseStatus {
@@ -2688,7 +2693,7 @@ export const StepResult: MessageFns<StepResult> = {
 };
 
 function createBaseOrderedChange(): OrderedChange {
-  return { revision: 0, versions: [], previous: [] };
+  return { revision: 0, versions: [], previous: [], deleted: [] };
 }
 
 export const OrderedChange: MessageFns<OrderedChange> = {
@@ -2701,6 +2706,9 @@ export const OrderedChange: MessageFns<OrderedChange> = {
     }
     for (const v of message.previous) {
       KeyVersion.encode(v!, writer.uint32(26).fork()).join();
+    }
+    for (const v of message.deleted) {
+      KeyRange.encode(v!, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -2742,6 +2750,14 @@ export const OrderedChange: MessageFns<OrderedChange> = {
             message.previous.push(KeyVersion.decode(reader, reader.uint32()));
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.deleted.push(KeyRange.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2762,6 +2778,7 @@ export const OrderedChange: MessageFns<OrderedChange> = {
     message.revision = object.revision ?? 0;
     message.versions = object.versions?.map((e) => KeyVersion.fromPartial(e)) || [];
     message.previous = object.previous?.map((e) => KeyVersion.fromPartial(e)) || [];
+    message.deleted = object.deleted?.map((e) => KeyRange.fromPartial(e)) || [];
     return message;
   },
 };
