@@ -175,7 +175,9 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     },
     restore: async (part) => {
       const request = { ...part, type: 'restore' } as const;
-      return (await ((await store()) as OrderedStore).ask(request, NO_OPTIONS)).ordered.succeeded;
+      // A part may wait until the keys of a large delete are swept.
+      const patient = { timeoutMs: LIMITS.timeoutMs };
+      return (await ((await store()) as OrderedStore).ask(request, patient)).ordered.succeeded;
     },
   };
 }

@@ -24,11 +24,13 @@ import {
   ALL,
   answerOf,
   asked,
+  holdSweeps,
   keysOf,
   ordered,
   PREFIX,
   put,
   read,
+  settled,
   stateOf,
   transaction,
 } from '../core/ordered/namespace.js';
@@ -121,6 +123,37 @@ function rowsOf(cluster: Cluster): string[] {
     .store.page(0, PREFIX, Infinity)
     .records.map(({ key }) => key);
 }
+
+test.each([0, 1, 2, 3])('large deletes are restored in the middle of a sweep (%i)', async (at) => {
+  const [from, to] = [ordered(), ordered()];
+  const ask = (request: OrderedRequest) => settled(from, asked(request))!.ordered!.revision;
+  for (let first = 0; first < 2500; first += 250) {
+    const names = Array.from({ length: 250 }, (_, index) => `${'ab'[index % 2]}${first + index}`);
+    ask(transaction(names.map((key, index) => put(key, 'v'.repeat(index < 2 ? 2000 : 1)))));
+  }
+  const remove = (start: string) =>
+    ask(transaction([{ type: 'delete', range: { start, end: `${start}~` }, countOnly: true }]));
+  const first = remove('a');
+  from.pass(100);
+  const release = holdSweeps();
+  remove('b');
+  ask(transaction([put('b1', 'again')]));
+  if (at > 0) ask({ type: 'compact', revision: first - 2 + at });
+  const { parts, present } = await partsOf(await save(from).finally(release));
+  expect(present).toEqual(['b1 5']);
+  for (const part of parts) {
+    const request = to.submit(1, asked(part));
+    to.pass(100);
+    expect(to.results.get(request)?.code).toBe(Code.Ok);
+  }
+  const [got, wanted] = [to, from].map((cluster) =>
+    [-1, 0, 1, 2].map((later) => {
+      const { code, ordered: answer } = settled(cluster, asked(read(ALL, first + later, 0)))!;
+      return [code, textOf(answer?.results[0]?.versions ?? [])];
+    }),
+  );
+  expect(got).toEqual(wanted);
+});
 
 test.each([0, 14, 17, NEWEST])('a history from revision %i on is restored', async (oldest) => {
   const [from, to] = [source(oldest), ordered()];

@@ -34,8 +34,15 @@ export interface NamedRow {
 /** The keys that a page begins after. In reverse: see `RangeReader.page`. */
 interface PageOfKeys {
   readonly from: string;
+  readonly until: string;
   readonly limit: number;
   readonly isReverse: boolean;
+}
+
+interface DeletedPage {
+  readonly deleted: readonly NamedRow[];
+  /** The name that the last key would have if it were present; null if no more follow. */
+  readonly last: string | null;
 }
 
 /** Returns where the rows of deleted keys begin that belong to a page. */
@@ -65,6 +72,7 @@ export class RangeReader {
    * Reads a page of the rows after a name, or in reverse of those before it, or from the end if it
    * is ''. `done` gets null if they are damaged. The read may begin later than the call. A page
    * that `done` asks for comes before those that wait, so few reads hold parts of answers (R1).
+   * `until`: the first name after the rows, or in reverse the lowest one; '': none.
    */
   page(
     { bucket, prefix, user = '' }: Space,
@@ -72,6 +80,7 @@ export class RangeReader {
     done: (rows: readonly NamedRow[] | null, hasMore: boolean) => void,
     limit: number = LIMITS.scanRecords,
     isReverse = false,
+    until = '',
   ): void {
     const onRead = (completion: Completion): void => {
       if (completion.type !== 'scanned') {
@@ -84,7 +93,9 @@ export class RangeReader {
       done(rows, completion.more);
     };
     const all = keysWith(prefix);
-    const { start, end } = after === '' ? all : restOf(all, prefix + after, isReverse);
+    const rest = after === '' ? all : restOf(all, prefix + after, isReverse);
+    const start = isReverse && until !== '' ? prefix + until : rest.start;
+    const end = !isReverse && until !== '' ? prefix + until : rest.end;
     const request = { buckets: [bucket], start, end, isReverse, records: limit, bytes: PAGE_BYTES };
     const begin = (): void => {
       const token = this.tokenFor(user, onRead);
@@ -144,8 +155,9 @@ export class RangeReader {
       const key = keyOfNewest(name);
       return isReverse ? key < start : end !== '' && key >= end;
     };
+    const until = newestRow(isReverse ? start : end);
     const next = (from: string, limit: number): void => {
-      this.keys(space, revision, { from, limit, isReverse }, (page) => {
+      this.keys(space, revision, { from, until, limit, isReverse }, (page) => {
         if (page === null) {
           done(false);
           return;
@@ -163,44 +175,42 @@ export class RangeReader {
   private keys(
     space: Space,
     revision: Revision,
-    { from, limit, isReverse }: PageOfKeys,
+    { from, until, limit, isReverse }: PageOfKeys,
     done: (page: { rows: readonly NamedRow[]; last: string | null } | null) => void,
   ): void {
     const before = this.rows.stateOf(space, true);
-    const onPresent = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
-      // In reverse, other rows come after those of the keys.
-      const present = found?.filter(({ name }) => name > BEFORE_KEYS) ?? [];
-      const isCut = hasMore && present.length === found?.length;
-      const last = isCut ? present.at(-1)!.name : null;
-      if (found === null) {
-        done(null);
-        return;
-      }
-      if (this.rows.stateOf(space, true).deleted <= revision) {
-        done({ rows: present, last });
-        return;
-      }
-      const start = startOfDeleted(from, isReverse);
-      const onPage = (rows: readonly NamedRow[] | null, isLong: boolean): void =>
-        onDeleted(present, last, rows, isLong);
-      this.page(space, start, onPage, limit, isReverse);
+    const readDeleted = (then: (page: DeletedPage) => void): void => {
+      const end = until === '' && !isReverse ? justAfter(Row.deleted) : deletedRow(until);
+      const onPage = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
+        if (found === null) done(null);
+        else then({ deleted: found, last: hasMore ? nameIn(found.at(-1)!.name) : null });
+      };
+      this.page(space, startOfDeleted(from, isReverse), onPage, limit, isReverse, end);
     };
-    const onDeleted = (
+    const readPresent = (first: DeletedPage | null): void => {
+      const bound = first?.last ?? null;
+      const onPage = (found: readonly NamedRow[] | null, hasMore: boolean): void => {
+        // In reverse, other rows come after those of the keys.
+        const present = found?.filter(({ name }) => name > BEFORE_KEYS) ?? [];
+        const last = hasMore && present.length === found?.length ? present.at(-1)!.name : bound;
+        const { deleted, parts } = this.rows.stateOf(space, true);
+        if (found === null) done(null);
+        else if (deleted <= revision) done({ rows: present, last });
+        // A sweep moves rows without a transaction, so `changedSince` does not find them.
+        else if (first !== null && parts === before.parts) merge(present, last, first);
+        else readDeleted((again) => merge(present, last, again));
+      };
+      const end = bound === null ? until : bound + (isReverse ? '' : '\0');
+      this.page(space, from, onPage, limit, isReverse, end);
+    };
+    const merge = (
       present: readonly NamedRow[],
       lastPresent: string | null,
-      found: readonly NamedRow[] | null,
-      hasMore: boolean,
+      { deleted, last: lastDeleted }: DeletedPage,
     ): void => {
-      if (found === null) {
-        done(null);
-        return;
-      }
-      const deleted = found.filter(({ name }) => name.startsWith(Row.deleted));
-      const isCut = hasMore && deleted.length === found.length;
-      const lastDeleted = isCut ? nameIn(deleted.at(-1)!.name) : null;
       const rows = new Map(deleted.map(({ name, bytes }) => [nameIn(name), bytes]));
       for (const { name, bytes } of present) rows.set(name, bytes);
-      // A key that was deleted and created again may be in neither page.
+      // A key that was changed between the two pages may be in neither.
       for (const name of this.former.changedSince(space, before)) {
         const bytes = this.rows.rowOf(space, name);
         if (bytes !== null) rows.set(name, bytes);
@@ -218,7 +228,10 @@ export class RangeReader {
         .toSorted((one, other) => (isAfter(one.name, other.name) ? 1 : -1));
       done({ rows: merged, last });
     };
-    this.page(space, from, onPresent, limit, isReverse);
+    // The deleted keys bound the other page. Otherwise each page of a range that was deleted as a
+    // whole would pass over the engine's tombstones of all further keys.
+    if (before.deleted > revision) readDeleted(readPresent);
+    else readPresent(null);
   }
 }
 

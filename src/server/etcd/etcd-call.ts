@@ -96,8 +96,8 @@ export class EtcdCall implements IncomingCall {
   }
 
   /** Rejects with a KvsError, which a handler may leave to `run`. */
-  ask(request: OrderedRequest): Promise<Answered> {
-    return this.store.ask(request, OPERATION);
+  ask(request: OrderedRequest, options: { timeoutMs: number } = OPERATION): Promise<Answered> {
+    return this.store.ask(request, options);
   }
 
   /** Counts memory for the answer until the call ends. Throws if there is none (R2). */

@@ -1,11 +1,13 @@
 import { Code } from '../../core/common/codes.js';
 import { int64Of } from '../../core/common/int64.js';
+import { LIMITS } from '../../core/common/limits.js';
 import type { Key } from '../../core/common/ids.js';
 import {
   type Comparison,
   Field,
   isInRange,
   type KeyRange,
+  onlyKeyOf,
   type OrderedAnswer,
   PLAIN_READ,
   rangeOfStep,
@@ -47,6 +49,7 @@ const TARGETS = [
 ] as const;
 /** By `Compare.CompareResult`. */
 const RELATIONS = [Relation.Equal, Relation.Greater, Relation.Less, Relation.NotEqual] as const;
+const LONG = { timeoutMs: LIMITS.timeoutMs } as const;
 const NO_BYTES = asBuffer(null);
 
 type Branches = Extract<Step, { type: 'transact' }>;
@@ -59,12 +62,19 @@ export async function transact(call: EtcdCall, request: TxnRequest): Promise<Txn
   writesOf(failure);
   if (call.sender.role === Role.User) checkPrevious(call, transaction);
   const asked = { type: 'transact', conditions, success, failure, isPaged: true } as const;
-  const { ordered } = await call.ask(asked);
+  // Counting a million keys takes longer than an operation may. The client's deadline still holds.
+  const isLong = success.some(deletesRange) || failure.some(deletesRange);
+  const { ordered } = await call.ask(asked, isLong ? LONG : undefined);
   const isShort = ordered.results.some(({ restAt }) => restAt !== undefined);
   const rests = isShort ? await restsOf(call, stepsThatRan(asked, ordered), ordered) : [];
   const { succeeded, revision } = ordered;
   const responses = new Responses(ordered, rests).of(succeeded ? success : failure);
   return { header: call.header(revision), succeeded, responses };
+}
+
+function deletesRange(step: Step): boolean {
+  if (step.type === 'transact') return stepsIn(step).some(deletesRange);
+  return step.type === 'delete' && onlyKeyOf(step.range) === null;
 }
 
 function branchesOf({ compare, success, failure }: TxnRequest, most: number): Branches {

@@ -123,6 +123,16 @@ test('a watcher finds each deleted key of its range once, with its value (W1)', 
   expect(keys).toEqual(all.slice(5).filter((key) => key !== nameOf(9)));
 });
 
+test('a page of a deleted range does not scan the rest of it', () => {
+  const cluster = filled();
+  const { revision } = settled(cluster, asked(transaction([removal()])))!.ordered!;
+  cluster.pass(100);
+  const scans = jest.spyOn(cluster.node(1), 'scan');
+  expect(keysOf(settled(cluster, asked(read(RANGE, revision - 1, 100))))).toHaveLength(100);
+  const ends = scans.mock.calls.map(([, { end }]) => end);
+  expect(ends.filter((end) => end === '' || end > PREFIX + nameOf(500))).toEqual([]);
+});
+
 test('a second large delete waits for the sweep, while leases are renewed and end', () => {
   const cluster = filled();
   for (const lease of [7, 8]) settled(cluster, asked({ type: 'grant', lease, ttlMs: 500 }));

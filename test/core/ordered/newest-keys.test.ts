@@ -12,6 +12,8 @@ import type { NamedRow } from '../../../src/core/ordered/range-reader.js';
 import { rowOf } from './namespace.js';
 import { sweep } from '../../support/suite.js';
 
+const stateOf = () => ({ sweep: null });
+
 function versionOf(key: string, modified: number, isDeleted = false): KeyVersion {
   const value = isDeleted ? null : Uint8Array.of(modified % 256);
   return { key, value, created: 1, modified, writes: 1, lease: 0 };
@@ -22,7 +24,7 @@ test('keys that change while their range is taken into memory are as they are af
   const newest = new Map([['b', versionOf('b', 7)]]);
   const pages: ((rows: readonly NamedRow[], hasMore: boolean) => void)[] = [];
   const page = (_space: unknown, _after: string, done: (typeof pages)[0]) => pages.push(done);
-  const rows = { versionOf: (_space: unknown, key: string) => newest.get(key) };
+  const rows = { stateOf, versionOf: (_space: unknown, key: string) => newest.get(key) };
   const reader = new NewestReader(rows as never, { page } as never, new CacheBudget(1e6));
   const loaded: boolean[] = [];
   reader.load(space, '', (isLoaded) => loaded.push(isLoaded));
@@ -42,7 +44,7 @@ test('all namespaces together have one limit of memory', () => {
   const page = (_space: unknown, _after: string, done: (rows: [], hasMore: boolean) => void) =>
     done([], false);
   const budget = new CacheBudget(10_000);
-  const reader = new NewestReader({} as never, { page } as never, budget);
+  const reader = new NewestReader({ stateOf } as never, { page } as never, budget);
   const spaces = Array.from({ length: 100 }, (_, at) => ({ bucket: 0, prefix: `p${at}` }));
   const all = { start: '', end: '' };
   for (const space of spaces) {

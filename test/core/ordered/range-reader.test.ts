@@ -35,7 +35,7 @@ function reader(): { reader: RangeReader; fetched: number[] } {
   const at = (_space: unknown, key: string, _revision: number, row: Uint8Array) =>
     unpackVersion(key, row);
   const host = { outbox, expect: expected, settings: DEFAULT_SERVER_SETTINGS };
-  const rows = { stateOf: () => ({ deleted: 0 }) };
+  const rows = { stateOf: () => ({ deleted: 0, sweep: null }) };
   return {
     reader: new RangeReader(host, ({ value }) => value, rows as never, { at } as never),
     fetched,

@@ -59,7 +59,7 @@ test.each(['memory', 'the store'])('large transactions come one by one from %s',
   }
   const seen: number[] = [];
   const replaced: (string[] | undefined)[] = [];
-  for (let after = 0; after < 3;) {
+  for (let after = 0; after < 4;) {
     const watch = { type: 'changes', range: ALL, after, waitMs: 100, previous: true } as const;
     const answer = cluster.run(place === 'memory' ? 1 : 2, asked(watch))!.ordered!;
     const parts = answer.changes.flatMap(({ versions, previous = [] }) => [versions, previous]);
@@ -70,7 +70,7 @@ test.each(['memory', 'the store'])('large transactions come one by one from %s',
     expect(answer.revision).toBeGreaterThan(after);
     after = answer.revision;
   }
-  expect(seen).toEqual([1, 2, 3]);
+  expect(seen).toEqual([2, 3, 4]);
   expect(replaced).toEqual([[], ['a'], ['a']]);
 });
 
@@ -80,7 +80,7 @@ test.each(['memory', 'the store'])('watchers share an event from %s and its enco
     cluster.submit(1, asked({ type: 'changes', range, after, waitMs: 100, previous: true }));
   if (place === 'memory') watch(ALL, 0);
   for (const value of ['1', '2']) cluster.run(1, asked(transaction([put('a', value)])));
-  const requests = [ALL, { start: 'a', end: 'b' }].map((range) => watch(range, 1));
+  const requests = [ALL, { start: 'a', end: 'b' }].map((range) => watch(range, 2));
   cluster.settle();
   const [one, other] = requests.map((request) => {
     const { versions, previous } = cluster.results.get(request)!.ordered!.changes[0]!;
@@ -133,7 +133,7 @@ test('replaced values that are too large for one answer are left out', () => {
   for (const key of keys) cluster.run(1, asked(transaction([put(key, value, 7)])));
   cluster.submit(1, asked({ type: 'revoke', lease: 7 }));
   cluster.pass(300);
-  const watch = { type: 'changes', range: ALL, after: 4, waitMs: 100, previous: true } as const;
+  const watch = { type: 'changes', range: ALL, after: 5, waitMs: 100, previous: true } as const;
   const [ended] = cluster.run(1, asked(watch))!.ordered!.changes;
   const found = ended?.previous?.map(({ key, value: bytes }) => [key, bytes?.length ?? null]);
   expect(found).toEqual([

@@ -106,6 +106,36 @@ describe('Watch', () => {
     }
   });
 
+  test('a large delete is one revision, whose fragments have nothing between them', async () => {
+    const etcd = etcdAt(1);
+    const config = root.namespace('etcd');
+    const keys = Array.from({ length: 5000 }, (_, at) => `many/${at}`.padEnd(500, '.'));
+    for (let at = 0; at < keys.length; at += 250) {
+      await config.setr(keys.slice(at, at + 250).map((key) => ({ key, value: 'v' })));
+    }
+    const watch = watchAt(etcd, { ...prefix('many/'), prevKv: true });
+    const value = WatchCreateRequest.create({ key: bytes('other') });
+    watch.stream.write({ requestUnion: { $case: 'createRequest', value } });
+    await watch.take();
+    await watch.take();
+    const own = await config.watch({ prefix: 'many/' });
+    const { deleted, header } = await etcd.delete(prefix('many/'));
+    await etcd.put('other', '');
+    const responses: WatchResponse[] = [];
+    const eventsOf = (id: string) =>
+      responses.filter(({ watchId }) => watchId === id).flatMap(({ events }) => events);
+    while (eventsOf('0').length < keys.length || eventsOf('1').length === 0) {
+      responses.push(await watch.take());
+    }
+    const shape = responses.map(({ watchId, fragment }) => (fragment ? 'f' : watchId)).join('');
+    expect([deleted, shape]).toEqual([keys.length, expect.stringMatching(/^(1f+0|f+01)$/)]);
+    expect(eventsOf('0').map(({ kv, prevKv }) => `${kv!.key} ${kv!.modRevision} ${prevKv?.value}`)).toEqual(
+      keys.toSorted().map((key) => `${key} ${header!.revision} v`),
+    );
+    expect((await own.next()).value?.changes).toHaveLength(keys.length);
+    await own.close();
+  });
+
   test('a backlog is one response, or fragments of it, with the replaced values', async () => {
     const etcd = etcdAt(1);
     const values = ['1', '2', '3', '4'].map((fill) => Buffer.alloc(1024 * 1024, fill));
