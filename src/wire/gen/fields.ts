@@ -397,6 +397,7 @@ export const FIELDS = {
   BackupChange: {
     revision: [1, 'uint64'],
     versions: [2, 'BackupVersion', 'repeated'],
+    deleted: [3, 'KeyRange', 'repeated'],
   },
   BackupEnd: {
     records: [1, 'uint64'],

@@ -6,7 +6,7 @@
 
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
-import { KeyVersion, RestoredLease } from "./ordered.js";
+import { KeyRange, KeyVersion, RestoredLease } from "./ordered.js";
 import { View } from "./view.js";
 
 export const protobufPackage = "kvs.v1";
@@ -83,6 +83,8 @@ export interface BackupVersion {
 export interface BackupChange {
   revision: number;
   versions: BackupVersion[];
+  /** See `OrderedChange`. */
+  deleted: KeyRange[];
 }
 
 /** The last block. A backup without it is not complete. */
@@ -638,7 +640,7 @@ export const BackupVersion: MessageFns<BackupVersion> = {
 };
 
 function createBaseBackupChange(): BackupChange {
-  return { revision: 0, versions: [] };
+  return { revision: 0, versions: [], deleted: [] };
 }
 
 export const BackupChange: MessageFns<BackupChange> = {
@@ -648,6 +650,9 @@ export const BackupChange: MessageFns<BackupChange> = {
     }
     for (const v of message.versions) {
       BackupVersion.encode(v!, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.deleted) {
+      KeyRange.encode(v!, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -681,6 +686,14 @@ export const BackupChange: MessageFns<BackupChange> = {
             message.versions.push(BackupVersion.decode(reader, reader.uint32()));
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.deleted.push(KeyRange.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -700,6 +713,7 @@ export const BackupChange: MessageFns<BackupChange> = {
     const message = createBaseBackupChange();
     message.revision = object.revision ?? 0;
     message.versions = object.versions?.map((e) => BackupVersion.fromPartial(e)) || [];
+    message.deleted = object.deleted?.map((e) => KeyRange.fromPartial(e)) || [];
     return message;
   },
 };
