@@ -3,8 +3,8 @@ import type { Result } from '../../core/common/operation.js';
 import { type Change, type OrderedRequest, PLAIN_READ } from '../../core/common/ordered.js';
 import { deletionOf, NO_RANGES } from '../../core/records/range-lists.js';
 
-/** Keys in one page. A read of the history takes about 20 ms of CPU time for them. */
-const PAGE_KEYS = 2048;
+/** Keys in one page. A busy primary must read them from the history within one timeout. */
+const PAGE_KEYS = 1024;
 
 /**
  * Yields the deletions that `change.deleted` stands for, in pages, of which none is empty. They are

@@ -18,6 +18,9 @@ const RESPONSE_REVISIONS = 1000;
 /** No further page is read for a response of this size. */
 const RESPONSE_BYTES = 12 * 1024 * 1024;
 
+/** A page of deleted keys takes turns with the sweep, and a late one is read again in vain. */
+const PAGE_ATTEMPT = { timeoutMs: 10_000 } as const;
+
 /** All selected events up to a revision that are not in an earlier batch. */
 export interface Batch {
   readonly revision: Revision;
@@ -63,7 +66,7 @@ export class Backlog {
           const listed = isWhole ? part : await this.completed(part);
           if (part.deleted !== undefined) {
             // With all listed keys, because a filter may have left out puts in these ranges.
-            const rest = deletedKeysOf({ ...change, deleted: part.deleted }, previous, this.ask);
+            const rest = deletedKeysOf({ ...change, deleted: part.deleted }, previous, (read) => this.ask(read, PAGE_ATTEMPT));
             return [{ revision: change.revision, events: eventsOf(listed), rest }];
           }
           this.add(listed);

@@ -8,7 +8,7 @@ import type { EtcdCall } from '../etcd-call.js';
 type Store = OrderedStore<GatewayCall>;
 
 /** Sends a request to a namespace. Rejects with a KvsError. */
-export type Ask = (request: OrderedRequest) => Promise<Answered>;
+export type Ask = (request: OrderedRequest, attempt?: { timeoutMs: number }) => Promise<Answered>;
 
 /** An attempt ends after this time, because it may wait at a former primary. */
 const ATTEMPT = { timeoutMs: 2000 } as const;
@@ -20,7 +20,7 @@ export function storeFor({ server, served }: EtcdCall, caller: IncomingCall): St
 
 /** Makes one attempt of each request. The caller counts the memory of answers that it keeps. */
 export function askOnce(store: Store): Ask {
-  return (request) => store.ask(request, ATTEMPT).finally(() => store.connection.release());
+  return (request, attempt = ATTEMPT) => store.ask(request, attempt).finally(() => store.connection.release());
 }
 
 /**
@@ -32,8 +32,8 @@ export function askPatiently(call: EtcdCall, { countsPages = false } = {}): Ask 
   const { signal } = call;
   const store = storeFor(call, call);
   signal.addEventListener('abort', () => store.connection.close());
-  const ask: Ask = countsPages ? (request) => store.ask(request, ATTEMPT) : askOnce(store);
-  return (request) => untilAnswered(() => ask(request), signal);
+  const ask: Ask = countsPages ? (request, attempt = ATTEMPT) => store.ask(request, attempt) : askOnce(store);
+  return (request, attempt) => untilAnswered(() => ask(request, attempt), signal);
 }
 
 /** Returns the newest revision, linearizably. Needs the permission to read the range. */
