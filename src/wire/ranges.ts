@@ -335,7 +335,12 @@ const OPERATIONS = {
     modified: RESTORED,
     writes: RESTORED,
   },
-  OrderedChange: { revision: RESTORED, versions: many(LIMITS.orderedKeys), previous: many(0), deleted: many(2 * LIMITS.transactionParts) },
+  OrderedChange: {
+    revision: RESTORED,
+    versions: many(LIMITS.orderedKeys),
+    previous: many(0),
+    deleted: many(2 * LIMITS.transactionParts),
+  },
   OrderedRestore: {
     backup: whole(1, Number.MAX_SAFE_INTEGER),
     oldest: RESTORED,

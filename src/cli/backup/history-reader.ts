@@ -22,7 +22,13 @@ import {
   valueRow,
 } from '../../core/ordered/rows.js';
 import { loggedBytes } from '../../core/ordered/transaction-writes.js';
-import { type ChangedRow, changesWith, Effect, type Recorded, transactionsIn } from '../../core/records/history-block.js';
+import {
+  type ChangedRow,
+  changesWith,
+  Effect,
+  type Recorded,
+  transactionsIn,
+} from '../../core/records/history-block.js';
 import { NO_RANGES, type RangeList } from '../../core/records/range-lists.js';
 import { justAfter } from '../../core/records/scan-pages.js';
 import { bare, STAMP_BYTES } from '../../core/records/stored-value.js';
@@ -162,7 +168,9 @@ export class HistoryReader {
 
   private async *changes(): AsyncGenerator<FoundChange> {
     for await (const { changed, deleted = NO_RANGES } of this.transactions(this.oldest)) {
-      const versions = changed.map(({ name, row }) => foundIn(name, row.subarray(STAMP_BYTES), false));
+      const versions = changed.map(({ name, row }) =>
+        foundIn(name, row.subarray(STAMP_BYTES), false),
+      );
       yield { versions, deleted };
     }
   }

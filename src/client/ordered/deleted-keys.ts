@@ -17,7 +17,12 @@ export async function* deletedKeysOf(
   ask: (request: OrderedRequest) => Promise<Pick<Result, 'ordered' | 'more'>>,
 ): AsyncGenerator<Change, void> {
   const listed = new Set(versions.map(({ key }) => key));
-  const first = { ...PLAIN_READ, revision: revision - 1, limit: PAGE_KEYS, keysOnly: !wantsPrevious };
+  const first = {
+    ...PLAIN_READ,
+    revision: revision - 1,
+    limit: PAGE_KEYS,
+    keysOnly: !wantsPrevious,
+  };
   for (const range of deleted) {
     let after: Key | undefined;
     do {

@@ -106,7 +106,8 @@ export class Evaluation {
     }
     const { deletedKey: key, changed } = this;
     // The record of a transaction is logged as a write of one of its keys.
-    if (key !== null && changed.size === 0) changed.set(key, deletionOf(key, this.base.revision + 1));
+    if (key !== null && changed.size === 0)
+      changed.set(key, deletionOf(key, this.base.revision + 1));
     if (hasShort) this.placeRests();
     return this;
   }
@@ -196,7 +197,8 @@ export class Evaluation {
     yield* this.now.walk(step.range, (version) => {
       versions.push(version);
       if (step.type === 'clear') return versions.length < LIMITS.clearedKeys;
-      if (!isOne && !changed.has(version.key)) listed += Math.ceil(version.key.length / LISTED_BYTES);
+      if (!isOne && !changed.has(version.key))
+        listed += Math.ceil(version.key.length / LISTED_BYTES);
       return listed <= this.large.listedKeys;
     });
     if (step.type === 'delete' && listed > this.large.listedKeys) {

@@ -5,7 +5,14 @@ import type { EntryWrite } from '../protocol/entry.js';
 import { changesIn, Effect, isTransaction } from '../records/history-block.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
 import type { NamedRow, RangeReader } from './range-reader.js';
-import { BEFORE_KEYS, isHidden, keyOfNewest, newestRow, type Sweep, unpackVersion } from './rows.js';
+import {
+  BEFORE_KEYS,
+  isHidden,
+  keyOfNewest,
+  newestRow,
+  type Sweep,
+  unpackVersion,
+} from './rows.js';
 import type { SpaceRows } from './space-rows.js';
 
 /** Keys of a new segment. */

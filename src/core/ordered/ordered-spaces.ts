@@ -352,7 +352,10 @@ export class OrderedSpaces implements SpaceWriter {
     const { prefix } = space;
     if (former === undefined && this.rows.stateOf(space, false).sweep !== null) {
       // The history of each key has its deletion before its next version.
-      this.sweep(space, versions.map(({ key }) => key));
+      this.sweep(
+        space,
+        versions.map(({ key }) => key),
+      );
     }
     const before = this.before(space, former);
     const written = rowsOf(versions, before, this.log.clockMs);

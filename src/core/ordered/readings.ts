@@ -99,7 +99,9 @@ export class Readings {
     const base = new MeteredBase(rows, space, rows.stateOf(space, isCommitted).revision, (key) => {
       const name = newestRow(key);
       const row = isCommitted ? rows.committed(space, name) : rows.newest(space, name);
-      return row === null ? undefined : rows.unlessHidden(space, unpackVersion(key, row), isCommitted);
+      return row === null
+        ? undefined
+        : rows.unlessHidden(space, unpackVersion(key, row), isCommitted);
     });
     const reading = begin(base);
     let logged = isCommitted ? NO_VERSIONS : undefined;

@@ -202,7 +202,10 @@ export class Restores {
 /** True if the rows of the versions may not fit into one message between servers. */
 function isTooLarge(part: RestorePart): boolean {
   const versions = versionsOf(part);
-  const bytes = loggedBytes(versions, part.changes.flatMap(({ deleted = [] }) => deleted));
+  const bytes = loggedBytes(
+    versions,
+    part.changes.flatMap(({ deleted = [] }) => deleted),
+  );
   const names = versions.reduce((sum, { key, value }) => sum + (value ? key.length : 0), 0);
   return Math.max(bytes, bytes + MORE_NAMES * names - MORE_NAMES_BYTES) > LIMITS.orderedBytes;
 }

@@ -2,7 +2,15 @@ import type { Key } from '../common/ids.js';
 import { int64Of } from '../common/int64.js';
 import type { StoredRecord } from '../common/operation.js';
 import { FIRST_REVISION, type KeyVersion, type LeaseId, type Revision } from '../common/ordered.js';
-import { ascending, BLOCK, changesWith, DELETED, Effect, NUMBER_BYTES, PART } from '../records/history-block.js';
+import {
+  ascending,
+  BLOCK,
+  changesWith,
+  DELETED,
+  Effect,
+  NUMBER_BYTES,
+  PART,
+} from '../records/history-block.js';
 import { packed, Packer, Unpacker } from '../records/packing.js';
 import { justBefore } from '../records/scan-pages.js';
 import { covers, packRanges, type RangeList, unpackRanges } from '../records/range-lists.js';
@@ -86,7 +94,10 @@ export function packSweep({ revision, ranges, counts, user }: Sweep): Uint8Array
 export function unpackSweep(bytes: Uint8Array): Sweep {
   const from = new Unpacker(bytes);
   const [revision, ranges, user] = [from.number(), unpackRanges(from), from.text()];
-  const pairs = Array.from({ length: from.number() }, () => [from.number(), from.number()] as const);
+  const pairs = Array.from(
+    { length: from.number() },
+    () => [from.number(), from.number()] as const,
+  );
   return { revision, ranges, counts: new Map(pairs), user };
 }
 

@@ -197,7 +197,8 @@ export function applyTransaction(
     if (bytes === null) store.remove(bucket, row);
     else store.put(bucket, { key: row, value: bytes, version });
   });
-  if (block < 0) store.put(bucket, { key: placedPart(key) + PART + ascending(-block), value, version });
+  if (block < 0)
+    store.put(bucket, { key: placedPart(key) + PART + ascending(-block), value, version });
   else store.append(bucket, { key: blockKey(placedPart(key), block), value, version });
 }
 

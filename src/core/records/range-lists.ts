@@ -41,7 +41,10 @@ export function inside(list: RangeList, range: KeyRange): KeyRange[] {
     const one = list[at]!;
     const start = one.start > range.start ? one.start : range.start;
     if (!isBefore(start, range.end)) break;
-    parts.push({ start, end: one.end !== '' && isBefore(one.end, range.end) ? one.end : range.end });
+    parts.push({
+      start,
+      end: one.end !== '' && isBefore(one.end, range.end) ? one.end : range.end,
+    });
   }
   return parts;
 }

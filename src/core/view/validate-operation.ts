@@ -277,7 +277,8 @@ function restoreObjection(part: RestorePart): { code: Code; detail: string } | n
   }
   for (const { revision, versions, deleted = [] } of changes) {
     const isOwn = versions.length > 0 && versions.every(({ modified }) => modified === revision);
-    if (isOwn && revision > FIRST_REVISION && arePossible(versions) && areInOrder(deleted)) continue;
+    if (isOwn && revision > FIRST_REVISION && arePossible(versions) && areInOrder(deleted))
+      continue;
     return invalid(`the backup has changes that transaction ${revision} cannot have made`);
   }
   return leases.map(grantObjection).find((problem) => problem !== null) ?? null;

@@ -182,7 +182,8 @@ export class Watchers implements Cache {
           slices.defer(watcher);
           continue;
         }
-        if (own === null) slices.spend(COMPARED_BYTES * (change.versions.length + (change.deleted?.length ?? 0)));
+        if (own === null)
+          slices.spend(COMPARED_BYTES * (change.versions.length + (change.deleted?.length ?? 0)));
         own ??= changeIn(change, one.range)!;
         tell(watcher, own);
       }

@@ -79,7 +79,12 @@ test('a large delete is one revision at once, and reads and writes go on during 
       ({ value }) => Buffer.from(value!).toString(),
     ),
   ];
-  const wanted = [['a', nameOf(2), nameOf(3), 'z'], [3002, 3, 4], null, [LARGE, 'old', 'old', 'old']];
+  const wanted = [
+    ['a', nameOf(2), nameOf(3), 'z'],
+    [3002, 3, 4],
+    null,
+    [LARGE, 'old', 'old', 'old'],
+  ];
   expect([seen(), rowsIn(cluster, 'k')]).toEqual([wanted, KEYS]);
   release();
   cluster.pass(100);
@@ -107,12 +112,17 @@ test('a new primary continues the sweep, and answers a retry without counting ag
 
 test('a watcher finds each deleted key of its range once, with its value (W1)', async () => {
   const cluster = filled();
-  const { revision } = settled(cluster, asked(transaction([removal(), put(nameOf(9), 'new')])))!
-    .ordered!;
+  const { revision } = settled(
+    cluster,
+    asked(transaction([removal(), put(nameOf(9), 'new')])),
+  )!.ordered!;
   const range = { start: nameOf(5), end: 'zz' };
   const watch = { type: 'changes', range, after: revision - 1, waitMs: 0, previous: true } as const;
   const [change] = settled(cluster, asked(watch))!.ordered!.changes;
-  expect(change).toMatchObject({ versions: [{ key: nameOf(9) }], deleted: [{ ...range, end: 'l' }] });
+  expect(change).toMatchObject({
+    versions: [{ key: nameOf(9) }],
+    deleted: [{ ...range, end: 'l' }],
+  });
   const keys: string[] = [];
   const pages = deletedKeysOf(change!, true, async (request) => settled(cluster, asked(request))!);
   for await (const { versions, previous } of pages) {
@@ -142,7 +152,8 @@ test('a second large delete waits for the sweep, while leases are renewed and en
   settled(cluster, asked(transaction([removal({ start: 'k', end: nameOf(1500) })])));
   const second = cluster.submit(1, asked(transaction([removal()])));
   const inspection = cluster.submit(1, asked({ type: 'timeToLive', lease: 7, withKeys: true }));
-  for (let round = 0; round < 8; round += 1) answerOf(cluster, 1, asked({ type: 'renew', leases: [7] }));
+  for (let round = 0; round < 8; round += 1)
+    answerOf(cluster, 1, asked({ type: 'renew', leases: [7] }));
   expect(keysOf(settled(cluster, asked(read({ start: 'b', end: 'k' }))))).toEqual(['b']);
   expect([second, inspection].map((one) => cluster.results.has(one))).toEqual([false, false]);
   release();

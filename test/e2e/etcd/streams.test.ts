@@ -129,9 +129,9 @@ describe('Watch', () => {
     }
     const shape = responses.map(({ watchId, fragment }) => (fragment ? 'f' : watchId)).join('');
     expect([deleted, shape]).toEqual([keys.length, expect.stringMatching(/^(1f+0|f+01)$/)]);
-    expect(eventsOf('0').map(({ kv, prevKv }) => `${kv!.key} ${kv!.modRevision} ${prevKv?.value}`)).toEqual(
-      keys.toSorted().map((key) => `${key} ${header!.revision} v`),
-    );
+    expect(
+      eventsOf('0').map(({ kv, prevKv }) => `${kv!.key} ${kv!.modRevision} ${prevKv?.value}`),
+    ).toEqual(keys.toSorted().map((key) => `${key} ${header!.revision} v`));
     expect((await own.next()).value?.changes).toHaveLength(keys.length);
     await own.close();
   });

@@ -66,7 +66,9 @@ export class Backlog {
           const listed = isWhole ? part : await this.completed(part);
           if (part.deleted !== undefined) {
             // With all listed keys, because a filter may have left out puts in these ranges.
-            const rest = deletedKeysOf({ ...change, deleted: part.deleted }, previous, (read) => this.ask(read, PAGE_ATTEMPT));
+            const rest = deletedKeysOf({ ...change, deleted: part.deleted }, previous, (read) =>
+              this.ask(read, PAGE_ATTEMPT),
+            );
             return [{ revision: change.revision, events: eventsOf(listed), rest }];
           }
           this.add(listed);

@@ -33,7 +33,8 @@ export function selected(change: Change, by: Selection): Change {
     return (value === null ? by.wantsDeletes : by.wantsPuts) && isInRange(key, by.range);
   });
   const deleted = change.deleted && by.wantsDeletes ? inside(change.deleted, by.range) : NO_RANGES;
-  const part = deleted.length > 0 ? { revision, versions: own, deleted } : { revision, versions: own };
+  const part =
+    deleted.length > 0 ? { revision, versions: own, deleted } : { revision, versions: own };
   if (!by.wantsPrevious) return part;
   const keys = new Set(own.map(({ key }) => key));
   return { ...part, previous: previous.filter(({ key }) => keys.has(key)) };

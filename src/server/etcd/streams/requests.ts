@@ -20,7 +20,8 @@ export function storeFor({ server, served }: EtcdCall, caller: IncomingCall): St
 
 /** Makes one attempt of each request. The caller counts the memory of answers that it keeps. */
 export function askOnce(store: Store): Ask {
-  return (request, attempt = ATTEMPT) => store.ask(request, attempt).finally(() => store.connection.release());
+  return (request, attempt = ATTEMPT) =>
+    store.ask(request, attempt).finally(() => store.connection.release());
 }
 
 /**
@@ -32,7 +33,9 @@ export function askPatiently(call: EtcdCall, { countsPages = false } = {}): Ask 
   const { signal } = call;
   const store = storeFor(call, call);
   signal.addEventListener('abort', () => store.connection.close());
-  const ask: Ask = countsPages ? (request, attempt = ATTEMPT) => store.ask(request, attempt) : askOnce(store);
+  const ask: Ask = countsPages
+    ? (request, attempt = ATTEMPT) => store.ask(request, attempt)
+    : askOnce(store);
   return (request, attempt) => untilAnswered(() => ask(request, attempt), signal);
 }
 

@@ -385,7 +385,10 @@ export class WatchStream implements FollowingStream {
       return;
     }
     fragmentsOf(events, requestBytes).forEach((some, at, all) => {
-      this.enqueue({ ...responseOf(header, watcher.id, some), fragment: hasMore || at < all.length - 1 });
+      this.enqueue({
+        ...responseOf(header, watcher.id, some),
+        fragment: hasMore || at < all.length - 1,
+      });
     });
   }
 
