@@ -351,7 +351,9 @@ export function nestedIn(transaction: Branches): Branches[] {
 
 /** Returns the conditions of a transaction, with the nested ones. */
 export function conditionsIn(transaction: Branches): Comparison[] {
-  return nestedIn(transaction).flatMap(({ conditions }) => conditions);
+  const all: Comparison[] = [];
+  for (const { conditions } of nestedIn(transaction)) for (const one of conditions) all.push(one);
+  return all;
 }
 
 /** Returns the steps of all branches of a transaction, with the nested ones. */

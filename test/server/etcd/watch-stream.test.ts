@@ -347,6 +347,17 @@ test('watchers share the encoding of their events', async () => {
   expect(responses.map((one) => WatchResponse.decode(encodeWatch(one)))).toEqual(responses);
 });
 
+test('the revisions of a busy namespace share a response, from the start of each watcher', async () => {
+  const { primary, client } = server();
+  for (const startRevision of [0, 5]) client.watch('a', { startRevision, prevKv: true });
+  await primary.settle();
+  for (const key of 'aabaab') primary.write([key]);
+  await primary.settle();
+  expect(client.lines.slice(2)).toEqual(['0 events 2,3,5,6', '1 events 5,6']);
+  const replaced = client.responses[2]!.events.map(({ prevKv }) => prevKv?.modRevision);
+  expect(replaced).toEqual([undefined, 2, 3, 5]);
+});
+
 const some = fc.nat(99);
 const ACTION = fc.oneof(
   { weight: 12, arbitrary: fc.record({ is: fc.constant('move'), at: some }) },
@@ -441,7 +452,7 @@ function check(primary: Primary, { responses, failures }: Client, requested: Req
 
 test('in every schedule, watchers get all their events once, and no progress overtakes one', async () => {
   const actions = fc.array(ACTION, { minLength: 40, maxLength: 120 });
-  const property = fc.asyncProperty(actions, fc.integer({ min: 1, max: 4 }), async (all, page) => {
+  const property = fc.asyncProperty(actions, fc.integer({ min: 1, max: 9 }), async (all, page) => {
     const { primary, feed, client: first } = server();
     primary.page = page;
     const both = [first, new Client(primary, feed)];

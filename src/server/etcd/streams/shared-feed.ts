@@ -1,5 +1,6 @@
 import { untilAnswered } from '../../../client/signals.js';
 import type { Epoch } from '../../../core/common/ids.js';
+import { sizeOf } from '../../../core/common/operation.js';
 import type { Change, KeyRange, Revision } from '../../../core/common/ordered.js';
 import { RangeIndex } from '../../../core/watches/range-index.js';
 import { clock } from '../../../runtime/clock.js';
@@ -7,18 +8,25 @@ import { KvsError } from '../../../runtime/kvs-error.js';
 import type { Event } from '../../../wire/gen/etcd/mvcc.js';
 import type { ResponseHeader } from '../../../wire/gen/etcd/rpc.js';
 import { ownError } from '../errors.js';
-import { bytesOf, eventsOf, selected, type Selection } from './events.js';
+import { bytesOf, eventsOf, FIELD_BYTES, selected, type Selection } from './events.js';
 import { type Ask, isRefusal, newestRevision } from './requests.js';
 
 const ALL_KEYS: KeyRange = { start: '', end: '' };
 /** Longest wait of a poll at the primary, ms. */
 const WAIT_MS = 1000;
-/** The unit of work is one offer to a watcher. Selecting from this number of keys is as much. */
+/** The unit of work is one transaction for a watcher. Selecting from this number of keys is as much. */
 const KEYS_PER_UNIT = 4;
 /** Work in one turn of the event loop. */
 const TURN_WORK = 10_000;
 /** Work for one user and one answer of the primary. Its further watchers fall behind (R2). */
 const USER_WORK = 250_000;
+/**
+ * If an answer has more transactions than this, the namespace is busy, and runs of about
+ * `RUN_BYTES` share a response, as they do in a backlog. A client spends more time on a response
+ * than on an event.
+ */
+const FEW_CHANGES = 4;
+const RUN_BYTES = 64 * 1024;
 /** Follows only a forced removal of the last copies, which loses data. */
 const WENT_BACK = ownError(
   'FAILED_PRECONDITION',
@@ -61,6 +69,8 @@ export interface FeedSource {
   epoch(): Epoch;
   header(revision: Revision): ResponseHeader;
 }
+
+type Due = Map<Follower, Change[]>;
 
 /** What the transactions of one answer have in common. */
 interface Round {
@@ -149,31 +159,56 @@ export class SharedFeed {
     const { ordered, epoch } = await source.ask(request);
     if (ordered.revision < after) throw WENT_BACK;
     const round = { hasPrevious: previous, isChecked: epoch <= source.epoch(), workOf: new Map() };
-    for (const change of ordered.changes) {
+    const { changes } = ordered;
+    for (let at = 0; at < changes.length;) {
       if (this.turnWork > TURN_WORK) {
         this.flush();
         await new Promise<void>((resolve) => clock.setImmediate(resolve));
       }
-      this.deliver(change, round);
-      this.position = change.revision;
+      const { due, end } = this.runFrom(changes, at);
+      this.deliver(due, changes[at]!.revision, round);
+      this.position = changes[end - 1]!.revision;
+      at = end;
     }
     this.position = ordered.revision;
   }
 
-  private deliver(change: Change, round: Round): void {
+  /** Returns, for each follower, the transactions from `start` on that share its next response. */
+  private runFrom(changes: readonly Change[], start: number): { due: Due; end: number } {
+    const due: Due = new Map();
+    let leftBytes = changes.length > FEW_CHANGES ? RUN_BYTES : 0;
+    let leftWork = TURN_WORK;
+    let end = start;
+    do {
+      const change = changes[end++]!;
+      for (const follower of this.index.concernedBy(change)) {
+        leftWork -= 1;
+        if (follower.after >= change.revision) continue;
+        const own = due.get(follower);
+        if (own === undefined) due.set(follower, [change]);
+        else own.push(change);
+      }
+      leftBytes -= sizeOf(change.versions) + sizeOf(change.previous ?? []) + FIELD_BYTES;
+    } while (end < changes.length && leftBytes > 0 && leftWork > 0);
+    return { due, end };
+  }
+
+  /** `first`: the first revision of the run. */
+  private deliver(due: Due, first: Revision, round: Round): void {
     const { workOf, isChecked } = round;
     const deliveries = new Map<string, Delivery | null>();
-    for (const follower of this.index.concernedBy(change)) {
+    for (const [follower, changes] of due) {
       // An earlier offer may have ended it.
-      if (follower.after >= change.revision || !this.followers.has(follower)) continue;
-      const { stream, selection } = follower;
+      if (!this.followers.has(follower)) continue;
+      const { stream, after } = follower;
+      const name = after < first ? follower.selection : `${after} ${follower.selection}`;
       const before = workOf.get(stream.user) ?? 0;
-      let delivery = isChecked && before < USER_WORK ? deliveries.get(selection) : null;
-      let work = 1;
+      let delivery = isChecked && before < USER_WORK ? deliveries.get(name) : null;
+      let work = changes.length;
       if (delivery === undefined) {
-        delivery = this.deliveryOf(change, follower, round);
-        deliveries.set(selection, delivery);
-        work += change.versions.length / KEYS_PER_UNIT;
+        delivery = this.deliveryOf(changes, follower, round);
+        deliveries.set(name, delivery);
+        for (const { versions } of changes) work += versions.length / KEYS_PER_UNIT;
       }
       workOf.set(stream.user, before + work);
       this.turnWork += work;
@@ -184,13 +219,16 @@ export class SharedFeed {
   }
 
   /** Returns null if the answer lacks replaced values or deleted keys that are selected. */
-  private deliveryOf(change: Change, by: Selection, { hasPrevious }: Round): Delivery | null {
-    if (by.wantsPrevious && !hasPrevious) return null;
-    const part = selected(change, by);
-    if (part.deleted !== undefined) return null;
-    if (part.previous?.some(({ value }) => value === null) === true) return null;
-    const events = eventsOf(part);
-    return { header: this.source.header(change.revision), events, bytes: bytesOf(events) };
+  private deliveryOf(changes: readonly Change[], by: Selection, round: Round): Delivery | null {
+    if (by.wantsPrevious && !round.hasPrevious) return null;
+    const events: Event[] = [];
+    for (const change of changes) {
+      const part = selected(change, by);
+      if (part.deleted !== undefined) return null;
+      if (part.previous?.some(({ value }) => value === null) === true) return null;
+      for (const event of eventsOf(part)) events.push(event);
+    }
+    return { header: this.source.header(changes.at(-1)!.revision), events, bytes: bytesOf(events) };
   }
 
   private dismiss(follower: Follower): void {
