@@ -106,6 +106,10 @@ export class EtcdServer {
     this.waiting.delete(call);
   }
 
+  endIfReplaced(call: WaitingCall): void {
+    if (this.storeOf(call.sender) !== call.served) call.end(replaced(call.served));
+  }
+
   stop(): void {
     this.isStopped = true;
     for (const call of this.waiting) call.end(ERRORS.stopped);
@@ -163,9 +167,8 @@ export class EtcdServer {
   private look(): void {
     const doubted = new Set<ServedStore>();
     for (const call of this.waiting) {
-      const { served, sender, needsLeader } = call;
-      if (this.storeOf(sender) !== served) call.end(replaced(served));
-      else if (needsLeader) doubted.add(served);
+      this.endIfReplaced(call);
+      if (call.needsLeader && this.waiting.has(call)) doubted.add(call.served);
     }
     for (const store of doubted) void this.endWithoutLeader(store);
     if (this.waiting.size > 0) return;

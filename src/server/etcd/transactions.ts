@@ -1,7 +1,7 @@
 import { Code } from '../../core/common/codes.js';
 import { int64Of } from '../../core/common/int64.js';
-import { LIMITS } from '../../core/common/limits.js';
 import type { Key } from '../../core/common/ids.js';
+import { LIMITS } from '../../core/common/limits.js';
 import {
   type Comparison,
   Field,
@@ -147,6 +147,8 @@ function writesOf(steps: readonly Step[]): { puts: Set<Key>; deletes: KeyRange[]
   const puts = new Set<Key>();
   const deletes: KeyRange[] = [];
   const add = (key: Key): void => {
+    // The core would refuse it, but only after this quadratic work.
+    if (puts.size + deletes.length > LIMITS.transactionParts) throw ERRORS.tooManyOperations;
     if (puts.has(key) || deletes.some((range) => isInRange(key, range))) throw ERRORS.duplicateKey;
     puts.add(key);
   };

@@ -180,6 +180,13 @@ export class MemoryShare {
     return hasRoom;
   }
 
+  /** Takes `bytes` for state that stays: spare memory, or up to half of the owner's equal part. */
+  takeLasting(bytes: number): boolean {
+    if (this.account.used + bytes > this.ownersPart / 2) return this.takeSpare(bytes);
+    this.add(bytes);
+    return true;
+  }
+
   hasRoom(bytes: number, isBegun = false): boolean {
     const { account, memory, isPeer } = this;
     const owners = account.used + bytes;

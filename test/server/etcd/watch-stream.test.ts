@@ -17,7 +17,7 @@ import {
 } from '../../../src/core/common/ordered.js';
 import { KvsError } from '../../../src/runtime/kvs-error.js';
 import { ETCD_DEFAULTS } from '../../../src/server/etcd/settings.js';
-import { encodeWatch } from '../../../src/server/etcd/streams/events.js';
+import { bytesOf, encodeWatch } from '../../../src/server/etcd/streams/events.js';
 import type { Ask } from '../../../src/server/etcd/streams/requests.js';
 import { SharedFeed } from '../../../src/server/etcd/streams/shared-feed.js';
 import { UNSENT_BYTES, WatchStream } from '../../../src/server/etcd/streams/watch-stream.js';
@@ -151,21 +151,26 @@ class Client {
   constructor(
     primary: Primary,
     feed: SharedFeed,
-    { memoryBytes = 512 * MIB, progressMs = 1e9 } = {},
+    { memoryBytes = 512 * MIB, progressMs = 1e9, memory = new Memory(memoryBytes), user = '' } = {},
   ) {
-    this.memory = new Memory(memoryBytes);
+    this.memory = memory;
+    const share = memory.share(() => undefined);
+    if (user !== '') share.assign(user);
     this.stream = new WatchStream(
       {
-        user: '',
+        user,
         settings: { ...ETCD_DEFAULTS, progressMs },
         signal: this.controller.signal,
-        memory: this.memory.share(() => undefined),
+        memory: share,
         quota: null,
         ask: primary.ask,
         send: (responses, written) => {
           this.responses.push(...responses);
-          if (this.isReading) written!();
-          else this.unread.push(written!);
+          if (this.isReading) return written!();
+          // As a connection does.
+          const bytes = bytesOf(responses.flatMap(({ events }) => events));
+          share.add(bytes);
+          this.unread.push(() => share.add(-bytes), written!);
         },
         header,
         permissions: () => this.permissions,
@@ -334,6 +339,60 @@ test('a watcher is refused for its range, its id, its key, or the memory of its 
   expect(client.lines).toEqual([...reasons, /memory/].map((one) => expect.stringMatching(one)));
   client.close();
   expect(client.memory.used).toBe(0);
+});
+
+describe('one user cannot use up what others need (R2)', () => {
+  test.each(['watchers', 'answers'])('with its %s', async (filling) => {
+    const { primary, feed } = server();
+    const memory = new Memory(64 * 1024);
+    for (const user of ['ann', 'bob']) {
+      const client = new Client(primary, feed, { memory, user });
+      if (filling === 'answers') {
+        const share = memory.share(() => undefined);
+        share.assign(user);
+        while (share.take(1024));
+      }
+      for (let left = 20; left > 0; left -= 1) client.watch('a');
+      await primary.settle();
+      expect(client.lines.at(-1)).toMatch(/memory/);
+    }
+    const last = new Client(primary, feed, { memory, user: 'eve' });
+    for (let left = 3; left > 0; left -= 1) last.watch('a');
+    await primary.settle();
+    expect(last.lines).toEqual(['0 created 1', '1 created 1', '2 created 1']);
+  });
+
+  test('with a large event for many streams, which read it from the history instead', async () => {
+    const { primary, feed } = server();
+    const memory = new Memory(16 * MIB);
+    const greedy = Array.from(
+      { length: 30 },
+      () => new Client(primary, feed, { memory, user: 'ann' }),
+    );
+    for (const client of greedy) client.watch('a');
+    await primary.settle();
+    for (const client of greedy) client.isReading = false;
+    primary.write(['a'], LARGE);
+    for (const at of [0, 0]) await primary.move(at);
+    expect([feed.position, memory.used <= 8 * MIB]).toEqual([2, true]);
+    for (const client of greedy) client.read();
+    await primary.settle();
+    expect(greedy.map(({ lines }) => lines.at(-1))).toEqual(greedy.map(() => '0 events 2'));
+  });
+
+  test('with progress requests, which share one request that begins after them', async () => {
+    const { primary, feed, client: first } = server();
+    first.requestProgress();
+    await turn();
+    await primary.move(0);
+    primary.write(['a']);
+    const later = Array.from({ length: 20 }, () => new Client(primary, feed));
+    for (const client of later) client.requestProgress();
+    await turn();
+    expect(primary.steps).toHaveLength(1);
+    await primary.settle();
+    expect(later.flatMap(({ lines }) => lines)).toEqual(later.map(() => '-1 progress 2'));
+  });
 });
 
 test('watchers share the encoding of their events', async () => {

@@ -98,11 +98,21 @@ export class SharedFeed {
   private previousWanted = 0;
   private isRunning = false;
   private turnWork = 0;
+  /** The request for the newest revision that is under way, and the one that follows it. */
+  private asked: Promise<unknown> = Promise.resolve();
+  private nextAsked: Promise<Revision> | null = null;
 
   constructor(private readonly source: FeedSource) {}
 
+  /** Callers share a request that begins after their calls, because it counts for no user (R2). */
   newestRevision(signal: AbortSignal): Promise<Revision> {
-    return untilAnswered(() => newestRevision(this.source.ask, ALL_KEYS), signal);
+    const ask = (): Promise<Revision> => {
+      const answer = newestRevision(this.source.ask, ALL_KEYS);
+      this.asked = answer;
+      this.nextAsked = null;
+      return answer;
+    };
+    return untilAnswered(() => (this.nextAsked ??= this.asked.then(ask, ask)), signal);
   }
 
   /** Keeps the feed running until `close`. If it is not running, it begins after `newest`. */

@@ -52,7 +52,7 @@ export interface WatchHost {
   readonly user: string;
   readonly settings: EtcdSettings;
   readonly signal: AbortSignal;
-  readonly memory: Pick<MemoryShare, 'add' | 'hasRoom' | 'takeSpare'>;
+  readonly memory: Pick<MemoryShare, 'add' | 'hasRoom' | 'takeLasting'>;
   readonly quota: Pick<Quota, 'take' | 'waitMs'> | null;
   /** Reads with the identity of the user. */
   readonly ask: Ask;
@@ -131,6 +131,8 @@ export class WatchStream implements FollowingStream {
     this.checkPermissions();
     if (!this.has(watcher)) return true;
     if (this.deferred !== null || this.unsentBytes + this.queuedBytes >= UNSENT_BYTES) return false;
+    // Each stream gets a copy, and a connection that exceeds its share of memory is closed.
+    if (!this.host.memory.hasRoom(delivery.bytes + UNSENT_BYTES)) return false;
     if (this.queue.length === 0 && (this.host.quota?.waitMs ?? 0) > 0) return false;
     this.enqueueEvents(watcher, delivery);
     return true;
@@ -146,7 +148,7 @@ export class WatchStream implements FollowingStream {
     const { queue, queuedBytes: bytes, host } = this;
     if (queue.length === 0) return;
     this.queue = [];
-    this.queuedBytes = 0;
+    this.countQueued(-bytes);
     if (host.signal.aborted) return;
     this.unsentBytes += bytes;
     host.quota?.take(0, bytes);
@@ -183,7 +185,7 @@ export class WatchStream implements FollowingStream {
     // The view may have changed while the answer was on its way.
     if (newest === null || !host.mayRead(range)) return this.refuse(REASONS.denied);
     const bytes = WATCHER_BYTES + 2 * (range.start.length + range.end.length);
-    if (!host.memory.takeSpare(bytes)) return this.refuse(REASONS.noMemory);
+    if (!host.memory.takeLasting(bytes)) return this.refuse(REASONS.noMemory);
     feed.open(this, newest);
     const revision = Math.max(newest, feed.position);
     const { startRevision: start, filters } = request;
@@ -216,10 +218,10 @@ export class WatchStream implements FollowingStream {
 
   private objectionTo(request: WatchCreateRequest, { start, end }: KeyRange): string | null {
     const { key, rangeEnd, watchId } = request;
-    if (start === end) return REASONS.emptyRange;
     if (key.length > LIMITS.keyBytes || rangeEnd.length > LIMITS.keyBytes + 1) {
       return REASONS.longKey;
     }
+    if (start === end) return REASONS.emptyRange;
     if (watchId === NO_ID || (watchId !== '0' && this.watchers.has(watchId))) return REASONS.sameId;
     return this.watchers.size >= MOST_WATCHERS ? REASONS.tooMany : null;
   }
@@ -378,7 +380,7 @@ export class WatchStream implements FollowingStream {
     const { header, events, bytes } = delivery;
     const { requestBytes } = this.host.settings;
     watcher.hadEvents = true;
-    this.queuedBytes += bytes;
+    this.countQueued(bytes);
     if (!watcher.wantsFragments || bytes + FIELD_BYTES <= requestBytes) {
       const response = responseOf(header, watcher.id, events);
       this.enqueue(hasMore ? { ...response, fragment: true } : response);
@@ -394,7 +396,12 @@ export class WatchStream implements FollowingStream {
 
   private enqueue(response: WatchResponse): void {
     ((response.events.length === 0 && this.deferred) || this.queue).push(response);
-    this.queuedBytes += FIELD_BYTES;
+    this.countQueued(FIELD_BYTES);
+  }
+
+  private countQueued(bytes: number): void {
+    this.queuedBytes += bytes;
+    this.host.memory.add(bytes);
   }
 
   /**
@@ -416,6 +423,7 @@ export class WatchStream implements FollowingStream {
   private close(): void {
     for (const watcher of this.watchers.values()) this.remove(watcher);
     this.awaited = [];
+    this.countQueued(-this.queuedBytes);
     this.feed.close(this);
     clock.clear(this.timer);
     this.wake();
