@@ -39,7 +39,7 @@ const mayImport: Record<string, readonly string[]> = {
   checkers: ['core'],
   sim: ['checkers', 'wire', 'core'],
   bench: ['chaos', 'harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
-  chaos: ['checkers', 'harness', 'cli', 'client', 'transport', 'wire', 'runtime', 'core'],
+  chaos: ['checkers', 'harness', 'cli', 'client', 'server', 'transport', 'wire', 'runtime', 'core'],
 };
 
 /** Rooms of the core, from the lowest on → the rooms that each may import. */

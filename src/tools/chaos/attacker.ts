@@ -15,6 +15,8 @@ export interface Orders {
   readonly kinds: readonly string[];
   /** True if the ports speak TLS. Half of the connections do so, too, without a certificate. */
   readonly hasTls: boolean;
+  /** With TLS: the answer to `Authenticate` of a user that may use etcd's API. */
+  readonly token: string;
 }
 
 /** Number of concurrent connections. */
@@ -27,14 +29,15 @@ async function attack(address: string, kind: string, random: Prng): Promise<void
   const [host = '', port = ''] = address.split(':');
   const target = { host, port: Number(port) };
   const isEncrypted = hasTls && random.chance(0.5);
+  const protocol = kind === 'json' ? 'http/1.1' : 'h2';
   const socket = isEncrypted
-    ? connectTls({ ...target, rejectUnauthorized: false, ALPNProtocols: ['h2'] })
+    ? connectTls({ ...target, rejectUnauthorized: false, ALPNProtocols: [protocol] })
     : connect({ ...target, noDelay: true });
   socket.on('error', () => undefined);
   // A `greed` attack may leave its answers unread for a while.
   const isPatient = kind === 'greed' && random.chance(0.7);
   if (!isPatient) socket.resume();
-  for (const part of ATTACKS[kind]!(random)) {
+  for (const part of ATTACKS[kind]!(random, token)) {
     if (socket.destroyed) return;
     socket.write(part);
     if (random.chance(0.3)) await pause(PART_MS);
@@ -44,7 +47,7 @@ async function attack(address: string, kind: string, random: Prng): Promise<void
   else socket.end();
 }
 
-const { addresses, seed, forMs, kinds, hasTls } = workerData as Orders;
+const { addresses, seed, forMs, kinds, hasTls, token } = workerData as Orders;
 const endMs = performance.now() + forMs;
 let count = 0;
 

@@ -11,17 +11,20 @@ import {
   windowUpdate,
 } from '../../transport/http2/frame.js';
 import { encodeFields, type HeaderFields } from '../../transport/http2/hpack.js';
+import { WatchService } from '../../wire/gen/etcd/rpc.js';
 import { HealthService } from '../../wire/gen/grpc/health/v1/health.js';
 import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
 import { LeaderServiceService } from '../../wire/gen/kvs/v1/leader.js';
 import { PeerServiceService } from '../../wire/gen/kvs/v1/peer.js';
+import { randomMethod, randomRequest, randomRequestText } from './etcd/attacks.js';
 
-/** Returns the parts that one connection sends. */
-export type Attack = (random: Prng) => Buffer[];
+/** Returns the parts that one connection sends. `token`: of a user of etcd; '' without TLS. */
+export type Attack = (random: Prng, token: string) => Buffer[];
 
 const SERVICES = [KeyValueServiceService, LeaderServiceService, PeerServiceService, HealthService];
 const PATHS = SERVICES.flatMap((service) => Object.values(service).map(({ path }) => path));
 const MOST_PARTS = 40;
+const FRAME_BYTES = 16_384;
 /** Limits of 32-bit and 64-bit fields, and of JavaScript's numbers. */
 const EXTREMES = [0n, 1n, 127n, 2n ** 31n - 1n, 2n ** 32n, 2n ** 53n, 2n ** 63n, 2n ** 64n - 1n];
 const REALS = [0, -0, -1, 5e-324, 1e308, Infinity, -Infinity, Number.NaN];
@@ -75,10 +78,22 @@ function headersOf(stream: number, path: string, type: string, more: HeaderField
 }
 
 function body(random: Prng, stream: number, message = randomMessage(random)): Buffer {
+  return framesOf(stream, prefixed(message), random.chance(0.7));
+}
+
+function prefixed(message: Buffer): Buffer {
   const prefix = Buffer.alloc(5);
   prefix.writeUInt32BE(message.length, 1);
-  const flags = random.chance(0.7) ? Flag.EndStream : 0;
-  return frameOf(FrameType.Data, flags, stream, Buffer.concat([prefix, message]));
+  return Buffer.concat([prefix, message]);
+}
+
+function framesOf(stream: number, content: Buffer, isWhole: boolean): Buffer {
+  const frames: Buffer[] = [];
+  for (let at = 0; at < content.length; at += FRAME_BYTES) {
+    const flags = isWhole && at + FRAME_BYTES >= content.length ? Flag.EndStream : 0;
+    frames.push(frameOf(FrameType.Data, flags, stream, content.subarray(at, at + FRAME_BYTES)));
+  }
+  return Buffer.concat(frames);
 }
 
 function parts(random: Prng, make: () => Buffer): Buffer[] {
@@ -90,7 +105,14 @@ export const LARGE_KEY = 'large';
 
 /** Valid requests that take much time or memory. The sender may not read the answers. */
 const GREED: readonly Attack[] = [
-  (random) => {
+  (random, token) => {
+    // A watcher of the empty range from `b` to `a`, which is refused without an operation.
+    const one = prefixed(Buffer.from('0a060a0162120161', 'hex'));
+    const flood = Buffer.alloc(one.length * random.whole(1, 50_000), one);
+    const head = headersOf(1, WatchService.watch.path, 'application/grpc', [['token', token]]);
+    return [HELLO, head, framesOf(1, flood, true)];
+  },
+  (random, token) => {
     const [start, repeated] = random.pick([
       ['', '{}'],
       ['{"a":', '['],
@@ -98,7 +120,7 @@ const GREED: readonly Attack[] = [
       ['{"value":"', '\\u0041'],
       ['{"success":[', '{},'],
     ] as const);
-    return [jsonRequest(random, start + repeated.repeat(random.whole(1, 500_000)))];
+    return [jsonRequest(random, token, start + repeated.repeat(random.whole(1, 500_000)))];
   },
   (random) => {
     const key = Buffer.concat([Buffer.of(10, LARGE_KEY.length), Buffer.from(LARGE_KEY)]);
@@ -139,27 +161,24 @@ const GREED: readonly Attack[] = [
     const repeated = Buffer.alloc(random.whole(1, 4) * 1024 * 1024);
     const tag = random.whole(1, 15) * 8 + 2;
     for (let at = 0; at < repeated.length; at += 2) repeated[at] = tag;
-    const message = body(random, 1, repeated);
-    const pieces: Buffer[] = [];
-    const content = message.subarray(9);
-    for (let at = 0; at < content.length; at += 16_384) {
-      const part = content.subarray(at, at + 16_384);
-      const isLast = at + 16_384 >= content.length;
-      pieces.push(frameOf(FrameType.Data, isLast ? Flag.EndStream : 0, 1, part));
-    }
-    return [HELLO, request(random, 1), ...pieces];
+    return [HELLO, request(random, 1), framesOf(1, prefixed(repeated), true)];
   },
 ];
 
-const JSON_PATHS = [
-  ...['range', 'put', 'deleterange', 'txn', 'compaction'].map((name) => `kv/${name}`),
-  ...['grant', 'revoke', 'keepalive', 'timetolive'].map((name) => `lease/${name}`),
-  'watch',
-  'lock/lock',
-  'election/campaign',
-  'election/observe',
-  'auth/authenticate',
-].map((path) => `/v3/${path}`);
+/** Returns a call of etcd's API: valid requests with extreme fields, or random ones. */
+function etcdCall(random: Prng, stream: number, token: string): Buffer {
+  const { path, input, takesStream } = randomMethod(random);
+  const fields: HeaderFields = [
+    ['token', random.chance(0.9) ? token : 'x'],
+    ['hasleader', String(random.chance(0.2))],
+  ];
+  const message = (): Buffer =>
+    prefixed(random.chance(0.8) ? randomRequest(random, input) : randomMessage(random));
+  const content = Buffer.concat(takesStream ? parts(random, message) : [message()]);
+  const head = headersOf(stream, path, 'application/grpc', fields);
+  return Buffer.concat([head, framesOf(stream, content, random.chance(0.9))]);
+}
+
 const JSON_FIELDS = (
   'key range_end value name lease ID TTL limit revision start_revision sort_order target compare ' +
   'success request_put request_range request_txn create_request cancel_request __proto__'
@@ -178,12 +197,15 @@ function randomJson(random: Prng, depth = 0): string {
 }
 
 /** Returns a request to the JSON gateway over HTTP/1.1, which may be damaged. */
-function jsonRequest(random: Prng, text = randomJson(random)): Buffer {
+function jsonRequest(random: Prng, token: string, given?: string): Buffer {
+  const { route, input } = randomMethod(random);
+  const text = given ?? (random.chance(0.5) ? randomRequestText(random, input) : randomJson(random));
+  const length = Buffer.byteLength(text);
   const framed = random.chance(0.5)
-    ? `content-length: ${text.length}\r\n\r\n${text}`
-    : `transfer-encoding: chunked\r\n\r\n${text.length.toString(16)}\r\n${text}\r\n0\r\n\r\n`;
-  const target = random.chance(0.1) ? 'GET /health' : `POST ${random.pick(JSON_PATHS)}`;
-  const bytes = Buffer.from(`${target} HTTP/1.1\r\n${framed}`);
+    ? `content-length: ${length}\r\n\r\n${text}`
+    : `transfer-encoding: chunked\r\n\r\n${length.toString(16)}\r\n${text}\r\n0\r\n\r\n`;
+  const target = random.chance(0.1) ? 'GET /health' : `POST ${route}`;
+  const bytes = Buffer.from(`${target} HTTP/1.1\r\nauthorization: ${token}\r\n${framed}`);
   if (random.chance(0.1)) bytes[random.whole(0, bytes.length - 1)] = random.whole(0, 255);
   return bytes;
 }
@@ -224,6 +246,10 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
     };
     return [HELLO, ...parts(random, call)];
   },
-  json: (random) => parts(random, () => jsonRequest(random)),
-  greed: (random) => random.pick(GREED)(random),
+  etcd: (random, token) => {
+    let stream = -1;
+    return [HELLO, ...parts(random, () => etcdCall(random, (stream += 2), token))];
+  },
+  json: (random, token) => parts(random, () => jsonRequest(random, token)),
+  greed: (random, token) => random.pick(GREED)(random, token),
 };

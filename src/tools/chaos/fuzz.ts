@@ -2,17 +2,28 @@ import { readFileSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 
+import { type ServiceError, status } from '@grpc/grpc-js';
+
+import { Prng } from '../checkers/prng.js';
 import type { LocalCluster, Place } from '../harness/local-cluster.js';
 import { MemoryCell } from '../harness/memory-cell.js';
 import { type ConnectOptions, connect } from '../../client/index.js';
 import { Memory } from '../../transport/http2/memory.js';
+import { credentialsOf } from '../../transport/security/credentials.js';
+import { BEARER } from '../../transport/security/guard.js';
+import { KVService, PutRequest } from '../../wire/gen/etcd/rpc.js';
 import type { Orders } from './attacker.js';
 import { LARGE_KEY } from './attacks.js';
+import { randomMethod, randomRequest } from './etcd/attacks.js';
+import { EtcdConnection } from './etcd/client.js';
 
 const MiB = 1024 * 1024;
 /** Operations per second of the normal client. */
 const RATE = 100;
 const KEYS = 1000;
+const PATIENT_MS = 60_000;
+/** Deadline of a probe, because streams and locks do not end by themselves. */
+const PROBE_MS = 500;
 /** Most resident memory of an idle server. */
 const REST_BYTES = 256 * MiB;
 
@@ -69,13 +80,26 @@ export async function fuzz(
   const forMs = seconds * 1000;
   const addresses = cluster.daemons.flatMap(({ listen, ports }) => [listen, ports?.http ?? listen]);
   const { certsDir } = cluster;
-  const workerData: Orders = { addresses, seed, forMs, kinds, hasTls: certsDir !== undefined };
+  const token = await prepareEtcd(cluster);
+  const workerData: Orders = {
+    addresses,
+    seed,
+    forMs,
+    kinds,
+    hasTls: certsDir !== undefined,
+    token,
+  };
   const worker = new Worker(new URL('./attacker.js', import.meta.url), { workerData });
   const attacks = new Promise<number>((resolve, reject) => {
     worker.once('message', resolve);
     worker.once('error', reject);
   });
-  const { latencies, failures } = await work(cluster.clientOptions, forMs);
+  const credentials = credentialsOf(certsDir === undefined ? {} : { certsDir });
+  const etcds = cluster.servers.map(({ listen }) => new EtcdConnection(listen, credentials));
+  const [{ latencies, failures }, faults] = await Promise.all([
+    work(cluster.clientOptions, etcds, forMs),
+    kinds.includes('etcd') ? probe(etcds, new Prng(seed), forMs) : [],
+  ]).finally(() => etcds.forEach((etcd) => etcd.close()));
   say(`${await attacks} connections from seed ${seed} on (${kinds.join(', ')})`);
   const sorted = latencies.toSorted((a, b) => a - b);
   const at = (part: number): string => (sorted[Math.floor(part * sorted.length)] ?? 0).toFixed(1);
@@ -85,6 +109,7 @@ export async function fuzz(
   if (dead.length > 0) throw new Error(`${dead.map(({ name }) => name).join(', ')} ended`);
   for (const [what, count] of failures) say(`${count} times: ${what}`);
   if (failures.size > 0) throw new Error('operations of the normal client failed');
+  if (faults.length > 0) throw new Error(`requests caused faults:\n${faults.join('\n')}`);
   for (const { name, pid } of cluster.daemons) {
     const bytes = peakBytes(pid);
     say(`${name}: at most ${(bytes / MiB).toFixed(0)} MiB`);
@@ -93,9 +118,51 @@ export async function fuzz(
   }
 }
 
-/** Runs a well-behaved client. Returns latencies, and how often each error occurred. */
+/** Creates the namespace of etcd's API. Resolves to the attacker's token, or to '' without TLS. */
+async function prepareEtcd({ clientOptions, certsDir }: LocalCluster): Promise<string> {
+  const client = await connect({ ...clientOptions, timeoutMs: PATIENT_MS });
+  try {
+    await client.admin.namespaces.create('etcd', { kind: 'ordered' });
+    if (certsDir === undefined) return '';
+    await client.admin.users.grant('attacker', { namespace: 'etcd', read: true, write: true });
+    return BEARER + (await client.admin.tokens.create('attacker'));
+  } finally {
+    await client.close();
+  }
+}
+
+/**
+ * Sends valid messages with extreme fields, and unlike the attacker reads the answers. Returns the
+ * failures that show an exception in the server.
+ */
+async function probe(etcds: EtcdConnection[], random: Prng, forMs: number): Promise<string[]> {
+  const faults = new Set<string>();
+  const calls: Promise<unknown>[] = [];
+  for (
+    const endMs = performance.now() + forMs;
+    performance.now() < endMs;
+    await pause(1000 / RATE)
+  ) {
+    const { path, input } = randomMethod(random);
+    const method = { path, requestSerialize: same, responseDeserialize: same };
+    const call = random.pick(etcds).call(method, randomRequest(random, input), PROBE_MS);
+    const onFailure = ({ code, details }: ServiceError): void => {
+      if (code === status.INTERNAL) faults.add(`${path}: ${details}`);
+    };
+    calls.push(call.catch(onFailure));
+  }
+  await Promise.all(calls);
+  return Array.from(faults);
+}
+
+function same(bytes: Buffer): Buffer {
+  return bytes;
+}
+
+/** Runs a well-behaved client of both APIs. Returns latencies, and the count of each error. */
 async function work(
   options: ConnectOptions,
+  etcds: readonly EtcdConnection[],
   forMs: number,
 ): Promise<{ latencies: number[]; failures: Map<string, number> }> {
   const client = await connect(options);
@@ -106,7 +173,10 @@ async function work(
     const beganMs = performance.now();
     const key = `normal ${number % KEYS}`;
     try {
-      if (number % 2 === 0) await client.set(key, String(number));
+      const etcd = etcds[number % etcds.length]!;
+      if (number % 10 === 0)
+        await etcd.call(KVService.put, PutRequest.create({ key: Buffer.from(key) }));
+      else if (number % 2 === 0) await client.set(key, String(number));
       else await client.get(key);
       latencies.push(performance.now() - beganMs);
     } catch (error) {

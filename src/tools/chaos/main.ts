@@ -10,6 +10,7 @@ import { ATTACKS } from './attacks.js';
 import { backUpBanks, type BankOptions } from './bank.js';
 import { failPoints, killCoordinators } from './coordinators.js';
 import { cutInTwo } from './cut.js';
+import { etcdHistory, type HistoryOptions, SERVER_OPTIONS } from './etcd/history.js';
 import { fuzz, type FuzzOptions, MemoryCells } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
 import { Islands } from './islands.js';
@@ -154,6 +155,17 @@ program
   .option('--ttl-ms <n>', 'time to live of each lease', Number, 10_000)
   .action((options: LockScenarioOptions) =>
     run((cluster) => lockQueue(cluster, options, say), PATIENT),
+  );
+program
+  .command('etcd')
+  .description("random requests and watches of etcd's API under kills, pauses and a join")
+  .option('--seconds <n>', 'how long', Number, 60)
+  .option('--seed <n>', 'of the requests and faults', Number, Date.now() % 1_000_000)
+  .action((options: HistoryOptions) =>
+    withClusters(
+      (create) => etcdHistory(create({ serverOptions: SERVER_OPTIONS }), options, say),
+      sayKept,
+    ),
   );
 program
   .command('fuzz')

@@ -52,7 +52,8 @@ function tell({ revision, succeeded, results }: OrderedAnswer): string {
  * of all keys saw it. A naive model replays that order and judges each answer (O1, W1, L1, D4).
  *
  * Every write of a client ends with a put of a value that no other request writes. So each
- * transaction is attributed to its request, and those without a value are ends of leases.
+ * transaction is attributed to its request, and those without a value are ends of leases. A request
+ * may also be a single delete, of one of some disjoint ranges whose keys never have a lease.
  */
 export class OrderedHistory {
   readonly violations: Violation[] = [];
@@ -75,6 +76,7 @@ export class OrderedHistory {
   private readonly replayed = new Map<Revision, State>();
   private readonly watched: Watched[] = [];
   private readonly gets: KeyRead[] = [];
+  private readonly deletes: { readonly call: OrderedCall; readonly range: KeyRange }[] = [];
   /** Changes with the versions that they replaced, by revision. */
   private readonly replaced = new Map<Revision, SeenChange[]>();
 
@@ -99,6 +101,8 @@ export class OrderedHistory {
     };
     this.calls.push(call);
     if (request.type === 'compact') this.compacted = Math.max(this.compacted, request.revision);
+    const [step, other] = request.type === 'transact' ? stepsIn(request) : [];
+    if (step?.type === 'delete' && !other) this.deletes.push({ call, range: step.range });
     this.leases.begin(call);
     return call;
   }
@@ -314,15 +318,15 @@ export class OrderedHistory {
     const puts = versions.filter(({ value }) => value !== null);
     // The sum of an add does not identify a request.
     const put = puts.find(({ value }) => writers.has(toText(value)!)) ?? puts[0];
-    if (put === undefined) {
+    const call = put === undefined ? this.deleterOf(change) : writers.get(toText(put.value)!);
+    if (put === undefined && call === undefined) {
       if (state !== null) this.leases.ended(change, state);
       return;
     }
-    const call = writers.get(toText(put.value)!);
     if (call?.request.type !== 'transact') {
       this.violated(
         'O1',
-        `revision ${revision} is the transaction of no client: ${textOfOne(put)}`,
+        `revision ${revision} is the transaction of no client: ${textOf(versions)}`,
       );
       return;
     }
@@ -345,6 +349,19 @@ export class OrderedHistory {
     this.compare('O1', `${client}: transaction ${revision}`, versions, expected.changed);
     if (call.replaced !== null) this.checkSet(call, expected);
     else if (answer !== null) this.compareAnswers(client, answer, expected);
+  }
+
+  /** Returns the single delete that was answered with the transaction, or one that may be it. */
+  private deleterOf({ revision, versions }: Change): OrderedCall | undefined {
+    const own = this.deletes.filter(({ range }) => isInRange(versions[0]!.key, range));
+    const found =
+      own.find(
+        ({ call: { answer } }) => answer?.revision === revision && answer.results[0]!.count,
+      ) ??
+      own.find(({ call: { answer, isRefused, took, floor } }) => {
+        return answer === null && !isRefused && took === 0 && floor < revision;
+      });
+    return found?.call;
   }
 
   private checkSet(

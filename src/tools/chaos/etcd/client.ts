@@ -1,0 +1,51 @@
+import { Client, type ClientDuplexStream, Metadata, type MethodDefinition } from '@grpc/grpc-js';
+
+import { type Credentials, PLAIN } from '../../../transport/security/credentials.js';
+import { channelCredentials, channelOptions } from '../../harness/grpc-js.js';
+
+type Callable<Request, Response> = Pick<
+  MethodDefinition<Request, Response>,
+  'path' | 'requestSerialize' | 'responseDeserialize'
+>;
+
+/** Longer than the time after which a server reports a timeout. */
+const DEADLINE_MS = 10_000;
+const RECONNECT_MS = 200;
+
+/** A connection to etcd's API on one server. It repeats no call. */
+export class EtcdConnection {
+  private readonly client: Client;
+
+  constructor(address: string, credentials: Credentials = PLAIN) {
+    this.client = new Client(address, channelCredentials(credentials, address), {
+      ...channelOptions(),
+      'grpc.initial_reconnect_backoff_ms': RECONNECT_MS,
+      'grpc.max_reconnect_backoff_ms': RECONNECT_MS,
+    });
+  }
+
+  /** Sends one request, also to a streaming method. Rejects with a ServiceError. */
+  call<Request, Response>(
+    { path, requestSerialize: encode, responseDeserialize: decode }: Callable<Request, Response>,
+    request: Request,
+    timeoutMs = DEADLINE_MS,
+  ): Promise<Response> {
+    const options = { deadline: Date.now() + timeoutMs };
+    return new Promise((resolve, reject) => {
+      this.client.makeUnaryRequest(path, encode, decode, request, options, (error, response) =>
+        error === null ? resolve(response!) : reject(error),
+      );
+    });
+  }
+
+  stream<Request, Response>(
+    method: Callable<Request, Response>,
+  ): ClientDuplexStream<Request, Response> {
+    const { path, requestSerialize: encode, responseDeserialize: decode } = method;
+    return this.client.makeBidiStreamRequest(path, encode, decode, new Metadata());
+  }
+
+  close(): void {
+    this.client.close();
+  }
+}
