@@ -1,4 +1,5 @@
 // Certificates, passwords and bound namespaces in etcd's API.
+import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -8,9 +9,17 @@ import { createCa, createClient, createNode } from '../../../src/cli/files/certs
 import { connect } from '../../../src/client/index.js';
 import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { credentialsOf } from '../../../src/transport/security/credentials.js';
-import { AuthService, ClusterService, MaintenanceService } from '../../../src/wire/gen/etcd/rpc.js';
+import { ElectionService } from '../../../src/wire/gen/etcd/election.js';
+import { LockService } from '../../../src/wire/gen/etcd/lock.js';
+import {
+  AuthService,
+  ClusterService,
+  LeaseService,
+  MaintenanceService,
+} from '../../../src/wire/gen/etcd/rpc.js';
 import { afterTest, PATIENT, temporaryDirectory } from '../support.js';
-import { bytes, EtcdClient, failureOf } from './support.js';
+import { describeWith } from '../view-stores/shared.js';
+import { bytes, EtcdClient, failureOf, prefix } from './support.js';
 
 jest.setTimeout(180_000);
 
@@ -113,4 +122,80 @@ test('a token is a password, until it is revoked', async () => {
   const lines = [/Authenticate.*UNAUTHENTICATED/, /"app".*"namespace":"etcd","keys":\["a"\]/];
   await waitFor('the audit lines', 20_000, () => lines.every((line) => line.test(audited())));
   expect(audited()).not.toContain(password);
+});
+
+test('users of one store cannot use the leases, locks and elections of each other', async () => {
+  const { admin, as } = await start('ann', 'bob');
+  for (const name of ['etcd', 'other']) await admin.namespaces.create(name, { kind: 'ordered' });
+  for (const user of ['bob', 'ann']) {
+    await admin.users.grant(user, {
+      namespace: 'etcd',
+      prefix: `${user}/`,
+      read: true,
+      write: true,
+    });
+  }
+  const [ann, bob, name, value] = [as('ann'), as('bob'), bytes('ann/job'), bytes('')];
+  await until('no failure', () => ann.put('ann/a', ''));
+  const { ID } = await ann.call(LeaseService.leaseGrant, { ID: '0', TTL: 600 });
+  const { leader } = await ann.call(ElectionService.campaign, { name, lease: ID, value });
+  const forbidden = [
+    bob.range({ ...prefix(''), countOnly: true }),
+    bob.txn({ compare: [{ key: leader!.key }] }),
+    bob.put('bob/a', '', { lease: ID }),
+    bob.call(LeaseService.leaseRevoke, { ID }),
+    bob.call(LeaseService.leaseKeepAlive, { ID }),
+    bob.call(LeaseService.leaseTimeToLive, { ID, keys: true }),
+    bob.call(LeaseService.leaseLeases, {}),
+    bob.call(LockService.lock, { name, lease: '0' }),
+    bob.call(LockService.lock, { name: bytes('bob/job'), lease: ID }),
+    bob.call(LockService.unlock, { key: leader!.key }),
+    bob.call(ElectionService.proclaim, { leader, value }),
+    bob.call(ElectionService.resign, { leader }),
+    bob.call(ElectionService.leader, { name }),
+    bob.call(ElectionService.observe, { name }),
+  ];
+  expect(await Promise.all(forbidden.map(failureOf))).toEqual(forbidden.map(() => DENIED));
+  const { ended } = await bob.watching('bob/a');
+  await admin.users.bind('bob', 'other');
+  expect(await ended).toMatch(/^9 kvs: the user is not bound/);
+});
+
+describeWith('etcdctl')('etcdctl', () => {
+  test('a user with a certificate and one with a password see only their stores', async () => {
+    const { cluster, admin, as } = await start('ann');
+    const password = await admin.tokens.create('bob');
+    for (const user of ['bob', 'ann']) {
+      await admin.namespaces.create(`of-${user}`, { kind: 'ordered' });
+      await admin.users.grant(user, { namespace: `of-${user}`, read: true, write: true });
+      await admin.users.bind(user, `of-${user}`);
+    }
+    await until('no failure', () => as('ann').get('a'));
+    const file = (name: string): string => join(cluster.certsDir!, name);
+    const common = [
+      `--endpoints=https://${cluster.servers[0]!.listen}`,
+      `--cacert=${file('ca.crt')}`,
+      '--dial-timeout=60s',
+      '--command-timeout=60s',
+    ];
+    /** Resolves to the output and the errors. */
+    const etcdctl = (identity: string[]) => (command: string) =>
+      new Promise<string>((resolve) => {
+        const args = [...common, ...identity, ...command.split(' ')];
+        execFile('etcdctl', args, (error, out, errors) => resolve(error ? errors : out));
+      });
+    const ann = etcdctl([`--cert=${file('client.ann.crt')}`, `--key=${file('client.ann.key')}`]);
+    const bob = etcdctl(['--user=bob', `--password=${password}`]);
+    const [, lease] = (await ann('lease grant 600')).split(' ');
+    expect(await ann(`put both ann --lease=${lease}`)).toBe('OK\n');
+    for (const key of ['both', 'own']) expect(await bob(`put ${key} bob`)).toBe('OK\n');
+    expect(await bob('get  --prefix')).toBe('both\nbob\nown\nbob\n');
+    expect(await bob('lease list')).toBe('found 0 leases\n');
+    expect(await bob(`lease revoke ${lease}`)).toMatch(/lease not found/);
+    expect(await bob('del  --prefix')).toBe('2\n');
+    expect(await ann('get  --prefix')).toBe('both\nann\n');
+    expect(await etcdctl([])('get both')).toMatch(/user name is empty/);
+    const wrong = etcdctl(['--user=ann', `--password=${password}`]);
+    expect(await wrong('get both')).toMatch(/authentication failed/);
+  });
 });

@@ -24,6 +24,7 @@ import {
 import { Code, CODES } from '../../../src/core/common/codes.js';
 import type { Result } from '../../../src/core/common/operation.js';
 import type { Users } from '../../../src/core/view/access.js';
+import { ETCD_METHODS } from '../../../src/server/etcd/methods.js';
 import { parseAddress } from '../../../src/transport/address.js';
 import { channelCredentials, channelOptions } from '../../../src/tools/harness/grpc-js.js';
 import { deferred } from '../../../src/runtime/deferred.js';
@@ -90,7 +91,8 @@ async function listener(known = users, directory = certs): Promise<string> {
   const listening = new Listener([], { guard: guardIn(directory, known) });
   undo.push(() => listening.stop(0));
   // Every method answers, so a refusal comes from its rule.
-  for (const service of [KEY_VALUE_METHODS, PEER_METHODS, LeaderServiceService]) {
+  const etcd = Object.fromEntries(ETCD_METHODS.map((method) => [method.path, method]));
+  for (const service of [KEY_VALUE_METHODS, PEER_METHODS, LeaderServiceService, etcd]) {
     const handlers = Object.keys(service).map((name) => [name, answer] as const);
     listening.addService(service as never, Object.fromEntries(handlers));
   }
@@ -120,13 +122,22 @@ function withoutIdentity(): Credentials {
   return new TlsCredentials(CertificateFiles.ofClient(certs, '', true));
 }
 
+function clientOf(address: string, credentials: Credentials): Client {
+  const client = new Client(address, channelCredentials(credentials, address), channelOptions());
+  undo.push(() => client.close());
+  return client;
+}
+
 /**
  * Calls a method with an empty request; resolves to its status. A request that was read is served,
  * also if its fields are out of range.
  */
-function call(address: string, credentials: Credentials, path: string): Promise<status> {
-  const client = new Client(address, channelCredentials(credentials, address), channelOptions());
-  undo.push(() => client.close());
+function call(
+  address: string,
+  credentials: Credentials,
+  path: string,
+  client = clientOf(address, credentials),
+): Promise<status> {
   return new Promise((resolve) => {
     const nothing = (): Buffer => Buffer.alloc(0);
     const stream = client.makeBidiStreamRequest(path, nothing, nothing);
@@ -202,6 +213,12 @@ describe('every method serves exactly the identities of its rule', () => {
     for (const path of Object.keys(REQUESTS)) {
       const expected = column === null ? NOBODY : (EXPECTED[path] ?? OF_ADMINS)[column];
       expect([path, await call(address, identity, path)]).toEqual([path, expected]);
+    }
+    const client = clientOf(address, identity);
+    for (const { path } of ETCD_METHODS) {
+      const rule = /\/(?:MoveLeader|Snapshot)$/.test(path) ? OF_ADMINS : OF_USERS;
+      const expected = path.endsWith('/Authenticate') ? SERVED : column ? rule[column] : NOBODY;
+      expect([path, await call(address, identity, path, client)]).toEqual([path, expected]);
     }
     const health = await call(address, identity, HealthService.check.path);
     expect(health).toBe(status.OK);
