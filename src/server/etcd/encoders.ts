@@ -79,11 +79,15 @@ function keysIn({ $case, value }: Answer): number {
 async function partsOf({ $case, value }: Answer): Promise<Uint8Array[]> {
   if ($case === 'responsePut') return [encodePut(value)];
   if ($case === 'responseRange') {
-    const rest = await inSlices(value.kvs, (kvs) => encodeRange({ header: undefined, kvs, more: false, count: 0 }));
+    const rest = await inSlices(value.kvs, (kvs) =>
+      encodeRange({ header: undefined, kvs, more: false, count: 0 }),
+    );
     return [encodeRange({ ...value, kvs: [] }), ...rest];
   }
   if ($case === 'responseDeleteRange') {
-    const rest = await inSlices(value.prevKvs, (prevKvs) => encodeDelete({ header: undefined, prevKvs, deleted: 0 }));
+    const rest = await inSlices(value.prevKvs, (prevKvs) =>
+      encodeDelete({ header: undefined, prevKvs, deleted: 0 }),
+    );
     return [encodeDelete({ ...value, prevKvs: [] }), ...rest];
   }
   const parts: Uint8Array[] = [encodeTxn({ ...value, responses: [] })];

@@ -199,7 +199,8 @@ function randomJson(random: Prng, depth = 0): string {
 /** Returns a request to the JSON gateway over HTTP/1.1, which may be damaged. */
 function jsonRequest(random: Prng, token: string, given?: string): Buffer {
   const { route, input } = randomMethod(random);
-  const text = given ?? (random.chance(0.5) ? randomRequestText(random, input) : randomJson(random));
+  const text =
+    given ?? (random.chance(0.5) ? randomRequestText(random, input) : randomJson(random));
   const length = Buffer.byteLength(text);
   const framed = random.chance(0.5)
     ? `content-length: ${length}\r\n\r\n${text}`

@@ -15,6 +15,7 @@ import {
 } from '../../../src/client/index.js';
 import { ClusterSnapshot } from '../../../src/cli/backup/cluster-snapshot.js';
 import { internals } from '../../../src/client/internal.js';
+import type { EtcdConnection } from '../../../src/tools/chaos/etcd/client.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 
 /** Records with this prefix fill several pages of a scan. All cases of a namespace share them. */
@@ -28,6 +29,8 @@ export interface Handles {
   readonly space: Namespace;
   /** The namespace itself if it is ordered, and otherwise `locks`. */
   readonly ordered: OrderedNamespace;
+  /** To a secondary. */
+  readonly etcd: EtcdConnection;
 }
 
 /** What a case may use. Before it begins, its keys `a` and `b` have the values 1 and 2. */

@@ -8,13 +8,16 @@ import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
 import { KvsError } from '../../../src/client/index.js';
 import { deferred } from '../../../src/runtime/deferred.js';
+import { ETCD_METHODS } from '../../../src/server/etcd/methods.js';
 import { publicMethods } from '../../support/public-api.js';
-import { CASES, needsAdministrator } from './cases.js';
+import { CASES as LIBRARY_CASES, needsAdministrator } from './cases.js';
+import { ETCD_CASES } from './etcd-cases.js';
 import { type Connection, type Role, Stage } from './stage.js';
 import { type EventName, EVENTS, type Row, ROWS, WITHOUT_ROW } from './table.js';
 
 jest.setTimeout(240_000);
 
+const CASES = { ...LIBRARY_CASES, ...ETCD_CASES };
 /** A case that has not ended this long after its event has the result `HANGS`, ms. */
 const HANGS_MS = 45_000;
 /** In these events every case runs twice: it continues during the event, and after it. */
@@ -46,7 +49,10 @@ test('every public operation has a row, and every row has a case', () => {
   const missing = publicMethods(source('client/index.ts'), source('tsconfig.json'))
     .map(({ owner, name }) => (owner === null ? name : `${owner}.${name}`))
     .filter((name) => !covered.has(name) && !/\.(json|text)$/.test(name));
-  expect(missing).toEqual([]);
+  const ofEtcd = ETCD_METHODS.filter(({ needsStore }) => needsStore)
+    .map(({ path }) => path.replace(/.*\//, 'etcd.'))
+    .filter((name) => !covered.has(name));
+  expect([...missing, ...ofEtcd]).toEqual([]);
   expect(new Set(ROWS.map(({ name }) => name))).toEqual(new Set(Object.keys(CASES)));
 });
 
@@ -55,7 +61,8 @@ test.each(EVENTS)('%s: each operation has the result of the table', async (event
   const cells = ROWS.flatMap((row, at): Cell[] => {
     // Calls to the view leader do not wait for it to return.
     const asksViewLeader = needsAdministrator(row.name) || row.name === 'Admin.status';
-    const isTwice = LASTING.has(event) && !asksViewLeader;
+    // The timeout of etcd's API is fixed, and shorter than an event on a busy machine.
+    const isTwice = LASTING.has(event) && !asksViewLeader && !(row.name in ETCD_CASES);
     const times = isTwice ? (['during', 'after'] as const) : (['after'] as const);
     return times.map((when) => ({ ...row, when, own: `${prefix}${at}-${when}` }));
   });

@@ -4,7 +4,9 @@ import { join } from 'node:path';
 import { createCa, createClient, createNode } from '../../../src/cli/files/certs-directory.js';
 import { connect, type KvsClient } from '../../../src/client/index.js';
 import { internals } from '../../../src/client/internal.js';
+import { EtcdConnection } from '../../../src/tools/chaos/etcd/client.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { credentialsOf } from '../../../src/transport/security/credentials.js';
 import { type Handles, MANY } from './cases.js';
 import type { EventName, Kind } from './table.js';
 
@@ -30,6 +32,7 @@ export class Stage {
   /** Address of the view leader, also while it restarts. */
   private leader = '';
   private readonly clients: KvsClient[] = [];
+  private readonly etcds: EtcdConnection[] = [];
   private readonly tokens = new Map<Role, string>();
   /** An administrator's connection, which follows the replacement of namespaces and cluster. */
   root!: Connection;
@@ -63,12 +66,13 @@ export class Stage {
   async open(role?: Role): Promise<Connection> {
     const kvs = await this.connect(role);
     const locks = kvs.namespace('locks', { kind: 'ordered' });
+    const etcd = await this.etcdOf(kvs, role);
     const handles = async (kind: Kind): Promise<[Kind, Handles]> => {
       const space = kind === 'plain' ? kvs : kvs.namespace(kind);
       const ordered = kind === 'ordered' ? kvs.namespace(kind, { kind }) : locks;
       // A handle is bound to its namespace at its first use.
       await Promise.all([space, ordered].map((one) => internals(one).space()));
-      return [kind, { kvs, space, ordered }];
+      return [kind, { kvs, space, ordered, etcd }];
     };
     return Object.fromEntries(await Promise.all(KINDS.map(handles))) as Connection;
   }
@@ -202,6 +206,7 @@ export class Stage {
       await admin.users.grant('user', { namespace, read: true, write: true });
     }
     await admin.users.grant('user', { read: true, write: true });
+    await admin.users.bind('user', 'ordered');
     await this.untilViewHasSpread();
   }
 
@@ -240,7 +245,19 @@ export class Stage {
     return kvs;
   }
 
+  /** Connects to a secondary at an address that a new cluster has, too. */
+  private async etcdOf({ admin }: KvsClient, role?: Role): Promise<EtcdConnection> {
+    const { primary, replicas } = await admin.locate('a', { namespace: 'ordered' });
+    const kept = this.cluster.servers.slice(0, SERVERS).map(({ lastPorts }) => lastPorts?.listen);
+    const address = replicas.find((one) => one !== primary && kept.includes(one)) ?? primary;
+    const token = role && { token: this.tokens.get(role)! };
+    const etcd = new EtcdConnection(address, credentialsOf({ certsDir: this.certsDir, ...token }));
+    this.etcds.push(etcd);
+    return etcd;
+  }
+
   private closeClients(): void {
+    for (const etcd of this.etcds.splice(0)) etcd.close();
     for (const client of this.clients.splice(0)) void client.close({ timeoutMs: 0 });
   }
 }

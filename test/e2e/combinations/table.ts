@@ -1,4 +1,4 @@
-// What each public operation of the library does when it meets an event.
+// What each public operation of the library, and each method of etcd's API, does when it meets an event.
 
 /** The events, in the order of the columns. `events.ts` causes them. */
 export const EVENTS = [
@@ -27,6 +27,13 @@ const RESULTS: Readonly<Record<string, string>> = {
   'too-old': 'COMPACTED',
   /** The kind of namespace does not have the operation. */
   none: 'INVALID',
+  /** A call of etcd's API ends with its server. The client resumes on another one. */
+  cut: 'UNAVAILABLE',
+  /** The new cluster does not know the token. */
+  token: 'UNAUTHENTICATED',
+  /** Calls of etcd's API name no namespace, so they reach the new one, without lease or leader. */
+  lease: 'NOT_FOUND',
+  leader: 'UNKNOWN',
 };
 
 /**
@@ -153,6 +160,32 @@ ShardAdmin.list                 p     ok      ok      ok      ok      ok      ok
 ShardAdmin.addServer            p     denied  denied  ok      ok      ok      ok      ok        other
 ShardAdmin.resize               p     denied  denied  ok      ok      ok      ok      ok        other
 ShardAdmin.remove               p     denied  denied  ok      ok      ok      ok      ok        other
+
+etcd.Range                      o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Put                        o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.DeleteRange                o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Txn                        o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Compact                    o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Watch                      o     denied  denied  cut     ok      ok      ok      gone      cut
+etcd.LeaseGrant                 o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.LeaseRevoke                o     denied  denied  ok      ok      ok      ok      lease     token
+etcd.LeaseKeepAlive             o     denied  denied  cut     ok      ok      ok      gone      cut
+etcd.LeaseTimeToLive            o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.LeaseLeases                o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Lock                       o     denied  denied  cut     ok      ok      ok      gone      cut
+etcd.Unlock                     o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Campaign                   o     denied  denied  cut     ok      ok      ok      gone      cut
+etcd.Proclaim                   o     denied  denied  ok      ok      ok      ok      leader    token
+etcd.Resign                     o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Leader                     o     denied  denied  ok      ok      ok      ok      leader    token
+etcd.Observe                    o     denied  denied  cut     ok      ok      ok      gone      cut
+etcd.MemberList                 o     ok      ok      ok      ok      ok      ok      ok        token
+etcd.Status                     o     ok      ok      ok      ok      ok      ok      ok        token
+etcd.Alarm                      o     ok      ok      ok      ok      ok      ok      ok        token
+etcd.Defragment                 o     ok      ok      ok      ok      ok      ok      ok        token
+etcd.Hash                       o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.HashKV                     o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.MoveLeader                 o     denied  denied  denied  denied  denied  denied  denied    token
 `;
 
 /** Public functions that need no row, with the reason. */
