@@ -37,8 +37,6 @@ import { justAfter } from '../records/scan-pages.js';
 
 /** Leases that end one after the other while writes wait. */
 const ENDED_AT_ONCE = 64;
-/** A lease gets a checkpoint when it was not renewed for this time or half of its own, ms. */
-const CHECKPOINT_MS = 5000;
 /** Checkpoints that one entry sets or clears. A row may have a key of the largest size. */
 const CHECKPOINTS_AT_ONCE = 256;
 
@@ -60,8 +58,8 @@ interface Table {
  * Leases of ordered namespaces (L1). The primary counts the time, and one transaction deletes the
  * keys of an ended lease.
  *
- * A lease that is new or was not renewed lately has a checkpoint in the log, as in etcd, from which
- * the next primary continues. A renewal is acknowledged only when the committed state has no
+ * A lease that was not granted or renewed lately has a checkpoint in the log, from which the next
+ * primary continues. A renewal is acknowledged only when the committed state has no
  * checkpoint, so no lease ends early, and frequent renewals are not logged.
  */
 export class Leases {
@@ -121,6 +119,7 @@ export class Leases {
     const { identity: owner } = operation;
     const row = { ...ENDED_LEASE, ttlMs, owner, endsWithKeys: false };
     const entry = this.create(operation, space, lease, row);
+    this.delayCheckpoint(this.tableOf(space), lease);
     this.log.awaits(entry.sequence, request, operation, 'written');
   }
 
@@ -138,12 +137,14 @@ export class Leases {
 
   /**
    * Grants a lease for the transaction that is logged next. It exists already if an earlier primary
-   * failed between the two entries; then its time begins anew.
+   * failed between the two entries; then its time begins anew. It has a checkpoint from the start,
+   * because such a lease is rarely renewed.
    */
   provide(space: Space, grant: LeaseGrant, owner: string): void {
     const { lease, ttlMs } = grant;
-    const former = this.spaces.rows.leaseOf(space, lease);
-    this.create(null, space, lease, former ?? { ...ENDED_LEASE, ttlMs, owner });
+    const row = this.spaces.rows.leaseOf(space, lease) ?? { ...ENDED_LEASE, ttlMs, owner };
+    this.create(null, space, lease, { ...row, endMs: this.checkpointIn(row.ttlMs) });
+    this.tableOf(space).unlogged.delete(lease);
   }
 
   /** Stops the timers of the leases whose rows a transaction removes. `written`: stored rows. */
@@ -176,12 +177,10 @@ export class Leases {
   private create(operation: Operation | null, space: Space, lease: LeaseId, row: LeaseRow): Entry {
     const { ttlMs } = row;
     const { revision } = this.spaces.rows.stateOf(space, false);
-    const value = packLease({ ...row, endMs: this.checkpointIn(ttlMs) });
-    const written = [{ key: leaseRow(lease), value }];
+    const written = [{ key: leaseRow(lease), value: packLease(row) }];
     const answer = answerAt(revision, { leases: [{ lease, ttlMs }] });
     const entry = this.spaces.logRows(operation, space, written, answer);
     this.start(space, lease, ttlMs);
-    this.tableOf(space).unlogged.delete(lease);
     return entry;
   }
 
@@ -237,7 +236,7 @@ export class Leases {
 
   /** Removes the checkpoints of renewed leases, if the log takes entries, and delays the next. */
   private clearCheckpoints(table: Table, leases: readonly LeaseId[]): void {
-    const { space, timers, unlogged } = table;
+    const { space, unlogged } = table;
     const cleared = new Map<LeaseId, LeaseRow>();
     for (const lease of leases) {
       const row = unlogged.has(lease) ? null : this.spaces.rows.leaseOf(space, lease);
@@ -245,9 +244,13 @@ export class Leases {
         if (!this.log.mayAct) continue;
         cleared.set(lease, { ...row, endMs: 0 });
       }
-      unlogged.start(lease, Math.min(CHECKPOINT_MS, timers.get(lease)!.ttlMs / 2), this.host.now);
+      this.delayCheckpoint(table, lease);
     }
     if (cleared.size > 0) table.clearedAt = this.logLeases(space, Array.from(cleared));
+  }
+
+  private delayCheckpoint({ unlogged }: Table, lease: LeaseId): void {
+    unlogged.start(lease, this.host.settings.leaseCheckpointMs, this.host.now);
   }
 
   /** True if the entry that clears the checkpoint of the lease may be uncommitted. */

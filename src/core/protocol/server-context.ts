@@ -20,6 +20,11 @@ export interface ServerSettings {
   readonly gossipPaceMs: number;
   /** A participant requests the decision for an intent that is older than this. */
   readonly intentAgeMs: number;
+  /**
+   * A lease gets a checkpoint this long after its grant or last renewal. Until then, the next primary
+   * gives it its whole time to live, because a failover takes much of a short one from its holder.
+   */
+  readonly leaseCheckpointMs: number;
   /** Snapshots that one server sends at a time. */
   readonly transfersAtOnce: number;
   /** Bytes of records in one snapshot chunk. For data that is only moved, the rate sets it. */
@@ -42,6 +47,7 @@ export const DEFAULT_SERVER_SETTINGS: ServerSettings = {
   resendMs: 200,
   gossipPaceMs: 10,
   intentAgeMs: 500,
+  leaseCheckpointMs: 5000,
   transfersAtOnce: 8,
   chunkBytes: 64 * 1024,
   digestEveryMs: 10_000,

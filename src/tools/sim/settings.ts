@@ -173,6 +173,7 @@ function drawAll(random: Prng, early: boolean): Settings {
       resendMs: random.pick([20, 60, 200]),
       gossipPaceMs: random.fork('gossip pace').pick([3, 10]),
       intentAgeMs: random.pick([50, 200, 500]),
+      leaseCheckpointMs: random.fork('lease checkpoints').pick([10, 100, 5000]),
       transfersAtOnce: random.pick([1, 4, 16]),
       chunkBytes: random.pick([1, 64, 4096]),
       digestEveryMs: random.pick([100, 1_000, 60_000]),

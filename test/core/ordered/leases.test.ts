@@ -158,6 +158,22 @@ test.each([0, 1])('the next primary continues a lease that was renewed %d times'
   expect(remainingMs(cluster, 2) / 1000).toBeCloseTo(38.5, 0);
 });
 
+test.each([0, 1])('a failover gives a short lease its whole time after %d renewals', (renewals) => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 3000 }));
+  if (renewals > 0) renew(cluster, LEASE);
+  cluster.pass(2000);
+  handOver(cluster, 2);
+  expect(remainingMs(cluster, 2)).toBeGreaterThanOrEqual(1500);
+});
+
+test('the first renewal of a new lease logs nothing', () => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: LEASE, ttlMs: 60_000 }));
+  cluster.lost = ({ message }) => message.type === 'prepare';
+  expect(renew(cluster, LEASE)).toEqual([{ lease: LEASE, ttlMs: 60_000 }]);
+});
+
 test('grants, revokes and compactions keep their outcomes at the next primary (D4)', () => {
   const cluster = ordered();
   const lease = -(2n ** 63n);

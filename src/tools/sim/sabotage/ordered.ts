@@ -210,10 +210,12 @@ export const ORDERED: readonly Sabotage[] = [
     name: 'checkpoint-kept',
     breaks: 'L1: a renewal leaves the checkpoint in the log, and the next primary ends the lease',
     ordered: CLIENTS,
+    settings: stormy(({ server }) => ({ server: { ...server, leaseCheckpointMs: 1 } })),
     install: () =>
-      wrap(Leases.prototype, 'logLeases', (original, _, [space, leases]) => {
-        const set = leases.filter(([, row]) => row.endMs > 0);
-        return original(space, set);
+      wrap(Leases.prototype, 'logLeases', (original, self, [space, leases]) => {
+        const { rows } = self['spaces'];
+        const first = leases.filter(([lease]) => rows.leaseOf(space, lease)?.endMs === 0);
+        return original(space, first);
       }),
   },
   {
