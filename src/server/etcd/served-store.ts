@@ -111,8 +111,15 @@ export class ServedStore {
       inbound.submit([operation], [0], { answer: (_, result) => resolve(result) }, false),
     );
     this.revision = Math.max(this.revision, ordered?.revision ?? 0);
-    const { replicas, floor } = this.row;
     // Ending the watches of a busy cluster would add the load of their clients' new lists.
-    return (code === Code.Ok || code === Code.Overloaded) && replicas.length >= floor;
+    return (code === Code.Ok || code === Code.Overloaded) && this.takesWrites;
+  }
+
+  /** A primary notices the closed connections of its secondaries before the view reports them. */
+  private get takesWrites(): boolean {
+    const { self, streams } = this.inbound;
+    const { replicas, floor } = this.row;
+    const isLost = (one: number): boolean => replicas[0] === self && one !== self && !streams.has(one);
+    return replicas.filter((one) => !isLost(one)).length >= floor;
   }
 }
