@@ -119,7 +119,8 @@ export class ServedStore {
   private get takesWrites(): boolean {
     const { self, streams } = this.inbound;
     const { replicas, floor } = this.row;
-    const isLost = (one: number): boolean => replicas[0] === self && one !== self && !streams.has(one);
+    const isLost = (one: number): boolean =>
+      replicas[0] === self && one !== self && !streams.has(one);
     return replicas.filter((one) => !isLost(one)).length >= floor;
   }
 }

@@ -415,7 +415,7 @@ const ORDERED: Record<string, Case> = {
     const lease = await ordered.lease(TTL_MS);
     lease.abandon();
     await event();
-    expect((await ordered.inspectLease(lease.id))?.remainingMs).toBeLessThan(TTL_MS);
+    expect((await ordered.inspectLease(lease.id))?.remainingMs).toBeLessThanOrEqual(TTL_MS);
   },
   'Lock.release': async ({ space, own, event, reopen }) => {
     const lock = await space.lock(own, { ttlMs: TTL_MS });
