@@ -186,7 +186,7 @@ describe('lock', () => {
     const told = await kvsClient(['lock', 'nightly', 'make'], { client, runProgram });
     expect(told).toMatchObject({ code: 0, stderr: '' });
     expect(log).toEqual(['released']);
-    const view = { namespaces: new Map() } as unknown as View;
+    const view = { namespaces: new Map(), parameters: {} } as unknown as View;
     const none = await kvsClient(['lock', 'list'], {
       client: { view: () => Promise.resolve(view) },
     });
@@ -238,7 +238,8 @@ describe('namespace create', () => {
     const told = await kvsClient([...create, '--kind', 'ordered', '--history', '2h'], { client });
     expect(told.stdout).toBe('config: ordered, history of 2h or 1.0 GiB\n');
     const history = { ms: 7_200_000, bytes: 2 ** 30 };
-    expect(asked).toEqual([['config', { kind: 'ordered', ttlMs: 0, replicas: 0, history }]]);
+    const options = { kind: 'ordered', ttlMs: 0, replicas: 0, maxBytes: 0, history };
+    expect(asked).toEqual([['config', options]]);
     expect((await kvsClient([...create, '--history', '2h'], { client })).code).toBe(2);
     await kvsClient([...create, '--kind', 'ordered', '--history-size', '64KiB'], { client });
     expect(asked[1]).toMatchObject(['config', { history: { ms: 3_600_000, bytes: 65_536 } }]);
