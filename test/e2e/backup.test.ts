@@ -12,6 +12,7 @@ import { VIEW_FIELDS } from '../../src/cli/backup/view-fields.js';
 import type { KvsClient, Namespace } from '../../src/client/index.js';
 import { internals } from '../../src/client/internal.js';
 import { FORMATS } from '../../src/core/common/formats.js';
+import { liveNamespaces } from '../../src/core/view/namespace.js';
 import type { View } from '../../src/core/view/view.js';
 import { packageVersion } from '../../src/runtime/version.js';
 import { backUpBanks } from '../../src/tools/chaos/bank.js';
@@ -99,7 +100,7 @@ test('a backup is restored into a cluster of another size, and an export importe
 
 /** Returns the fields that a restore brings back, each with its values in the view. */
 function restoredIn(view: View): Map<string, unknown[]> {
-  const spaces = Array.from(view.namespaces.values()).toSorted((one, other) =>
+  const spaces = liveNamespaces(view).slice(1).toSorted((one, other) =>
     one.name.localeCompare(other.name),
   );
   const users = Array.from(view.users.values());
