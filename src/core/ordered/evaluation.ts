@@ -74,7 +74,7 @@ export class Evaluation {
   private readonly writers: number[] = [];
   /** Keys of ranges that were put into `changed`. */
   private listed = 0;
-  /** A key of the base that is in `deleted`. */
+  /** The first key of the base that was put into `deleted`, so that events are in key order. */
   private deletedKey: Key | null = null;
 
   constructor(
@@ -202,7 +202,7 @@ export class Evaluation {
       return listed <= this.large.listedKeys;
     });
     if (step.type === 'delete' && listed > this.large.listedKeys) {
-      this.deletedKey = versions.at(-1)!.key;
+      this.deletedKey ??= versions.find(({ key }) => !changed.has(key))!.key;
       return yield* this.deleteLarge(step);
     }
     this.listed = listed;
