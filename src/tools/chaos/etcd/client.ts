@@ -16,7 +16,7 @@ const RECONNECT_MS = 200;
 export class EtcdConnection {
   private readonly client: Client;
 
-  constructor(address: string, credentials: Credentials = PLAIN) {
+  constructor(address: string, credentials: Credentials = PLAIN, private readonly timeoutMs = DEADLINE_MS) {
     this.client = new Client(address, channelCredentials(credentials, address), {
       ...channelOptions(),
       'grpc.initial_reconnect_backoff_ms': RECONNECT_MS,
@@ -28,7 +28,7 @@ export class EtcdConnection {
   call<Request, Response>(
     { path, requestSerialize: encode, responseDeserialize: decode }: Callable<Request, Response>,
     request: Request,
-    timeoutMs = DEADLINE_MS,
+    timeoutMs = this.timeoutMs,
   ): Promise<Response> {
     const options = { deadline: Date.now() + timeoutMs };
     return new Promise((resolve, reject) => {
