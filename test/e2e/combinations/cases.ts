@@ -441,6 +441,9 @@ const ADMIN: Record<string, Case> = {
     await kvs.admin.namespaces.create(own);
     expect(await kvs.namespace(own).get('a')).toBeNull();
   }),
+  'NamespaceAdmin.change': after(async ({ kvs }) => {
+    await kvs.admin.namespaces.change('hashed', { maxBytes: 0 });
+  }),
   'NamespaceAdmin.delete': async ({ kvs, root, own, event }) => {
     await root.kvs.admin.namespaces.create(own);
     const space = root.kvs.namespace(own);

@@ -139,6 +139,7 @@ Lock.release                    po    denied  denied  ok      ok      ok      ok
 Lock.signal                     po    denied  lost    ok      ok      ok      ok      lost      lost
 
 NamespaceAdmin.create           p     denied  denied  ok      ok      ok      ok      ok        other
+NamespaceAdmin.change           p     denied  denied  ok      ok      ok      ok      ok        other
 NamespaceAdmin.delete           p     denied  denied  ok      ok      ok      ok      ok        other
 NamespaceAdmin.list             p     ok      ok      ok      ok      ok      ok      ok        ok
 SettingsAdmin.get               p     ok      ok      ok      ok      ok      ok      ok        ok
