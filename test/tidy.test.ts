@@ -31,6 +31,7 @@ const mayImport: Record<string, readonly string[]> = {
     'server',
     'transport',
     'storage',
+    'viewstore',
     'wire',
     'runtime',
     'core',

@@ -7,6 +7,7 @@ import { LIMITS } from '../core/common/limits.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
 import { addBulkCommands } from './commands/import-export.js';
+import { addEtcdImportCommand } from './commands/import-etcd.js';
 import { addCallCommand } from './commands/call.js';
 import { addCertCommands } from './commands/cert.js';
 import { addClusterCommands } from './commands/cluster.js';
@@ -114,6 +115,7 @@ export function addCommands(program: Command, surroundings: Surroundings): Sessi
   addDataCommands(program, session);
   addKeyCommands(program, session);
   addBulkCommands(program, session);
+  addEtcdImportCommand(program, session);
   addWatchCommand(program, session);
   addTransactionCommand(program, session);
   addOrderedCommands(program, session);

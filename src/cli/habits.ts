@@ -35,6 +35,7 @@ const COMMANDS = tableOf({
   'delete namespace, delete ns': 'namespace delete NAME',
   'snapshot, save, bgsave, dump': 'backup FILE',
   'snapshot restore': 'restore FILE',
+  'make-mirror, migrate': 'import-etcd ENDPOINTS',
   compaction: 'compact REVISION',
   'lease timetolive': 'lease ttl LEASE',
   config: 'settings',

@@ -4,10 +4,11 @@ import { CommandError } from './exit-code.js';
 
 /** Rules for all commands of `kvs-client`: no argument or option is ignored. */
 
+const WITH_NAMESPACE = 'locate compact elect lock lease bench call shell restore import-etcd';
 const WITH_KEYS = 'get set del add setr getr scan count clear ttl expire import export watch txn';
 /** Global options that only some commands use → these commands. */
 const USED_BY: ReadonlyMap<string, readonly string[]> = new Map([
-  ['namespace', `${WITH_KEYS} locate compact elect lock lease bench call shell restore`.split(' ')],
+  ['namespace', `${WITH_KEYS} ${WITH_NAMESPACE}`.split(' ')],
   ['keyFormat', `${WITH_KEYS} locate shell`.split(' ')],
 ]);
 

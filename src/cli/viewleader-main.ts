@@ -7,6 +7,7 @@ import type { ViewLeaderOptions } from '../leader/leader-process.js';
 import { FOUNDING_FLAGS } from '../leader/founding.js';
 import { isWildcard, parseAddress } from '../transport/address.js';
 import { auditOptions, daemonProgram, guardOptions, runDaemon } from './daemon.js';
+import { etcdOptionsOf } from './etcd/credentials.js';
 import { CommandError } from './exit-code.js';
 import { addLocationOptions, locationOptions } from './location.js';
 import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from './options.js';
@@ -207,13 +208,8 @@ function placeOptions(
 }
 
 function credentialOptions(options: OptionValues): Pick<Settings, 'etcd' | 'kubernetes'> {
-  const { etcdCacert: cacert, etcdCert: cert, etcdKey: key, etcdUser: user } = options;
-  if (user?.includes(':')) {
-    const what = '--etcd-user has a password, which the process list would show';
-    throw CommandError.usage(what, 'give --etcd-password-file, or set ETCDCTL_PASSWORD');
-  }
   return {
-    etcd: { cacert, cert, key, user, passwordFile: options['etcdPasswordFile'] },
+    etcd: etcdOptionsOf(options),
     kubernetes: { kubeconfig: options['kubeconfig'], context: options['kubeContext'] },
   };
 }

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from 'node:http2';
+import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from 'node:http2';
 import { connect as connectPlain, isIP, type Socket } from 'node:net';
 import { unescape } from 'node:querystring';
 import { connect as connectSecure, type SecureContextOptions } from 'node:tls';
@@ -26,6 +26,7 @@ const LOGIN_HINT = 'check --etcd-user and its password';
 const REFUSALS: readonly (readonly [RegExp, Problem, string])[] = [
   [/permission denied/, 'DENIED', 'grant the user readwrite on the key /kvs/NAME in etcd'],
   [/authentication failed|user name is empty/, 'LOGIN', LOGIN_HINT],
+  [/has been compacted/, 'COMPACTED', 'read a later revision'],
   [/space exceeded/, 'FULL', 'compact and defragment etcd, then run etcdctl alarm disarm'],
   [/too large|larger than max/, 'TOO_LARGE', 'raise --max-request-bytes of etcd'],
 ];
@@ -34,6 +35,8 @@ export interface EtcdMethod<Request, Response> {
   readonly path: string;
   readonly requestSerialize: (request: Request) => Buffer;
   readonly responseDeserialize: (bytes: Buffer) => Response;
+  /** For a stream of responses: the call ends with the first one for which this is true. */
+  readonly isWanted?: (response: Response) => boolean;
 }
 
 /** An answer with a gRPC status other than OK. */
@@ -45,8 +48,8 @@ export class Refusal {
 }
 
 /**
- * Unary gRPC calls to one member of etcd. They use `node:http2`, because a channel of grpc-js
- * keeps its first certificates and reports a failed handshake only as text.
+ * gRPC calls with one answer to one member of etcd. They use `node:http2`, because a channel of
+ * grpc-js keeps its first certificates and reports a failed handshake only as text.
  */
 export class EtcdMember {
   private session: Promise<ClientHttp2Session> | null = null;
@@ -79,9 +82,12 @@ export class EtcdMember {
       const session = await connection;
       signal.throwIfAborted();
       const headers = { ':path': method.path, ...(token !== '' && { token }) };
-      const [fields, body] = await send(session, headers, method.requestSerialize(request), signal);
+      const { isWanted, responseDeserialize: decode } = method;
+      const isLast = isWanted && ((message: Buffer) => isWanted(decode(message)));
+      const message = method.requestSerialize(request);
+      const [fields, body] = await send(session, { headers, message, isLast }, signal);
       const code = Number(fields['grpc-status']);
-      if (code === status.OK) return method.responseDeserialize(body.subarray(PREFIX_BYTES));
+      if (code === status.OK) return decode(body.subarray(PREFIX_BYTES));
       return this.refusal(code, unescape(String(fields['grpc-message'])));
     } catch (error) {
       // The connection may have been cut silently. Calls that are still open on it may finish.
@@ -154,11 +160,17 @@ export class EtcdMember {
   }
 }
 
-/** Resolves to the headers and trailers of the answer, and to its body. */
+interface Sent {
+  readonly headers: Record<string, string>;
+  readonly message: Buffer;
+  /** Set for a stream of responses. */
+  readonly isLast: ((message: Buffer) => boolean) | undefined;
+}
+
+/** Resolves to the headers and trailers of the answer, and to its last message. */
 function send(
   session: ClientHttp2Session,
-  headers: Record<string, string>,
-  message: Buffer,
+  { headers, message, isLast }: Sent,
   signal: AbortSignal,
 ): Promise<[IncomingHttpHeaders, Buffer]> {
   return new Promise((resolve, reject) => {
@@ -168,12 +180,24 @@ function send(
     const onAbort = (): void => reject(new Error('aborted'));
     signal.addEventListener('abort', onAbort);
     const fields: IncomingHttpHeaders = {};
-    const parts: Buffer[] = [];
+    let parts: Buffer[] = [];
     let sizeBytes = 0;
     const finish = (): void => {
       signal.removeEventListener('abort', onAbort);
       if ('grpc-status' in fields) resolve([fields, Buffer.concat(parts)]);
       else reject(new Error('the call ended without an answer'));
+    };
+    const findLast = (): void => {
+      while (sizeBytes >= PREFIX_BYTES) {
+        const end = PREFIX_BYTES + Buffer.concat(parts, PREFIX_BYTES).readUInt32BE(1);
+        if (sizeBytes < end) return;
+        const all = Buffer.concat(parts);
+        [parts, sizeBytes] = [[all.subarray(end)], sizeBytes - end];
+        if (!isLast!(all.subarray(PREFIX_BYTES, end))) continue;
+        resolve([{ 'grpc-status': String(status.OK) }, all.subarray(0, end)]);
+        stream.close(constants.NGHTTP2_CANCEL);
+        return;
+      }
     };
     stream.on('response', (more) => Object.assign(fields, more));
     stream.on('trailers', (more) => Object.assign(fields, more));
@@ -181,6 +205,13 @@ function send(
       parts.push(part);
       sizeBytes += part.length;
       if (sizeBytes > MOST_ANSWER_BYTES) stream.destroy(new Error('the answer is too large'));
+      else if (isLast !== undefined) {
+        try {
+          findLast();
+        } catch (error) {
+          stream.destroy(error as Error);
+        }
+      }
     });
     stream.on('error', reject).on('end', finish).on('close', finish);
     const prefix = Buffer.alloc(PREFIX_BYTES);

@@ -3,7 +3,7 @@ import process from 'node:process';
 import { Code } from '../core/common/codes.js';
 import { parseAddresses } from '../transport/address.js';
 import { KvsError } from '../runtime/kvs-error.js';
-import type { EtcdOptions } from './etcd.js';
+import type { EtcdOptions } from './etcd-connection.js';
 import type { KubernetesOptions } from './kubernetes-access.js';
 import type { ViewStore } from './port.js';
 

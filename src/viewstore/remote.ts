@@ -20,13 +20,26 @@ export type Problem =
   | 'DENIED'
   | 'FULL'
   | 'TOO_LARGE'
+  | 'COMPACTED'
   | 'FOREIGN';
 
+/** The facts of an error, for a caller that uses etcd for something else than a view. */
+export interface RemoteProblem {
+  readonly problem: Problem;
+  readonly what: string;
+}
+
 /** Only `VIEW_STORE_UNAVAILABLE` is retryable: the other problems need an operator. */
-export function storeError(store: string, problem: Problem, what: string, hint: string): KvsError {
+export function storeError(
+  store: string,
+  problem: Problem,
+  what: string,
+  hint: string,
+): KvsError & RemoteProblem {
   const message = `view store ${store}: ${what}`;
   const isRetryable = problem === 'UNAVAILABLE';
-  return new KvsError(`VIEW_STORE_${problem}`, message, hint, 1, isRetryable, 'unknown');
+  const error = new KvsError(`VIEW_STORE_${problem}`, message, hint, 1, isRetryable, 'unknown');
+  return Object.assign(error, { problem, what });
 }
 
 export function unavailable(store: string, what: string): KvsError {

@@ -116,6 +116,8 @@ test.each([
   [['lock', 'name', 'sort', '-o', 'json'], 'write -- before that command'],
   [['call', 'KeyValueService', '{}'], 'SERVICE/METHOD'],
   [['backup', 's3://bucket/key'], 's3:// is not supported'],
+  [['import-etcd', 'https://root:secret@host'], 'the endpoints are malformed'],
+  [['import-etcd', 'https://one,http://other'], 'the endpoints are malformed'],
   [['restore', 'https://host/file'], 'https:// is not supported'],
 ])('%j is refused before anything is sent', async (argv, why) => {
   const told = await kvsClient(argv);

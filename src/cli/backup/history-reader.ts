@@ -247,7 +247,8 @@ function bytesIn({ versions, deleted }: FoundChange): number {
   return versions.reduce((sum, one) => sum + one.loggedBytes, loggedBytes([], deleted));
 }
 
-async function* batchesOf<T>(
+/** Groups items into those of one part each. */
+export async function* batchesOf<T>(
   items: AsyncIterable<T>,
   bytesOf: (item: T) => number,
 ): AsyncGenerator<T[]> {

@@ -216,6 +216,8 @@ export interface RestoredLease extends LeaseGrant {
   readonly owner: string;
   /** True if a step has granted it. */
   readonly endsWithKeys: boolean;
+  /** Time until it ends unless it is renewed, ms. Default: `ttlMs`, from the end of the restore. */
+  readonly leftMs?: number | undefined;
 }
 
 /** A part of a backup: see `OrderedRestore` in `ordered.proto`. */

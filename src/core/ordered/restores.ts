@@ -32,7 +32,7 @@ import { keptRowsOf, loggedBytes, oldestRowsOf } from './transaction-writes.js';
 /** Reason for users why a request is refused during a restore. */
 export const BEING_RESTORED =
   'the namespace is being restored; if `kvs-client restore` was interrupted, ' +
-  'run it again with --existing keep';
+  'run it again with --existing keep, and if `import-etcd` was, run that again';
 
 const OTHER_BACKUP =
   'the namespace has a part of another backup: finish that restore, or delete the namespace';
@@ -89,6 +89,12 @@ export class Restores {
     }
     if (!this.isUnderWay(space)) this.begin(space, part);
     const isOurs = this.backupOf(space) === part.backup;
+    const { compacted } = spaces.rows.stateOf(space, false);
+    if (isOurs && compacted !== part.oldest) {
+      const why = `the namespace has a part of revision ${compacted}, not of ${part.oldest}`;
+      host.refuse(request, log.id, Code.Compacted, why, compacted);
+      return;
+    }
     const why = isOurs ? (this.addKeys(space, part) ?? this.addChanges(space, part)) : OTHER_BACKUP;
     if (why === null) this.conclude(request, operation, space, part);
     else if (why === SWEEPING) spaces.awaitSweep(request, operation, space);
@@ -125,7 +131,6 @@ export class Restores {
   private addKeys(space: Space, { keys, oldest }: RestorePart): string | null {
     const { rows } = this.spaces;
     const state = rows.stateOf(space, false);
-    if (state.compacted !== oldest) return OTHER_BACKUP;
     // An earlier attempt has sent all keys before its first transaction.
     if (state.revision > oldest) return null;
     const missing = keys.filter(({ key }) => rows.formerOf(space, newestRow(key)) === null);
@@ -170,9 +175,10 @@ export class Restores {
   /** Logs the leases of a part, or the end of the restore, with the request. */
   private conclude(request: number, operation: Operation, space: Space, part: RestorePart): void {
     const { rows } = this.spaces;
-    const written = part.leases.map(({ lease, ...granted }): EntryWrite => {
+    const written = part.leases.map(({ lease, leftMs, ...granted }): EntryWrite => {
       const held = rows.leaseOf(space, lease) ?? ENDED_LEASE;
-      return { key: leaseRow(lease), value: packLease({ ...held, ...granted }) };
+      const endMs = leftMs === undefined ? 0 : this.log.clockMs + leftMs + 1;
+      return { key: leaseRow(lease), value: packLease({ ...held, ...granted, endMs }) };
     });
     let state = rows.stateOf(space, false);
     if (part.isLast) {

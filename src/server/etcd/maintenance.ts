@@ -71,7 +71,7 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
   snapshot: ownError(
     'UNIMPLEMENTED',
     "there are no snapshots in etcd's format",
-    'use `kvs-client backup`',
+    'use `kvs-client backup FILE`, or `etcdctl make-mirror` for a copy in etcd',
   ),
   downgrade: ownError(
     'UNIMPLEMENTED',

@@ -4,7 +4,6 @@ import { get } from 'node:https';
 import { join } from 'node:path';
 
 import { makeCertificates } from './certificates.js';
-import type { EtcdCluster } from './etcd-cluster.js';
 import { freePort } from './free-port.js';
 import { waitFor } from './local-cluster.js';
 import { output, type Spawned, spawnLogged } from './spawned.js';
@@ -15,14 +14,18 @@ const ASK_MS = 5000;
 export interface KubeOptions {
   /** Receives the credentials and the log. */
   readonly directory: string;
-  /** Must not use TLS. Several API servers may share it. */
-  readonly etcd: EtcdCluster;
+  /** Several API servers may share it. */
+  readonly etcd: { readonly members: readonly { readonly address: string }[] };
+  /** With this, etcd is reached with TLS, as this user of a directory of certificates. */
+  readonly etcdUser?: { readonly certsDir: string; readonly name: string };
   /** Default: 127.0.0.1. */
   readonly host?: string;
   /** Words before the command, such as `ip netns exec NAME`. */
   readonly prefix?: readonly string[];
   /** Directory from `makeCertificates` for the host. Default: a new one. */
   readonly certsDir?: string;
+  /** Further flags of the API server. */
+  readonly flags?: readonly string[];
 }
 
 /**
@@ -109,7 +112,7 @@ export class KubeApiServer {
     return [
       ...(options.prefix ?? []),
       'kube-apiserver',
-      `--etcd-servers=${options.etcd.members.map(({ address }) => `http://${address}`).join(',')}`,
+      ...etcdFlags(options),
       `--bind-address=${host}`,
       `--advertise-address=${host}`,
       `--secure-port=${this.port}`,
@@ -124,6 +127,7 @@ export class KubeApiServer {
       '--service-cluster-ip-range=10.0.0.0/24',
       // The reconciler refuses a loopback address.
       '--endpoint-reconciler-type=none',
+      ...(options.flags ?? []),
     ];
   }
 
@@ -140,6 +144,18 @@ export class KubeApiServer {
         .on('error', () => resolve(false));
     });
   }
+}
+
+function etcdFlags({ etcd, etcdUser: user }: KubeOptions): string[] {
+  const urls = etcd.members.map(({ address }) => `${user ? 'https' : 'http'}://${address}`);
+  const servers = `--etcd-servers=${urls.join(',')}`;
+  if (user === undefined) return [servers];
+  return [
+    servers,
+    `--etcd-cafile=${join(user.certsDir, 'ca.crt')}`,
+    `--etcd-certfile=${join(user.certsDir, `client.${user.name}.crt`)}`,
+    `--etcd-keyfile=${join(user.certsDir, `client.${user.name}.key`)}`,
+  ];
 }
 
 /** Returns the text of a kubeconfig with one context. */

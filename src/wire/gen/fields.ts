@@ -163,6 +163,7 @@ export const FIELDS = {
     ttlMs: [2, 'uint64'],
     owner: [3, 'string'],
     endsWithKeys: [4, 'bool'],
+    leftMs: [5, 'uint64'],
   },
   OrderedRestore: {
     backup: [1, 'uint64'],

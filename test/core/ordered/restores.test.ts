@@ -49,6 +49,28 @@ test('a half restored namespace is closed, also at the next primary', () => {
   expect(keysOf(cluster.run(2, asked(read())))).toEqual(['a', 'b']);
 });
 
+test('a part of another revision is refused with the revision that was begun', () => {
+  const cluster = ordered();
+  cluster.run(1, part({ keys: [KEY] }));
+  const refused = cluster.run(1, part({ oldest: 9, isLast: true }));
+  expect(refused).toMatchObject({ code: Code.Compacted, version: 5 });
+  expect(cluster.run(1, asked(read()))?.detail).toBe(BEING_RESTORED);
+});
+
+test('a lease keeps the time that it has left, and a renewal gives it the whole time', () => {
+  const cluster = ordered();
+  const granted = { ttlMs: 60_000, leftMs: 3000, owner: '', endsWithKeys: false };
+  const leases = [7, 8].map((lease) => ({ ...granted, lease }));
+  const keys = [7, 8, 9].map((lease) => ({ ...KEY, key: `of ${lease}`, lease }));
+  cluster.run(1, part({ keys, leases }));
+  cluster.run(1, part({ isLast: true }));
+  cluster.pass(2000);
+  cluster.run(1, asked({ type: 'renew', leases: [8] }));
+  expect(keysOf(cluster.run(1, asked(read())))).toEqual(['of 7', 'of 8']);
+  cluster.pass(4000);
+  expect(keysOf(cluster.run(1, asked(read())))).toEqual(['of 8']);
+});
+
 test('a namespace with a transaction is not changed, even before that is committed', () => {
   const cluster = ordered();
   cluster.submit(1, asked(transaction([put('b', '')])));

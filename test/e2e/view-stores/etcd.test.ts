@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { makeCertificates } from '../../../src/tools/harness/certificates.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
-import type { EtcdOptions } from '../../../src/viewstore/etcd.js';
+import type { EtcdOptions } from '../../../src/viewstore/etcd-connection.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
 import { afterTest, newCluster, temporaryDirectory } from '../support.js';
 import { describeWith, expectProblem, open, Relay, testNetwork } from './shared.js';

@@ -258,6 +258,8 @@ export interface RestoredLease {
   owner: string;
   /** A step has granted the lease, so it ends when its last key leaves it. */
   endsWithKeys: boolean;
+  /** Time until it ends unless it is renewed. Absent: `ttl_ms`, from the end of the restore. */
+  leftMs?: number | undefined;
 }
 
 /**
@@ -269,7 +271,10 @@ export interface RestoredLease {
 export interface OrderedRestore {
   /** Identifies the backup. */
   backup: number;
-  /** The oldest revision that can be read. */
+  /**
+   * The oldest revision that can be read. Refused with COMPACTED if an earlier part of this backup
+   * had another one.
+   */
   oldest: number;
   /** Keys at that revision. */
   keys: KeyVersion[];
@@ -2150,7 +2155,7 @@ export const LeaseInspection: MessageFns<LeaseInspection> = {
 };
 
 function createBaseRestoredLease(): RestoredLease {
-  return { lease: "0", ttlMs: 0, owner: "", endsWithKeys: false };
+  return { lease: "0", ttlMs: 0, owner: "", endsWithKeys: false, leftMs: undefined };
 }
 
 export const RestoredLease: MessageFns<RestoredLease> = {
@@ -2166,6 +2171,9 @@ export const RestoredLease: MessageFns<RestoredLease> = {
     }
     if (message.endsWithKeys !== false) {
       writer.uint32(32).bool(message.endsWithKeys);
+    }
+    if (message.leftMs !== undefined) {
+      writer.uint32(40).uint64(message.leftMs);
     }
     return writer;
   },
@@ -2215,6 +2223,14 @@ export const RestoredLease: MessageFns<RestoredLease> = {
             message.endsWithKeys = reader.bool();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.leftMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2236,6 +2252,7 @@ export const RestoredLease: MessageFns<RestoredLease> = {
     message.ttlMs = object.ttlMs ?? 0;
     message.owner = object.owner ?? "";
     message.endsWithKeys = object.endsWithKeys ?? false;
+    message.leftMs = object.leftMs ?? undefined;
     return message;
   },
 };

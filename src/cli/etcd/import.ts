@@ -1,0 +1,140 @@
+import { createHash } from 'node:crypto';
+
+import { type KvsClient, KvsError } from '../../client/index.js';
+import { type Internals, internals } from '../../client/internal.js';
+import { LIMITS } from '../../core/common/limits.js';
+import { FIRST_REVISION, type KeyVersion, type RestorePart } from '../../core/common/ordered.js';
+import { loggedBytes } from '../../core/ordered/transaction-writes.js';
+import { type Namespace, namespaceNamed } from '../../core/view/namespace.js';
+import { fromBinary } from '../../wire/binary.js';
+import { batchesOf } from '../backup/history-reader.js';
+import { CommandError, Exit, failureOf } from '../exit-code.js';
+import { printable, size } from '../output.js';
+import type { EtcdSource } from './source.js';
+
+/** Bytes of a key that an error shows. */
+const SHOWN_BYTES = 200;
+
+/**
+ * Fills an ordered namespace from etcd as a restore does from a backup, so clients see all of it or
+ * nothing. The id of that backup stands for the etcd cluster. So a second run finds the remains of
+ * the first one, and continues them if they are of the same revision.
+ */
+export class EtcdImport {
+  records = 0;
+  /** Size of their keys and values. */
+  bytes = 0;
+  leases = 0;
+  private readonly empty: RestorePart;
+  private target!: Internals;
+
+  constructor(
+    readonly source: EtcdSource,
+    private readonly client: KvsClient,
+    readonly namespace: string,
+  ) {
+    const hash = createHash('sha256').update(`etcd ${source.clusterId}`).digest();
+    const [backup, oldest] = [1 + hash.readUIntBE(0, 6), source.revision];
+    this.empty = { backup, oldest, keys: [], changes: [], leases: [], isLast: false };
+  }
+
+  /** Creates the namespace if it is missing, and closes it to clients. */
+  async begin(note: (text: string) => void): Promise<void> {
+    const { namespace } = this;
+    const { namespaces } = this.client.admin;
+    const known = namespaceNamed(await internals(this.client).view(), namespace);
+    if (known === undefined) await namespaces.create(namespace, { kind: 'ordered' });
+    else if (known.history === undefined) throw this.refusal('NAMESPACE', 'is not ordered');
+    try {
+      await this.close();
+    } catch (error) {
+      if (!(error instanceof KvsError) || known === undefined) throw error;
+      if (error.code === 'INVALID') throw this.refusal('NOT_EMPTY', 'has a part of other data');
+      if (error.code !== 'COMPACTED') throw error;
+      note(`etcd has changed since the import of revision ${error.oldestRevision}: starting over`);
+      await this.replace(known);
+      await this.close();
+    }
+  }
+
+  /** Resolves to false if it was interrupted. The namespace is then still closed. */
+  async copy(onPart: () => void, interrupted: AbortSignal): Promise<boolean> {
+    for await (const part of this.parts()) {
+      if (interrupted.aborted) return false;
+      await this.send(part);
+      onPart();
+    }
+    return true;
+  }
+
+  private async *parts(): AsyncGenerator<Partial<RestorePart>> {
+    const { source } = this;
+    const { revision } = source;
+    // Clients such as Patroni start a watch at the revision that they have read.
+    const versions = revision > FIRST_REVISION ? await source.lastTransaction() : [];
+    for await (const keys of batchesOf(source.versions(), (key) => loggedBytes([key]))) {
+      for (const key of keys) this.count(key);
+      yield { keys };
+    }
+    // Without it, such a watch is told that the revision is compacted.
+    const fits = versions.every(isAllowed) && loggedBytes(versions) <= LIMITS.orderedBytes / 2;
+    if (versions.length > 0 && fits) yield { changes: [{ revision, versions }] };
+    // The keys of a lease that has ended since the revision are deleted after the last part.
+    for await (const leases of source.leases()) {
+      this.leases += leases.length;
+      yield { leases };
+    }
+    yield { isLast: true };
+  }
+
+  private count(version: KeyVersion): void {
+    const { key, value } = version;
+    if (!isAllowed(version)) {
+      const what =
+        `key ${printable(fromBinary(key.slice(0, SHOWN_BYTES)))} has ${key.length} bytes and a ` +
+        `value of ${value!.length}; the limits are ${size(LIMITS.keyBytes)} and ` +
+        size(LIMITS.valueBytes);
+      throw new CommandError('TOO_LARGE', what, 'delete or shorten it in etcd', Exit.Refused);
+    }
+    this.records += 1;
+    this.bytes += key.length + value!.length;
+  }
+
+  private close(): Promise<void> {
+    this.target = internals(this.client.namespace(this.namespace, { kind: 'ordered' }));
+    return this.send({});
+  }
+
+  private async send(part: Partial<RestorePart>): Promise<void> {
+    if (await this.target.restore({ ...this.empty, ...part })) return;
+    throw this.refusal('NOT_EMPTY', 'has revisions of its own');
+  }
+
+  /** Puts an empty namespace with the same settings and permissions in the place of this one. */
+  private async replace({ name, replicas, history, maxBytes }: Namespace): Promise<void> {
+    const { namespaces, users } = this.client.admin;
+    const before = await users.list();
+    await namespaces.delete(name);
+    try {
+      await namespaces.create(name, { kind: 'ordered', replicas, history, maxBytes });
+      for (const user of before) {
+        const grants = user.grants.filter(({ namespace }) => namespace === name);
+        for (const grant of grants) await users.grant(user.name, grant);
+      }
+    } catch (error) {
+      const { code, message } = failureOf(error);
+      const hint = `namespace ${name} was deleted: create it, grant its permissions, and try again`;
+      throw new CommandError(code, message, hint, Exit.Unknown);
+    }
+  }
+
+  private refusal(code: string, why: string): CommandError {
+    const what = `namespace ${this.namespace} ${why}, and was not changed`;
+    const hint = 'name another one with --namespace, or delete it first';
+    return new CommandError(code, what, hint, Exit.Refused);
+  }
+}
+
+function isAllowed({ key, value }: KeyVersion): boolean {
+  return key.length <= LIMITS.keyBytes && (value?.length ?? 0) <= LIMITS.valueBytes;
+}
