@@ -99,9 +99,13 @@ export class EtcdSource {
       limit = Math.ceil(limit / PAGE.factor);
     };
     for (;;) {
-      const request = (): RangeRequest => RangeRequest.create({ ...ALL_KEYS, key, revision, limit });
+      const request = (): RangeRequest =>
+        RangeRequest.create({ ...ALL_KEYS, key, revision, limit });
       // The connection refuses an answer of more than 64 MiB.
-      const { kvs, more } = await this.patiently((call) => call(KVService.range, request()), shrink);
+      const { kvs, more } = await this.patiently(
+        (call) => call(KVService.range, request()),
+        shrink,
+      );
       const page = kvs.map(versionOf);
       yield* page;
       if (!more) return;
@@ -114,12 +118,15 @@ export class EtcdSource {
   /** Returns what the transaction of `revision` has written. Empty if etcd does not deliver it. */
   async lastTransaction(): Promise<KeyVersion[]> {
     const { revision: startRevision } = this;
-    const isWanted = ({ events, canceled }: WatchResponse): boolean => canceled || events.length > 0;
+    const isWanted = ({ events, canceled }: WatchResponse): boolean =>
+      canceled || events.length > 0;
     const value = WatchCreateRequest.create({ ...ALL_KEYS, startRevision });
     const request = { requestUnion: { $case: 'createRequest', value } } as const;
-    const { events } = await this.once(this.timeoutMs, (call) => {
+    const { events, fragment } = await this.once(this.timeoutMs, (call) => {
       return call({ ...WatchService.watch, isWanted }, request);
-    }).catch(() => ({ events: [] }));
+    }).catch(() => ({ events: [], fragment: false }));
+    // A server of kvs splits a large range delete without being asked.
+    if (fragment) return [];
     const versions = events.map(({ kv }) => versionOf(kv!));
     return versions.filter(({ modified }) => modified === startRevision);
   }

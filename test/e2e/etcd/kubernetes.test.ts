@@ -76,7 +76,12 @@ async function exercise(api: KubeApiServer, user: string): Promise<void> {
   expect((await pods()).map((name) => name.split('-')[0])).toEqual([user, user]);
 }
 
-describeWith('kube-apiserver', 'kube-controller-manager', 'kubectl', 'etcd')('Kubernetes', () => {
+describeWith(
+  'kube-apiserver',
+  'kube-controller-manager',
+  'kubectl',
+  'etcd',
+)('Kubernetes', () => {
   test('two control planes share a cluster, one of them imported from etcd', async () => {
     const certsDir = join(temporaryDirectory(), 'certs');
     await createCa(certsDir);
@@ -107,7 +112,12 @@ describeWith('kube-apiserver', 'kube-controller-manager', 'kubectl', 'etcd')('Ku
       await kvs.admin.users.grant(user, { namespace, read: true, write: true });
       await kvs.admin.users.bind(user, namespace);
     }
-    const imported = await cluster.client(['import-etcd', etcd.members[0]!.address, '-n', 'of-ann']);
+    const imported = await cluster.client([
+      'import-etcd',
+      etcd.members[0]!.address,
+      '-n',
+      'of-ann',
+    ]);
     expect(imported).toMatchObject({ code: 0 });
     await etcd.stop();
 

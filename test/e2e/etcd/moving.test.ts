@@ -84,7 +84,11 @@ describeEtcd('etcdctl', () => {
       const log = join(temporaryDirectory(), 'log');
       const mirror = spawnLogged([...command, `--prefix=${start}`, to], log);
       afterTest(() => mirror.stop('SIGKILL'));
-      await waitFor('the copy', 90_000, async () => (await target.get(`${start}999`)) !== undefined);
+      await waitFor(
+        'the copy',
+        90_000,
+        async () => (await target.get(`${start}999`)) !== undefined,
+      );
       await source.delete(prefix(`${start}25`));
       await source.put(`${start}1`, 'changed');
       await fill(source, `${start}new`, 100);
