@@ -53,7 +53,10 @@ groups:
           runbook_url: docs/operating.md#kvsviewstoredown
 
       - alert: KvsServerDown
-        expr: kvs_server_up == 0
+        # A server has no series once its copies are made elsewhere, by default after 30 s.
+        expr: |
+          kvs_server_up == 0
+          or (last_over_time(kvs_server_up[1h]) == 0 unless on (job, id) kvs_server_up)
         for: 5m
         labels:
           severity: warning
@@ -235,8 +238,19 @@ groups:
           summary: 'A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.'
           runbook_url: docs/operating.md#kvscertificateexpiring
 
+      - alert: KvsAuditLogFailing
+        expr: kvs_audit_log_up == 0 or increase(kvs_audit_lines_dropped_total[1h]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} cannot write its audit log, or has dropped lines of it.'
+          runbook_url: docs/operating.md#kvsauditlogfailing
+
       - alert: KvsDataDamaged
-        expr: increase(kvs_damages_total[1h]) > 0 or increase(kvs_replica_differences_total[1h]) > 0
+        expr: |
+          kvs_data_damaged == 1
+          or increase(kvs_damages_total[1h]) > 0 or increase(kvs_replica_differences_total[1h]) > 0
         for: 1m
         labels:
           severity: warning

@@ -29,8 +29,8 @@ interface Session {
 
 /** The connections to the cluster, one for each token in use. They hold no other state. */
 export class Sessions {
+  readonly shares = new Shares(CONSOLE_RESOURCES.sessions);
   private readonly byToken = new Map<string, Session>();
-  private readonly shares = new Shares(CONSOLE_RESOURCES.sessions);
 
   constructor(
     private readonly connect: (token: string) => ApiClient,

@@ -71,7 +71,7 @@ export interface ConsoleHost {
 /** The page of the console and its calls: see docs/decisions/0033. */
 export class ConsoleSite implements Site {
   private readonly names: string[];
-  private readonly files = new Map<string, Promise<Buffer>>();
+  private readonly files = new Map<string, Buffer>();
   private readonly sessions: Sessions;
   private readonly calls = new Shares(CONSOLE_RESOURCES.calls);
   private readonly streams = new Shares(CONSOLE_RESOURCES.streams);
@@ -80,6 +80,10 @@ export class ConsoleSite implements Site {
     const { address, certsDir, names } = host;
     this.names = names.filter(Boolean).map((one) => parseAddress(one, 0)[0].toLowerCase());
     this.sessions = new Sessions((token) => new ApiClient(address, certsDir, token));
+  }
+
+  get shares(): Shares[] {
+    return [this.sessions.shares, this.calls, this.streams];
   }
 
   serve(path: string, request: IncomingMessage, response: ServerResponse): void {
@@ -101,9 +105,9 @@ export class ConsoleSite implements Site {
     if (this.host.guard.tls === null) checkHost(request, this.names);
     const [file, type] = FILES.get(path) ?? [];
     if (file !== undefined && (request.method === 'GET' || request.method === 'HEAD')) {
-      if (!this.files.has(file)) this.files.set(file, readFile(new URL(file, BUILT)));
-      const content = await this.files.get(file);
-      begin(response, 200, type!).end(content);
+      // Kept only after a success, because a lack of file descriptors passes.
+      if (!this.files.has(file)) this.files.set(file, await readFile(new URL(file, BUILT)));
+      begin(response, 200, type!).end(this.files.get(file));
       return;
     }
     const name = path.startsWith(API) ? path.slice(API.length) : '';

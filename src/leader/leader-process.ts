@@ -141,7 +141,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       foundingDelayMs: standalone === undefined ? foundingDelayMs(options.listen) : 0,
     };
     const watches = new Shares(VIEW_WATCHES);
-    const metrics = new LeaderMetrics({ gate, listener, guard, disk, shares: [watches] });
+    const shares = [watches];
+    const metrics = new LeaderMetrics({ gate, listener, guard, audit, disk, shares });
     const hasRoom = (): boolean => room !== 'none';
     const begin = (view: View | null, isTakeover: boolean): LeaderDriver => {
       logBegin(options, store.name, view);
@@ -175,15 +176,17 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       const { ConsoleSite } = await import('../console/site.js');
       const { certsDir } = options;
       const names = [options.http, address, election.self.address];
-      return new ConsoleSite({ address, names, certsDir, guard: deferringGuard, audit, log });
+      const site = new ConsoleSite({ address, names, certsDir, guard: deferringGuard, audit, log });
+      shares.push(...site.shares);
+      return site;
     };
     const http = new HttpListener(guard, {
       console: openConsole,
-      readiness: () => ({
+      readiness: (isUser) => ({
         obstacles: gate.obstacle === '' ? [] : [gate.obstacle],
         limits: [
           ...roleLines(roles.list()),
-          ...(gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : []),
+          ...(isUser && gate.obstacle === '' ? (gate.driver?.status().warnings ?? []) : []),
         ],
       }),
       metrics: async () => metrics.text(),

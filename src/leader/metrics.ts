@@ -1,3 +1,4 @@
+import type { Ordinal } from '../core/common/ids.js';
 import type { Shares } from '../core/common/shares.js';
 import { isSlow } from '../core/view/slow-members.js';
 import { isUp, MemberState, type View } from '../core/view/view.js';
@@ -11,6 +12,7 @@ import {
 } from '../runtime/metrics-page.js';
 import { daemonMetrics } from '../transport/daemon-metrics.js';
 import type { Listener } from '../transport/listener.js';
+import type { AuditLog } from '../transport/security/audit-log.js';
 import type { Guard } from '../transport/security/guard.js';
 import type { LeaderDriver } from './driver.js';
 import type { RecoveryGate } from './recovery-gate.js';
@@ -20,16 +22,41 @@ interface Parts {
   readonly gate: RecoveryGate;
   readonly listener: Listener;
   readonly guard: Guard;
+  readonly audit: AuditLog | null;
   readonly disk: DiskWatch | null;
   readonly shares: readonly Shares[];
 }
 
+/** Counts the events that the changes of the view show. */
+export class ViewEvents {
+  failovers = 0;
+  slowdowns = 0;
+  moves = 0;
+  movedBytes = 0;
+  /** Servers that are down because they were stopped cleanly. */
+  private readonly stopped = new Set<Ordinal>();
+
+  /** `isFault`: see `ViewLeader.isFault`. */
+  count(before: View, view: View, isFault: boolean): void {
+    for (const server of view.members.keys()) {
+      if (isUp(view, server)) this.stopped.delete(server);
+      else if (isUp(before, server) && !isFault) this.stopped.add(server);
+      if (isSlow(view, server) && !isSlow(before, server)) this.slowdowns += 1;
+    }
+    const hasFailedOver = before.rows.some(({ replicas: [former] }, bucket) => {
+      if (former === undefined || isUp(view, former) || this.stopped.has(former)) return false;
+      return view.rows[bucket]?.replicas[0] !== former;
+    });
+    if (hasFailedOver) this.failovers += 1;
+    const isNew = view.change.number !== before.change.number;
+    if (isNew) this.moves += 1;
+    this.movedBytes += Math.max(0, view.change.bytesSent - (isNew ? 0 : before.change.bytesSent));
+  }
+}
+
 /** The metrics of a view leader. Only the active one has values for the cluster. */
 export class LeaderMetrics {
-  private failovers = 0;
-  private slowdowns = 0;
-  private moves = 0;
-  private movedBytes = 0;
+  private readonly events = new ViewEvents();
 
   constructor(private readonly parts: Parts) {}
 
@@ -37,8 +64,9 @@ export class LeaderMetrics {
   follow(driver: LeaderDriver): void {
     let before = driver.view;
     driver.watch(() => {
-      this.count(before, driver.view);
-      before = driver.view;
+      const { view, machine } = driver;
+      this.events.count(before, view, machine.isFault(view.epoch));
+      before = view;
     });
   }
 
@@ -67,34 +95,20 @@ export class LeaderMetrics {
       'Time of a read or write of the view store',
       elected?.storeCalls ?? null,
     );
+    const { failovers, slowdowns, moves, movedBytes } = this.events;
     page.counter(
       'kvs_failovers_total',
-      'Times that buckets got a new primary because the former one had failed or stopped',
-      this.failovers,
+      'Times that buckets got a new primary because the former one had failed',
+      failovers,
     );
-    page.counter('kvs_slowdowns_total', 'Times that a server was found slow', this.slowdowns);
-    page.counter('kvs_moves_total', 'Moves of data that have begun', this.moves);
-    page.counter('kvs_moved_bytes_total', 'Bytes of the copies that are complete', this.movedBytes);
+    page.counter('kvs_slowdowns_total', 'Times that a server was found slow', slowdowns);
+    page.counter('kvs_moves_total', 'Moves of data that have begun', moves);
+    page.counter('kvs_moved_bytes_total', 'Bytes of the copies that are complete', movedBytes);
     const status = driver?.status() ?? null;
     addCluster(page, status, view);
     addNamespaces(page, status?.namespaces ?? []);
     addMove(page, status);
     return page.text();
-  }
-
-  private count(before: View, view: View): void {
-    const hasFailedOver = before.rows.some(({ replicas: [former] }, bucket) => {
-      return (
-        former !== undefined && !isUp(view, former) && view.rows[bucket]?.replicas[0] !== former
-      );
-    });
-    if (hasFailedOver) this.failovers += 1;
-    for (const server of view.members.keys()) {
-      if (isSlow(view, server) && !isSlow(before, server)) this.slowdowns += 1;
-    }
-    const isNew = view.change.number !== before.change.number;
-    if (isNew) this.moves += 1;
-    this.movedBytes += Math.max(0, view.change.bytesSent - (isNew ? 0 : before.change.bytesSent));
   }
 }
 

@@ -40,15 +40,16 @@ export const IS_A_SERVER = 'this is a server; name its view leader';
  * The view leader's service as offered by every server, which forwards the call and returns the
  * answer. A client that reaches any server can therefore change the view or read its status. The
  * view leader learns for which user and which cluster the call is. `leader` returns a refusal while
- * there is no view leader to call. `calls` is given the open calls to the view leader.
+ * there is no view leader to call. `calls` is given the open calls to the view leader, and `open`
+ * counts them by user.
  */
 export function leaderRelay(
   leader: () => Channel | Partial<ServiceError> | null,
   clusterId: () => string,
   calls: () => Set<Cancellable> | undefined = () => undefined,
+  open = new Shares(RELAYED),
 ): UntypedServiceImplementation {
   const relay: UntypedServiceImplementation = {};
-  const open = new Shares(RELAYED);
   for (const [name, method] of Object.entries(LeaderServiceService)) {
     if (method.requestStream || method.responseStream) {
       relay[name] = (call: ServerDuplexStream<unknown, unknown>) => call.emit('error', notLeader());

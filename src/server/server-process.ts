@@ -2,6 +2,8 @@ import { randomInt } from 'node:crypto';
 
 import { divideMemory } from '../core/common/cache-budget.js';
 import type { Ordinal } from '../core/common/ids.js';
+import { Shares } from '../core/common/shares.js';
+import { withAddresses } from '../core/view/server-addresses.js';
 import type { View } from '../core/view/view.js';
 import { DEFAULT_SERVER_SETTINGS } from '../core/protocol/server-context.js';
 import type { Alarm } from '../core/protocol/outbox.js';
@@ -34,7 +36,7 @@ import { addEtcdServices } from './etcd/grpc.js';
 import { jsonGateway } from './etcd/json/gateway.js';
 import { ETCD_DEFAULTS, type EtcdSettings } from './etcd/settings.js';
 import { Gateway } from './gateway/gateway.js';
-import { leaderRelay } from './leader-relay.js';
+import { leaderRelay, RELAYED } from './leader-relay.js';
 import { LeaderLink, type Registration, type RegistrationRefused } from './leader-link.js';
 import { activityOf, serverMetrics, type ServerState } from './metrics/server-metrics.js';
 import { PeerNetwork } from './peer-network.js';
@@ -104,6 +106,7 @@ export class ServerProcess {
       this.options.log.warn({ fold }, `refused a message of server ${peer || '?'}: ${message}`);
     },
   );
+  private readonly relayed = new Shares(RELAYED);
   private readonly fullDisk: LoggedProblem;
   private serving = false;
   private isStopping = false;
@@ -146,7 +149,11 @@ export class ServerProcess {
 
   async start(): Promise<{ listen: string; http: string; id: string }> {
     const { storage, options } = this;
-    const readiness = (): Readiness => this.look();
+    const readiness = (isUser: boolean): Readiness => {
+      const { obstacles, limits } = this.look();
+      const members = (isUser && this.driver?.machine.view.members) || new Map();
+      return { obstacles, limits: limits.map((text) => withAddresses(text, members)) };
+    };
     this.http = new HttpListener(this.guard, {
       readiness,
       metrics: async () => serverMetrics(this.state),
@@ -355,6 +362,10 @@ export class ServerProcess {
       this.options.log.error(where, `replicas differ: ${detail}`);
       return;
     }
+    if (kind === 'agrees') {
+      shownWith(this.options.log, 'error').info(where, `resolved: ${detail}`);
+      return;
+    }
     if (kind === 'mending') {
       this.options.log.warn({ bucket }, detail);
       this.readiness?.repairing.add(bucket);
@@ -388,6 +399,7 @@ export class ServerProcess {
       () => this.link?.leader ?? null,
       () => this.inbound.clusterId,
       () => this.link?.relayed,
+      this.relayed,
     );
     listener.addService(LeaderServiceService, relay);
     this.etcd = new EtcdServer(this.options.etcd ?? ETCD_DEFAULTS, {
@@ -401,8 +413,9 @@ export class ServerProcess {
   }
 
   private get state(): ServerState {
-    const { driver, storage, listener, guard, disk, damages, differences } = this;
-    const parts = { driver, storage, listener, guard, disk, counts: this.inbound.counts };
+    const { driver, storage, listener, guard, audit, relayed, disk, damages, differences } = this;
+    const { counts } = this.inbound;
+    const parts = { driver, storage, listener, guard, audit, relayed, disk, counts };
     const isReady = this.look().obstacles.length === 0;
     return { ...parts, isReady, hasViewLeader: this.link?.problem === '', damages, differences };
   }

@@ -8,6 +8,7 @@ import type { Histogram } from '../runtime/histogram.js';
 import { MetricsPage } from '../runtime/metrics-page.js';
 import { packageVersion } from '../runtime/version.js';
 import type { Listener } from './listener.js';
+import type { AuditLog } from './security/audit-log.js';
 import type { Guard } from './security/guard.js';
 
 /** What the view leader and a server both have. */
@@ -17,6 +18,7 @@ export interface DaemonFacts {
   readonly epoch: number;
   readonly listener: Listener;
   readonly guard: Guard;
+  readonly audit: AuditLog | null;
   /** Null if the daemon stores nothing on a disk. */
   readonly disk: DiskWatch | null;
   readonly loopDelay: Histogram | null;
@@ -53,6 +55,17 @@ export function daemonMetrics(facts: DaemonFacts): MetricsPage {
     'When the first certificate of the process expires, including that of the CA',
     ends.length === 0 ? null : Math.min(...ends),
   );
+  const audit = facts.audit?.state ?? null;
+  page.gauge(
+    'kvs_audit_log_up',
+    '1 unless writes of the audit log fail, or take over 5 s',
+    audit && Number(!audit.isStalled),
+  );
+  page.counter(
+    'kvs_audit_lines_dropped_total',
+    'Lines that are missing in the audit log, because its disk did not work',
+    audit && audit.dropped,
+  );
   const { freeBytes = null, sizeBytes = null } = disk?.space ?? {};
   page.gauge('kvs_disk_size_bytes', 'Size of the file system of the data directory', sizeBytes);
   page.gauge('kvs_disk_free_bytes', 'Free space on that file system', freeBytes);
@@ -76,13 +89,14 @@ export function daemonMetrics(facts: DaemonFacts): MetricsPage {
 }
 
 /** Returns the highest ratio of each resource. Logs and namespaces each have their own. */
-function fullest({ listener, shares }: DaemonFacts): Map<string, number> {
+function fullest({ listener, shares, audit }: DaemonFacts): Map<string, number> {
   const ratios = new Map<string, number>();
   const note = (name: string, ratio: number): void => {
     ratios.set(name, Math.max(ratio, ratios.get(name) ?? 0));
   };
   for (const { resource, percent } of listener.usages(0)) note(resource, percent / 100);
   for (const { resource, fullness } of shares) note(resource.name, fullness);
+  if (audit !== null) note('unwritten lines of the audit log', audit.state.fullness);
   return ratios;
 }
 

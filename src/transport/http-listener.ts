@@ -13,7 +13,7 @@ import type { HeaderFields } from './http2/hpack.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { Places } from './places.js';
 import type { Guard } from './security/guard.js';
-import { type Identity, ownerOf, STRANGERS } from './security/identity.js';
+import { type Identity, ownerOf, Role, STRANGERS } from './security/identity.js';
 import { nameOfPage, ruleOfPage } from './security/rules.js';
 
 /** Low, because probes and scrapes are short and the gRPC port needs the file descriptors. */
@@ -51,7 +51,8 @@ export interface Site {
 
 /** The content that a daemon serves over HTTP. */
 export interface HttpPages {
-  readonly readiness: () => Readiness;
+  /** `isUser`: false for a sender without an identity, which must learn no names of the cluster. */
+  readonly readiness: (isUser: boolean) => Readiness;
   /** Prometheus text. */
   readonly metrics: () => Promise<string>;
   /** Loads the console, at its first request. Absent if the daemon has none. */
@@ -164,7 +165,7 @@ export class HttpListener {
     else if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'only GET\n');
     else if (path === '/livez') say(200, 'alive\n');
     else if (path === '/readyz' || path === '/healthz') {
-      const { obstacles, limits } = this.pages.readiness();
+      const { obstacles, limits } = this.pages.readiness(sender.role !== Role.Unknown);
       const lines = [...obstacles.map((why) => `not ready: ${why}`), ...limits];
       if (obstacles.length === 0) lines.unshift('ready');
       say(obstacles.length === 0 ? 200 : 503, `${lines.join('\n')}\n`);

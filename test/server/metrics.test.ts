@@ -4,8 +4,8 @@ import { expect, test } from '@jest/globals';
 import { Code } from '../../src/core/common/codes.js';
 import { Operation, OperationKind } from '../../src/core/common/operation.js';
 import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../../src/core/view/namespace.js';
-import { NO_VIEW } from '../../src/core/view/view.js';
-import { addNamespaces } from '../../src/leader/metrics.js';
+import { MemberState, NO_VIEW, type View } from '../../src/core/view/view.js';
+import { addNamespaces, ViewEvents } from '../../src/leader/metrics.js';
 import type { Logger } from '../../src/runtime/logger.js';
 import { MetricsPage, NAMED_NAMESPACES } from '../../src/runtime/metrics-page.js';
 import { RequestCounts } from '../../src/server/metrics/request-counts.js';
@@ -13,6 +13,7 @@ import { ServedRequest } from '../../src/server/metrics/request.js';
 import { SlowOperations } from '../../src/server/metrics/slow-operations.js';
 import { WatchLags } from '../../src/server/metrics/watch-lags.js';
 import { threeServers } from '../core/cluster.js';
+import { rowOf, viewOf } from '../core/views.js';
 
 function getIn(namespace: number): Operation {
   return Operation.of({ kind: OperationKind.Get, key: keyIn(namespace, 'k') });
@@ -34,6 +35,25 @@ test('neither many nor invented namespaces add series, and a deleted one frees i
   for (const number of [3000, 1]) counts.add(getIn(number), Code.Unavailable, 1);
   expect([countsByName().get('n3000'), countsByName().get('n1')]).toEqual([undefined, 1]);
   expect(counts.totals()).toMatchObject({ reads: 65_537, writes: 0, failures: 2 });
+});
+
+test('a failure of a primary counts as a failover, and a clean stop does not', () => {
+  const healthy = viewOf(1, rowOf(1, [1, 2, 3]), [1, 2, 3]);
+  const down = { ...healthy.members.get(1)!, state: MemberState.Down };
+  const members = new Map(healthy.members).set(1, down);
+  const marked: View = { ...healthy, members };
+  const handedOver: View = { ...viewOf(2, rowOf(2, [2, 3]), [1, 2, 3]), members };
+  const events = new ViewEvents();
+  const counts = [false, true].map((isFault) => {
+    events.count(healthy, handedOver, isFault);
+    events.count(handedOver, healthy, false);
+    // The new primary may be appointed in a later epoch.
+    events.count(healthy, marked, isFault);
+    events.count(marked, handedOver, false);
+    events.count(handedOver, healthy, false);
+    return events.failovers;
+  });
+  expect(counts).toEqual([0, 2]);
 });
 
 test('among thousands of namespaces, the view leader names a small one near its quota', async () => {

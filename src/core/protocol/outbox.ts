@@ -49,9 +49,10 @@ export interface Successor {
 export interface Alarm {
   /**
    * damaged: a record failed its checksum · mending: the bucket was dropped, and is copied again
-   * from another replica · differs: two replicas hold different records
+   * from another replica · differs: two replicas hold different records · agrees: they are equal
+   * again
    */
-  readonly kind: 'damaged' | 'mending' | 'differs';
+  readonly kind: 'damaged' | 'mending' | 'differs' | 'agrees';
   readonly bucket: BucketId;
   readonly server: Ordinal;
   /** Position in the log at which the replicas were compared; otherwise 0. */

@@ -211,13 +211,14 @@ export class Scrub {
     for (const [server, digest] of others) {
       others.delete(server);
       const name = `${bucket}/${server}`;
-      if (digest === own) this.different.delete(name);
-      else if (!this.different.has(name)) {
-        this.different.set(name, { bucket, sequence, server });
-        const { self } = this.host;
-        const detail = `server ${server} and its primary, server ${self}, hold other records`;
-        this.host.outbox.alarm({ kind: 'differs', bucket, server, sequence, detail });
-      }
+      const differs = digest !== own;
+      if (differs === this.different.has(name)) continue;
+      if (differs) this.different.set(name, { bucket, sequence, server });
+      else this.different.delete(name);
+      const { self, outbox } = this.host;
+      const what = differs ? 'other records' : 'the same records again';
+      const detail = `server ${server} and its primary, server ${self}, hold ${what}`;
+      outbox.alarm({ kind: differs ? 'differs' : 'agrees', bucket, server, sequence, detail });
     }
   }
 

@@ -110,7 +110,7 @@ export class StorageServer implements ReplicationContext {
   private readonly multiReads: SnapshotReads;
   private readonly snapshots: LogSnapshots;
   private readonly commits = new TransactionRouter(this, (log) => this.primaryOf(log));
-  private readonly scrub: Scrub;
+  readonly scrub: Scrub;
   readonly causal: CausalServer;
   private readonly router: OperationRouter;
   private readonly views: ViewExchange;

@@ -1,5 +1,5 @@
 import type { Ordinal } from '../../core/common/ids.js';
-import { RESOURCES } from '../../core/common/shares.js';
+import { RESOURCES, type Shares } from '../../core/common/shares.js';
 import { replicaLags } from '../../core/server/diagnosis.js';
 import { serviceOf } from '../../core/server/readiness.js';
 import type { DiskWatch } from '../../runtime/disk-watch.js';
@@ -8,6 +8,7 @@ import type { Labels, MetricsPage } from '../../runtime/metrics-page.js';
 import type { Storage } from '../../storage/storage.js';
 import { daemonMetrics } from '../../transport/daemon-metrics.js';
 import type { Listener } from '../../transport/listener.js';
+import type { AuditLog } from '../../transport/security/audit-log.js';
 import type { Guard } from '../../transport/security/guard.js';
 import type { GetActivityRequest, GetActivityResponse } from '../../wire/gen/kvs/v1/activity.js';
 import { type Driver, monotonicMs } from '../driver.js';
@@ -25,6 +26,8 @@ export interface ServerState {
   readonly counts: RequestCounts;
   readonly listener: Listener;
   readonly guard: Guard;
+  readonly audit: AuditLog | null;
+  readonly relayed: Shares;
   readonly disk: DiskWatch | null;
   readonly isReady: boolean;
   readonly hasViewLeader: boolean;
@@ -35,7 +38,7 @@ export interface ServerState {
 /** Returns the metrics of a server as Prometheus text. */
 export function serverMetrics(state: ServerState): Promise<string> {
   const { driver } = state;
-  const shares = driver?.machine.shares ?? [];
+  const shares = [state.relayed, ...(driver?.machine.shares ?? [])];
   const page = daemonMetrics({
     ...state,
     role: 'server',
@@ -165,6 +168,12 @@ function addStorage(page: MetricsPage, { storage, driver, ...state }: ServerStat
     'kvs_engine_pending_bytes',
     'Committed data that waits for the storage engine; above 64 MiB writes are limited',
     storage.store.overlayBytes,
+  );
+  const { damaged = [], differences = [] } = driver?.machine.scrub ?? {};
+  page.gauge(
+    'kvs_data_damaged',
+    '1 while a bucket is damaged here, or a replica has other records than this primary',
+    Number(damaged.length + differences.length > 0),
   );
   page.counter('kvs_damages_total', 'Times that a bucket was found damaged here', state.damages);
   page.counter(

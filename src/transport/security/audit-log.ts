@@ -22,8 +22,6 @@ const MOST_UNKNOWN = 50;
  * keys of an operation are shortened.
  */
 export const MOST_SUBJECT = 64 * 1024;
-/** Dropped lines are reported at most once in this time, ms. */
-const WARN_MS = 3_600_000;
 /** The part of a gRPC path before the name of the method. */
 const SERVICE = /^\/[\w.]+\/(?=\w+$)/;
 /** Characters of a method's name that are written, because a client may request any page. */
@@ -54,14 +52,13 @@ export class AuditLog {
   /** Number of lines in `refusals`, by user; unknown senders share one. */
   private readonly origins = new Map<string, number>();
   private timer: NodeJS.Timeout | null = null;
-  private warnedMs = -Infinity;
   private timeMs = 0;
   private timeText = '';
 
   /** Throws `NO_ACCESS` if the file cannot be written. */
   constructor(options: RotationOptions, log: Logger) {
     const { file } = options;
-    const failure = new LoggedProblem(log);
+    const [failure, loss] = [new LoggedProblem(log), new LoggedProblem(log)];
     try {
       this.file = new RotatedFile(options, {
         onFailure: ({ message }) => {
@@ -69,14 +66,12 @@ export class AuditLog {
         },
         onRecovery: () => failure.resolve('the audit log can be written again'),
         onLoss: () => {
-          const now = performance.now();
-          if (now - this.warnedMs < WARN_MS) return;
-          this.warnedMs = now;
-          log.error(
-            'the disk does not work: lines of the audit log are dropped, which counts them',
-          );
+          loss.report('error', 'lines of the audit log are dropped: its disk does not work');
         },
-        lossLine: (lost) => `{"time":"${this.now()}","outcome":"LOST","lost":${lost}}\n`,
+        lossLine: (lost) => {
+          loss.resolve(`the audit log takes all lines again; ${lost} were dropped`);
+          return `{"time":"${this.now()}","outcome":"LOST","lost":${lost}}\n`;
+        },
         ownerOf: ownerOfLine,
       });
     } catch (error) {
@@ -84,6 +79,11 @@ export class AuditLog {
       const hint = 'name a file that this user may write with --audit-log';
       throw KvsError.ofProcess('NO_ACCESS', `cannot write ${file}: ${message}`, hint, error);
     }
+  }
+
+  /** The state of the file, for metrics. */
+  get state(): Readonly<Pick<RotatedFile, 'fullness' | 'isStalled' | 'dropped'>> {
+    return this.file;
   }
 
   /**

@@ -35,7 +35,7 @@ export interface RotatedFileCallbacks {
   onRecovery(): void;
   /** Called for the first of the lines that are dropped in a row. */
   onLoss(): void;
-  /** Returns the line that is written in place of `count` lines that were dropped. */
+  /** Called when a loss has ended. Returns the line that stands for the `count` dropped ones. */
   lossLine(count: number): string;
   /** Returns the user that has caused a line. */
   ownerOf(line: string): string;
@@ -54,6 +54,8 @@ class Chunk {
  * memory up to a limit, and later ones are dropped and counted.
  */
 export class RotatedFile {
+  /** Number of lines that were dropped since the start. */
+  dropped = 0;
   /** Each is at most `CHUNK` characters and a line long. */
   private readonly chunks = [new Chunk()];
   /** Characters in `chunks` and in the write under way. */
@@ -83,7 +85,13 @@ export class RotatedFile {
     return (this.owners.get(owner) ?? 0) >= OWNERS_WAITING && !this.isStalled;
   }
 
-  private get isStalled(): boolean {
+  /** The largest part of its limit that an owner's waiting lines take, from 0 to 1. */
+  get fullness(): number {
+    return Math.min(1, Math.max(0, ...this.owners.values()) / OWNERS_WAITING);
+  }
+
+  /** True while writes fail or hang. */
+  get isStalled(): boolean {
     return this.isFailing || performance.now() - this.beganMs > STALLED_MS;
   }
 
@@ -92,6 +100,7 @@ export class RotatedFile {
     const owner = this.callbacks.ownerOf(line);
     const isFull = (this.owners.get(owner) ?? 0) >= OWNERS_WAITING || this.waiting >= MOST_WAITING;
     if (isFull && this.isStalled) {
+      this.dropped += 1;
       this.lost += 1;
       if (this.lost === 1) this.callbacks.onLoss();
     } else this.append(line, owner);

@@ -52,6 +52,7 @@ describe('comparison of replicas', () => {
     cluster.run(1, cluster.set('b', 'again'));
     cluster.pass(60_000);
     expect(lastBeat(cluster, 1)?.differences).toEqual([]);
+    expect(cluster.node(1).alarms.slice(1)).toMatchObject([{ kind: 'agrees', server: 3 }]);
   });
 
   test('passes over a learner that knows sooner than its primary that it is in sync', () => {

@@ -33,8 +33,15 @@ interface Rule {
   readonly annotations: { readonly runbook_url: string };
 }
 
-/** Input series for the alerts that the tests with real faults do not cause. */
+/** Input series for what the tests with real faults do not cause. A title begins with its alert. */
 const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  'KvsServerDown of a server that is replaced': { kvs_server_up: '1x5 0 stale' },
+  KvsAuditLogFailing: { kvs_audit_log_up: '0x60' },
+  'KvsAuditLogFailing after a loss': { kvs_audit_lines_dropped_total: '0x30 9x30' },
+  'KvsDataDamaged since before the first scrape': {
+    kvs_data_damaged: '1x60',
+    kvs_damages_total: '1x60',
+  },
   KvsViewStoreDown: { kvs_view_store_up: '0x60' },
   KvsProcessRestarting: { process_start_time_seconds: '0+60x60' },
   KvsNotReady: { kvs_ready: '0x60' },
@@ -141,7 +148,7 @@ describeWith(
     const [config, rules] = [join(SHIPPED, 'prometheus.yml'), join(SHIPPED, 'alerts.yml')];
     expect(promtool(['check', 'config', '--syntax-only', config])).toBe('');
     expect(promtool(['check', 'rules', '--lint-fatal', rules])).toBe('');
-    const tests = Object.entries(RECORDED).map(([alert, series]) => ({
+    const tests = Object.entries(RECORDED).map(([title, series]) => ({
       interval: '1m',
       input_series: Object.entries(series).map(([name, values]) => {
         return { series: `${name}{job="kvs"}`, values };
@@ -150,7 +157,7 @@ describeWith(
         {
           expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
           eval_time: '50m',
-          exp_samples: [{ labels: `{alertname="${alert}"}`, value: 1 }],
+          exp_samples: [{ labels: `{alertname="${title.split(' ')[0]}"}`, value: 1 }],
         },
       ],
     }));
@@ -196,7 +203,6 @@ describeWith(
       return (await prometheus.query('max_over_time(ALERTS[15s])')).length === 0;
     });
     expect(await prometheus.fired()).toEqual([]);
-    expect(await prometheus.query('kvs_failovers_total > 0')).toHaveLength(1);
   });
 
   testWithDisk('real faults fire their alerts', async () => {

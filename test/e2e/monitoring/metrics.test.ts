@@ -80,7 +80,10 @@ test('each request counts once, however it arrives, and docs/metrics.md lists al
   const { samples } = await callOn(secondary, 'getActivity', { windowMs: 600_000 });
   expect(samples.at(-1)!.writes).toBeGreaterThan(samples[0]!.writes);
 
+  await (await fetch(`http://${cluster.leader.ports?.http}/`)).text();
   const pages = await Promise.all([cluster.leader, primary].map(pageOf));
+  expect(pages[0]).toContain('{resource="live views of the console"} 0');
+  expect(pages[1]).toContain('{resource="calls relayed to the view leader"}');
   const served = pages.flatMap((page) => {
     const all = samplesIn(page);
     return Array.from(page.matchAll(/^# HELP (\w+) (.*)\n# TYPE \w+ (\w+)$/gm), (found) => {

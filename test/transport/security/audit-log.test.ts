@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { status } from '@grpc/grpc-js';
 import { beforeEach, expect, test } from '@jest/globals';
 
-import { makeLogger } from '../../../src/runtime/logger.js';
+import { type Logger, makeLogger } from '../../../src/runtime/logger.js';
 import { refusalError } from '../../../src/transport/grpc-errors.js';
 import { AuditLog, originOf } from '../../../src/transport/security/audit-log.js';
 import { unknown, userCalled } from '../../../src/transport/security/identity.js';
@@ -83,6 +83,31 @@ test('while the disk fails, only lines beyond the share of their owner are dropp
   await file.close();
   expect(heard.slice(1)).toEqual(['lost', 'recovered']);
   expect(linesOf(path).filter(({ length }) => length < 10)).toEqual(['first', 'other', 'lost 4']);
+});
+
+test('dropped lines show in the metrics, and the log has their number at the recovery', async () => {
+  const path = join(directory, 'audit.log');
+  const lines: string[] = [];
+  const note = (_fields: object, line: string): number => lines.push(line);
+  const logger = { info: note, error: note, isLevelEnabled: () => true } as unknown as Logger;
+  const log = new AuditLog({ file: path, sizeBytes: 2 ** 30, files: 2 }, logger);
+  const write = (): void => log.write('"user":"ann"', 'Set', `,"a":"${'x'.repeat(60_000)}"`, 'OK');
+  rmSync(path);
+  mkdirSync(path);
+  write();
+  await until(() => log.state.isStalled);
+  while (log.state.fullness < 1) write();
+  for (let index = 0; index < 3; index += 1) write();
+  expect(log.state.dropped).toBe(3);
+  rmSync(path, { recursive: true });
+  await until(() => log.state.fullness === 0);
+  expect(log.state.isStalled).toBe(false);
+  await log.close();
+  expect(lines.slice(1)).toEqual([
+    'lines of the audit log are dropped: its disk does not work',
+    'resolved: the audit log can be written again',
+    'resolved: the audit log takes all lines again; 3 were dropped',
+  ]);
 });
 
 test("neither a user nor a stranger that claims a name pushes out another user's lines", async () => {
