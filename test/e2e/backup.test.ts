@@ -100,9 +100,9 @@ test('a backup is restored into a cluster of another size, and an export importe
 
 /** Returns the fields that a restore brings back, each with its values in the view. */
 function restoredIn(view: View): Map<string, unknown[]> {
-  const spaces = liveNamespaces(view).slice(1).toSorted((one, other) =>
-    one.name.localeCompare(other.name),
-  );
+  const spaces = liveNamespaces(view)
+    .slice(1)
+    .toSorted((one, other) => one.name.localeCompare(other.name));
   const users = Array.from(view.users.values());
   const parts: Record<Exclude<keyof typeof VIEW_FIELDS, 'view'>, readonly object[]> = {
     parameters: [view.parameters],

@@ -251,7 +251,11 @@ export class Stage {
     const kept = this.cluster.servers.slice(0, SERVERS).map(({ lastPorts }) => lastPorts?.listen);
     const address = replicas.find((one) => one !== primary && kept.includes(one)) ?? primary;
     const token = role && { token: this.tokens.get(role)! };
-    const etcd = new EtcdConnection(address, credentialsOf({ certsDir: this.certsDir, ...token }), WAIT_MS);
+    const etcd = new EtcdConnection(
+      address,
+      credentialsOf({ certsDir: this.certsDir, ...token }),
+      WAIT_MS,
+    );
     this.etcds.push(etcd);
     return etcd;
   }

@@ -16,7 +16,11 @@ const RECONNECT_MS = 200;
 export class EtcdConnection {
   private readonly client: Client;
 
-  constructor(address: string, credentials: Credentials = PLAIN, private readonly timeoutMs = DEADLINE_MS) {
+  constructor(
+    address: string,
+    credentials: Credentials = PLAIN,
+    private readonly timeoutMs = DEADLINE_MS,
+  ) {
     this.client = new Client(address, channelCredentials(credentials, address), {
       ...channelOptions(),
       'grpc.initial_reconnect_backoff_ms': RECONNECT_MS,
