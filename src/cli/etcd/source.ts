@@ -118,12 +118,10 @@ export class EtcdSource {
   /** Returns what the transaction of `revision` has written. Empty if etcd does not deliver it. */
   async lastTransaction(): Promise<KeyVersion[]> {
     const { revision: startRevision } = this;
-    const isWanted = ({ events, canceled }: WatchResponse): boolean =>
-      canceled || events.length > 0;
     const value = WatchCreateRequest.create({ ...ALL_KEYS, startRevision });
     const request = { requestUnion: { $case: 'createRequest', value } } as const;
     const { events, fragment } = await this.once(this.timeoutMs, (call) => {
-      return call({ ...WatchService.watch, isWanted }, request);
+      return call({ ...WatchService.watch, isWanted: isEventOrEnd }, request);
     }).catch(() => ({ events: [], fragment: false }));
     // A server of kvs splits a large range delete without being asked.
     if (fragment) return [];
@@ -207,4 +205,8 @@ function reword(error: unknown): never {
   if (problem === undefined) throw error;
   const exitCode = EXITS[problem] ?? Exit.Refused;
   throw new CommandError(`ETCD_${problem}`, what, HINTS[problem] ?? hint, exitCode);
+}
+
+function isEventOrEnd({ events, canceled }: WatchResponse): boolean {
+  return canceled || events.length > 0;
 }
