@@ -17,7 +17,6 @@ excused=(
   TestBalancerUnderNetworkPartitionSerializableGet
   TestDropReadUnderNetworkPartition
   TestLeaseRenewLostQuorum
-  TestMaintenanceSnapshotError
 )
 
 # About a minute of tests that allow at least 10 s for each step, so they pass on a busy machine.

@@ -8,10 +8,10 @@ import { describe, expect, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
 import { failureLine, failureOf } from '../src/cli/exit-code.js';
-import { BlockWriter } from '../src/cli/backup/blocks.js';
 import { verify } from '../src/cli/backup/contents.js';
 import { sinkAt, sourceAt } from '../src/cli/backup/storage.js';
 import { NO_VIEW } from '../src/core/view/view.js';
+import { BlockWriter } from '../src/wire/backup-blocks.js';
 import { viewToWire } from '../src/wire/convert-view.js';
 import { FORMATS, type StoredKind } from '../src/core/common/formats.js';
 import { NO_RECORD } from '../src/core/election/record.js';

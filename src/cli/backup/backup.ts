@@ -14,11 +14,11 @@ import {
 } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
 import { packageVersion } from '../../runtime/version.js';
+import { BlockWriter } from '../../wire/backup-blocks.js';
 import { asBuffer, fromBinary } from '../../wire/binary.js';
 import { viewToWire } from '../../wire/convert-view.js';
 import type { BackupBlock, BackupRecord } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
-import { BlockWriter } from './blocks.js';
 import { ClusterSnapshot, SnapshotGone } from './cluster-snapshot.js';
 import { recordsIn } from './contents.js';
 import { BrokenHistory, HistoryReader } from './history-reader.js';

@@ -1,52 +1,17 @@
 import { crc32 } from 'node:zlib';
 
 import { checkFormat } from '../../core/common/formats.js';
+import { HEAD_BYTES } from '../../wire/backup-blocks.js';
 import { BackupBlock } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
-import type { BackupSink, BackupSource } from './storage.js';
+import type { BackupSource } from './storage.js';
 
-/** Size of the length and checksum before each block. */
-const HEAD_BYTES = 8;
 /** Largest block. A view or a transaction has at most half of this. */
 const MOST_BYTES = 32 * 1024 * 1024;
-const NO_BLOCK: BackupBlock = {
-  header: undefined,
-  page: undefined,
-  history: undefined,
-  end: undefined,
-};
 
 /** Returns the error for a backup that is damaged or incomplete. */
 export function badBackup(message: string): CommandError {
   return new CommandError('BAD_BACKUP', message, 'use another backup', Exit.Refused);
-}
-
-/** Writes blocks as `proto/kvs/v1/backup.proto` describes them. */
-export class BlockWriter {
-  /** Size of the output in bytes. */
-  bytes = 0;
-  private checksum = 0;
-
-  constructor(private readonly sink: BackupSink) {}
-
-  async write(block: Partial<BackupBlock>): Promise<void> {
-    const bytes = BackupBlock.encode({ ...NO_BLOCK, ...block }).finish();
-    const all = Buffer.allocUnsafe(HEAD_BYTES + bytes.length);
-    this.checksum = crc32(bytes, this.checksum);
-    all.writeUInt32LE(bytes.length);
-    all.writeUInt32LE(this.checksum, 4);
-    all.set(bytes, HEAD_BYTES);
-    await this.sink.write(all);
-    this.bytes += all.length;
-  }
-
-  /** Discards all blocks, if the sink can. */
-  async rewind(): Promise<void> {
-    if (this.sink.rewind === undefined) return;
-    await this.sink.rewind();
-    this.bytes = 0;
-    this.checksum = 0;
-  }
 }
 
 /**

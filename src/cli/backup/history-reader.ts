@@ -1,5 +1,4 @@
 import type { Key } from '../../core/common/ids.js';
-import { LIMITS } from '../../core/common/limits.js';
 import { FIRST_REVISION, type KeyVersion, type Revision } from '../../core/common/ordered.js';
 import {
   APART,
@@ -34,13 +33,12 @@ import { justAfter } from '../../core/records/scan-pages.js';
 import { bare, STAMP_BYTES } from '../../core/records/stored-value.js';
 import { bucketOf, type Spaces } from '../../core/view/key-location.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
+import { batchesOf } from '../../wire/backup-blocks.js';
 import { rangeToWire, versionToWire } from '../../wire/convert-ordered.js';
 import type { BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.js';
 import type { RestoredLease } from '../../wire/gen/kvs/v1/ordered.js';
 import type { ClusterSnapshot } from './cluster-snapshot.js';
 
-/** Size of a part by `loggedBytes`, unless one transaction is larger. */
-const PART_BYTES = 1024 * 1024;
 
 /** Rows of the history are missing, because their only copy is damaged. */
 export class BrokenHistory extends Error {
@@ -247,22 +245,3 @@ function bytesIn({ versions, deleted }: FoundChange): number {
   return versions.reduce((sum, one) => sum + one.loggedBytes, loggedBytes([], deleted));
 }
 
-/** Groups items into those of one part each. */
-export async function* batchesOf<T>(
-  items: AsyncIterable<T>,
-  bytesOf: (item: T) => number,
-): AsyncGenerator<T[]> {
-  let batch: T[] = [];
-  let bytes = 0;
-  for await (const item of items) {
-    const own = bytesOf(item);
-    if (batch.length === LIMITS.restoredItems || (batch.length > 0 && bytes + own > PART_BYTES)) {
-      yield batch;
-      batch = [];
-      bytes = 0;
-    }
-    batch.push(item);
-    bytes += own;
-  }
-  if (batch.length > 0) yield batch;
-}

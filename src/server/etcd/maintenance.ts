@@ -68,11 +68,8 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
     throw ownError('UNIMPLEMENTED', 'the placement policy chooses the primaries', hint);
   },
 
-  snapshot: ownError(
-    'UNIMPLEMENTED',
-    "there are no snapshots in etcd's format",
-    'use `kvs-client backup FILE`, or `etcdctl make-mirror` for a copy in etcd',
-  ),
+  snapshot: async (call, _, send) => (await import('./snapshot.js')).sendSnapshot(call, send),
+
   downgrade: ownError(
     'UNIMPLEMENTED',
     'the version of the API is fixed',

@@ -404,6 +404,7 @@ export const FIELDS = {
     records: [1, 'uint64'],
     damaged: [2, 'uint64'],
     omitted: [3, 'uint32', 'repeated'],
+    padding: [4, 'bytes'],
   },
   Write: {
     key: [1, 'bytes'],

@@ -181,6 +181,7 @@ const METHODS: Record<string, Case> = {
   Defragment: after(({ etcd }) => etcd.call(Maintenance.defragment, {})),
   Hash: after(({ etcd }) => etcd.call(Maintenance.hash, {})),
   HashKV: after(({ etcd }) => etcd.call(Maintenance.hashKv, { revision: 0 })),
+  Snapshot: after(({ etcd }) => etcd.call(Maintenance.snapshot, {})),
   MoveLeader: after(({ etcd }) => etcd.call(Maintenance.moveLeader, { targetID: '1' })),
 };
 

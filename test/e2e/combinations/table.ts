@@ -186,6 +186,7 @@ etcd.Alarm                      o     ok      ok      ok      ok      ok      ok
 etcd.Defragment                 o     ok      ok      ok      ok      ok      ok      ok        token
 etcd.Hash                       o     denied  denied  ok      ok      ok      ok      ok        token
 etcd.HashKV                     o     denied  denied  ok      ok      ok      ok      ok        token
+etcd.Snapshot                   o     denied  denied  denied  denied  denied  denied  denied    token
 etcd.MoveLeader                 o     denied  denied  denied  denied  denied  denied  denied    token
 `;
 

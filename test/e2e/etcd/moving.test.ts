@@ -1,4 +1,4 @@
-// Data moves between a real etcd and kvs: `etcdctl make-mirror` and `kvs-client import-etcd`.
+// Data moves in and out: `make-mirror` and `snapshot save` of etcdctl, and `import-etcd`.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -66,7 +66,7 @@ async function begun(address: string, client: KvsClient, namespace = 'etcd') {
 }
 
 describeEtcd('etcdctl', () => {
-  test('make-mirror copies and follows in both directions; a snapshot is refused', async () => {
+  test('make-mirror copies and follows in both directions', async () => {
     const [{ address }, cluster] = await Promise.all([startEtcd(), startCluster(1)]);
     const { listen } = cluster.servers[0]!;
     for (const [from, to, start] of [
@@ -95,10 +95,29 @@ describeEtcd('etcdctl', () => {
       await waitFor('the changes', 30_000, isEqual);
       await mirror.stop('SIGKILL');
     }
-    const saving = ['--dial-timeout=30s', 'snapshot', 'save', join(temporaryDirectory(), 'file')];
-    await expect(output('etcdctl', [`--endpoints=${listen}`, ...saving])).rejects.toThrow(
-      /Error: .*use `kvs-client backup FILE`/,
-    );
+  });
+
+  test('snapshot save gives a backup of the namespace, with revisions and leases', async () => {
+    const [from, to] = await Promise.all([startCluster(1), startCluster(1)]);
+    const { listen } = from.servers[0]!;
+    const [source, target] = [new EtcdClient(listen), new EtcdClient(to.servers[0]!.listen)];
+    await (await clientOf(from)).admin.namespaces.create('other', { kind: 'ordered' });
+    for (const ID of [HELD, EMPTY]) await source.call(LeaseService.leaseGrant, { ID, TTL: 1000 });
+    await fill(source, 'many/', 2500);
+    await source.put('held', 'x', { lease: HELD });
+    for (const key of ['\0', 'x', '\xff']) await source.put(key, Buffer.alloc(1_400_000, 'large'));
+    const { revision } = (await source.delete(prefix('many/249'))).header!;
+
+    const file = join(temporaryDirectory(), 'file');
+    const saving = [`--endpoints=${listen}`, '--dial-timeout=30s', 'snapshot', 'save', file];
+    await output('etcdctl', saving);
+    expect(await to.client(['restore', file])).toMatchObject({ code: 0 });
+    expect(await contents(target)).toEqual(await contents(source));
+    const { leases } = await target.call(LeaseService.leaseLeases, {});
+    expect(new Set(leases.map(({ ID }) => ID))).toEqual(new Set([HELD, EMPTY]));
+    expect((await target.put('new', '')).header!.revision).toBeGreaterThan(revision + 1);
+    const names = (await (await clientOf(to)).admin.namespaces.list()).map(({ name }) => name);
+    expect(names).not.toContain('other');
   });
 });
 

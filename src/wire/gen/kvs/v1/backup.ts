@@ -28,7 +28,7 @@ export interface BackupBlock {
 export interface BackupHeader {
   /** Other formats than the reader's own are refused. */
   format: number;
-  /** Version of the kvs-client that wrote the backup. */
+  /** Version of the program that wrote the backup. */
   build: string;
   /** The instant of the backup, in milliseconds since 1970. */
   createdMs: number;
@@ -95,6 +95,8 @@ export interface BackupEnd {
   damaged: number;
   /** Ordered namespaces that are left out, because they were being restored. */
   omitted: number[];
+  /** Has no meaning. It gives a backup the size that `etcdctl snapshot save` demands. */
+  padding?: Buffer | undefined;
 }
 
 function createBaseBackupBlock(): BackupBlock {
@@ -719,7 +721,7 @@ export const BackupChange: MessageFns<BackupChange> = {
 };
 
 function createBaseBackupEnd(): BackupEnd {
-  return { records: 0, damaged: 0, omitted: [] };
+  return { records: 0, damaged: 0, omitted: [], padding: undefined };
 }
 
 export const BackupEnd: MessageFns<BackupEnd> = {
@@ -736,6 +738,9 @@ export const BackupEnd: MessageFns<BackupEnd> = {
         writer.uint32(v);
       }
       writer.join();
+    }
+    if (message.padding !== undefined) {
+      writer.uint32(34).bytes(message.padding);
     }
     return writer;
   },
@@ -787,6 +792,14 @@ export const BackupEnd: MessageFns<BackupEnd> = {
 
             break;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.padding = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -807,6 +820,7 @@ export const BackupEnd: MessageFns<BackupEnd> = {
     message.records = object.records ?? 0;
     message.damaged = object.damaged ?? 0;
     message.omitted = object.omitted?.map((e) => e) || [];
+    message.padding = object.padding ?? undefined;
     return message;
   },
 };
