@@ -308,7 +308,11 @@ const OPERATIONS = {
   HashedWatch: { after: NUMBER, epoch: EPOCH, waitMs: WAIT, log: LOG, server: SERVER_OR_NONE },
   LeaseGrant: { ttlMs: LEASE_TTL },
   LeaseInspection: {},
-  RestoredLease: { ttlMs: LEASE_TTL, leftMs: LEASE_TTL, owner: size(0, LIMITS.userNameBytes) },
+  RestoredLease: {
+    ttlMs: LEASE_TTL,
+    leftMs: whole(0, LIMITS.leaseTtlMs),
+    owner: size(0, LIMITS.userNameBytes),
+  },
   LeaseRenewal: { leases: many(LIMITS.renewedLeases, null, Code.TooLarge) },
   OrderedRequest: { compact: NUMBER },
   ExchangeRequest: { client: CLIENT, resolvedBelow: NUMBER, operations: many(LIMITS.frameCount) },

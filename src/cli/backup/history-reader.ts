@@ -39,7 +39,6 @@ import type { BackupHistory, BackupVersion } from '../../wire/gen/kvs/v1/backup.
 import type { RestoredLease } from '../../wire/gen/kvs/v1/ordered.js';
 import type { ClusterSnapshot } from './cluster-snapshot.js';
 
-
 /** Rows of the history are missing, because their only copy is damaged. */
 export class BrokenHistory extends Error {
   override readonly name = 'BrokenHistory';
@@ -244,4 +243,3 @@ function foundIn(name: string, row: Uint8Array, present: boolean): Found {
 function bytesIn({ versions, deleted }: FoundChange): number {
   return versions.reduce((sum, one) => sum + one.loggedBytes, loggedBytes([], deleted));
 }
-

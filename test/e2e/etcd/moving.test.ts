@@ -111,7 +111,8 @@ describeEtcd('etcdctl', () => {
     const file = join(temporaryDirectory(), 'file');
     const saving = [`--endpoints=${listen}`, '--dial-timeout=30s', 'snapshot', 'save', file];
     await output('etcdctl', saving);
-    expect(await to.client(['restore', file])).toMatchObject({ code: 0 });
+    const { code, stderr } = await to.client(['restore', file]);
+    expect(`${code} ${stderr}`).toMatch(/^0 /);
     expect(await contents(target)).toEqual(await contents(source));
     const { leases } = await target.call(LeaseService.leaseLeases, {});
     expect(new Set(leases.map(({ ID }) => ID))).toEqual(new Set([HELD, EMPTY]));
