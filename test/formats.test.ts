@@ -9,7 +9,7 @@ import { ClassicLevel } from 'classic-level';
 
 import { failureLine, failureOf } from '../src/cli/exit-code.js';
 import { verify } from '../src/cli/backup/contents.js';
-import { sinkAt, sourceAt } from '../src/cli/backup/storage.js';
+import { localSink, localSource } from '../src/cli/backup/storage.js';
 import { NO_VIEW } from '../src/core/view/view.js';
 import { BlockWriter } from '../src/wire/backup-blocks.js';
 import { viewToWire } from '../src/wire/convert-view.js';
@@ -70,14 +70,14 @@ const KINDS: Record<StoredKind, (path: string, format: number) => Promise<Stored
   },
   backup: async (path, format) => {
     const name = join(path, 'backup');
-    const sink = await sinkAt(name);
+    const sink = await localSink(name);
     const writer = new BlockWriter(sink);
     await writer.write({
       header: { format, build: '', createdMs: 1, view: viewToWire(NO_VIEW), version: 0 },
     });
     await writer.write({ end: { records: 0, damaged: 0, omitted: [] } });
     await sink.commit();
-    return { read: () => verify(sourceAt(name)), bytes: () => readFile(name) };
+    return { read: () => verify(localSource(name)), bytes: () => readFile(name) };
   },
 };
 

@@ -257,3 +257,17 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has found damaged or differing records.'
           runbook_url: docs/operating.md#kvsdatadamaged
+
+      - alert: KvsBackupOld
+        expr: |
+          max by (job) (kvs_backup_age_seconds) > 26 * 3600
+          or (
+            max by (job) (kvs_buckets) and max by (job) (kvs_buckets offset 26h)
+            unless max by (job) (kvs_backup_age_seconds)
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.job }} has had no good backup for more than 26 hours.'
+          runbook_url: docs/operating.md#kvsbackupold

@@ -1,5 +1,6 @@
 // One instance of the service. All state is in kvs, so any number of instances can run.
 import { randomBytes } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 
 import { connect } from '@kvsdb/client';
 
@@ -7,8 +8,10 @@ import { createApp } from './app.js';
 import { liveConfig } from './config.js';
 import { reportForever } from './report.js';
 
+const { KVS_TOKEN_FILE } = process.env;
+const token = KVS_TOKEN_FILE ? readFileSync(KVS_TOKEN_FILE, 'utf8') : undefined;
 // Connects to KVS_URL, by default 127.0.0.1:7400. Calls wait this long for a failover.
-const kvs = await connect({ timeoutMs: 30_000 });
+const kvs = await connect({ token, timeoutMs: 30_000 });
 const config = await liveConfig(kvs, { requestsPerMinute: 100, reportEveryMs: 5000 });
 // The first instance chooses the secret that signs cookies, and later ones read it.
 const secret = await kvs.text().update('secret', (old) => old ?? randomBytes(32).toString('hex'));

@@ -41,8 +41,6 @@ import { unknownName } from './unknown-names.js';
 import { childOf, misplacedFlag, refuseChangedProgram, refuseIgnoredOptions } from './usage.js';
 import { Session, type Surroundings, connectOptionsOf, type Target } from './session.js';
 
-/** After Ctrl-C a command has this time to report what it has done. */
-const FAREWELL_MS = 500;
 /** `status` reports a server that does not serve within this time. */
 const TRIAL_MS = 2000;
 
@@ -203,7 +201,7 @@ async function untilInterrupted(command: Promise<unknown>, session: Session): Pr
   let timer: NodeJS.Timeout | undefined;
   const farewell = new Promise<void>((resolve) => {
     signal.addEventListener('abort', () => {
-      if (!session.endsItself) timer = setTimeout(resolve, FAREWELL_MS);
+      if (!session.endsItself) timer = setTimeout(resolve, session.farewellMs);
     });
   });
   try {

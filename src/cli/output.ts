@@ -5,7 +5,7 @@ import pico from 'picocolors';
 
 import { type Failure, failureJson, failureLine } from './exit-code.js';
 
-export { count, durationText, plural, secondsText, size } from '../runtime/units.js';
+export { agoText, count, durationText, plural, secondsText, size } from '../runtime/units.js';
 
 /** Standard output or standard error. */
 export type Terminal = Writable & { readonly isTTY?: boolean };
@@ -23,6 +23,11 @@ export class Output {
   /** Prints one result in the selected form, with a line end. */
   async result(json: Record<string, unknown>, text: string): Promise<void> {
     await this.write(`${this.json ? JSON.stringify(json) : text}\n`);
+  }
+
+  /** Returns an output whose results go to stderr, for a command that fills stdout with data. */
+  toStderr(): Output {
+    return new Output(this.program, this.stderr, this.stderr, this.json);
   }
 
   /** Prints a value unchanged. Adds a line end only on a terminal. */

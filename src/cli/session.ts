@@ -72,6 +72,8 @@ export class Session {
   exitCode: number = Exit.Done;
   /** True if Ctrl-C neither ends the command nor changes its exit code. */
   endsItself = false;
+  /** After Ctrl-C a command has this time to clean up, and to report what it has done. */
+  farewellMs = 500;
   private stdinTaken = false;
 
   constructor(

@@ -55,6 +55,7 @@ export function statusFrom(view: View, silent: ReadonlySet<Ordinal>): GetStatusR
       .map((pool) => pool.replicaCount),
     records: 0,
     namespaces: [],
+    backupMs: parameters.backupMs ?? 0,
     members: Array.from(view.members.values(), (member) => ({
       ...unknown,
       member,

@@ -113,6 +113,8 @@ export interface Internals {
   wholeView(epoch: Epoch): Promise<View>;
   /** Raises the floor of versions, and adds users. Resolves to the epoch that has the change. */
   restoreView(request: RestoreViewRequest): Promise<Epoch>;
+  /** Records a good backup whose instant was `ageMs` ago. Resolves to the epoch that has it. */
+  recordBackup(ageMs: number): Promise<Epoch>;
   /**
    * Sends a part of a backup to an ordered namespace. Resolves to false, and changes nothing, if
    * that has transactions of its own.
@@ -172,6 +174,10 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     async restoreView(request) {
       const hint = '`kvs-client user list` shows the users and their permissions';
       return (await views.askLeader('restoreView', request, { hint })).epoch;
+    },
+    async recordBackup(ageMs) {
+      const hint = '`kvs-client status` shows the last backup';
+      return (await views.askLeader('recordBackup', { ageMs }, { hint })).epoch;
     },
     restore: async (part) => {
       const request = { ...part, type: 'restore' } as const;

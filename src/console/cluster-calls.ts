@@ -87,6 +87,7 @@ async function readCluster(client: ApiClient, user: string): Promise<ClusterRepo
     up,
     down,
     records: isCounted ? answer.records : null,
+    backupMs: answer.backupMs,
     underReplicated: answer.underReplicated,
     unavailable: withoutReads(findings),
     servers: answer.members.flatMap((member) => serverRows(member, isCounted)),

@@ -95,6 +95,8 @@ export interface ClusterReport {
   readonly down: number;
   /** Null while the view leader does not answer. */
   readonly records: number | null;
+  /** Instant of the last good backup, in ms since 1970; 0: there was none. */
+  readonly backupMs: number;
   readonly underReplicated: number;
   readonly unavailable: number;
   readonly servers: readonly ServerRow[];

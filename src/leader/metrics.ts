@@ -143,6 +143,11 @@ function addCluster(page: MetricsPage, status: LeaderStatus | null, view: View):
   );
   page.gauge('kvs_buckets_unavailable', 'Buckets without a replica that serves them', unavailable);
   page.gauge('kvs_warnings', 'Warnings of kvs-client status', status && status.warnings.length);
+  page.gauge(
+    'kvs_backup_age_seconds',
+    'Time since the instant of the last good backup; no series before the first one',
+    status?.backupMs ? Math.max(0, Date.now() - status.backupMs) / 1000 : null,
+  );
 }
 
 /** Names the namespaces that are nearest to their quotas if they use half, then the largest. */

@@ -18,7 +18,7 @@ import type { LeaderDriver } from './driver.js';
 
 type Ready = (refuse: (error: Partial<ServiceError>) => void) => LeaderDriver | null;
 
-/** The operations of the view leader's service on users. Only administrators may call them. */
+/** The operations of the view leader's service on users and backups, for administrators. */
 export function userService(
   ready: Ready,
 ): Pick<
@@ -29,6 +29,7 @@ export function userService(
   | 'createToken'
   | 'revokeToken'
   | 'restoreView'
+  | 'recordBackup'
   | 'listUsers'
 > {
   /** Carries out a change, and answers with the epoch that has it. */
@@ -77,6 +78,11 @@ export function userService(
       };
       return change(done, restore, true);
     },
+    recordBackup: ({ request: { ageMs } }, done) =>
+      change(done, (_, settings) => {
+        settings.recordBackup(Math.max(1, Date.now() - ageMs));
+        return { ok: true };
+      }),
     listUsers: (_call, done) => {
       const driver = ready(done);
       if (driver === null) return;

@@ -29,3 +29,9 @@ export function plural(number: number, word: string): string {
 export function secondsText(ms: number): string {
   return durationText(ms < 10_000 ? ms : Math.round(ms / 1000) * 1000);
 }
+
+/** Formats the time since an event as `90m ago` or `3d ago`, rounded down. */
+export function agoText(ms: number): string {
+  const [unit, length] = UNITS.find(([, one]) => ms >= 2 * one) ?? UNITS[3];
+  return `${Math.max(0, Math.floor(ms / length))}${unit} ago`;
+}

@@ -44,9 +44,10 @@ function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'
 }
 
 function parametersFromWire(parameters: wire.ViewParameters): View['parameters'] {
-  const { defaultMaxBytes, versionFloor, ...more } = parameters;
+  const { defaultMaxBytes, versionFloor, backupMs, ...more } = parameters;
   const floor = versionFloor ? { versionFloor } : {};
-  return { ...more, ...(defaultMaxBytes ? { defaultMaxBytes } : {}), ...floor };
+  const backup = backupMs ? { backupMs } : {};
+  return { ...more, ...(defaultMaxBytes ? { defaultMaxBytes } : {}), ...floor, ...backup };
 }
 
 function changeFromWire(change: wire.ViewChange): ViewChange {

@@ -192,6 +192,7 @@ const VIEW = {
     slowAfterMs: SMALL,
     defaultMaxBytes: NUMBER,
     versionFloor: FLOOR,
+    backupMs: WALL,
     rebalanceRateBytes: NUMBER,
     shardCount: whole(0, LIMITS.servers),
     shardSpread: NAME,
@@ -458,6 +459,7 @@ const LEADER = {
     id: { ...size(LIMITS.tokenIdBytes, LIMITS.tokenIdBytes), isOptional: true },
   },
   RestoreViewRequest: { versionFloor: FLOOR, users: many(LIMITS.users) },
+  RecordBackupRequest: { ageMs: WALL },
   ListUsersRequest: {},
 } as const satisfies Partial<Ranges>;
 

@@ -312,12 +312,6 @@ describe('add', () => {
   });
 });
 
-test.each(['backup', 'restore'])('%s refuses a directory', async (command) => {
-  const { code, stderr } = await kvsClient([command, '/']);
-  expect(stderr).toBe('kvs-client: NOT_A_FILE: / is a directory; name a file\n');
-  expect(code).toBe(1);
-});
-
 test('a full disk is not a fault of the program', () => {
   const error = Object.assign(new Error('no space left'), { code: 'ENOSPC', syscall: 'write' });
   expect(failureOf(error)).toMatchObject({ code: 'DISK_FULL', hint: 'free up disk space' });

@@ -97,6 +97,7 @@ const status: GetStatusResponse = {
   bucketCount: 2,
   replicaCount: 2,
   poolReplicas: [],
+  backupMs: 0,
   namespaces: [],
   records: 1500,
   underReplicated: 1,
@@ -135,10 +136,18 @@ describe('status', () => {
       '             1 under-replicated, 0 unavailable',
       'tried        all buckets take reads and writes',
       'records      1,500',
+      'last backup  none',
       'view change  moving █████··············· 1 of 4 replicas (25 %), 700 of 3,000 records, 2.0 KiB, 1.5 s, 5 s left',
       'warning      one bucket has fewer copies than wanted',
       '',
     ]);
+  });
+
+  test('shows the age of the last backup', async () => {
+    const fakes = { status: { ...status, backupMs: Date.now() - 26.5 * 3_600_000 } };
+    expect((await kvsClient(['status'], fakes)).stdout).toContain('last backup  26h ago');
+    const { stdout } = await kvsClient(['status', '-o', 'json'], fakes);
+    expect(Math.floor(JSON.parse(stdout).backup_age_seconds / 3600)).toBe(26);
   });
 
   test('claims nothing about buckets that it could not try', async () => {

@@ -1,10 +1,11 @@
 // Every record goes into a file and back: binary keys and values, times to live, all namespaces,
 // between clusters of different size, with settings and users, also while a server dies (B1).
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 
 import { expect, jest, test } from '@jest/globals';
 
@@ -18,11 +19,13 @@ import { packageVersion } from '../../src/runtime/version.js';
 import { backUpBanks } from '../../src/tools/chaos/bank.js';
 import type { LocalCluster } from '../../src/tools/harness/local-cluster.js';
 import { withClusters } from '../../src/tools/harness/temporary-clusters.js';
+import { pageOf } from './monitoring/support.js';
 import { clientOf, startCluster, temporaryDirectory } from './support.js';
 import { longTest } from '../support/suite.js';
 
 jest.setTimeout(180_000);
 
+const CLIENT = fileURLToPath(new URL('../../bin/kvs-client.js', import.meta.url));
 const HOUR_MS = 3_600_000;
 const SPACES = ['', 'orders', 'carts'];
 
@@ -241,6 +244,49 @@ longTest('large values pass through pipes, and a bad file changes nothing', asyn
   ]);
   expect(failed.code).toBe(5);
   expect(readdirSync(directory).toSorted()).toEqual(['file', 'pipe']);
+});
+
+test('`-` is a pipe, and a reader that closes it makes the backup fail', async () => {
+  const cluster = await startCluster(1);
+  const client = await clientOf(cluster);
+  await client.set('large', randomBytes(1_000_000));
+  const argv = [CLIENT, '--leader', cluster.leaderAddress, '--timeout', '20s', 'backup', '-'];
+  const pipeline = ['-o', 'pipefail', '-c', '"$@" | head -c 1', '-', process.execPath, ...argv];
+  const closed = spawnSync('bash', pipeline, { encoding: 'utf8' });
+  expect(closed).toMatchObject({ status: 1, stderr: expect.stringContaining('OUTPUT') });
+  expect((await cluster.status()).backupMs).toBe(0);
+
+  const { code, stdout, stderr } = await cluster.client(['backup', '-', '-o', 'json']);
+  expect(code).toBe(0);
+  expect(JSON.parse(stderr.trim().split('\n').at(-1)!)).toMatchObject({ bytes: stdout.length });
+  await client.delete('large');
+  expect((await cluster.client(['restore', '-'], stdout.subarray(0, -1))).code).toBe(1);
+  expect(await client.get('large')).toBeNull();
+  expect((await cluster.client(['restore', '-'], stdout)).code).toBe(0);
+  expect((await client.get('large'))?.value).toHaveLength(1_000_000);
+});
+
+test('the command of the timer keeps the newest backups, and their age survives a restart', async () => {
+  const cluster = await startCluster(1);
+  const directory = temporaryDirectory();
+  const unit = readFileSync(new URL('../../deploy/systemd/kvs-backup.service', import.meta.url));
+  const args = /^ExecStart=kvs-client (.*)$/m.exec(String(unit))![1]!.split(' ');
+  const values: Record<string, string> = { '${BACKUP_TO}': directory, '${BACKUP_KEEP}': '2' };
+  expect(await pageOf(cluster.leader)).not.toMatch(/^kvs_backup_age_seconds/m);
+  const files = [];
+  for (let turn = 0; turn < 3; turn += 1) {
+    files.push((await run(cluster, ...args.map((arg) => values[arg] ?? arg)))['file']);
+  }
+  const kept = readdirSync(directory).map((file) => join(directory, file));
+  expect(kept.toSorted()).toEqual(files.slice(1));
+  expect(await run(cluster, 'backup', 'verify', directory)).toMatchObject({ file: files[2] });
+
+  const { backupMs } = await cluster.status();
+  expect(backupMs).toBeGreaterThan(0);
+  await cluster.leader.kill();
+  await cluster.restartLeader(cluster.leader);
+  expect(await cluster.settled(1)).toMatchObject({ backupMs });
+  expect(await pageOf(cluster.leader)).toMatch(/^kvs_backup_age_seconds \d/m);
 });
 
 longTest('a bank keeps its total and its token while a server dies and another joins', async () => {

@@ -43,6 +43,8 @@ export class Backup {
   records = 0;
   /** Number of places at which records are missing, because their only copy is damaged. */
   damaged = 0;
+  /** The instant of the backup, in ms since 1970. */
+  takenMs = 0;
   private readonly writer: BlockWriter;
   /** Ordered namespaces whose history is damaged. */
   private readonly broken = new Set<number>();
@@ -88,6 +90,7 @@ export class Backup {
       const version = Math.max(...snapshot.parts.map((part) => part.version));
       const own = { format: FORMATS.backup, build: packageVersion(), createdMs: snapshot.takenMs };
       this.records = 0;
+      this.takenMs = snapshot.takenMs;
       await this.write({ header: { ...own, view: viewToWire(view), version } });
       const spaces = liveNamespaces(view);
       // They are in no snapshot, so they come first, nearest to its instant.

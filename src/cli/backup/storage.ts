@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { createReadStream, createWriteStream, existsSync, statSync } from 'node:fs';
-import { type FileHandle, mkdtemp, open, rename, rm, writeFile } from 'node:fs/promises';
+import { type FileHandle, mkdtemp, open, readdir, rename, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
@@ -31,10 +31,24 @@ export interface BackupSource {
   read(): AsyncIterable<Uint8Array>;
 }
 
-const CHUNK_BYTES = 1024 * 1024;
+/** A directory, or a prefix of S3, with backups. */
+export interface BackupFolder {
+  /** Ends with `/`. With the name of a file appended, it is the target of that file. */
+  readonly name: string;
+  /** Returns the names of its files. */
+  list(): Promise<string[]>;
+  remove(file: string): Promise<void>;
+  /** Removes what killed backups have left, if `isChosen` for the name that they would have got. */
+  removeUnfinished(isChosen: (file: string) => boolean): Promise<void>;
+}
 
-/** Opens the place that an argument names. Refuses a file that exists. */
-export async function sinkAt(target: string): Promise<BackupSink> {
+/** Longest time that `BackupSink.abort` takes. */
+export const ABORT_MS = 5000;
+const CHUNK_BYTES = 1024 * 1024;
+const PARTIAL = /^(.*)\.[\da-f]{8}\.partial$/;
+
+/** Opens a new file, a named pipe or a device. Refuses a file that exists. */
+export async function localSink(target: string): Promise<BackupSink> {
   if (isStream(target)) return streamSink(target, createWriteStream(target));
   refuseExisting(target);
   const partial = `${target}.${randomBytes(4).toString('hex')}.partial`;
@@ -44,26 +58,45 @@ export async function sinkAt(target: string): Promise<BackupSink> {
   return fileSink(target, partial, file);
 }
 
-/** Returns the backup that an argument names. */
-export function sourceAt(target: string): BackupSource {
+export function localSource(target: string): BackupSource {
   if (isStream(target)) return streamSource(target, createReadStream(target));
   const read = (): Readable => createReadStream(target, { highWaterMark: CHUNK_BYTES });
   return { name: target, isRepeatable: true, read };
 }
 
+/** `name` ends with `/`. Throws if there is no such directory. */
+export function localFolder(name: string): BackupFolder {
+  statSync(name);
+  const remove = (file: string): Promise<void> => rm(name + file, { force: true });
+  return {
+    name,
+    list: () => readdir(name),
+    remove,
+    async removeUnfinished(isChosen) {
+      for (const file of await readdir(name)) {
+        if (isChosen(PARTIAL.exec(file)?.[1] ?? '')) await remove(file);
+      }
+    },
+  };
+}
+
 export function streamSink(name: string, stream: Writable): BackupSink {
   // The callbacks get the error.
   stream.on('error', () => undefined);
+  const awaited = (start: (done: (error?: Error | null) => void) => void): Promise<void> =>
+    new Promise((resolve, reject) => {
+      start((error) => {
+        if (!error) return resolve();
+        const what = `the backup in ${name} is not complete: ${error.message}`;
+        reject(new CommandError('OUTPUT', what, 'discard it', Exit.Refused));
+      });
+    });
   return {
     name,
     write: (bytes) => awaited((done) => stream.write(bytes, done)),
     commit: () => awaited((done) => stream.end(done)),
     abort: () => Promise.resolve(void stream.destroy()),
   };
-}
-
-function awaited(start: (done: (error?: Error | null) => void) => void): Promise<void> {
-  return new Promise((resolve, reject) => start((error) => (error ? reject(error) : resolve())));
 }
 
 export function streamSource(name: string, stream: Readable): BackupSource {
@@ -122,25 +155,17 @@ function fileSink(name: string, partial: string, file: FileHandle): BackupSink {
   };
 }
 
-/** True for a named pipe or a device. Throws for a directory, and for what is no path. */
-function isStream(target: string): boolean {
-  const [scheme] = /^[a-z][a-z\d+.-]*:\/\//i.exec(target) ?? [];
-  if (scheme !== undefined) {
-    const hint = 'name a local file, and copy it with another tool';
-    throw CommandError.usage(`${scheme} is not supported`, hint);
-  }
-  if (target === '-') {
-    throw CommandError.usage('- is not supported', 'write ./- for a file of that name');
-  }
-  const found = statSync(target, { throwIfNoEntry: false });
-  if (found?.isDirectory() === true) {
-    throw new CommandError('NOT_A_FILE', `${target} is a directory`, 'name a file', Exit.Refused);
-  }
-  return found !== undefined && !found.isFile();
+/** True for a named pipe or a device. */
+function isStream(path: string): boolean {
+  return statSync(path, { throwIfNoEntry: false })?.isFile() === false;
 }
 
 function refuseExisting(path: string): void {
-  if (!existsSync(path)) return;
+  if (existsSync(path)) throw existing(path);
+}
+
+/** Returns the error for a backup that would replace a file. */
+export function existing(name: string): CommandError {
   const hint = 'nothing was changed; name another file';
-  throw new CommandError('FILE_EXISTS', `${path} exists`, hint, Exit.Refused);
+  return new CommandError('FILE_EXISTS', `${name} exists`, hint, Exit.Refused);
 }

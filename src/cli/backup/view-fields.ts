@@ -39,6 +39,7 @@ export const VIEW_FIELDS = {
     slowAfterMs: 'restored',
     defaultMaxBytes: 'restored',
     versionFloor: 'own',
+    backupMs: 'own',
   } satisfies Fates<ViewParameters>,
   namespace: {
     number: 'own',

@@ -1,14 +1,23 @@
+import process from 'node:process';
+
 import { type Command, Option } from 'commander';
 
-import type { BackupCallbacks } from '../backup/backup.js';
+import type { KvsClient } from '../../client/index.js';
+import { internals } from '../../client/internal.js';
+import type { Backup, BackupCallbacks } from '../backup/backup.js';
 import type { Contents } from '../backup/contents.js';
 import type { Restore } from '../backup/restore.js';
 import type { RestoreOptions } from '../backup/restore-plan.js';
-import { type BackupSource, sinkAt, sourceAt, withCopy } from '../backup/storage.js';
+import { fileOf, removeOlder } from '../backup/series.js';
+import { ABORT_MS, type BackupSink, type BackupSource, withCopy } from '../backup/storage.js';
+import { folderAt, sinkAt, sourceAt, type TargetContext } from '../backup/targets.js';
 import { CommandError, Exit, failureOf } from '../exit-code.js';
+import { wholeNumber } from '../options.js';
 import { count, plural, size } from '../output.js';
 import { Progress } from '../progress.js';
 import type { Session } from '../session.js';
+
+const SOURCE = 'a file, s3://BUCKET/KEY, - for standard input, or a folder for its newest backup';
 
 /** Adds `backup`, `backup verify` and `restore`. */
 export function addBackupCommands(program: Command, session: Session): void {
@@ -17,18 +26,31 @@ export function addBackupCommands(program: Command, session: Session): void {
     .description(
       'save the cluster as it is at one instant: records, namespaces, settings and users',
     )
-    .argument('<file>', 'a new file')
-    .addHelpText('after', '\nExample:\n  $ kvs-client backup monday.kvs')
-    .action((file: string) => backUp(session, file))
+    .argument(
+      '<target>',
+      'a new file, s3://BUCKET/KEY, - for standard output, or a folder: a directory or ' +
+        's3://BUCKET/PREFIX/, in which the backup gets a name with the time',
+    )
+    .option(
+      '--keep <n>',
+      'after a good backup, keep only this number of backups of the cluster in the folder',
+      wholeNumber(1, 1_000_000),
+    )
+    .addHelpText(
+      'after',
+      '\nExamples:\n  $ kvs-client backup monday.kvs\n' +
+        '  $ kvs-client backup s3://backups/kvs/ --keep 14',
+    )
+    .action((target: string, { keep }: { keep?: number }) => backUp(session, target, keep))
     .command('verify')
     .description('check a backup and show what it has; needs no cluster')
-    .argument('<file>', 'a file that `backup` wrote')
+    .argument('<backup>', SOURCE)
     .addHelpText('after', '\nExample:\n  $ kvs-client backup verify monday.kvs')
-    .action((file: string) => verify(session, sourceAt(file)));
+    .action(async (target: string) => verify(session, await sourceAt(target, contextOf(session))));
   program
     .command('restore')
     .description('write a backup into a cluster; with --namespace only that namespace')
-    .argument('<file>', 'a file that `backup` wrote')
+    .argument('<backup>', SOURCE)
     .addOption(
       new Option(
         '--existing <what>',
@@ -38,22 +60,29 @@ export function addBackupCommands(program: Command, session: Session): void {
     .option('--as <name>', 'new name for the namespace of --namespace')
     .addHelpText(
       'after',
-      '\nExamples:\n  $ kvs-client restore monday.kvs\n' +
+      '\nExamples:\n  $ kvs-client restore s3://backups/kvs/\n' +
         '  $ kvs-client restore monday.kvs --namespace orders --as orders-monday',
     )
-    .action((file: string, options: RestoreOptions) => {
+    .action(async (target: string, options: RestoreOptions) => {
       // A default for other commands must not reduce a restore to one namespace.
       const isNamed = program.getOptionValueSource('namespace') === 'cli';
       const namespace = isNamed ? session.namespace : undefined;
       if (options.as !== undefined && !isNamed) {
         throw CommandError.usage('--as goes with --namespace', 'name the namespace of the backup');
       }
-      return restore(session, sourceAt(file), { ...options, namespace });
+      return restore(session, await sourceAt(target, contextOf(session)), { ...options, namespace });
     });
 }
 
 function secondsSince(startMs: number): number {
   return Number(((performance.now() - startMs) / 1000).toFixed(3));
+}
+
+function contextOf({ surroundings, output }: Session): TargetContext {
+  const { stdin, stdout, stderr } = surroundings;
+  // A progress line may be on the terminal.
+  const note = (text: string): void => output.note(stderr.isTTY ? `\r\x1b[K${text}` : text);
+  return { stdin, stdout, note };
 }
 
 function callbacksOf(session: Session, progress: Progress, text: () => string): BackupCallbacks {
@@ -73,37 +102,67 @@ function noteDamage({ output }: Session, places: number): void {
   output.note(`${what}, because the only copy of a record is damaged`);
 }
 
-async function backUp(session: Session, target: string): Promise<void> {
-  const { Backup } = await import('../backup/backup.js');
-  const sink = await sinkAt(target);
-  const progress = new Progress(session.surroundings.stderr, 'backup:');
+async function backUp(session: Session, target: string, keep?: number): Promise<void> {
+  const context = contextOf(session);
+  const folder = await folderAt(target, context);
+  if (folder === null && keep !== undefined) {
+    throw CommandError.usage('--keep needs a folder', 'name a directory, or s3://BUCKET/PREFIX/');
+  }
+  await session.withClient(async (client) => {
+    const file = fileOf((await internals(client).view()).clusterId, Date.now());
+    const sink = await sinkAt(folder === null ? target : folder.name + file, context);
+    const startMs = performance.now();
+    const { records, bytes, damaged, takenMs } = await save(session, client, sink);
+    const seconds = secondsSince(startMs);
+    noteDamage(session, damaged);
+    const output = target === '-' ? session.output.toStderr() : session.output;
+    await output.result(
+      { file: sink.name, records, bytes, seconds, damaged },
+      `wrote ${amountOf({ records, bytes })} into ${sink.name} in ${seconds.toFixed(1)} s`,
+    );
+    if (damaged > 0) {
+      session.exitCode = Exit.Refused;
+      return;
+    }
+    await internals(client)
+      .recordBackup(Math.max(0, Date.now() - takenMs))
+      .catch((error: unknown) => {
+        output.note(`the status may not show this backup: ${failureOf(error).message}`);
+      });
+    if (folder !== null && keep !== undefined) await removeOlder(folder, file, keep, context.note);
+  });
+}
+
+function amountOf({ records, bytes }: Pick<Backup, 'records' | 'bytes'>): string {
+  return `${plural(records, 'record')}, ${size(bytes)}`;
+}
+
+/** Makes SIGTERM, with which systemd and Kubernetes stop a job, act as Ctrl-C. */
+function interrupt(): void {
+  process.kill(process.pid, 'SIGINT');
+}
+
+/** Resolves when the sink has the whole backup. Aborts it otherwise. */
+async function save(session: Session, client: KvsClient, sink: BackupSink): Promise<Backup> {
+  const { stderr, interrupted } = session.surroundings;
+  const progress = new Progress(stderr, 'backup:');
   // The command may not get the time to end by itself.
   const abort = (): void => void sink.abort();
-  session.surroundings.interrupted.addEventListener('abort', abort);
+  interrupted.addEventListener('abort', abort);
+  process.once('SIGTERM', interrupt);
+  session.farewellMs = ABORT_MS;
   try {
-    await session.withClient(async (client) => {
-      const startMs = performance.now();
-      const text = (): string => `${plural(backup.records, 'record')}, ${size(backup.bytes)}`;
-      const backup: InstanceType<typeof Backup> = new Backup(
-        client,
-        sink,
-        callbacksOf(session, progress, text),
-      );
-      await backup.run().finally(() => progress.end());
-      const { records, bytes, damaged } = backup;
-      const seconds = secondsSince(startMs);
-      noteDamage(session, damaged);
-      if (damaged > 0) session.exitCode = Exit.Refused;
-      await session.output.result(
-        { file: sink.name, records, bytes, seconds, damaged },
-        `wrote ${text()} into ${sink.name} in ${seconds.toFixed(1)} s`,
-      );
-    });
+    const saving = await import('../backup/backup.js');
+    const callbacks = callbacksOf(session, progress, () => amountOf(backup));
+    const backup: Backup = new saving.Backup(client, sink, callbacks);
+    await backup.run().finally(() => progress.end());
+    return backup;
   } catch (error) {
     await sink.abort();
     throw error;
   } finally {
-    session.surroundings.interrupted.removeEventListener('abort', abort);
+    interrupted.removeEventListener('abort', abort);
+    process.off('SIGTERM', interrupt);
   }
 }
 

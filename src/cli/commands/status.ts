@@ -13,7 +13,7 @@ import type { Ordinal } from '../../core/common/ids.js';
 import { MemberState, NO_VIEW, type View } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { Exit, failureOf } from '../exit-code.js';
-import { count, type Output, plural } from '../output.js';
+import { agoText, count, type Output, plural } from '../output.js';
 import type { Session } from '../session.js';
 import { changeFields, changeLine } from '../view-change.js';
 import { leaderFields, storeFields, storeLine } from './leader.js';
@@ -31,6 +31,7 @@ export async function showStatus(session: Session): Promise<void> {
   if (!isServing) session.exitCode = Exit.Unavailable;
   const change = answer.viewChange;
   const warnings = warningsOf(findings);
+  const backupAgeMs = Math.max(0, Date.now() - answer.backupMs);
   await session.output.result(
     {
       cluster_id: answer.clusterId,
@@ -51,6 +52,7 @@ export async function showStatus(session: Session): Promise<void> {
       readable: trial?.readable ?? 0,
       writable: trial?.writable ?? 0,
       view_change: change === undefined ? null : changeFields(change),
+      backup_age_seconds: answer.backupMs > 0 ? Math.floor(backupAgeMs / 1000) : null,
       leaders: answer.leaders.map(leaderFields),
       store: storeFields(answer.store),
       brake: answer.brake,
@@ -141,6 +143,7 @@ function screen(output: Output, findings: Observed, warnings: readonly string[])
     ['', `${count(underReplicated)} under-replicated, ${count(unavailable)} unavailable`],
     ...(trial === null ? [] : [['tried', triedLine(trial, allBuckets)]]),
     ['records', isLastKnown ? 'not known' : count(answer.records)],
+    ['last backup', answer.backupMs > 0 ? agoText(Date.now() - answer.backupMs) : 'none'],
     ['view change', change === undefined ? 'not known' : changeLine({ ...change, waitsFor })],
     ...warnings.map((warning) => ['warning', warning]),
   ];

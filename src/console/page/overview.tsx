@@ -1,4 +1,4 @@
-import { count, plural, size } from '../../runtime/units.js';
+import { agoText, count, plural, size } from '../../runtime/units.js';
 import { CHART_MS, type ClusterReport, type LoadPoint } from '../protocol.js';
 import { call, usePolling } from './api.js';
 import { Chart, type ChartLine } from './chart.js';
@@ -147,7 +147,7 @@ function Tiles({ cluster }: { cluster: ClusterReport }) {
 }
 
 function About({ cluster }: { cluster: ClusterReport }) {
-  const { clusterId, epoch, policy, replicaCount, leaders, servers } = cluster;
+  const { clusterId, epoch, policy, replicaCount, leaders, servers, backupMs } = cluster;
   const zones = new Set(servers.map(({ zone }) => zone).filter(Boolean));
   const leaderList = leaders.map(({ address, role, isLive }) => (
     <div>
@@ -167,6 +167,7 @@ function About({ cluster }: { cluster: ClusterReport }) {
       <Facts
         facts={[
           ['View leaders', leaders.length === 0 ? 'none answers' : leaderList],
+          ['Last backup', backupMs > 0 ? agoText(Date.now() - backupMs) : 'none'],
           ['Id', <code>{clusterId}</code>],
         ]}
       />

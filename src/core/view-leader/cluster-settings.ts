@@ -50,6 +50,11 @@ export class ClusterSettings {
     this.draft.setParameters({ ...parameters, versionFloor }, reason);
   }
 
+  /** Records the instant of a good backup, in ms since 1970. */
+  recordBackup(backupMs: number): void {
+    this.draft.setParameters({ ...this.draft.parameters, backupMs }, 'a backup is complete');
+  }
+
   /** Sets floors to the in-sync replicas that buckets have or needed before, up to the setting. */
   private settleFloors(minInSync: number): void {
     for (const row of this.draft.rows()) {

@@ -93,6 +93,8 @@ export interface LeaderStatus {
   readonly records: number;
   /** Sizes of one copy of each namespace, `default` first. */
   readonly namespaces: readonly NamespaceSize[];
+  /** Instant of the last good backup, in ms since 1970; 0: there was none. */
+  readonly backupMs: number;
   readonly underReplicated: number;
   readonly unavailable: number;
   readonly viewChange: ViewChangeStatus;
@@ -179,6 +181,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
       .map((pool) => pool.replicaCount),
     records,
     namespaces: inputs.namespaces,
+    backupMs: parameters.backupMs ?? 0,
     underReplicated: short.length,
     unavailable: closed.length,
     viewChange: viewChange(view, inputs),

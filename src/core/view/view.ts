@@ -147,6 +147,8 @@ export interface ViewParameters {
   readonly defaultMaxBytes?: number;
   /** New versions, and the revisions of new namespaces, are higher. A restore raises it (B1). */
   readonly versionFloor?: number;
+  /** Instant of the last good backup, in ms since 1970. */
+  readonly backupMs?: number;
 }
 
 /** Everything that the processes must agree on, at one epoch. Immutable. */

@@ -6,6 +6,7 @@ import { Command, Option } from 'commander';
 
 import { wholeNumber } from '../../cli/options.js';
 import { exitOnInterrupt } from '../harness/temporary-clusters.js';
+import { backupsTable, measureBackups, saveBackups } from './backups.js';
 import { threeDigits } from './figures.js';
 import { ROOT } from './machine.js';
 import { measurePackages } from './packages.js';
@@ -89,6 +90,18 @@ program
   .addOption(new Option('--save', 'replace these rows in docs/benchmarks.md').conflicts('records'))
   .action(async (options: ValuesOptions) => {
     if (!(await measureValues(options, DOCS, say))) process.exitCode = 1;
+  });
+program
+  .command('backups')
+  .description('backup to a real S3 server and restore, also with cut connections; needs minio')
+  .option('--megabytes <n>', 'size of the values', wholeNumber(1, 1_000_000), 1000)
+  .option('--save', 'put the results into docs/benchmarks.md')
+  .action(async (options: { megabytes: number; save?: boolean }) => {
+    const measured = await measureBackups(options.megabytes * 1e6);
+    say(backupsTable(measured));
+    if (options.save !== true) return;
+    saveBackups(DOCS, measured);
+    writePage(DOCS);
   });
 program
   .command('page')

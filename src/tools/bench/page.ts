@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path';
 
 import { count, plural } from '../../cli/output.js';
 import { KEY_BYTES, VALUE_BYTES } from '../../cli/workload/mix.js';
+import { backupsSections } from './backups.js';
 import { type Figure, FIGURES, quantile, ratiosText, threeDigits } from './figures.js';
 import { EVENT_RATE, type Measured, RECORDS, type Sample } from './runner.js';
 import { SCENARIOS } from './scenarios.js';
@@ -50,7 +51,7 @@ export function pageOf(docs: string): string {
     const parts = [`## ${title}`, notes, events && EVENTS, tableOf(samples), source];
     return [parts.filter((part) => part !== undefined).join('\n\n')];
   });
-  sections.push(valuesSection(docs));
+  sections.push(valuesSection(docs), ...backupsSections(docs));
   const others = Object.entries(SCENARIOS)
     .filter(([name]) => results[name] === undefined)
     .map(([name, { title }]) => `- ${title}: \`make bench BENCH=${name}\`\n`);

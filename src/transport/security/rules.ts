@@ -50,6 +50,7 @@ const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.LeaderService/CreateToken': Rule.Admin,
   '/kvs.v1.LeaderService/RevokeToken': Rule.Admin,
   '/kvs.v1.LeaderService/RestoreView': Rule.Admin,
+  '/kvs.v1.LeaderService/RecordBackup': Rule.Admin,
   '/kvs.v1.LeaderService/ListUsers': Rule.Admin,
   '/kvs.v1.PeerService/Send': Rule.Server,
   '/kvs.v1.PeerService/Identify': Rule.Server,

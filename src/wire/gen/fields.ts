@@ -285,6 +285,7 @@ export const FIELDS = {
     slowAfterMs: [14, 'uint32'],
     defaultMaxBytes: [15, 'uint64'],
     versionFloor: [30, 'uint64'],
+    backupMs: [60, 'uint64'],
   },
   HistoryLimits: {
     ms: [1, 'uint64'],
@@ -869,6 +870,12 @@ export const FIELDS = {
   RestoreViewResponse: {
     epoch: [1, 'uint64'],
   },
+  RecordBackupRequest: {
+    ageMs: [1, 'uint64'],
+  },
+  RecordBackupResponse: {
+    epoch: [1, 'uint64'],
+  },
   RevokeTokenRequest: {
     name: [1, 'string'],
     id: [2, 'string'],
@@ -1120,6 +1127,7 @@ export const FIELDS = {
     leaders: [30, 'ViewLeaderStatus', 'repeated'],
     store: [31, 'ViewStoreStatus'],
     namespaces: [50, 'NamespaceSize', 'repeated'],
+    backupMs: [60, 'uint64'],
   },
   NamespaceSize: {
     name: [1, 'string'],
@@ -1528,6 +1536,7 @@ export const REQUESTS = {
   '/kvs.v1.LeaderService/CreateToken': 'CreateTokenRequest',
   '/kvs.v1.LeaderService/RevokeToken': 'RevokeTokenRequest',
   '/kvs.v1.LeaderService/RestoreView': 'RestoreViewRequest',
+  '/kvs.v1.LeaderService/RecordBackup': 'RecordBackupRequest',
   '/kvs.v1.LeaderService/ListUsers': 'ListUsersRequest',
   '/kvs.v1.PeerService/Send': 'SendRequest',
   '/kvs.v1.PeerService/Identify': 'IdentifyRequest',

@@ -275,6 +275,9 @@ const CLIENT: Record<string, Case> = {
     const nothing = { versionFloor: 0, users: [], replace: false };
     expect(await internals(kvs).restoreView(nothing)).toBeGreaterThan(0);
   }),
+  'internal.recordBackup': after(async ({ kvs }) => {
+    expect(await internals(kvs).recordBackup(0)).toBeGreaterThan(0);
+  }),
   'Admin.status': after(async ({ kvs }) => {
     expect((await kvs.admin.status()).servers.length).toBeGreaterThanOrEqual(3);
   }),
@@ -515,5 +518,5 @@ export const CASES: Readonly<Record<string, Case>> = { ...CLIENT, ...CAUSAL, ...
 
 /** True for a case that only an administrator can run. Others run with permissions on keys. */
 export function needsAdministrator(name: string): boolean {
-  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|restore)$/.test(name);
+  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|recordBackup|restore)$/.test(name);
 }

@@ -55,6 +55,7 @@ const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   KvsResourceNearLimit: { kvs_resource_usage_ratio: '0.9x60' },
   KvsFileDescriptorsLow: { process_open_fds: '900x60', process_max_fds: '1024x60' },
   KvsDataDamaged: { kvs_damages_total: '0x30 1x30' },
+  KvsBackupOld: { kvs_backup_age_seconds: '93000+60x60' },
 };
 
 /** Returns what promtool has to complain about. */
@@ -161,6 +162,16 @@ describeWith(
         },
       ],
     }));
+    // A cluster that has never had a backup.
+    tests.push({
+      interval: '5m',
+      input_series: [{ series: 'kvs_buckets{job="kvs"}', values: '1024x330' }],
+      promql_expr_test: ['25h', '27h'].map((time, firing) => ({
+        expr: 'count(ALERTS{alertname="KvsBackupOld",alertstate="firing"}) or vector(0)',
+        eval_time: time,
+        exp_samples: [{ labels: '{}', value: firing }],
+      })),
+    });
     const file = join(temporaryDirectory(), 'tests.yml');
     writeFileSync(file, stringify({ rule_files: [rules], tests }));
     expect(promtool(['test', 'rules', file])).toBe('');

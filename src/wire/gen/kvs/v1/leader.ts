@@ -334,6 +334,15 @@ export interface RestoreViewResponse {
   epoch: number;
 }
 
+export interface RecordBackupRequest {
+  /** Milliseconds since the instant of the backup. */
+  ageMs: number;
+}
+
+export interface RecordBackupResponse {
+  epoch: number;
+}
+
 export interface RevokeTokenRequest {
   name: string;
   /** Id of the token, as in ListUsers; absent: all tokens of the user. */
@@ -752,6 +761,8 @@ export interface GetStatusResponse {
     | undefined;
   /** All namespaces, beginning with `default`. */
   namespaces: NamespaceSize[];
+  /** See `ViewParameters.backup_ms`; 0: there was none. */
+  backupMs: number;
 }
 
 /** Size of one copy of a namespace. */
@@ -3726,6 +3737,116 @@ export const RestoreViewResponse: MessageFns<RestoreViewResponse> = {
   },
   fromPartial(object: DeepPartial<RestoreViewResponse>): RestoreViewResponse {
     const message = createBaseRestoreViewResponse();
+    message.epoch = object.epoch ?? 0;
+    return message;
+  },
+};
+
+function createBaseRecordBackupRequest(): RecordBackupRequest {
+  return { ageMs: 0 };
+}
+
+export const RecordBackupRequest: MessageFns<RecordBackupRequest> = {
+  encode(message: RecordBackupRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.ageMs !== 0) {
+      writer.uint32(8).uint64(message.ageMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RecordBackupRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRecordBackupRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.ageMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<RecordBackupRequest>): RecordBackupRequest {
+    return RecordBackupRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RecordBackupRequest>): RecordBackupRequest {
+    const message = createBaseRecordBackupRequest();
+    message.ageMs = object.ageMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseRecordBackupResponse(): RecordBackupResponse {
+  return { epoch: 0 };
+}
+
+export const RecordBackupResponse: MessageFns<RecordBackupResponse> = {
+  encode(message: RecordBackupResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).uint64(message.epoch);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RecordBackupResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRecordBackupResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<RecordBackupResponse>): RecordBackupResponse {
+    return RecordBackupResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RecordBackupResponse>): RecordBackupResponse {
+    const message = createBaseRecordBackupResponse();
     message.epoch = object.epoch ?? 0;
     return message;
   },
@@ -7448,6 +7569,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     leaders: [],
     store: undefined,
     namespaces: [],
+    backupMs: 0,
   };
 }
 
@@ -7504,6 +7626,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     for (const v of message.namespaces) {
       NamespaceSize.encode(v!, writer.uint32(402).fork()).join();
+    }
+    if (message.backupMs !== 0) {
+      writer.uint32(480).uint64(message.backupMs);
     }
     return writer;
   },
@@ -7659,6 +7784,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.namespaces.push(NamespaceSize.decode(reader, reader.uint32()));
             continue;
           }
+          case 60: {
+            if (tag !== 480) {
+              break;
+            }
+
+            message.backupMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -7696,6 +7829,7 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
       ? ViewStoreStatus.fromPartial(object.store)
       : undefined;
     message.namespaces = object.namespaces?.map((e) => NamespaceSize.fromPartial(e)) || [];
+    message.backupMs = object.backupMs ?? 0;
     return message;
   },
 };
@@ -8075,6 +8209,17 @@ export const LeaderServiceService = {
     responseSerialize: (value: RestoreViewResponse): Buffer => Buffer.from(RestoreViewResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RestoreViewResponse => RestoreViewResponse.decode(value),
   },
+  /** Records that a backup is complete, for the status and the metrics. */
+  recordBackup: {
+    path: "/kvs.v1.LeaderService/RecordBackup" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RecordBackupRequest): Buffer => Buffer.from(RecordBackupRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RecordBackupRequest => RecordBackupRequest.decode(value),
+    responseSerialize: (value: RecordBackupResponse): Buffer =>
+      Buffer.from(RecordBackupResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RecordBackupResponse => RecordBackupResponse.decode(value),
+  },
   /** Lists the users that have permissions or tokens. */
   listUsers: {
     path: "/kvs.v1.LeaderService/ListUsers" as const,
@@ -8140,6 +8285,8 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   revokeToken: handleUnaryCall<RevokeTokenRequest, RevokeTokenResponse>;
   /** Adds the users of a backup, and raises the floor of versions. */
   restoreView: handleUnaryCall<RestoreViewRequest, RestoreViewResponse>;
+  /** Records that a backup is complete, for the status and the metrics. */
+  recordBackup: handleUnaryCall<RecordBackupRequest, RecordBackupResponse>;
   /** Lists the users that have permissions or tokens. */
   listUsers: handleUnaryCall<ListUsersRequest, ListUsersResponse>;
 }
@@ -8542,6 +8689,22 @@ export interface LeaderServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RestoreViewResponse) => void,
+  ): ClientUnaryCall;
+  /** Records that a backup is complete, for the status and the metrics. */
+  recordBackup(
+    request: RecordBackupRequest,
+    callback: (error: ServiceError | null, response: RecordBackupResponse) => void,
+  ): ClientUnaryCall;
+  recordBackup(
+    request: RecordBackupRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RecordBackupResponse) => void,
+  ): ClientUnaryCall;
+  recordBackup(
+    request: RecordBackupRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RecordBackupResponse) => void,
   ): ClientUnaryCall;
   /** Lists the users that have permissions or tokens. */
   listUsers(

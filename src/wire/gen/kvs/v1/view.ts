@@ -179,7 +179,11 @@ export interface ViewParameters {
     | number
     | undefined;
   /** New versions, and the revisions of new namespaces, are higher than this. A restore raises it. */
-  versionFloor?: number | undefined;
+  versionFloor?:
+    | number
+    | undefined;
+  /** Instant of the last good backup, in milliseconds since 1970 by the view leader's clock. */
+  backupMs?: number | undefined;
 }
 
 /** Retention of an ordered namespace. Old versions are compacted when they exceed either limit. */
@@ -1213,6 +1217,7 @@ function createBaseViewParameters(): ViewParameters {
     slowAfterMs: 0,
     defaultMaxBytes: undefined,
     versionFloor: undefined,
+    backupMs: undefined,
   };
 }
 
@@ -1256,6 +1261,9 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     }
     if (message.versionFloor !== undefined) {
       writer.uint32(240).uint64(message.versionFloor);
+    }
+    if (message.backupMs !== undefined) {
+      writer.uint32(480).uint64(message.backupMs);
     }
     return writer;
   },
@@ -1377,6 +1385,14 @@ export const ViewParameters: MessageFns<ViewParameters> = {
             message.versionFloor = longToNumber(reader.uint64());
             continue;
           }
+          case 60: {
+            if (tag !== 480) {
+              break;
+            }
+
+            message.backupMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1407,6 +1423,7 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     message.slowAfterMs = object.slowAfterMs ?? 0;
     message.defaultMaxBytes = object.defaultMaxBytes ?? undefined;
     message.versionFloor = object.versionFloor ?? undefined;
+    message.backupMs = object.backupMs ?? undefined;
     return message;
   },
 };

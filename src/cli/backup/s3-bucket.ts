@@ -1,0 +1,301 @@
+import { createHash, randomUUID } from 'node:crypto';
+import process from 'node:process';
+import type { Readable } from 'node:stream';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+import { type CompletedPart, S3 } from '@aws-sdk/client-s3';
+
+import { CommandError, Exit } from '../exit-code.js';
+import {
+  ABORT_MS,
+  type BackupFolder,
+  type BackupSink,
+  type BackupSource,
+  existing,
+} from './storage.js';
+
+const MIB = 1024 * 1024;
+/** Most parts of an upload that are in memory. */
+const PARTS_HELD = 4;
+/** Pause before a request is repeated, ms. */
+const AGAIN_MS = 1000;
+/** Name of the metadata that identifies the upload of an object. */
+const UPLOAD = 'kvs-upload';
+
+export interface S3Options {
+  /** Receives a sentence for the user. */
+  readonly note: (text: string) => void;
+  /** A connection without traffic for this time is replaced; default 30 s. */
+  readonly stallMs?: number;
+  /** A transfer fails after this time without progress; default 5 minutes. */
+  readonly patienceMs?: number;
+}
+
+/** An error of the S3 library, or of a connection. */
+interface S3Failure extends Error {
+  readonly code?: string;
+  readonly $metadata?: { readonly httpStatusCode?: number };
+}
+
+/**
+ * Returns the size of the part of an upload that follows `before` others. The size of a backup is
+ * not known in advance and S3 allows 10,000 parts, so they grow; together they hold 2.4 TiB.
+ */
+export function partBytes(before: number): number {
+  return Math.min(512, 8 * 2 ** Math.floor(before / 1000)) * MIB;
+}
+
+/** Backups in a bucket of S3. All methods reject with a CommandError. */
+export class S3Bucket {
+  /** False until a request has succeeded. Until then a failure suggests wrong settings. */
+  private hasAnswered = false;
+
+  private constructor(
+    private readonly s3: S3,
+    private readonly bucket: string,
+    private readonly options: S3Options,
+  ) {}
+
+  /** Takes the credentials, the region and the endpoint from where the tools of AWS take them. */
+  static async open(bucket: string, options: S3Options): Promise<S3Bucket> {
+    // The warning is about later versions of the library, which an operator does not choose.
+    process.env['AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED'] ??= 'true';
+    const { config } = new S3({});
+    const { stallMs = 30_000 } = options;
+    const s3 = new S3({
+      region: await config.region().catch(() => 'us-east-1'),
+      followRegionRedirects: true,
+      // Other servers rarely have a DNS name for each bucket.
+      forcePathStyle: (await config.serviceConfiguredEndpoint?.()) !== undefined,
+      // Not all servers accept the newer checksums. Parts have an MD5 sum, and blocks a CRC.
+      requestChecksumCalculation: 'WHEN_REQUIRED',
+      responseChecksumValidation: 'WHEN_REQUIRED',
+      expectContinueHeader: false,
+      requestHandler: { connectionTimeout: stallMs, socketTimeout: stallMs },
+    });
+    return new S3Bucket(s3, bucket, options);
+  }
+
+  /** Begins a multipart upload, whose object appears when it is complete. */
+  async sink(key: string): Promise<BackupSink> {
+    const { s3 } = this;
+    const object = { Bucket: this.bucket, Key: key };
+    const name = this.nameOf(key);
+    const ending = new AbortController();
+    const ask = <T>(call: (options: { abortSignal: AbortSignal }) => Promise<T>): Promise<T> =>
+      this.ask(key, () => call({ abortSignal: ending.signal }), ending.signal);
+    /** Resolves to null if there is no object, or if the credentials may not read it. */
+    const uploadOfObject = (): Promise<string | null> =>
+      ask((options) =>
+        s3.headObject(object, options).then(
+          ({ Metadata }) => Metadata?.[UPLOAD] ?? '',
+          (error: S3Failure) => (isPassing(error) ? Promise.reject(error) : null),
+        ),
+      );
+    const id = randomUUID();
+    const creation = { ...object, Metadata: { [UPLOAD]: id } };
+    const { UploadId } = await ask((options) => s3.createMultipartUpload(creation, options));
+    const upload = { ...object, UploadId };
+    const parts = new Parts(async (PartNumber, Body) => {
+      const ContentMD5 = createHash('md5').update(Body).digest('base64');
+      const part = { ...upload, PartNumber, Body, ContentMD5 };
+      return { PartNumber, ETag: (await ask((options) => s3.uploadPart(part, options))).ETag };
+    });
+    let aborting: Promise<void> | undefined;
+    const abort = async (): Promise<void> => {
+      ending.abort();
+      // The library's pauses between its attempts ignore the signal, but take less than 1 s.
+      const abortSignal = AbortSignal.timeout(ABORT_MS - 1000);
+      await s3.abortMultipartUpload(upload, { abortSignal }).catch(() => {
+        this.options.note(`an unfinished upload of ${name} may be left`);
+      });
+    };
+    const refuseExisting = async (): Promise<void> => {
+      if ((await uploadOfObject()) !== null) throw existing(name);
+    };
+    await refuseExisting().catch((error: unknown) => abort().then(() => Promise.reject(error)));
+    return {
+      name,
+      write: (bytes) => parts.add(bytes),
+      rewind: () => parts.rewind(),
+      async commit() {
+        const whole = { ...upload, MultipartUpload: { Parts: await parts.end() } };
+        await refuseExisting();
+        try {
+          await ask((options) => s3.completeMultipartUpload(whole, options));
+        } catch (error) {
+          // If only the answer was lost, the repeated request finds no upload.
+          const isThere = error instanceof CommandError && error.exitCode === Exit.Refused;
+          if (!isThere || (await uploadOfObject()) !== id) throw error;
+        }
+      },
+      abort: () => (aborting ??= abort()),
+    };
+  }
+
+  /** Every read yields the object that the first one has found, or fails. */
+  source(key: string): BackupSource {
+    const version: { etag?: string | undefined } = {};
+    return { name: this.nameOf(key), isRepeatable: true, read: () => this.read(key, version) };
+  }
+
+  /** `prefix` is empty or ends with `/`. */
+  folder(prefix: string): BackupFolder {
+    const { s3, bucket: Bucket } = this;
+    const within = { Bucket, Prefix: prefix, Delimiter: '/' };
+    const list = async (ContinuationToken?: string): Promise<string[]> => {
+      const page = await this.ask(prefix, () => s3.listObjectsV2({ ...within, ContinuationToken }));
+      const files = (page.Contents ?? []).map(({ Key = '' }) => Key.slice(prefix.length));
+      const next = page.NextContinuationToken;
+      return next ? [...files, ...(await list(next))] : files;
+    };
+    return {
+      name: this.nameOf(prefix),
+      list: () => list(),
+      remove: async (file) => {
+        await this.ask(prefix + file, () => s3.deleteObject({ Bucket, Key: prefix + file }));
+      },
+      // The first page has 1,000 uploads. Later backups remove the others.
+      removeUnfinished: async (isChosen) => {
+        const { Uploads = [] } = await this.ask(prefix, () => s3.listMultipartUploads(within));
+        for (const { Key = '', UploadId } of Uploads) {
+          if (!isChosen(Key.slice(prefix.length))) continue;
+          await this.ask(Key, () => s3.abortMultipartUpload({ Bucket, Key, UploadId }));
+        }
+      },
+    };
+  }
+
+  /** Resumes at the next byte if a connection fails. */
+  private async *read(
+    key: string,
+    version: { etag?: string | undefined },
+  ): AsyncGenerator<Uint8Array> {
+    let progressMs = performance.now();
+    for (let at = 0, end = Infinity; at < end;) {
+      const range = at > 0 && { Range: `bytes=${at}-` };
+      const request = { Bucket: this.bucket, Key: key, IfMatch: version.etag, ...range };
+      const answer = await this.ask(key, () => this.s3.getObject(request));
+      version.etag ??= answer.ETag;
+      end = at + (answer.ContentLength ?? Infinity);
+      try {
+        for await (const chunk of answer.Body as Readable as AsyncIterable<Buffer>) {
+          at += chunk.length;
+          yield chunk;
+          progressMs = performance.now();
+        }
+        return;
+      } catch (error) {
+        await this.pauseAfter(error as S3Failure, key, progressMs);
+      }
+    }
+  }
+
+  /** Repeats a request for longer than the library does, because much work may depend on it. */
+  private async ask<T>(key: string, call: () => Promise<T>, ending?: AbortSignal): Promise<T> {
+    for (const startMs = performance.now(); ;) {
+      try {
+        const answer = await call();
+        this.hasAnswered = true;
+        return answer;
+      } catch (error) {
+        ending?.throwIfAborted();
+        await this.pauseAfter(error as S3Failure, key, startMs, ending);
+      }
+    }
+  }
+
+  /** Throws unless another attempt is worthwhile. `progressMs`: the time of the last progress. */
+  private async pauseAfter(
+    error: S3Failure,
+    key: string,
+    progressMs: number,
+    signal?: AbortSignal,
+  ): Promise<void> {
+    const { note, patienceMs = 300_000 } = this.options;
+    const failure = translated(error, this.nameOf(key));
+    const isPatient = this.hasAnswered && performance.now() - progressMs < patienceMs;
+    if (!isPatient || !isPassing(error)) throw failure;
+    note(`trying again: ${failure.message}`);
+    await sleep(AGAIN_MS, null, { signal });
+  }
+
+  private nameOf(key: string): string {
+    return `s3://${this.bucket}/${key}`;
+  }
+}
+
+/** Cuts bytes into parts, and sends several at a time. */
+class Parts {
+  private sent: Promise<CompletedPart>[] = [];
+  private part = Buffer.allocUnsafe(partBytes(0));
+  private filled = 0;
+
+  constructor(private readonly send: (number: number, bytes: Buffer) => Promise<CompletedPart>) {}
+
+  async add(bytes: Uint8Array): Promise<void> {
+    for (let at = 0; at < bytes.length;) {
+      const some = bytes.subarray(at, at + this.part.length - this.filled);
+      this.part.set(some, this.filled);
+      this.filled += some.length;
+      at += some.length;
+      if (this.filled < this.part.length) return;
+      this.flush();
+      await this.sent.at(-PARTS_HELD);
+      this.begin();
+    }
+  }
+
+  /** Begins again with the first part, which replaces the former part of that number. */
+  async rewind(): Promise<void> {
+    await Promise.all(this.sent);
+    this.sent = [];
+    this.begin();
+  }
+
+  end(): Promise<CompletedPart[]> {
+    if (this.filled > 0) this.flush();
+    return Promise.all(this.sent);
+  }
+
+  private begin(): void {
+    this.part = Buffer.allocUnsafe(partBytes(this.sent.length));
+    this.filled = 0;
+  }
+
+  private flush(): void {
+    const sending = this.send(this.sent.length + 1, this.part.subarray(0, this.filled));
+    // The part may fail before it is awaited, which must not be unhandled.
+    sending.catch(() => undefined);
+    this.sent.push(sending);
+  }
+}
+
+/** True if a connection has failed, or if the server asks for another attempt. */
+function isPassing({ name, $metadata }: S3Failure): boolean {
+  const status = $metadata?.httpStatusCode ?? 0;
+  return status < 300 || status === 429 || status >= 500 || name === 'RequestTimeout';
+}
+
+function translated(error: S3Failure, target: string): CommandError {
+  const status = error.$metadata?.httpStatusCode;
+  const what = `${target}: ${error.message || (error.code ?? error.name)}`;
+  if (status === 401 || status === 403 || error.name === 'CredentialsProviderError') {
+    const hint = 'check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the profile or the role';
+    return new CommandError('S3_DENIED', what, `${hint}, and its permissions`, Exit.NotAllowed);
+  }
+  if (isPassing(error)) {
+    const hint = 'check the network, AWS_ENDPOINT_URL and AWS_REGION';
+    return new CommandError('S3_UNAVAILABLE', what, hint, Exit.Unavailable);
+  }
+  if (status === 412) {
+    const replaced = `${target} was replaced while it was read`;
+    return new CommandError('BAD_BACKUP', replaced, 'use another backup', Exit.Refused);
+  }
+  if (error.name === 'NoSuchKey') {
+    const hint = 'check the name; a folder ends with /';
+    return new CommandError('FILE_NOT_FOUND', `there is no object ${target}`, hint, Exit.Refused);
+  }
+  const hint = 'check the bucket, AWS_ENDPOINT_URL and AWS_REGION';
+  return new CommandError('S3_REFUSED', `${what} (${error.name})`, hint, Exit.Refused);
+}
