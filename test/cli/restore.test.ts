@@ -329,6 +329,10 @@ describe('users', () => {
     expect(usersIn({ ...other, users }, options)).toEqual([permitted(6)]);
   });
 
+  test('are not reached if the new name of their namespace is invalid', () => {
+    expect(() => usersIn(other, { namespace: 'orders', as: 'A B' })).toThrow('cannot name');
+  });
+
   test('do not get back what their own cluster has revoked, unless that is replaced', () => {
     const same = { ...backup, users: new Map() };
     expect(usersIn(same, { existing: 'keep' })).toEqual([]);

@@ -3,6 +3,7 @@ import { LIMITS } from '../../core/common/limits.js';
 import { isExpired, type User } from '../../core/view/access.js';
 import { Mode, type Namespace, namespaceNamed } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
+import { nameProblem } from '../../core/view-leader/namespace-commands.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { durationText } from '../output.js';
 import type { Contents, SavedSpace } from './contents.js';
@@ -26,13 +27,15 @@ export interface RestoreTarget {
   readonly name: string;
 }
 
-/** Returns the namespaces to restore. Throws if the backup lacks the one that is named. */
+/** Returns the namespaces to restore. Throws for a name that is missing or invalid. */
 export function targetsOf(
   { spaces }: Contents,
   { namespace, as }: RestoreOptions,
 ): RestoreTarget[] {
   const all = Array.from(spaces.values(), (saved) => ({ saved, name: saved.space.name }));
   if (namespace === undefined) return all;
+  const problem = as === undefined ? '' : nameProblem(as);
+  if (problem !== '') throw CommandError.usage(problem, 'nothing was written');
   const found = all.find(({ name }) => name === namespace);
   if (found !== undefined) return [{ ...found, name: as ?? namespace }];
   const hint = '`kvs-client backup verify` lists its namespaces';

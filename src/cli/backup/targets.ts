@@ -72,9 +72,12 @@ function standardSink(stdout: Terminal): BackupSink {
   refuseTerminal('standard output', stdout);
   // The program's own listener would exit with 0 if the reader closes the pipe.
   stdout.removeAllListeners('error');
-  // The stream stays open for the other commands of a shell.
-  const leaveOpen = (): Promise<void> => Promise.resolve();
   return { ...streamSink('standard output', stdout), commit: leaveOpen, abort: leaveOpen };
+}
+
+/** Standard output stays open for the other commands of a shell. */
+function leaveOpen(): Promise<void> {
+  return Promise.resolve();
 }
 
 function refuseTerminal(name: string, { isTTY }: { readonly isTTY?: boolean }): void {

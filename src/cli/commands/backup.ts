@@ -70,7 +70,10 @@ export function addBackupCommands(program: Command, session: Session): void {
       if (options.as !== undefined && !isNamed) {
         throw CommandError.usage('--as goes with --namespace', 'name the namespace of the backup');
       }
-      return restore(session, await sourceAt(target, contextOf(session)), { ...options, namespace });
+      return restore(session, await sourceAt(target, contextOf(session)), {
+        ...options,
+        namespace,
+      });
     });
 }
 

@@ -43,13 +43,8 @@ export class NamespaceCommands {
     maxBytes = 0,
   ): NamespaceAnswer {
     const { draft } = this;
-    if (!NAME.test(name)) {
-      return unchanged(
-        'BAD_NAME',
-        `${JSON.stringify(name)} cannot name a namespace: 1 to 63 of a-z, 0-9, '.', '_' and '-', ` +
-          'beginning with a letter or a digit',
-      );
-    }
+    const badName = nameProblem(name);
+    if (badName !== '') return unchanged('BAD_NAME', badName);
     if (mode !== Mode.Strong && mode !== Mode.Causal) {
       return unchanged('BAD_MODE', 'the mode of a namespace is strong or causal');
     }
@@ -185,4 +180,11 @@ export class NamespaceCommands {
   private find(name: string): Namespace | null {
     return namespaceNamed(this.draft, name) ?? null;
   }
+}
+
+/** Returns why a namespace cannot have this name, or ''. */
+export function nameProblem(name: string): string {
+  if (NAME.test(name)) return '';
+  const rule = "1 to 63 of a-z, 0-9, '.', '_' and '-', beginning with a letter or a digit";
+  return `${JSON.stringify(name)} cannot name a namespace: ${rule}`;
 }
