@@ -27,6 +27,10 @@ build: $(INSTALLED) ## Compile src to dist
 pack: build ## Write the tarballs of the packages @kvsdb/client and @kvsdb/server
 	node scripts/pack/main.mjs
 
+.PHONY: release
+release: node-version ## Build and test the packages of the last commit, with checksums and licences, in release/; publishes nothing
+	node scripts/release/main.mjs
+
 .PHONY: test
 test: build ## Unit tests, and each feature once with real processes, in 5 minutes (ALL=1: all tests; TEST=pattern: all in the matching files; STALLS=1: pause processes at random)
 	SUITE=$(if $(ALL)$(TEST),,short) $(JEST) $(if $(TEST),'$(TEST)')
@@ -82,7 +86,7 @@ proto: $(INSTALLED) ## Generate src/wire/gen from proto
 
 .PHONY: clean
 clean: ## Remove what build and test made
-	rm -rf kvsdb-*.tgz dist coverage .cache .kvs-run
+	rm -rf kvsdb-*.tgz release dist coverage .cache .kvs-run
 
 $(INSTALLED): package-lock.json | node-version
 	npm ci --no-audit --no-fund

@@ -1,11 +1,13 @@
 // Joins the compiled modules of each program into a few files in dist/programs, because Node.js needs
 // more time to load 250 modules than the programs need for the rest of their start. Also builds the
 // page of the console there, from its sources.
-import { readdir, readFile, rm } from 'node:fs/promises';
+import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 import { build } from 'esbuild';
+
+import { checkBundled, IN_CONSOLE, termsOf } from './pack/bundled.mjs';
 
 const dist = fileURLToPath(new URL('../dist/', import.meta.url));
 const outdir = `${dist}programs`;
@@ -27,9 +29,6 @@ const { metafile } = await build({
   metafile: true,
 });
 const root = fileURLToPath(new URL('../', import.meta.url));
-const licenses = ['preact', 'uplot'].map(
-  async (name) => `${name}\n\n${await readFile(`${root}node_modules/${name}/LICENSE`, 'utf8')}`,
-);
 const page = await build({
   entryPoints: ['main.tsx', 'style.css', 'index.html', 'icon.svg'].map((name) => ({
     in: `${root}src/console/page/${name}`,
@@ -41,10 +40,12 @@ const page = await build({
   format: 'esm',
   target: 'es2022',
   loader: { '.html': 'copy', '.svg': 'copy' },
-  footer: { js: `/*! This file contains:\n\n${(await Promise.all(licenses)).join('\n')}*/` },
+  footer: { js: `/*! This file contains:\n\n${termsOf(IN_CONSOLE)}*/` },
   logLevel: 'warning',
   metafile: true,
 });
+checkBundled(metafile, []);
+checkBundled(page.metafile, IN_CONSOLE);
 // Removed last, because a program that runs may still load files that have not changed.
 const outputs = Object.keys({ ...metafile.outputs, ...page.metafile.outputs });
 const made = new Set(outputs.map((path) => basename(path)));

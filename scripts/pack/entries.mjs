@@ -5,6 +5,7 @@ import { join, resolve } from 'node:path';
 
 import { build } from 'esbuild';
 
+import { checkBundled, IN_LIBRARIES } from './bundled.mjs';
 import { declarationsOf } from './declarations.mjs';
 
 const FORMATS = [
@@ -74,6 +75,7 @@ export async function writeEntry({ source, root, path, library, peers = [] }) {
       metafile: true,
       ...(isLocating && OWN_URL),
     });
+    checkBundled(metafile, IN_LIBRARIES);
     for (const { path: name } of Object.values(metafile.outputs)[0].imports) {
       const isPeer = peers.some((peer) => `${name}/`.startsWith(`${peer}/`));
       if (!isBuiltin(name) && name !== client?.from && !isPeer) {

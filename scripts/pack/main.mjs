@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import process from 'node:process';
 
+import { IN_CONSOLE, IN_LIBRARIES, termsOf } from './bundled.mjs';
 import { writeEntry } from './entries.mjs';
 
 const ROOT = resolve(import.meta.dirname, '../..');
@@ -16,7 +17,7 @@ const CLIENT = join(ROOT, 'dist/client/index.js');
 const { version, license, engines, bin, dependencies } = JSON.parse(read('package.json'));
 
 /** Copies the files that both packages have, and completes the manifest in `packages/NAME`. */
-function finish(name, root, entries, more) {
+function finish(name, root, entries, bundled, more) {
   const own = JSON.parse(read(`packages/${name}/manifest.json`));
   const subpaths = Object.keys(entries).filter((path) => path !== '.');
   const { types, default: main } = entries['.'].require;
@@ -44,18 +45,8 @@ function finish(name, root, entries, more) {
   writeFileSync(join(root, 'package.json'), `${JSON.stringify(manifest, null, 2)}\n`);
   cpSync(join(ROOT, 'packages', name, 'README.md'), join(root, 'README.md'));
   cpSync(join(ROOT, 'LICENSE'), join(root, 'LICENSE'));
-}
-
-/** Returns the comment at the top of a file of @bufbuild/protobuf. */
-function headOf(name) {
-  const source = read(`node_modules/@bufbuild/protobuf/dist/esm/wire/${name}`);
-  return /^(?:\/\/.*\n)+/.exec(source)[0].replace(/^\/\/ ?/gm, '');
-}
-
-/** Returns the notices of the only package whose code is bundled. */
-function notices() {
-  const what = 'This package contains parts of @bufbuild/protobuf, under these terms.\n';
-  return [what, headOf('binary-encoding.js'), headOf('varint.js')].join('\n');
+  const contains = 'This package contains code of the following packages, under their terms.\n';
+  writeFileSync(join(root, 'NOTICE'), [read('NOTICE'), contains, termsOf(bundled)].join('\n'));
 }
 
 async function writeClient(root) {
@@ -73,8 +64,7 @@ async function writeClient(root) {
       peers: Object.keys(peerDependencies),
     });
   }
-  writeFileSync(join(root, 'NOTICE'), notices());
-  finish('client', root, entries, { sideEffects: false });
+  finish('client', root, entries, IN_LIBRARIES, { sideEffects: false });
 }
 
 async function writeServer(root) {
@@ -89,7 +79,8 @@ async function writeServer(root) {
     cpSync(join(ROOT, path), join(root, path), { recursive: true });
   }
   const peerDependencies = { '@kvsdb/client': version };
-  finish('server', root, entries, { bin, dependencies, peerDependencies });
+  const bundled = [...IN_LIBRARIES, ...IN_CONSOLE];
+  finish('server', root, entries, bundled, { bin, dependencies, peerDependencies });
 }
 
 const destination = resolve(process.argv[2] ?? '.');

@@ -1,18 +1,15 @@
 // What the documents tell a reader to type works, and what they list is what there is.
-import { execFile, spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { execFile } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import process from 'node:process';
-import { createInterface } from 'node:readline';
-import { text as textOf } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { compile, examplesIn, projectWith } from './example-project.js';
-import { afterTest, startCluster, temporaryDirectory } from './support.js';
+import { compile, examplesIn, patient, projectWith, shellLinesIn } from './example-project.js';
+import { startCluster, temporaryDirectory } from './support.js';
 
 jest.setTimeout(180_000);
 
@@ -21,10 +18,7 @@ const root = fileURLToPath(new URL('../..', import.meta.url));
 
 /** Lines of the shell blocks of a page that call `kvs-client`. */
 function commandsIn(page: string): string[] {
-  const text = readFileSync(join(root, page), 'utf8');
-  return Array.from(text.matchAll(/^```sh\n(.*?)^```$/gms)).flatMap(([, block = '']) =>
-    block.split('\n').filter((line) => line.startsWith('kvs-client ')),
-  );
+  return shellLinesIn(page).filter((line) => line.startsWith('kvs-client '));
 }
 
 test.each([
@@ -46,10 +40,6 @@ test.each([
   });
 });
 
-/** Gives the calls of an example the time that an overloaded machine needs. */
-const patient = (code: string): string =>
-  code.replace('connect()', 'connect({ timeoutMs: 60_000 })');
-
 test('the examples in docs/nodejs.md print what their comments say', async () => {
   const cluster = await startCluster(3);
   const program = examplesIn('docs/nodejs.md').join('\n');
@@ -59,38 +49,6 @@ test('the examples in docs/nodejs.md print what their comments say', async () =>
   const { stdout } = await run(process.execPath, ['example.mjs'], { cwd: directory, env });
   const said = Array.from(program.matchAll(/console\.log\(.*; \/\/ (.*\n)/g), ([, line]) => line);
   expect(stdout).toBe(said.join(''));
-});
-
-test('the README leads from an empty folder to a tested service', async () => {
-  const [hello = '', cache = '', service = '', itsTest = ''] = examplesIn('README.md').map(patient);
-  const cwd = projectWith('cache.mjs', cache);
-  writeFileSync(join(cwd, 'hello.mjs'), hello);
-  writeFileSync(join(cwd, 'cache.test.mjs'), itsTest);
-  const onFreePort = '.listen(0, function () { console.log(this.address().port); })';
-  writeFileSync(join(cwd, 'service.mjs'), service.replace('.listen(3000)', onFreePort));
-
-  /** Starts a program that runs until the test ends, and returns its first line. */
-  const start = async (...args: string[]): Promise<string> => {
-    const child = spawn(process.execPath, args, { cwd, env: { TMPDIR: cwd } });
-    const exited = once(child, 'exit');
-    afterTest(async () => {
-      child.kill('SIGKILL');
-      await exited;
-    });
-    for await (const line of createInterface(child.stdout)) return line;
-    throw new Error(await textOf(child.stderr));
-  };
-
-  const server = 'node_modules/@kvsdb/server/bin/kvs-server.js';
-  const [, KVS_URL] = (await start(server, '--dev', '--listen', '127.0.0.1:0')).split('=');
-  const { stdout } = await run(process.execPath, ['hello.mjs'], { cwd, env: { KVS_URL } });
-  expect(stdout).toBe('hello\n');
-
-  const page = await fetch(`http://127.0.0.1:${await start('service.mjs')}`);
-  expect(await page.text()).toMatch(/^rendered at /);
-
-  const tested = await run(process.execPath, ['--test', 'cache.test.mjs'], { cwd });
-  expect(tested.stdout).toContain('pass 1');
 });
 
 test.each(['kvs-viewleader', 'kvs-server', 'kvs-client'])(

@@ -16,6 +16,17 @@ export function examplesIn(page: string): string[] {
   return Array.from(text.matchAll(/^```(?:ts|js)\n(.*?)^```$/gms), ([, code = '']) => code);
 }
 
+/** The lines of the shell blocks of a page, in order. */
+export function shellLinesIn(page: string): string[] {
+  const blocks = readFileSync(join(root, page), 'utf8').matchAll(/^```sh\n(.*?)^```$/gms);
+  return Array.from(blocks).flatMap(([, block = '']) => block.split('\n'));
+}
+
+/** Gives the calls of an example the time that an overloaded machine needs. */
+export function patient(code: string): string {
+  return code.replace('connect()', 'connect({ timeoutMs: 60_000 })');
+}
+
 /** A directory with a program, in which both packages are installed. */
 export function projectWith(source: string, program: string): string {
   const directory = temporaryDirectory();

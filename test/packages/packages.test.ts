@@ -85,7 +85,6 @@ describe('the client', () => {
     expect(manifest).not.toHaveProperty('dependencies');
     const sizes = readdirSync(file('dist')).map((name) => statSync(file(`dist/${name}`)).size);
     expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(2_500_000);
-    expect(readFileSync(file('NOTICE'), 'utf8')).toMatch(/Buf Technologies[^]*Google Inc/);
   });
 
   test('declares no type of the core or of the generated code', () => {
@@ -176,11 +175,13 @@ describe('types and manifests', () => {
   });
 });
 
-test('the server package has the three programs, the gRPC API and the deployment files', async () => {
-  for (const name of ['kvs-server', 'kvs-viewleader', 'kvs-client']) {
-    expect(await tool(name, '--version')).toMatch(/\d+\.\d+\.\d+/);
-  }
-  for (const path of ['proto/kvs/v1/kv.proto', 'deploy/systemd', 'LICENSE', 'README.md']) {
+test('the server package has the gRPC APIs and the deployment files', () => {
+  for (const path of [
+    'proto/kvs/v1/kv.proto',
+    'proto/etcd/rpc.proto',
+    'deploy/systemd',
+    'README.md',
+  ]) {
     expect(existsSync(join(project, 'node_modules/@kvsdb/server', path))).toBe(true);
   }
 });

@@ -18,12 +18,16 @@ const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
 export type PackageName = 'client' | 'server';
 
-/** Returns the paths of the tarballs. The first call of a test run packs them. */
+/**
+ * Returns the paths of the tarballs: those in the directory KVS_TARBALLS, if that is set. Otherwise
+ * the first call of a test run packs them.
+ */
 export function tarballs(): Record<PackageName, string> {
   // jest.config.js names this directory, and removes it at the end.
   const shared = process.env['KVS_TEST_RUN']!;
-  const packed = join(shared, 'packed');
-  if (!existsSync(packed)) {
+  const given = process.env['KVS_TARBALLS'];
+  const packed = given ?? join(shared, 'packed');
+  if (given === undefined && !existsSync(packed)) {
     mkdirSync(shared, { recursive: true });
     const own = mkdtempSync(join(shared, 'packing-'));
     execFileSync(process.execPath, [join(ROOT, 'scripts/pack/main.mjs'), own]);
@@ -34,7 +38,9 @@ export function tarballs(): Record<PackageName, string> {
       if (!existsSync(packed)) throw error;
     }
   }
-  const [client, server] = readdirSync(packed).toSorted();
+  const [client, server] = readdirSync(packed)
+    .filter((name) => name.startsWith('kvsdb-'))
+    .toSorted();
   return { client: join(packed, client!), server: join(packed, server!) };
 }
 

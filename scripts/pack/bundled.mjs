@@ -1,0 +1,33 @@
+// The packages whose code is copied into our files. npm does not install them, so we ship their
+// terms. All other dependencies stay packages of their own, with their own licence files.
+import { readFileSync } from 'node:fs';
+
+const read = (path) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8');
+
+/** In the modules that applications import. */
+export const IN_LIBRARIES = ['@bufbuild/protobuf'];
+/** In the page of the console. */
+export const IN_CONSOLE = ['preact', 'uplot'];
+
+/** Throws if a build of esbuild contains code of a package that is not in `names`. */
+export function checkBundled(metafile, names) {
+  for (const path of Object.keys(metafile.inputs)) {
+    const [, name] = /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path) ?? [];
+    if (name !== undefined && !names.includes(name)) {
+      throw new Error(`${name} is bundled without its licence: add it to scripts/pack/bundled.mjs`);
+    }
+  }
+}
+
+/** Returns the copyright notices and licences of the packages. */
+export function termsOf(names) {
+  return names.map((name) => `--- ${name} ---\n\n${licenseOf(name).trim()}\n`).join('\n');
+}
+
+function licenseOf(name) {
+  if (name !== '@bufbuild/protobuf') return read(`node_modules/${name}/LICENSE`);
+  // This package has its terms only in the comments at the top of its files.
+  const headOf = (file) => /^(?:\/\/.*\n)+/.exec(read(`node_modules/${name}/dist/esm/${file}`))[0];
+  const heads = ['wire/binary-encoding.js', 'wire/varint.js'].map(headOf);
+  return heads.join('\n').replace(/^\/\/ ?/gm, '');
+}
