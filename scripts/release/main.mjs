@@ -69,7 +69,7 @@ function release(sources, files) {
   writeFileSync(join(files, 'sbom.cdx.json'), `${JSON.stringify(bill, null, 2)}\n`);
 
   say(`building ${version} from the commit ${commit}`);
-  run(sources, ['make', 'build']);
+  run(sources, ['make', 'build'], { npm_config_prefer_offline: 'true' });
   run(sources, [process.execPath, 'scripts/pack/main.mjs', files]);
   packChart(sources, files);
   const checksums = checksumsOf(files);

@@ -327,6 +327,10 @@ export class Driver implements Outbox {
     const served = this.requests.get(request);
     if (served === undefined) return;
     this.requests.delete(request);
+    const first = result.ordered?.changes[0];
+    if (first !== undefined) {
+      this.monitor.watches.onChanges(served.operation, first.revision, monotonicMs());
+    }
     served.code = result.code;
     served.next = this.answered;
     this.answered = served;

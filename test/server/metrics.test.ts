@@ -112,16 +112,18 @@ test('slow operations share one line in 10 s, and leave the list after 10 min', 
   expect(slow.list(600_000)).toEqual([]);
 });
 
-test('the lag of a watch is the age of the first change after its position', () => {
+test('the lag of a watch is the age of the first change that it gets', () => {
   const cluster = threeServers();
   const { machine } = cluster.node(1);
   const lags = new WatchLags(machine);
   const newest = (): number => Array.from(machine.primaries)[0]!.state.commitPoint;
-  const ask = (after: number, now: number): void => {
+  const ask = (after: number, now: number, change?: number): void => {
     const range = { start: 'a', end: '' };
     const rest = { epoch: 1, waitMs: 0, previous: false, log: 0, server: 0 };
     const ordered = { type: 'follow', range, after, ...rest } as const;
-    lags.onRequest(Operation.of({ kind: OperationKind.Follow, key: '', ordered }), now);
+    const operation = Operation.of({ kind: OperationKind.Follow, key: '', ordered });
+    lags.onRequest(operation, now);
+    if (change !== undefined) lags.onChanges(operation, change, now);
   };
   const first = newest();
   ask(first, 0);
@@ -129,9 +131,12 @@ test('the lag of a watch is the age of the first change after its position', () 
     if (now > 10_000) cluster.run(1, cluster.set('k', 'v'));
     lags.tick(now);
   }
-  ask(newest(), 30_000);
-  expect(lags.largestMs(30_000)).toBe(0);
+  // Only other keys have changed, or the watched ones have only just changed.
   ask(first, 30_000);
+  ask(first, 30_000, newest());
+  ask(newest(), 30_000, newest() + 1);
+  expect(lags.largestMs(30_000)).toBe(0);
+  ask(first, 30_000, first + 1);
   expect(lags.list([], 30_000)).toMatchObject([{ namespace: 'default', lagMs: 19_000 }]);
   expect([lags.largestMs(31_000), lags.largestMs(100_000)]).toEqual([19_000, 0]);
 });

@@ -145,7 +145,7 @@ function addLags(page: MetricsPage, driver: Driver | null): void {
   );
   page.gauge(
     'kvs_watch_lag_seconds',
-    'Largest age of a position from which a watch requested changes in the last minute',
+    'Largest age of a change when it was sent to a watch, in the last minute',
     (driver?.monitor.watches.largestMs(now) ?? 0) / 1000,
   );
 }

@@ -50,8 +50,9 @@ class LastRequests {
 
 /**
  * Measures how far watches are behind, at the primary of their keys. A server keeps nothing of a
- * watch between its requests, so the lag is that of a request: the time since the feed was first
- * seen beyond the requested position. A watch that sends no more requests looks like a closed one.
+ * watch between its requests, so the lag is that of an answer: the age of its oldest change. An old
+ * position alone is no lag, because the watched keys may not have changed since. A watch that sends
+ * no more requests looks like a closed one.
  */
 export class WatchLags {
   /** By the number of the namespace, or the negative number of the log. */
@@ -65,11 +66,8 @@ export class WatchLags {
 
   /** Call when an operation has arrived that may be a request for changes. */
   onRequest(operation: Operation, now: number): void {
-    const after = positionOf(operation);
-    const primary = after === null ? null : primaryFor(this.machine, operation);
-    if (after === null || primary === null) return;
-    const isOfLog = operation.kind === OperationKind.Follow;
-    const name = isOfLog ? -1 - primary.state.id : namespaceOf(operation.key);
+    const name = this.feedOf(operation);
+    if (name === null) return;
     let feed = this.feeds.get(name);
     if (feed === undefined) {
       feed = { operation, askedMs: now, heads: [] };
@@ -77,9 +75,25 @@ export class WatchLags {
     }
     feed.operation = operation;
     feed.askedMs = now;
-    const seen = feed.heads.findLastIndex(({ position }) => position <= after);
-    const lagMs = now - (feed.heads[seen + 1]?.atMs ?? now);
-    (lagMs < NOTE_MS ? this.recent : this.lagging).add({ operation, atMs: now, lagMs });
+    this.recent.add({ operation, atMs: now, lagMs: 0 });
+  }
+
+  /** Call when an operation is answered with changes. `first`: the position of the oldest one. */
+  onChanges(operation: Operation, first: number, now: number): void {
+    const name = this.feedOf(operation);
+    const heads = name === null ? undefined : this.feeds.get(name)?.heads;
+    if (heads === undefined) return;
+    const before = heads.findLastIndex(({ position }) => position < first);
+    const lagMs = now - (heads[before + 1]?.atMs ?? now);
+    if (lagMs >= NOTE_MS) this.lagging.add({ operation, atMs: now, lagMs });
+  }
+
+  /** Returns the key in `feeds`; null unless the operation requests changes of this primary. */
+  private feedOf(operation: Operation): number | null {
+    const primary = isForChanges(operation) ? primaryFor(this.machine, operation) : null;
+    if (primary === null) return null;
+    const isOfLog = operation.kind === OperationKind.Follow;
+    return isOfLog ? -1 - primary.state.id : namespaceOf(operation.key);
   }
 
   tick(now: number): void {
@@ -122,8 +136,7 @@ export class WatchLags {
       watches.set(name, watch);
       return watch;
     };
-    for (const operation of open)
-      if (positionOf(operation) !== null) watchOf(operation).waiting += 1;
+    for (const operation of open) if (isForChanges(operation)) watchOf(operation).waiting += 1;
     for (const { operation } of this.recent.since(now - RECENT_MS)) watchOf(operation);
     const lagging = this.lagging.since(now - LAGGING_MS);
     for (const { operation, atMs, lagMs } of lagging.toSorted((a, b) => a.atMs - b.atMs)) {
@@ -135,10 +148,8 @@ export class WatchLags {
   }
 }
 
-/** Returns the position after which a client requests changes; null for all other operations. */
-function positionOf({ ordered }: Operation): number | null {
-  if (ordered?.type === 'changes') return ordered.after;
-  return ordered?.type === 'follow' && ordered.epoch > 0 && ordered.log === 0
-    ? ordered.after
-    : null;
+/** True if a client requests the changes after a position. */
+function isForChanges({ ordered }: Operation): boolean {
+  if (ordered?.type === 'changes') return true;
+  return ordered?.type === 'follow' && ordered.epoch > 0 && ordered.log === 0;
 }
