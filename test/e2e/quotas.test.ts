@@ -1,4 +1,5 @@
 // Q1 with real processes: each kind of namespace, a restart, a dead view leader, backup and restore.
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
@@ -60,6 +61,11 @@ test('a namespace at its quota accepts only what frees space, and then writes ag
     /^1 kvs-client: QUOTA_EXCEEDED: namespace hashed is full, so nothing was written: .*--max-size/,
   );
   expect(await run(cluster, 'namespace', 'list')).toMatch(/hashed .* 6\d +6\d\.\d KiB +64\.0 KiB/);
+  const rows = join(temporaryDirectory(), 'rows.csv');
+  writeFileSync(rows, 'id,name\n1,a\n');
+  expect(await run(cluster, '--namespace', 'hashed', 'import', rows)).toMatch(
+    /^1 [^]*QUOTA_EXCEEDED: the import stopped.*--max-size/,
+  );
 
   const file = join(temporaryDirectory(), 'backup');
   await namespaces.change('hashed', { maxBytes: QUOTA / 2 });

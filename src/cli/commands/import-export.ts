@@ -104,9 +104,9 @@ async function tellImport(session: Session, load: Load): Promise<void> {
       `${count(replaced)} replaced older ones, ${count(skipped)} skipped, ${count(failed)} failed`,
   );
   if (load.stopped !== null) {
-    const { code, message, hint, retryable } = load.stopped;
+    const { code, message, hint, retryable, exitCode } = load.stopped;
     const left = `the import stopped, rows that follow were not sent: ${message}`;
-    session.exitCode = records > 0 || load.isUncertain ? Exit.Unknown : Exit.Unavailable;
+    session.exitCode = records > 0 || load.isUncertain ? Exit.Unknown : exitCode;
     output.fail({ code, message: left, hint, exitCode: session.exitCode, retryable });
   } else if (failed + skipped > 0) session.exitCode = Exit.Refused;
   if (records + failed + skipped === 0) throw badFile('the file has no rows', 'check its contents');
@@ -123,7 +123,7 @@ class Load {
   bytes = 0;
   failed = 0;
   readonly problems: string[] = [];
-  /** Set if the cluster is unreachable, because every further row would wait for its timeout. */
+  /** Set if the cluster is unreachable or full, because every further row would fail as well. */
   stopped: Failure | null = null;
   /** True if a row that failed may have been written. */
   isUncertain = false;
@@ -179,7 +179,8 @@ class Load {
         this.fail(line, `${failure.code}: ${failure.message}`);
         if (failure.exitCode === Exit.Unknown) this.isUncertain = true;
         const lost: readonly number[] = [Exit.Unavailable, Exit.Unknown];
-        if (lost.includes(failure.exitCode)) this.stopped ??= failure;
+        const isFull = failure.code === 'QUOTA_EXCEEDED' || failure.code === 'DISK_FULL';
+        if (isFull || lost.includes(failure.exitCode)) this.stopped ??= failure;
       }
     });
   }

@@ -415,10 +415,6 @@ function dated(change: ViewChange, atMs: number): ViewChange {
 }
 
 function summary(reasons: readonly string[]): string {
-  const counted = new Map<string, number>();
-  for (const reason of reasons) counted.set(reason, (counted.get(reason) ?? 0) + 1);
-  if (counted.size === 0) return 'replica sets changed';
-  return Array.from(counted, ([reason, times]) => (times > 1 ? `${reason} (${times})` : reason))
-    .slice(0, REASONS)
-    .join('; ');
+  if (reasons.length === 0) return 'replica sets changed';
+  return Array.from(new Set(reasons)).slice(0, REASONS).join('; ');
 }

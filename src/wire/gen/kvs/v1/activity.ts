@@ -74,7 +74,7 @@ export interface OpenWatch {
   start: Buffer;
   /** Empty: the range has no end. */
   end: Buffer;
-  /** Least age of the position from which the watch last requested changes; 0: it was up to date. */
+  /** Least age of the oldest change that the watch got last; 0: it is up to date. */
   lagMs: number;
   /** Number of its requests that wait for a change. */
   waiting: number;
