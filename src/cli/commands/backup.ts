@@ -240,8 +240,10 @@ async function restore(
       if (!run.hasBegun) throw error;
       const again = `run it again with --existing ${options.existing ?? 'keep'} to resume`;
       if (session.surroundings.interrupted.aborted) session.output.note(again);
-      const { code, message } = failureOf(error);
-      throw new CommandError(code, message, `what was written stays; ${again}`, Exit.Unknown);
+      const { code, message, hint } = failureOf(error);
+      const first = code === 'QUOTA_EXCEEDED' || code === 'DISK_FULL' ? `${hint}; ` : '';
+      const next = `what was written stays; ${first}${again}`;
+      throw new CommandError(code, message, next, Exit.Unknown);
     }
     const { records, bytes, kept, expired, transactions, users } = run;
     const seconds = secondsSince(startMs);

@@ -165,7 +165,7 @@ function Rows({ namespace, prefix, current, edits }: ListProps) {
               aria-current={(!isFolder && key === current) || undefined}
               tabIndex={at === 0 ? 0 : -1}
             >
-              {(key.startsWith(prefix) && key.slice(hidden)) || key}
+              {shortened((key.startsWith(prefix) && key.slice(hidden)) || key)}
             </a>
           </li>
         ))}
@@ -201,4 +201,9 @@ function moveFocus(event: KeyboardEvent): void {
   const link = targets[event.key]?.querySelector('a');
   link?.focus();
   if (link) event.preventDefault();
+}
+
+/** Leaves out the middle of a long key, which would otherwise fill the list. */
+function shortened(key: string): string {
+  return key.replace(/^(.{80}).{10,}(.{40})$/su, '$1…$2');
 }
