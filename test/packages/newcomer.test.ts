@@ -129,7 +129,7 @@ test('the README leads from an empty folder to a tested service', async () => {
 
 test('the command line writes a key, and restores its backup into another store', async () => {
   const documented = (command: string): string =>
-    lineOf('docs/operating.md', new RegExp(String.raw`^kvs-client ${command} \w+\.kvs(?: *#|$)`));
+    lineOf('docs/backups.md', new RegExp(String.raw`^kvs-client ${command} \w+\.kvs(?: *#|$)`));
   await run('kvs-client set colour blue');
   await run(documented('backup'));
   await run(documented('backup verify'));
