@@ -67,6 +67,20 @@ async function writeClient(root) {
   finish('client', root, entries, IN_LIBRARIES, { sideEffects: false });
 }
 
+/**
+ * Returns the parts of the AWS SDK with the versions of the lock file. The SDK requires them by
+ * ranges, and its minor versions drop versions of Node.js that we support.
+ */
+function partsOfSdk() {
+  const { packages } = JSON.parse(read('package-lock.json'));
+  return Object.fromEntries(
+    Object.entries(packages).flatMap(([path, locked]) => {
+      const [, name] = /^node_modules\/(@(?:aws|aws-[a-z]+|smithy)\/[^/]+)$/.exec(path) ?? [];
+      return name === undefined || locked.dev ? [] : [[name, locked.version]];
+    }),
+  );
+}
+
 async function writeServer(root) {
   const library = { entry: CLIENT, nameFor: () => '@kvsdb/client' };
   // The entries keep their place in dist, from which they find the programs.
@@ -80,7 +94,11 @@ async function writeServer(root) {
   }
   const peerDependencies = { '@kvsdb/client': version };
   const bundled = [...IN_LIBRARIES, ...IN_CONSOLE];
-  finish('server', root, entries, bundled, { bin, dependencies, peerDependencies });
+  finish('server', root, entries, bundled, {
+    bin,
+    dependencies: { ...dependencies, ...partsOfSdk() },
+    peerDependencies,
+  });
 }
 
 const destination = resolve(process.argv[2] ?? '.');

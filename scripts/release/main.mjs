@@ -22,6 +22,7 @@ const ROOT = resolve(import.meta.dirname, '../..');
 const DESTINATION = join(ROOT, 'release');
 
 const say = (text) => process.stdout.write(`release: ${text}\n`);
+const sumOf = (path) => createHash('sha256').update(readFileSync(path)).digest('hex');
 const git = (...args) => execFileSync('git', args, { cwd: ROOT, encoding: 'utf8' }).trimEnd();
 
 /** Runs a program, and shows its output. */
@@ -54,7 +55,6 @@ function packChart(sources, files) {
 
 /** Returns the lines that `sha256sum` would write. */
 function checksumsOf(files) {
-  const sumOf = (path) => createHash('sha256').update(readFileSync(path)).digest('hex');
   const names = readdirSync(files).toSorted();
   return names.map((name) => `${sumOf(join(files, name))}  ${name}\n`).join('');
 }

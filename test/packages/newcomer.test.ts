@@ -83,6 +83,13 @@ async function startDev() {
   return { url, page, etcd };
 }
 
+/** Returns the packages of the AWS SDK in the lock file of a project, with their versions. */
+function sdkIn(project: string): string[] {
+  const { packages } = JSON.parse(read(project, 'package-lock.json'));
+  const paths = Object.keys(packages).filter((path) => /@(?:aws|smithy)[^/]*\/[^/]+$/.test(path));
+  return paths.map((path) => `${path} ${packages[path].version}`);
+}
+
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'kvs-newcomer-'));
   cwd = join(directory, 'app');
@@ -172,6 +179,11 @@ test('every package that the programs import loads, also those that they import 
   const code = Array.from(all, (name) => `await import('${name}');`).join('\n');
   writeFileSync(join(programs, 'imports.js'), code);
   await run('node node_modules/@kvsdb/server/dist/programs/imports.js');
+});
+
+test('the parts of the AWS SDK have the tested versions', () => {
+  expect(sdkIn(ROOT).length).toBeGreaterThan(10);
+  expect(sdkIn(cwd)).toEqual(sdkIn(ROOT));
 });
 
 test.each([
