@@ -89,8 +89,10 @@ async function writeServer(root) {
     '.': await entry('dist/embedded/index'),
     './testing': await entry('dist/embedded/testing'),
   };
+  // npm leaves out symbolic links. Without a filter, Node.js 24 ignores `dereference` in folders.
+  const options = { recursive: true, dereference: true, filter: () => true };
   for (const path of ['bin', 'dist/programs', 'proto', 'deploy', 'docs', 'CHANGELOG.md']) {
-    cpSync(join(ROOT, path), join(root, path), { recursive: true });
+    cpSync(join(ROOT, path), join(root, path), options);
   }
   const peerDependencies = { '@kvsdb/client': version };
   const bundled = [...IN_LIBRARIES, ...IN_CONSOLE];

@@ -181,6 +181,13 @@ test('every package that the programs import loads, also those that they import 
   await run('node node_modules/@kvsdb/server/dist/programs/imports.js');
 });
 
+test.each(['proto', 'deploy', 'docs'])('the server package has all files of %s', (folder) => {
+  const [own, packed] = [ROOT, join(cwd, 'node_modules/@kvsdb/server')].map((root) =>
+    readdirSync(join(root, folder), { recursive: true }).toSorted(),
+  );
+  expect(packed).toEqual(own);
+});
+
 test('the parts of the AWS SDK have the tested versions', () => {
   expect(sdkIn(ROOT).length).toBeGreaterThan(10);
   expect(sdkIn(cwd)).toEqual(sdkIn(ROOT));

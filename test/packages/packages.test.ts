@@ -1,15 +1,7 @@
 // The packed files in a new project, with the tools and runtimes that applications use. The programs
 // in project/ throw if something is wrong.
 import { execFile } from 'node:child_process';
-import {
-  cpSync,
-  existsSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-} from 'node:fs';
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
@@ -173,15 +165,4 @@ describe('types and manifests', () => {
     await tool('publint', '--strict', tarballs()[name]);
     await tool('attw', '--no-definitely-typed', tarballs()[name]);
   });
-});
-
-test('the server package has the gRPC APIs and the deployment files', () => {
-  for (const path of [
-    'proto/kvs/v1/kv.proto',
-    'proto/etcd/rpc.proto',
-    'deploy/systemd',
-    'README.md',
-  ]) {
-    expect(existsSync(join(project, 'node_modules/@kvsdb/server', path))).toBe(true);
-  }
 });
