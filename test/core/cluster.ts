@@ -373,19 +373,24 @@ export class Cluster {
     for (const node of this.nodes.values()) node.machine.flush(this.now, node);
   }
 
+  /** Deliver the packets that are under way, and flush once. */
+  step(): void {
+    const packets = this.packets.filter((packet) => !this.lost(packet));
+    this.packets = [];
+    for (const { from, to, message } of packets) {
+      const node = this.nodes.get(to);
+      node?.machine.peer(from, message, this.now, node);
+    }
+    for (const node of this.nodes.values()) {
+      node.machine.flush(this.now, node);
+      node.finishWork();
+    }
+  }
+
   /** Deliver and flush until nothing is under way. */
   settle(): void {
     for (let round = 0; round < 10_000; round += 1) {
-      const packets = this.packets.filter((packet) => !this.lost(packet));
-      this.packets = [];
-      for (const { from, to, message } of packets) {
-        const node = this.nodes.get(to);
-        node?.machine.peer(from, message, this.now, node);
-      }
-      for (const node of this.nodes.values()) {
-        node.machine.flush(this.now, node);
-        node.finishWork();
-      }
+      this.step();
       const busy = Array.from(this.nodes.values()).some((node) => node.busy);
       if (this.packets.length === 0 && !busy) return;
     }

@@ -527,7 +527,7 @@ export class Leases {
     const { ending } = table;
     if (ending.isReading || !reservations.take(space, ending.holder)) return;
     // The keys that a lease holds are certain when all transactions are committed.
-    if (rows.pendingIn(space) > 0) return;
+    if (rows.pendingRevisionIn(space) > 0) return;
     ending.isReading = true;
     this.endDue(space, table, ending.holder, ENDED_AT_ONCE);
   }

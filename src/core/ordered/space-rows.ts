@@ -115,6 +115,15 @@ export class SpaceRows {
     return sequence > this.commitPoint() ? sequence : 0;
   }
 
+  /**
+   * Like `pendingIn`, but 0 if all revisions are committed. The holder of a reservation waits only
+   * for these, because entries without a revision, such as grants, continue meanwhile.
+   */
+  pendingRevisionIn(space: Space): Sequence {
+    const isCommitted = this.stateOf(space, false).revision === this.stateOf(space, true).revision;
+    return isCommitted ? 0 : this.pendingIn(space);
+  }
+
   committed({ bucket, prefix }: Space, name: string): Uint8Array | null {
     const record = this.store().get(bucket, prefix + name);
     return record === undefined ? null : this.bareOf(record);

@@ -281,7 +281,7 @@ export class OrderedTransactions {
   ): void {
     const { host, log, reads, spaces } = this;
     if (isWrite) spaces.reservations.take(space, request);
-    const pending = isWrite ? spaces.rows.pendingIn(space) : 0;
+    const pending = isWrite ? spaces.rows.pendingRevisionIn(space) : 0;
     if (pending > 0) {
       log.awaits(pending, request, operation, 'again');
       return;

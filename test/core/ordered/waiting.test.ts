@@ -1,7 +1,7 @@
 // Requests to ordered namespaces that wait, and how that ends.
 import { expect, test } from '@jest/globals';
 
-import { CODES } from '../../../src/core/common/codes.js';
+import { Code, CODES } from '../../../src/core/common/codes.js';
 import { ALL, asked, keysOf, ordered, put, read, transaction } from './namespace.js';
 import { rowOf, viewOf } from '../views.js';
 
@@ -50,6 +50,26 @@ test('all requests that wait for more replicas are answered', () => {
   // Each operation waits for 5 s.
   cluster.pass(6000);
   expect(requests.filter((request) => !cluster.results.has(request))).toEqual([]);
+});
+
+test.each([
+  ['the end of a lease', { type: 'revoke', lease: 1 } as const],
+  ['a range that is not in memory', transaction([{ type: 'delete', range: ALL }])],
+])('writes do not wait behind %s for as long as leases are granted', (_, reserving) => {
+  const cluster = ordered();
+  cluster.run(1, asked({ type: 'grant', lease: 1, ttlMs: 60_000 }));
+  // A range with a large value is never in memory.
+  const large = put('c', 'x'.repeat(2000), 1);
+  cluster.run(1, asked(transaction([put('a', '1', 1), put('b', '1', 1), large])));
+  const requests: number[] = [];
+  // An entry of the namespace is uncommitted at all times.
+  for (let lease = 2; lease < 50; lease += 1) {
+    cluster.submit(1, asked({ type: 'grant', lease, ttlMs: 60_000 }));
+    if (lease === 5) requests.push(cluster.submit(1, asked(reserving)));
+    if (lease === 6) requests.push(cluster.submit(1, asked(transaction([put('d', '1')]))));
+    cluster.step();
+  }
+  expect(requests.map((request) => cluster.results.get(request)?.code)).toEqual([Code.Ok, Code.Ok]);
 });
 
 test('requests that were answered leave no trace', () => {
