@@ -23,6 +23,7 @@ import { addSettingsCommands } from './commands/settings.js';
 import { addShardCommands } from './commands/shards.js';
 import { addShellCommand, type InheritedOptions } from './commands/shell.js';
 import { addDataCommands } from './commands/data.js';
+import { addUpgradeCommands } from './commands/upgrade.js';
 import { addUserCommands } from './commands/users.js';
 import { CommandError, Exit, type Failure, failureOf } from './exit-code.js';
 import { ALIASES } from './habits.js';
@@ -122,6 +123,7 @@ export function addCommands(program: Command, surroundings: Surroundings): Sessi
   addLeaderCommands(program, session);
   addServerCommands(program, session);
   addSettingsCommands(program, session);
+  addUpgradeCommands(program, session);
   addRebalanceCommands(program, session);
   addShardCommands(program, session);
   addNamespaceCommands(program, session);

@@ -3,6 +3,7 @@ import process from 'node:process';
 
 import { type Command, CommanderError, InvalidArgumentError, type OptionValues } from 'commander';
 
+import { BUILD } from '../core/common/build.js';
 import { assertionError, setAssertionHandler } from '../core/common/assert.js';
 import type { AuditOptions } from '../transport/security/audit-log.js';
 import type { GuardOptions } from '../transport/security/guard.js';
@@ -14,7 +15,6 @@ import {
   makeLogger,
   shownWith,
 } from '../runtime/logger.js';
-import { packageVersion } from '../runtime/version.js';
 import { Exit, failureJson, failureLine, failureOf } from './exit-code.js';
 import {
   applyConfig,
@@ -196,10 +196,7 @@ async function live(
   let running: Running | null = null;
   const shown = shownWith(log, 'warn');
   const stopping = firstSignal(() => running !== null, shown);
-  shown.info(
-    { pid: process.pid },
-    `kvs ${packageVersion()} starts on Node.js ${process.versions.node}`,
-  );
+  shown.info({ pid: process.pid }, `kvs ${BUILD.name} starts on Node.js ${process.versions.node}`);
   running = await start();
   const ended = running.failed.then((error) => ({ error }));
   try {

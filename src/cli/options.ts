@@ -2,10 +2,10 @@ import { readFile } from 'node:fs/promises';
 
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander';
 
+import { BUILD } from '../core/common/build.js';
 import { parseInt64 } from '../core/common/int64.js';
 import type { LeaseId } from '../core/common/ordered.js';
 import { MOST_SLOW_AFTER_MS } from '../core/view/slow-members.js';
-import { packageVersion } from '../runtime/version.js';
 
 import { CommandError, type Failure } from './exit-code.js';
 
@@ -99,7 +99,7 @@ export function setting(flags: string, description: string): Option {
 export function makeProgram(name: string, description: string): Command {
   const program = new Command(name)
     .description(description)
-    .version(packageVersion(), '--version', 'print the version')
+    .version(BUILD.name, '--version', 'print the version')
     .helpOption('-h, --help', 'print this help')
     .exitOverride()
     .configureHelp({ showGlobalOptions: true, minWidthToWrap: 30 });

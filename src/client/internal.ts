@@ -6,7 +6,7 @@ import type { SnapshotRequest } from '../core/common/snapshot.js';
 import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import type { KvsError } from '../runtime/kvs-error.js';
-import type { GetStatusResponse, RestoreViewRequest } from '../wire/gen/kvs/v1/leader.js';
+import type { FinalizeUpgradeResponse, GetStatusResponse, RestoreViewRequest } from '../wire/gen/kvs/v1/leader.js';
 import type { Bytes, CallOptions } from './api/calls.js';
 import type { CausalKeys } from './api/causal.js';
 import type { KvsClient } from './api/client.js';
@@ -115,6 +115,8 @@ export interface Internals {
   restoreView(request: RestoreViewRequest): Promise<Epoch>;
   /** Records a good backup whose instant was `ageMs` ago. Resolves to the epoch that has it. */
   recordBackup(ageMs: number): Promise<Epoch>;
+  /** Activates the newest protocol version. Fails with `UPGRADE_INCOMPLETE`. */
+  finalizeUpgrade(): Promise<FinalizeUpgradeResponse>;
   /**
    * Sends a part of a backup to an ordered namespace. Resolves to false, and changes nothing, if
    * that has transactions of its own.
@@ -178,6 +180,12 @@ export function internals(subject: Pick<CausalKeys, 'get'> | KvsClient): Interna
     async recordBackup(ageMs) {
       const hint = '`kvs-client status` shows the last backup';
       return (await views.askLeader('recordBackup', { ageMs }, { hint })).epoch;
+    },
+    finalizeUpgrade() {
+      const hint =
+        'upgrade these processes, or remove servers that are gone for good; a standby that is ' +
+        'gone counts for 10 minutes';
+      return views.askLeader('finalizeUpgrade', {}, { hint });
     },
     restore: async (part) => {
       const request = { ...part, type: 'restore' } as const;

@@ -377,6 +377,7 @@ export class Router implements CallKeeper, CallSender<Call> {
     if (isForeign) this.views.suspect(address);
     const { replaced } = this.views;
     if (replaced !== undefined) call.refusal = refused(Code.WrongCluster, replaced);
+    if (broken.isIncompatible === true) call.refusal = refused(Code.IncompatibleBuild, why);
     if (isDenied) {
       const refusal = refused(Code.NotAllowed, why, {});
       call.lastRefusal = refusal;

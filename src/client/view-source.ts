@@ -90,7 +90,7 @@ export class ViewSource {
   /** Runs until `close`. While it is unref'ed, only calls under way keep the process alive. */
   readonly keepAlive: Timer;
   private monitor: Monitor | null = null;
-  /** The refusal of an unknown client, which waiting does not change. */
+  /** The refusal of an unknown or incompatible client, which waiting does not change. */
   private denial: KvsError | null = null;
   private closed = false;
   private following = false;

@@ -112,7 +112,8 @@ function serverRows(status: MemberStatus, isCounted: boolean): ServerRow[] {
   const held = isCounted && member.state === MemberState.Up ? { records, bytes } : null;
   const place = { ordinal, id, address, zone, machine, drained, state: memberStateOf(status) };
   const freeBytes = status.disk?.freeBytes ?? null;
-  return [{ ...place, buckets, primaries, held, freeBytes, recordsToGet, recordsGot }];
+  const build = member.build?.name ?? '';
+  return [{ ...place, build, buckets, primaries, held, freeBytes, recordsToGet, recordsGot }];
 }
 
 async function preview({ kvs }: ApiClient, change: CallRequest<'preview'>): Promise<PreviewReport> {

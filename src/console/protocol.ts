@@ -30,6 +30,8 @@ export interface ServerRow {
   readonly address: string;
   readonly zone: string;
   readonly machine: string;
+  /** Its version of kvs. */
+  readonly build: string;
   /** As in `kvs-client members`. */
   readonly state: string;
   readonly drained: boolean;

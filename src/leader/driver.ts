@@ -20,6 +20,7 @@ import type { PreviewAnswer, Supposition } from '../core/view-leader/preview.js'
 import type { RegisterAnswer, Registrant } from '../core/view-leader/registration.js';
 import type { Removal } from '../core/view-leader/server-removal.js';
 import type { ShardAnswer, ShardCommands } from '../core/view-leader/shard-commands.js';
+import type { Finalized, LeaderBuild } from '../core/view-leader/upgrade.js';
 import type { UserAnswer, UserCommands } from '../core/view-leader/user-commands.js';
 import { withAddresses } from '../core/view/server-addresses.js';
 import type { View, ViewDelta } from '../core/view/view.js';
@@ -156,6 +157,11 @@ export class LeaderDriver {
     const { clusterSettings } = this.machine;
     if (dryRun) return clusterSettings.change(wanted, true);
     return this.changed(() => clusterSettings.change(wanted, false));
+  }
+
+  /** `leaders`: returns all view leaders, this one included. */
+  async finalizeUpgrade(leaders: () => readonly LeaderBuild[]): Promise<Finalized> {
+    return this.changed(() => this.machine.finalizeUpgrade(leaders()));
   }
 
   previewSettings(wanted: SettingsChange): PreviewAnswer {

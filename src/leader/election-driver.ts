@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer';
 import { performance } from 'node:perf_hooks';
 
+import { BUILD } from '../core/common/build.js';
 import type { Ordinal } from '../core/common/ids.js';
 import {
   Election,
@@ -71,7 +72,10 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   ) {
     this.storeProblem = new LoggedProblem(log);
     this.election = new Election(settings, this);
-    this.prober = new StandbyProber({ ...settings.self, ...settings.location }, credentials);
+    this.prober = new StandbyProber(
+      { ...settings.self, ...settings.location, build: BUILD },
+      credentials,
+    );
     let dueMs = performance.now() + TICK_MS;
     this.ticker = setInterval(() => {
       const now = performance.now();
@@ -129,7 +133,14 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     const { isActive, record, problem } = election;
     const { self, isShared: shared } = settings;
     const role = isActive ? 'active' : 'standby';
-    const own = { ...self, ...settings.location, role, silentMs: 0, sinceMs: this.roleSinceMs };
+    const own = {
+      ...self,
+      ...settings.location,
+      build: BUILD,
+      role,
+      silentMs: 0,
+      sinceMs: this.roleSinceMs,
+    };
     const others = this.others().filter(({ address }) => address !== self.address);
     const named = record.active?.address ?? '';
     return {
@@ -142,8 +153,8 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
     };
   }
 
-  onProbe({ id, address, zone, machine }: ListLeadersRequest): void {
-    this.election.onProbe({ id, address }, { zone, machine });
+  onProbe({ id, address, zone, machine, build }: ListLeadersRequest): void {
+    this.election.onProbe({ id, address }, { zone, machine }, build);
   }
 
   // ElectionOutbox
@@ -270,11 +281,12 @@ export class ElectionDriver implements ElectionOutbox, Roles, TenureHost {
   private others(): ViewLeaderStatus[] {
     const { isActive, standbys, ranMs, record } = this.election;
     if (isActive) {
-      return Array.from(standbys.all, ([address, { id, heardMs, location }]) => {
+      return Array.from(standbys.all, ([address, { id, heardMs, location, build }]) => {
         return {
           id,
           address,
           ...location,
+          build,
           role: 'standby',
           silentMs: Math.round(ranMs - heardMs),
           sinceMs: 0,

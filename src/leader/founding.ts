@@ -1,3 +1,4 @@
+import { BUILD } from '../core/common/build.js';
 import { slowAfterText } from '../core/view-leader/cluster-settings.js';
 import type { ViewParameters } from '../core/view/view.js';
 
@@ -33,6 +34,7 @@ export function parametersOf(options: FoundingOptions): ViewParameters {
     rebalanceRateBytes: options.rebalanceRateBytes,
     rebalancePaused: false,
     slowAfterMs: options.slowAfterMs,
+    protocol: BUILD.newestProtocol,
   };
 }
 

@@ -5,7 +5,7 @@ import { performance } from 'node:perf_hooks';
 import { sizeText } from '../core/common/size-text.js';
 import { Shares } from '../core/common/shares.js';
 import type { FailureDomains } from '../core/view/failure-domains.js';
-import type { View } from '../core/view/view.js';
+import { protocolOf, type View } from '../core/view/view.js';
 import { ViewLeader } from '../core/view-leader/view-leader.js';
 import { ViewRecovery } from '../core/view-leader/view-recovery.js';
 import { formatAddress, isLoopback, isWildcard, parseAddress } from '../transport/address.js';
@@ -123,6 +123,8 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
   const listener = new Listener(['kvs.v1.LeaderService'], {
     guard: deferringGuard,
     cluster: () => gate.cluster,
+    // The view of a standby may be old.
+    protocol: () => (gate.driver === null ? 0 : protocolOf(gate.view)),
     limits: clientLimitsOf(undefined, audit),
     onFault: (error) => log.error({ err: error }, 'a connection was closed by a fault'),
   });

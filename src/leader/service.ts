@@ -26,7 +26,7 @@ import { leaderMessageFromWire } from '../wire/convert-leader.js';
 import { viewToWire, viewUpdateToWire } from '../wire/convert-view.js';
 import type { LeaderReply } from '../core/view-leader/view-leader.js';
 import type { ViewUpdate } from '../core/protocol/messages.js';
-import { withoutUsers } from '../core/view/view.js';
+import { protocolOf, withoutUsers } from '../core/view/view.js';
 import type { Mode } from '../core/view/namespace.js';
 import { Code } from '../core/common/codes.js';
 import { isOfFounding } from '../core/view-leader/founding-guard.js';
@@ -143,6 +143,19 @@ export function leaderService(
       const driver = ready(done);
       return driver === null ? undefined : changeSettings(driver, call.request, done);
     },
+    finalizeUpgrade: async (_call, done) => {
+      const driver = ready(done);
+      if (driver === null) return;
+      const answer = await driver.finalizeUpgrade(() => roles.list().leaders);
+      const { view } = driver;
+      if (!answer.ok) done(commandError(answer));
+      else
+        done(null, {
+          epoch: view.epoch,
+          protocol: protocolOf(view),
+          formerProtocol: answer.former,
+        });
+    },
     changeView: (call, done) => {
       const driver = ready(done);
       return driver === null ? undefined : changeView(driver, call.request, done);
@@ -182,7 +195,10 @@ export function leaderService(
     },
     getStatus: (_call, done) => {
       const driver = ready(done);
-      if (driver !== null) done(null, statusToWire(driver.status(), roles.list()));
+      if (driver === null) return;
+      const list = roles.list();
+      const upgrade = driver.machine.upgrade(list.leaders);
+      done(null, { ...statusToWire(driver.status(), list), upgrade });
     },
   };
 }

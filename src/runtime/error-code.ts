@@ -27,6 +27,8 @@ export type CallErrorCode =
   | 'DUPLICATE_KEY'
   /** The revision of a read or of `compact` does not exist yet. */
   | 'FUTURE_REVISION'
+  /** The builds of two programs, or of a program and its data, are too far apart. */
+  | 'INCOMPATIBLE_BUILD'
   /** An argument is wrong, or the namespace does not exist or is of another kind. */
   | 'INVALID'
   /** A step of a transaction keeps the value or the lease of a key that does not exist. */
@@ -122,6 +124,8 @@ export type AdminErrorCode =
   | 'UNKNOWN_SERVER'
   /** No shard has this number. */
   | 'UNKNOWN_SHARD'
+  /** A server or a view leader lacks the protocol version that was to be activated. */
+  | 'UPGRADE_INCOMPLETE'
   /** The view is too large for further namespaces, permissions or tokens. */
   | 'VIEW_STORE_FULL';
 

@@ -1,10 +1,11 @@
 import { randomInt } from 'node:crypto';
 
+import { BUILD } from '../core/common/build.js';
 import { divideMemory } from '../core/common/cache-budget.js';
 import type { Ordinal } from '../core/common/ids.js';
 import { Shares } from '../core/common/shares.js';
 import { withAddresses } from '../core/view/server-addresses.js';
-import type { View } from '../core/view/view.js';
+import { protocolOf, type View } from '../core/view/view.js';
 import { DEFAULT_SERVER_SETTINGS } from '../core/protocol/server-context.js';
 import type { Alarm } from '../core/protocol/outbox.js';
 import { LogReplay } from '../core/server/log-replay.js';
@@ -137,6 +138,7 @@ export class ServerProcess {
         const id = this.inbound.clusterId;
         return { id, obstacle: id === '' ? 'this server does not belong to a cluster yet' : '' };
       },
+      protocol: () => (this.inbound.view === null ? 0 : protocolOf(this.inbound.view)),
       limits: clientLimitsOf(clientLimits, this.audit),
       gateway: jsonGateway({
         problem: (isLocal) => this.healthProblem(isLocal),
@@ -223,7 +225,10 @@ export class ServerProcess {
     await this.audit?.close();
   }
 
-  /** A known member serves with its last view at once; a new one waits for the view leader. */
+  /**
+   * A known member serves with its last view at once. A new one waits for the view leader, and so
+   * does one that has gone back to an older build, because the upgrade may have been finalized.
+   */
   private async join(address: string): Promise<void> {
     const { identity, view } = this.storage;
     const recovered = await this.recover();
@@ -245,6 +250,7 @@ export class ServerProcess {
         weight: this.options.weight,
         incarnation: identity.incarnation,
         start: this.startNumber,
+        build: BUILD,
         clusterId: this.storage.identity.clusterId,
         ...this.viewKnown(known),
       }),
@@ -265,7 +271,7 @@ export class ServerProcess {
         this.fail(refused);
       },
     );
-    if (identity.ordinal !== 0 && known !== null) {
+    if (identity.ordinal !== 0 && known !== null && !this.storage.hasGoneBack) {
       run(identity.ordinal, identity.clusterId, DEFAULT_SERVER_SETTINGS.heartbeatIntervalMs);
       settle(null);
     }

@@ -1,13 +1,27 @@
-import { Buffer } from 'node:buffer';
 import { randomUUID } from 'node:crypto';
-import { accessSync, existsSync } from 'node:fs';
-import { access, constants, mkdir, open, readFile, readdir, rename } from 'node:fs/promises';
+import {
+  accessSync,
+  closeSync,
+  existsSync,
+  fsyncSync,
+  openSync,
+  renameSync,
+  writeFileSync,
+} from 'node:fs';
+import { access, constants, mkdir, readFile, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import process from 'node:process';
 
+import {
+  BUILD,
+  checkNotNewer,
+  checkProtocol,
+  FIRST_PROTOCOL,
+  IncompatibleBuild,
+} from '../core/common/build.js';
 import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
 import { MAX_INCARNATION } from '../core/common/ids.js';
-import { checkPlatform, realFiles } from './log/files.js';
+import { checkPlatform } from './log/files.js';
 import { type DirectoryLock, takeLock } from './lock.js';
 import { remedyFor, StorageError, systemCode, toError } from './storage-error.js';
 
@@ -23,6 +37,17 @@ export interface DirectoryIdentity {
   readonly incarnation: number;
 }
 
+/** The versions of a data directory (C1). */
+interface Versions {
+  /** The newest protocol version that the stored data may use. */
+  readonly protocol: number;
+  /** The newest build under which the view leader may know the server, and its newest version. */
+  readonly build: string;
+  readonly newestProtocol: number;
+}
+
+type Stored = readonly [DirectoryIdentity, Versions];
+
 const IDENTITY = 'identity.json';
 const LOCK = 'lock';
 /** Directory of a server's state engine. */
@@ -36,11 +61,12 @@ export class DataDirectory {
     readonly path: string,
     private readonly lock: DirectoryLock,
     private current: DirectoryIdentity,
+    private versions: Versions,
   ) {}
 
   /**
    * Opens or creates the directory and counts the opening durably, so that a restarted process
-   * outranks its former instance. Throws StorageError or UnknownFormat.
+   * outranks its former instance. Throws StorageError, UnknownFormat or IncompatibleBuild.
    */
   static async open(path: string): Promise<DataDirectory> {
     try {
@@ -51,8 +77,8 @@ export class DataDirectory {
       const lock = await takeLock(join(path, LOCK), path);
       try {
         await checkFiles(join(path, ENGINE));
-        const directory = new DataDirectory(path, lock, await readIdentity(path));
-        await directory.countOpening();
+        const directory = new DataDirectory(path, lock, ...(await read(path)));
+        directory.countOpening();
         return directory;
       } catch (error) {
         await lock.close();
@@ -67,9 +93,26 @@ export class DataDirectory {
     return this.current;
   }
 
-  /** Stores durably which cluster this directory belongs to. */
+  /** True if the view leader may believe that the server has a newer protocol version. */
+  get hasGoneBack(): boolean {
+    return this.versions.newestProtocol > BUILD.newestProtocol;
+  }
+
+  /** Stores durably which cluster has accepted the registration of this build. */
   async join(clusterId: string, ordinal: number): Promise<void> {
-    await this.store({ ...this.current, clusterId, ordinal });
+    const { current, versions } = this;
+    if (current.clusterId === clusterId && current.ordinal === ordinal && !this.hasGoneBack) return;
+    this.store({ ...current, clusterId, ordinal }, ownVersions(versions.protocol));
+  }
+
+  /**
+   * Call before anything of this protocol version is stored. From then on, builds that lack it
+   * refuse the directory. Throws IncompatibleBuild if this one does.
+   */
+  useProtocol(protocol: number): void {
+    if (protocol <= this.versions.protocol) return;
+    checkNotNewer('the cluster', protocol);
+    this.store(this.current, { ...this.versions, protocol });
   }
 
   /** Releases the lock, so that other processes can open the directory. */
@@ -77,7 +120,7 @@ export class DataDirectory {
     await this.lock.close();
   }
 
-  private async countOpening(): Promise<void> {
+  private countOpening(): void {
     const incarnation = this.current.incarnation + 1;
     if (incarnation > MAX_INCARNATION) {
       const message =
@@ -85,25 +128,39 @@ export class DataDirectory {
         'kept. Start the server with an empty directory: it copies from its replicas.';
       throw new StorageError('EXHAUSTED', message);
     }
-    await this.store({ ...this.current, incarnation });
+    const versions = this.hasGoneBack ? this.versions : ownVersions(this.versions.protocol);
+    this.store({ ...this.current, incarnation }, versions);
   }
 
-  private async store(identity: DirectoryIdentity): Promise<void> {
+  /** Blocks the process, because a new protocol version must be durable before the log has it. */
+  private store(identity: DirectoryIdentity, versions: Versions): void {
     const { id, clusterId, ordinal, incarnation } = identity;
-    const fields = { format: FORMATS['data directory'], id, cluster_id: clusterId };
+    const { protocol, build, newestProtocol } = versions;
+    const head = { format: FORMATS['data directory'], protocol, build };
+    const fields = { ...head, newest_protocol: newestProtocol, id, cluster_id: clusterId };
     const text = JSON.stringify({ ...fields, ordinal, incarnation }, null, 2);
     const file = join(this.path, IDENTITY);
-    const handle = await open(`${file}.new`, 'w');
-    try {
-      await handle.writeFile(Buffer.from(`${text}\n`));
-      await handle.sync();
-    } finally {
-      await handle.close();
-    }
-    await rename(`${file}.new`, file);
-    await realFiles.syncDirectory(this.path);
+    flushed(`${file}.new`, 'w', (descriptor) => writeFileSync(descriptor, `${text}\n`));
+    renameSync(`${file}.new`, file);
+    flushed(this.path, 'r');
     this.current = identity;
+    this.versions = versions;
   }
+}
+
+/** Opens a file or a directory, lets `write` change it, and flushes it. */
+function flushed(path: string, flags: string, write?: (descriptor: number) => void): void {
+  const descriptor = openSync(path, flags);
+  try {
+    write?.(descriptor);
+    fsyncSync(descriptor);
+  } finally {
+    closeSync(descriptor);
+  }
+}
+
+function ownVersions(protocol: number): Versions {
+  return { protocol, build: BUILD.name, newestProtocol: BUILD.newestProtocol };
 }
 
 /** Throws if the directory contains other data, so that kvs never writes to it. */
@@ -129,26 +186,43 @@ async function checkFiles(path: string): Promise<void> {
 
 /** Reads the identity without changing anything. A directory without one gets a new id. */
 export async function readIdentity(path: string): Promise<DirectoryIdentity> {
+  return (await read(path))[0];
+}
+
+async function read(path: string): Promise<Stored> {
   let text: string;
   try {
     text = await readFile(join(path, IDENTITY), 'utf8');
   } catch (error) {
     if (systemCode(error) !== 'ENOENT') throw error;
-    return { id: randomUUID(), clusterId: '', ordinal: 0, incarnation: 0 };
+    const identity = { id: randomUUID(), clusterId: '', ordinal: 0, incarnation: 0 };
+    return [identity, ownVersions(BUILD.oldestProtocol)];
   }
   return parseIdentity(path, text);
 }
 
-function parseIdentity(path: string, text: string): DirectoryIdentity {
+function parseIdentity(path: string, text: string): Stored {
   const fields = parseObject(path, text);
   const { format, id, cluster_id: clusterId, ordinal, incarnation } = fields;
   if (typeof format !== 'number') throw damagedIdentity(path, 'format is missing');
+  // A directory has no data before its server has joined a cluster.
+  const versions = clusterId === '' ? ownVersions(BUILD.oldestProtocol) : versionsIn(path, fields);
+  checkProtocol(path, versions.build, versions.protocol);
   checkFormat('data directory', path, format);
   if (typeof id !== 'string' || id === '') throw damagedIdentity(path, 'id is not a text');
   if (typeof clusterId !== 'string') throw damagedIdentity(path, 'cluster_id is not a text');
   if (!isCount(ordinal)) throw damagedIdentity(path, 'ordinal is not a number');
   if (!isCount(incarnation)) throw damagedIdentity(path, 'incarnation is not a number');
-  return { id, clusterId, ordinal, incarnation };
+  return [{ id, clusterId, ordinal, incarnation }, versions];
+}
+
+function versionsIn(path: string, fields: Record<string, unknown>): Versions {
+  const { protocol = FIRST_PROTOCOL, build = BUILD.name } = fields;
+  const { newest_protocol: newestProtocol = protocol } = fields;
+  if (isCount(protocol) && isCount(newestProtocol) && typeof build === 'string') {
+    return { protocol, build, newestProtocol };
+  }
+  throw damagedIdentity(path, 'its versions are malformed');
 }
 
 function parseObject(path: string, text: string): Record<string, unknown> {
@@ -176,6 +250,7 @@ function damagedIdentity(path: string, what: string): StorageError {
 
 function explained(path: string, error: unknown): Error {
   if (error instanceof StorageError || error instanceof UnknownFormat) return error;
+  if (error instanceof IncompatibleBuild) return error;
   const cause = toError(error);
   const code = systemCode(error);
   if (code === 'EEXIST' || code === 'ENOTDIR') {

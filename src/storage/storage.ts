@@ -6,7 +6,7 @@ import type { DiskUse, ReplicaMeta } from '../core/protocol/messages.js';
 import type { LogRecord } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
-import type { View } from '../core/view/view.js';
+import { protocolOf, type View } from '../core/view/view.js';
 import { DataDirectory, ENGINE } from './data-directory.js';
 import type { DirectoryIdentity } from './data-directory.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
@@ -53,7 +53,7 @@ const LOG = 'log';
 /** The replay waits for the engine when this number of bytes is in memory. */
 const REPLAY_OVERLAY_BYTES = 32 * 1024 * 1024;
 
-/** Opens the storage of a server in `path`. Throws StorageError or UnknownFormat. */
+/** Opens the storage of a server. Throws StorageError, UnknownFormat or IncompatibleBuild. */
 export async function openStorage(
   path: string,
   settings: StorageSettings,
@@ -156,6 +156,11 @@ export class Storage {
     return this.directory.identity;
   }
 
+  /** See `DataDirectory.hasGoneBack`. */
+  get hasGoneBack(): boolean {
+    return this.directory.hasGoneBack;
+  }
+
   join(clusterId: string, ordinal: number): Promise<void> {
     return this.directory.join(clusterId, ordinal);
   }
@@ -199,8 +204,12 @@ export class Storage {
     this.log.onFlush = onFlush;
   }
 
-  /** See `Log.append`. */
+  /** See `Log.append`. Throws IncompatibleBuild for a view whose protocol version it lacks. */
   append(record: LogRecord): void {
+    if (record.type === 'view' || record.type === 'viewDelta') {
+      const { parameters } = record.type === 'view' ? record.view : record.delta;
+      if (parameters !== null) this.directory.useProtocol(protocolOf({ parameters }));
+    }
     this.log.append(record);
   }
 

@@ -1,12 +1,12 @@
 import { readdirSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 
+import { BUILD } from '../core/common/build.js';
 import type { Shares } from '../core/common/shares.js';
 import { descriptorLimit } from '../runtime/descriptors.js';
 import type { DiskWatch } from '../runtime/disk-watch.js';
 import type { Histogram } from '../runtime/histogram.js';
 import { MetricsPage } from '../runtime/metrics-page.js';
-import { packageVersion } from '../runtime/version.js';
 import type { Listener } from './listener.js';
 import type { AuditLog } from './security/audit-log.js';
 import type { Guard } from './security/guard.js';
@@ -26,15 +26,12 @@ export interface DaemonFacts {
   readonly shares: readonly Shares[];
 }
 
-/** Read once, because an upgrade replaces the file while the former program still runs. */
-const VERSION = packageVersion();
-
 /** Returns a page with the metrics that both daemons have. */
 export function daemonMetrics(facts: DaemonFacts): MetricsPage {
   const { role, listener, disk } = facts;
   const page = new MetricsPage();
   page.gauge('kvs_build_info', 'Always 1; the labels describe the program', [
-    [{ role, version: VERSION, node: process.versions.node }, 1],
+    [{ role, version: BUILD.name, node: process.versions.node }, 1],
   ]);
   page.gauge('kvs_ready', '1 if /readyz answers 200', Number(facts.isReady));
   page.gauge('kvs_epoch', 'Number of the newest view that the process holds', facts.epoch);

@@ -4,12 +4,14 @@ import { createServer as createTlsServer } from 'node:tls';
 
 import { type ServiceDefinition, type ServiceError, status } from '@grpc/grpc-js';
 
+import { callerProblem } from '../core/common/build.js';
 import { Code } from '../core/common/codes.js';
 import { type Usage, WARNING_PERCENT } from '../core/common/shares.js';
 import { endpointOf, formatAddress, parseAddress } from './address.js';
 import { readerOf } from './checked.js';
 import { clusterRefusal, type OwnCluster } from './cluster-id.js';
 import { connectionLimit } from '../runtime/descriptors.js';
+import { BUILD_FIELD, buildIn } from './grpc/build-field.js';
 import { CLUSTER_FIELD } from './grpc/call-error.js';
 import type { Handler, Method } from './grpc/method.js';
 import { statusBlock } from './grpc/status-fields.js';
@@ -26,7 +28,7 @@ import type { ServiceHost } from './methods.js';
 import { type AcceptedConnection, NewConnection } from './new-connection.js';
 import { Places } from './places.js';
 import { addReflection } from './reflection.js';
-import { serviceError } from './grpc-errors.js';
+import { preconditionError, serviceError } from './grpc-errors.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { type Guard, OpenGuard } from './security/guard.js';
 import type { ClientLimits } from './security/client-limits.js';
@@ -64,6 +66,8 @@ export interface ListenerOptions {
   readonly limits: ClientLimits | null;
   /** Returns the cluster of this process. Null: calls for any cluster are served. */
   readonly cluster: (() => OwnCluster) | null;
+  /** Returns the active protocol version; 0 if it is not known. */
+  readonly protocol: () => number;
   /** Null: the port speaks only gRPC. */
   readonly gateway: HttpGateway | null;
 }
@@ -72,7 +76,13 @@ export interface ListenerOptions {
 export class Listener implements ServiceHost {
   readonly health: Health;
   /** Numbers of calls that were refused before they were read, by reason. */
-  readonly refusals = { unauthenticated: 0, not_allowed: 0, wrong_cluster: 0, overloaded: 0 };
+  readonly refusals = {
+    unauthenticated: 0,
+    not_allowed: 0,
+    wrong_cluster: 0,
+    incompatible_build: 0,
+    overloaded: 0,
+  };
   private readonly methods = new Map<string, Method>();
   private readonly connections = new Map<Socket, AcceptedConnection>();
   /** Connections of known clients, with the first sender of each. Without certificates: all. */
@@ -94,6 +104,7 @@ export class Listener implements ServiceHost {
       guard: new OpenGuard(false),
       limits: null,
       cluster: null,
+      protocol: () => 0,
       gateway: null,
       ...options,
     };
@@ -301,6 +312,16 @@ export class Listener implements ServiceHost {
     return refusal === null ? null : statusBlock(refusal, true);
   }
 
+  /** Returns the refusal of a request that states a build which this one cannot serve (C1). */
+  private incompatible({ fields }: RequestHead): Partial<ServiceError> | null {
+    const stated = valueOf(fields, BUILD_FIELD);
+    if (stated === undefined) return null;
+    const caller = buildIn(stated);
+    if (caller === null) return serviceError(Code.Invalid, `${BUILD_FIELD} is malformed`);
+    const problem = callerProblem(caller, this.options.protocol());
+    return problem && preconditionError(problem.code, problem.text);
+  }
+
   private serve(
     stream: CallStream,
     head: RequestHead,
@@ -332,6 +353,12 @@ export class Listener implements ServiceHost {
     if (refusal !== null) {
       this.refusals[sender.role === Role.Unknown ? 'unauthenticated' : 'not_allowed'] += 1;
       return refuse(stream, statusBlock(refusal, true));
+    }
+    // After the guard, because the refusal names this build.
+    const incompatible = method.rule === Rule.Anyone ? null : this.incompatible(head);
+    if (incompatible !== null) {
+      this.refusals.incompatible_build += 1;
+      return refuse(stream, statusBlock(incompatible, true));
     }
     const { requestStream, responseStream } = method.definition;
     const isOfClient = method.rule === Rule.User || method.rule === Rule.Admin;

@@ -2,10 +2,11 @@
 import { Buffer } from 'node:buffer';
 import { gunzipSync, gzipSync } from 'node:zlib';
 
+import { BUILD, checkProtocol, IncompatibleBuild } from '../core/common/build.js';
 import { checkFormat, FORMATS, UnknownFormat } from '../core/common/formats.js';
 import { NO_RECORD, type StoreRecord } from '../core/election/record.js';
 import type { Found } from '../core/election/store-link.js';
-import type { View } from '../core/view/view.js';
+import { protocolOf, type View } from '../core/view/view.js';
 import { KvsError } from '../runtime/kvs-error.js';
 import { asBuffer } from '../wire/binary.js';
 import { decodeView, encodeView } from '../wire/convert-view.js';
@@ -24,20 +25,22 @@ export const FULL_RECORD_BYTES = 640 * 1024;
 const packed = new WeakMap<View, Buffer>();
 
 export function encodeRecord({ view, ...head }: StoreRecord): Buffer {
-  const line = Buffer.from(`${JSON.stringify({ format: FORMATS['view store'], ...head })}\n`);
+  const protocol = view === null ? undefined : protocolOf(view);
+  const versions = { format: FORMATS['view store'], build: BUILD.name, protocol };
+  const line = Buffer.from(`${JSON.stringify({ ...versions, ...head })}\n`);
   if (view === null) return line;
   const body = packed.get(view) ?? gzipSync(encodeView(view), { level: 1 });
   packed.set(view, body);
   return Buffer.concat([line, body]);
 }
 
-/** Decodes what was read from the store `name`. Throws KvsError or UnknownFormat. */
+/** Decodes the value of the store `name`. Throws KvsError, UnknownFormat or IncompatibleBuild. */
 export function decodeRecord(value: StoredValue | null, name: string): Found {
   if (value === null) return { version: null, record: NO_RECORD };
   try {
     return { version: value.version, record: recordOf(asBuffer(value.bytes), name) };
   } catch (error) {
-    if (error instanceof UnknownFormat) throw error;
+    if (error instanceof UnknownFormat || error instanceof IncompatibleBuild) throw error;
     const why = error instanceof SyntaxError ? 'it is not a view of kvs' : (error as Error).message;
     throw KvsError.ofProcess(
       'DAMAGED',
@@ -50,8 +53,10 @@ export function decodeRecord(value: StoredValue | null, name: string): Found {
 
 function recordOf(bytes: Buffer, name: string): StoreRecord {
   const end = bytes.indexOf(NEWLINE) + 1;
-  const { format, ...head } = JSON.parse(bytes.toString('utf8', 0, end));
+  const { format, build, protocol, ...head } = JSON.parse(bytes.toString('utf8', 0, end));
   if (typeof format !== 'number') throw new Error('it is not a view of kvs');
+  // A view leader that lacks the version would drop fields of the view when it writes the next one.
+  if (typeof protocol === 'number') checkProtocol(name, String(build), protocol);
   checkFormat('view store', name, format);
   for (const [field, usual] of Object.entries(NO_RECORD)) {
     const isFit =

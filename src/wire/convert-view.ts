@@ -13,8 +13,8 @@ export function memberToWire(member: Member): wire.Member {
 export function memberFromWire(member: wire.Member): Member {
   const state = Object.values(MemberState).find((known) => known === (member.state as number));
   if (state === undefined) throw new WireError(`a member has the unknown state ${member.state}`);
-  const { slowness, ...more } = member;
-  return { ...more, state, ...(slowness && { slowness }) };
+  const { slowness, build, ...more } = member;
+  return { ...more, state, ...(slowness && { slowness }), ...(build && { build }) };
 }
 
 function rowToWire(row: LogRow): wire.LogRow {
@@ -44,10 +44,9 @@ function tableFromWire(rows: readonly wire.LogRow[]): Pick<View, 'rows' | 'logs'
 }
 
 function parametersFromWire(parameters: wire.ViewParameters): View['parameters'] {
-  const { defaultMaxBytes, versionFloor, backupMs, ...more } = parameters;
-  const floor = versionFloor ? { versionFloor } : {};
-  const backup = backupMs ? { backupMs } : {};
-  return { ...more, ...(defaultMaxBytes ? { defaultMaxBytes } : {}), ...floor, ...backup };
+  const { defaultMaxBytes, versionFloor, backupMs, protocol, ...more } = parameters;
+  const kept = { ...(defaultMaxBytes && { defaultMaxBytes }), ...(backupMs && { backupMs }) };
+  return { ...more, ...kept, ...(versionFloor && { versionFloor }), ...(protocol && { protocol }) };
 }
 
 function changeFromWire(change: wire.ViewChange): ViewChange {

@@ -77,6 +77,7 @@ const TIME: Real = { kind: 'real', least: 0, most: Number.MAX_SAFE_INTEGER };
 const LEASE_TTL = whole(1, LIMITS.leaseTtlMs);
 const SIGNED: Signed = { kind: 'signed', most: Number.MAX_SAFE_INTEGER };
 const SMALL = whole(0, 2 ** 32 - 1);
+const PROTOCOL = whole(0, 65_535);
 const WAIT = whole(0, LIMITS.timeoutMs);
 const EPOCH = whole(0, MAX_EPOCH);
 const INCARNATION = whole(0, MAX_INCARNATION);
@@ -147,6 +148,7 @@ const VIEW = {
     givenUp: EPOCH,
     certificate: NAME,
   },
+  Build: { name: ID, oldestProtocol: PROTOCOL, newestProtocol: PROTOCOL },
   Slowness: {
     epoch: EPOCH,
     reporter: SERVER,
@@ -193,6 +195,7 @@ const VIEW = {
     defaultMaxBytes: NUMBER,
     versionFloor: FLOOR,
     backupMs: WALL,
+    protocol: PROTOCOL,
     rebalanceRateBytes: NUMBER,
     shardCount: whole(0, LIMITS.servers),
     shardSpread: NAME,
@@ -446,6 +449,7 @@ const LEADER = {
   SteerRebalanceRequest: { rateBytes: NUMBER },
   PreviewPlacementRequest: { added: whole(0, LIMITS.servers), without: SERVER_IDS },
   ListLeadersRequest: { id: ID_OR_NONE, address: NAME, zone: NAME, machine: NAME },
+  FinalizeUpgradeRequest: {},
   ListShardsRequest: {},
   AddShardMemberRequest: { shard: whole(1, LIMITS.servers), id: TEXT },
   ReshardRequest: { shards: whole(1, LIMITS.servers) },

@@ -229,8 +229,8 @@ describe('members', () => {
   test('are a table for people', async () => {
     const { stdout } = await kvsClient(['members'], { status });
     expect(stdout.split('\n').slice(0, 2)).toEqual([
-      'SERVER  ID    ADDRESS      STATE     ZONE  MACHINE  WEIGHT  BUCKETS  PRIMARIES  RECORDS  SIZE     DATA     LOG      FREE',
-      '     1  id-1  127.0.0.1:1  up                            1        2          2     1500  4.0 KiB  8.0 KiB  5.0 MiB  16.0 GiB',
+      'SERVER  ID    ADDRESS      STATE     ZONE  MACHINE  WEIGHT  BUCKETS  PRIMARIES  RECORDS  SIZE     DATA     LOG      FREE      BUILD',
+      '     1  id-1  127.0.0.1:1  up                            1        2          2     1500  4.0 KiB  8.0 KiB  5.0 MiB  16.0 GiB  -',
     ]);
   });
 
@@ -260,6 +260,7 @@ describe('members', () => {
         disk_data_bytes: null,
         disk_log_bytes: null,
         disk_free_bytes: null,
+        build: null,
         last_known_view: true,
       },
       expect.objectContaining({ id: 'id-2', state: 'down', buckets: 1, primaries: 0 }),
@@ -395,6 +396,7 @@ describe('view leaders', () => {
       since,
       state: 'silent',
       silent_ms: 9000,
+      build: null,
       zone: '',
       machine: '',
     };

@@ -9,13 +9,13 @@ import { fileURLToPath } from 'node:url';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { BUILD } from '../../src/core/common/build.js';
 import { VIEW_FIELDS } from '../../src/cli/backup/view-fields.js';
 import type { KvsClient, Namespace } from '../../src/client/index.js';
 import { internals } from '../../src/client/internal.js';
 import { FORMATS } from '../../src/core/common/formats.js';
 import { liveNamespaces } from '../../src/core/view/namespace.js';
 import type { View } from '../../src/core/view/view.js';
-import { packageVersion } from '../../src/runtime/version.js';
 import { backUpBanks } from '../../src/tools/chaos/bank.js';
 import type { LocalCluster } from '../../src/tools/harness/local-cluster.js';
 import { withClusters } from '../../src/tools/harness/temporary-clusters.js';
@@ -169,7 +169,7 @@ test('namespaces, settings and users come back, and versions continue above the 
   await source.killAll();
   expect(await run(target, 'backup', 'verify', file, '--leader', '127.0.0.1:1')).toMatchObject({
     format: FORMATS.backup,
-    build: packageVersion(),
+    build: BUILD.name,
     records: 2,
     users: 2,
     namespaces: [{ name: 'default' }, { name: 'orders', records: 1 }, { kind: 'ordered' }],

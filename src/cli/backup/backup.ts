@@ -1,3 +1,4 @@
+import { BUILD, checkNotNewer } from '../../core/common/build.js';
 import { type KvsClient, KvsError } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
 import { FORMATS } from '../../core/common/formats.js';
@@ -13,7 +14,6 @@ import {
   plainKey,
 } from '../../core/view/namespace.js';
 import type { View } from '../../core/view/view.js';
-import { packageVersion } from '../../runtime/version.js';
 import { BlockWriter } from '../../wire/backup-blocks.js';
 import { asBuffer, fromBinary } from '../../wire/binary.js';
 import { viewToWire } from '../../wire/convert-view.js';
@@ -87,8 +87,9 @@ export class Backup {
     const snapshot = await ClusterSnapshot.take(internals(this.client));
     try {
       const view = await snapshot.view();
+      checkNotNewer('the cluster', view.parameters.protocol);
       const version = Math.max(...snapshot.parts.map((part) => part.version));
-      const own = { format: FORMATS.backup, build: packageVersion(), createdMs: snapshot.takenMs };
+      const own = { format: FORMATS.backup, build: BUILD.name, createdMs: snapshot.takenMs };
       this.records = 0;
       this.takenMs = snapshot.takenMs;
       await this.write({ header: { ...own, view: viewToWire(view), version } });

@@ -1,8 +1,9 @@
 import { crc32 } from 'node:zlib';
 
+import { checkNotNewer } from '../../core/common/build.js';
 import { checkFormat } from '../../core/common/formats.js';
 import { HEAD_BYTES } from '../../wire/backup-blocks.js';
-import { BackupBlock } from '../../wire/gen/kvs/v1/backup.js';
+import { BackupBlock, type BackupHeader } from '../../wire/gen/kvs/v1/backup.js';
 import { CommandError, Exit } from '../exit-code.js';
 import type { BackupSource } from './storage.js';
 
@@ -16,7 +17,7 @@ export function badBackup(message: string): CommandError {
 
 /**
  * Yields the blocks of a backup in order, each with the number of bytes up to its end. Throws
- * BAD_BACKUP or UnknownFormat.
+ * BAD_BACKUP, UnknownFormat or IncompatibleBuild.
  */
 export async function* blocksOf(
   source: BackupSource,
@@ -38,7 +39,7 @@ export async function* blocksOf(
       checksum = crc32(bytes, checksum);
       const block = checksum === rest.readUInt32LE(4) ? decoded(bytes) : null;
       if (block === null || (at === 0 && block.header === undefined)) throw damaged();
-      if (block.header !== undefined) checkFormat('backup', source.name, block.header.format);
+      if (block.header !== undefined) checkVersions(source.name, block.header);
       at += needed;
       rest = rest.subarray(needed);
       yield { block, end: at };
@@ -49,6 +50,11 @@ export async function* blocksOf(
   // If not even the first block is complete, the file may be anything.
   if (at === 0) throw damaged();
   if (held > 0) throw badBackup(`${source.name} is not complete: it ends within a block`);
+}
+
+function checkVersions(name: string, { format, build, view }: BackupHeader): void {
+  checkNotNewer(`${name}, written by kvs ${build},`, view?.parameters?.protocol);
+  checkFormat('backup', name, format);
 }
 
 /** Returns null for bytes that are no block, or an empty one. */

@@ -1,8 +1,9 @@
+import { IncompatibleBuild } from '../../core/common/build.js';
 import type { Settings } from '../../client/api/admin.js';
 import { LIMITS } from '../../core/common/limits.js';
 import { isExpired, type User } from '../../core/view/access.js';
 import { Mode, type Namespace, namespaceNamed } from '../../core/view/namespace.js';
-import type { View } from '../../core/view/view.js';
+import { protocolOf, type View } from '../../core/view/view.js';
 import { nameProblem } from '../../core/view-leader/namespace-commands.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { durationText } from '../output.js';
@@ -62,6 +63,16 @@ export function refuseOtherKind({ saved: { space }, name }: RestoreTarget, view:
   const what = `namespace ${name} is ${here} here, and ${saved} in the backup`;
   const hint = 'nothing was written; delete it, or restore it with `--namespace NAME --as OTHER`';
   throw new CommandError('NAMESPACE', what, hint, Exit.Refused);
+}
+
+/** Throws if the backup may use what the cluster has not activated (C1). */
+export function refuseOlderCluster({ build, view: saved }: Contents, view: View): void {
+  const [needed, active] = [protocolOf(saved), protocolOf(view)];
+  if (needed <= active) return;
+  throw new IncompatibleBuild(
+    `the backup, written by kvs ${build}, has protocol version ${needed}, the cluster ${active}`,
+    'upgrade the cluster, and run `kvs-client upgrade finalize`',
+  );
 }
 
 /** Returns a number above all versions and revisions that the backup's cluster can have by now. */

@@ -22,6 +22,7 @@ import { type Contents, recordsIn, type SavedRecord } from './contents.js';
 import {
   isOriginal,
   kindOf,
+  refuseOlderCluster,
   refuseOtherKind,
   type RestoreOptions,
   settingsOf,
@@ -75,6 +76,7 @@ export class Restore {
     const { inside, targets, contents } = this;
     const { existing, namespace } = this.options;
     const view = await inside.wholeView((await inside.view()).epoch);
+    refuseOlderCluster(contents, view);
     for (const target of targets) refuseOtherKind(target, view);
     const use = existing === 'replace' ? '' : await this.useOf(view);
     if (use !== '' && existing === undefined) throw notEmpty(use);

@@ -40,6 +40,7 @@ export const VIEW_FIELDS = {
     defaultMaxBytes: 'restored',
     versionFloor: 'own',
     backupMs: 'own',
+    protocol: 'own',
   } satisfies Fates<ViewParameters>,
   namespace: {
     number: 'own',

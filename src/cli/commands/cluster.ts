@@ -72,6 +72,9 @@ interface Held {
   readonly disk_free_bytes: number | null;
 }
 
+/** A line of `members`. It ends with the name of the server's build, or null. */
+type MemberLine = readonly [MemberRow, Held, string | null];
+
 const MEMBER_HEAD = 'SERVER ID ADDRESS STATE ZONE MACHINE WEIGHT BUCKETS PRIMARIES'.split(' ');
 const HELD_HEAD = ['RECORDS', 'SIZE', 'DATA', 'LOG', 'FREE'];
 
@@ -87,7 +90,7 @@ function heldBy(status?: MemberStatus): Held {
 
 async function showMembers(session: Session): Promise<void> {
   const { output } = session;
-  let rows: (readonly [MemberRow, Held])[] = [];
+  let rows: MemberLine[] = [];
   let isLastKnown = false;
   try {
     rows = membersOfStatus(await session.surroundings.status(session.target));
@@ -97,21 +100,24 @@ async function showMembers(session: Session): Promise<void> {
     await session.withClient(async (client) => {
       const view = await internals(client).view();
       const silent = await lastKnown(session, view, problem);
-      rows = membersOfView(view, silent).map((row) => [row, heldBy()]);
+      rows = membersOfView(view, silent).map((row) => {
+        return [row, heldBy(), view.members.get(row.server)?.build?.name ?? null];
+      });
     });
   }
   if (output.json) {
-    for (const [row, held] of rows) {
-      await output.result({ ...row, ...held, ...markOf(isLastKnown) }, '');
+    for (const [row, held, build] of rows) {
+      await output.result({ ...row, ...held, build, ...markOf(isLastKnown) }, '');
     }
     return;
   }
-  const cells = rows.map(([row, { records, ...sizes }]) => [
+  const cells = rows.map(([row, { records, ...sizes }, build]) => [
     ...Object.values(row).map(String),
     String(records ?? '-'),
     ...Object.values(sizes).map((bytes) => (bytes === null ? '-' : size(bytes))),
+    build ?? '-',
   ]);
-  await output.result({}, table([...MEMBER_HEAD, ...HELD_HEAD], cells));
+  await output.result({}, table([...MEMBER_HEAD, ...HELD_HEAD, 'BUILD'], cells));
 }
 
 /** Notes that the view leader does not confirm the view. Returns the result of `silentIn`. */
@@ -124,7 +130,7 @@ function markOf(isLastKnown: boolean): { readonly last_known_view?: true } {
   return isLastKnown ? { last_known_view: true } : {};
 }
 
-function membersOfStatus(answer: GetStatusResponse): (readonly [MemberRow, Held])[] {
+function membersOfStatus(answer: GetStatusResponse): MemberLine[] {
   return answer.members.flatMap((status) => {
     const { member, buckets, primaries } = status;
     if (member === undefined) return [];
@@ -132,7 +138,8 @@ function membersOfStatus(answer: GetStatusResponse): (readonly [MemberRow, Held]
     const state = memberStateOf(status);
     const row = { server, id, address, state, zone, machine, weight, buckets, primaries };
     // Only servers that are up report what they hold.
-    return [[row, heldBy(member.state === MemberState.Up ? status : undefined)] as const];
+    const held = heldBy(member.state === MemberState.Up ? status : undefined);
+    return [[row, held, member.build?.name ?? null] as const];
   });
 }
 

@@ -31,11 +31,21 @@ async function listLeaders(session: Session): Promise<void> {
     return;
   }
   const cells = leaders.map((one) => {
-    const { address, state, since, id } = leaderFields(one);
+    const { address, state, since, id, build } = leaderFields(one);
     const silent = `${(one.silentMs / 1000).toFixed(1)} s`;
-    return [address, one.role, state, silent, since ?? '-', id, one.zone, one.machine];
+    return [
+      address,
+      one.role,
+      state,
+      silent,
+      since ?? '-',
+      id,
+      one.zone,
+      one.machine,
+      build ?? '-',
+    ];
   });
-  const head = ['ADDRESS', 'ROLE', 'STATE', 'SILENT', 'SINCE', 'ID', 'ZONE', 'MACHINE'];
+  const head = ['ADDRESS', 'ROLE', 'STATE', 'SILENT', 'SINCE', 'ID', 'ZONE', 'MACHINE', 'BUILD'];
   await output.result({}, `${table(head, cells)}\n\nstore  ${storeLine(store)}`);
 }
 
@@ -48,6 +58,7 @@ interface LeaderFields {
   readonly silent_ms: number;
   readonly zone: string;
   readonly machine: string;
+  readonly build: string | null;
 }
 
 export function leaderFields(leader: ViewLeaderStatus): LeaderFields {
@@ -63,6 +74,7 @@ export function leaderFields(leader: ViewLeaderStatus): LeaderFields {
     silent_ms: silentMs,
     zone,
     machine,
+    build: leader.build?.name ?? null,
   };
 }
 

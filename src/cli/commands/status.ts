@@ -17,6 +17,7 @@ import { agoText, count, type Output, plural } from '../output.js';
 import type { Session } from '../session.js';
 import { changeFields, changeLine } from '../view-change.js';
 import { leaderFields, storeFields, storeLine } from './leader.js';
+import { upgradeFields, upgradeLine } from './upgrade.js';
 
 interface Observed extends HealthFindings {
   /** True if the servers were not observed: `up` and `down` are those of the last known view. */
@@ -55,6 +56,7 @@ export async function showStatus(session: Session): Promise<void> {
       backup_age_seconds: answer.backupMs > 0 ? Math.floor(backupAgeMs / 1000) : null,
       leaders: answer.leaders.map(leaderFields),
       store: storeFields(answer.store),
+      upgrade: upgradeFields(answer.upgrade),
       brake: answer.brake,
       warnings,
     },
@@ -135,6 +137,7 @@ function screen(output: Output, findings: Observed, warnings: readonly string[])
     ['epoch', `${answer.epoch} (${answer.reason})${isLastKnown ? ', the last known view' : ''}`],
     ['servers', isHearsay ? `not known; ${up + down} in the view` : `${up} up, ${down} down`],
     ...leaderLines(answer),
+    ...(answer.upgrade === undefined ? [] : [['version', upgradeLine(answer.upgrade)]]),
     ['buckets', `${count(bucketCount)}, ${plural(replicaCount, 'replica')} each`],
     ...poolReplicas.map((replicas) => [
       '',

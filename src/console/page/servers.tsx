@@ -154,7 +154,7 @@ function Row({ server, most, rate, chosen, onChoose, onAct }: RowProps) {
         <button
           type="button"
           class="server-name quiet"
-          title={`Show its buckets on the ring\nId ${id}\nMachine ${machine}`}
+          title={`Show its buckets on the ring\nId ${id}\nMachine ${machine}\nkvs ${server.build}`}
           aria-pressed={isChosen}
           onClick={() => onChoose(isChosen ? null : ordinal)}
         >

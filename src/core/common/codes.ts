@@ -27,6 +27,7 @@ export const Code = {
   QuotaExceeded: 40,
   WrongCluster: 45,
   WrongNamespace: 46,
+  IncompatibleBuild: 47,
   StaleClock: 60,
 } as const;
 
@@ -260,6 +261,14 @@ export const CODES: Readonly<Record<Code, CodeRow>> = {
     false,
     true,
     'open the namespace again by its name; `kvs-client namespace list` shows those that exist',
+  ),
+  [Code.IncompatibleBuild]: row(
+    'INCOMPATIBLE_BUILD',
+    GRPC.failedPrecondition,
+    1,
+    false,
+    true,
+    'builds work together if they are at most one minor version apart',
   ),
   [Code.NotAllowed]: row(
     'NOT_ALLOWED',

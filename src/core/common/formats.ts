@@ -1,6 +1,6 @@
 /**
- * The one format of each kind of stored data. Raise a number with every change of that layout,
- * because no other format is read.
+ * The format of each kind of stored data. No other one is read. A new format needs a new protocol
+ * version: see docs/internals/versions.md.
  */
 export const FORMATS = {
   /** In `identity.json`. It also covers the rows of the state engine. */

@@ -1,3 +1,4 @@
+import type { Build } from '../common/build.js';
 import { assert } from '../common/assert.js';
 import type { Ordinal } from '../common/ids.js';
 import type { FailureDomains } from '../view/failure-domains.js';
@@ -199,9 +200,9 @@ export class Election {
   }
 
   /** A standby has sent a probe. */
-  onProbe({ id, address }: Candidate, location?: FailureDomains): void {
+  onProbe({ id, address }: Candidate, location?: FailureDomains, build?: Build): void {
     if (this.holds && this.settings.isShared)
-      this.standbys.heard(id, address, this.ranMs, location);
+      this.standbys.heard(id, address, this.ranMs, location, build);
   }
 
   onProbed(probe: Probe, result: ProbeResult, now: number): void {

@@ -1,3 +1,4 @@
+import type { Build } from '../common/build.js';
 import { type FailureDomains, NO_LOCATION } from '../view/failure-domains.js';
 
 /** Most view leaders in the record. Further ones can take over, but are not listed. */
@@ -10,6 +11,7 @@ export interface Standby {
   readonly id: string;
   readonly heardMs: number;
   readonly location: FailureDomains;
+  readonly build: Build | undefined;
 }
 
 /** The other view leaders by their addresses, as the active one knows them from their probes. */
@@ -24,7 +26,7 @@ export class Standbys {
     for (const address of addresses) this.heard('', address, now);
   }
 
-  heard(id: string, address: string, now: number, location = NO_LOCATION): void {
+  heard(id: string, address: string, now: number, location = NO_LOCATION, build?: Build): void {
     const { all } = this;
     if (address === this.ownAddress) return;
     if (!all.has(address) && all.size + 1 >= MOST_LEADERS) {
@@ -32,7 +34,7 @@ export class Standbys {
       this.forget(now - FORGET_MS / 60);
       if (all.size + 1 >= MOST_LEADERS) return;
     }
-    all.set(address, { id, heardMs: now, location });
+    all.set(address, { id, heardMs: now, location, build });
   }
 
   /** Returns the addresses for the record, in order. */

@@ -13,6 +13,7 @@ import {
   ChangePhase,
   type Member,
   MemberState,
+  protocolOf,
   type View,
   type ViewChange,
   type ViewDelta,
@@ -227,6 +228,7 @@ export class NextView {
     const { bucketCount, leaseMs, graceMs } = this.parameters;
     assert(parameters.bucketCount === bucketCount, 'the number of buckets is fixed');
     assert(parameters.leaseMs === leaseMs && parameters.graceMs === graceMs, 'the lease is fixed');
+    assert(protocolOf({ parameters }) >= protocolOf(this), 'the protocol version never falls');
     this.newParameters = parameters;
     this.because(reason);
     this.dueMs = -Infinity;

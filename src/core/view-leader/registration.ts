@@ -1,3 +1,4 @@
+import { BUILD, type Build, buildText, FIRST_PROTOCOL, protocolProblem } from '../common/build.js';
 import type { Epoch, Ordinal } from '../common/ids.js';
 import { BOOT_PREFIX, type FailureDomains } from '../view/failure-domains.js';
 import { LIMITS } from '../common/limits.js';
@@ -5,6 +6,12 @@ import { candidates, type Member, type View } from '../view/view.js';
 
 /** Weights that a server may have. The share of a server is its weight by the sum of all. */
 export const WEIGHTS = { least: 0.001, most: 1_000_000 } as const;
+
+const UNSTATED: Build = {
+  name: 'of an unknown version',
+  oldestProtocol: FIRST_PROTOCOL,
+  newestProtocol: FIRST_PROTOCOL,
+};
 
 /** What a server sends when it registers. */
 export interface Registrant extends FailureDomains {
@@ -19,6 +26,8 @@ export interface Registrant extends FailureDomains {
   readonly epoch: Epoch;
   /** `View.atMs` of that epoch, if the server has a view. */
   readonly viewAtMs?: number | undefined;
+  /** Absent: the server speaks only the first protocol version. */
+  readonly build?: Build | undefined;
 }
 
 export type RegisterAnswer =
@@ -98,6 +107,13 @@ export function refusalOf(
   return null;
 }
 
+/** Refusal of a server that lacks the active protocol version (C1); null if it has that. */
+export function buildRefusal({ build }: Registrant, protocol: number): RegisterAnswer | null {
+  const cluster = `the cluster, whose view leader is ${buildText(BUILD)},`;
+  const problem = protocolProblem(cluster, protocol, build ?? UNSTATED);
+  return problem && refuse(problem.code, problem.text);
+}
+
 function refuse(code: string, message: string): RegisterAnswer {
   return { ok: false, code, message };
 }
@@ -131,6 +147,8 @@ export function isSame(known: Member, now: Member): boolean {
     known.weight === now.weight &&
     known.state === now.state &&
     known.incarnation === now.incarnation &&
-    known.certificate === now.certificate
+    known.certificate === now.certificate &&
+    known.build?.name === now.build?.name &&
+    known.build?.newestProtocol === now.build?.newestProtocol
   );
 }

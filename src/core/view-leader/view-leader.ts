@@ -21,6 +21,7 @@ import type { ConnectFailure, LeaderOutbox } from './outbox.js';
 import { type PreviewAnswer, previewOf, type Supposition } from './preview.js';
 import { Reachability } from './reachability.js';
 import {
+  buildRefusal,
   isSame,
   refusalOf,
   type RegisterAnswer,
@@ -36,11 +37,19 @@ import {
   type Member,
   MemberState,
   NO_VIEW,
+  protocolOf,
   type View,
   type ViewDelta,
   type ViewParameters,
 } from '../view/view.js';
 import { follows } from '../view/log-layout.js';
+import {
+  finalize,
+  type Finalized,
+  type LeaderBuild,
+  upgradeOf,
+  type UpgradeStatus,
+} from './upgrade.js';
 import { UserCommands } from './user-commands.js';
 import { WriteFloors } from './write-floors.js';
 import {
@@ -185,16 +194,26 @@ export class ViewLeader {
     const known = this.draft.memberById(request.id);
     const refusal =
       (this.draft.isFounded ? null : this.founding.refusalOf(request, now)) ??
-      refusalOf(request, certificate, known, this.draft.view);
+      refusalOf(request, certificate, known, this.draft.view) ??
+      buildRefusal(request, protocolOf(this.draft));
     if (refusal !== null) return refusal;
     const ordinal = known?.ordinal ?? this.draft.nextOrdinal();
-    const { id, address, zone, machine, weight, incarnation } = request;
+    const { id, address, zone, machine, weight, incarnation, build } = request;
     const { drained = false, shard = 0, pinned = false, givenUp = 0 } = known ?? {};
     const isNew = known?.incarnation !== incarnation || known.address !== address;
     this.reachability.registered(ordinal, isNew, now);
     const isLost = known !== undefined && this.reachability.lost.has(ordinal);
     const state = isLost ? known.state : MemberState.Up;
-    const self = { ordinal, id, address, zone, machine, weight, incarnation };
+    const self = {
+      ordinal,
+      id,
+      address,
+      zone,
+      machine,
+      weight,
+      incarnation,
+      ...(build && { build }),
+    };
     const bound = certificate ?? known?.certificate ?? '';
     let slowness = known?.slowness;
     if (slowness && isNew) slowness = afterRestart(slowness, now + this.wallOffsetMs);
@@ -286,6 +305,16 @@ export class ViewLeader {
     const supposed = this.shards.resharded(shardCount);
     if (typeof supposed !== 'string') return this.previewOf(supposed, PRESENT);
     return { ok: false, code: 'TOO_FEW_SERVERS', message: supposed };
+  }
+
+  /** `leaders`: all view leaders, this one included. */
+  upgrade(leaders: readonly LeaderBuild[]): UpgradeStatus {
+    return upgradeOf(this.draft, leaders);
+  }
+
+  /** Activates the newest protocol version, if the servers and these view leaders have it. */
+  finalizeUpgrade(leaders: readonly LeaderBuild[]): Finalized {
+    return finalize(this.draft, leaders);
   }
 
   /** Call every 20–100 ms, with both clocks read at the same moment. */

@@ -1,7 +1,8 @@
+import { BUILD, protocolProblem } from '../common/build.js';
 import { EPOCHS_SKIPPED } from '../view/later-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { FIRST_ORDERED, Mode, MOST_NAMESPACES } from '../view/namespace.js';
-import { MemberState, type View } from '../view/view.js';
+import { MemberState, protocolOf, type View } from '../view/view.js';
 
 /** Namespace numbers of each kind that a recovery leaves unused. */
 const NUMBERS_SKIPPED = 256;
@@ -40,6 +41,8 @@ export class ViewRecovery {
       return `it belongs to cluster ${clusterId}, others here to ${known}`;
     }
     if (view === null || view.rows.length === 0) return 'it has no view of its cluster';
+    const problem = protocolProblem('its view', protocolOf(view), BUILD);
+    if (problem !== null) return problem.text;
     this.heard.add(id);
     if (view.epoch > (this.newest?.epoch ?? -1)) this.newest = view;
     return '';

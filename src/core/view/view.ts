@@ -1,3 +1,4 @@
+import { type Build, FIRST_PROTOCOL } from '../common/build.js';
 import type { BucketId, Epoch, LogId, Ordinal } from '../common/ids.js';
 import type { Users } from './access.js';
 import type { FailureDomains } from './failure-domains.js';
@@ -27,6 +28,8 @@ export interface Member extends FailureDomains {
   readonly certificate: string;
   /** Absent if the server was never found slow. */
   readonly slowness?: Slowness | undefined;
+  /** The build with which the server registered last. */
+  readonly build?: Build | undefined;
 }
 
 /** The last time that a server was found slow (H2): see `view/slow-members.ts`. */
@@ -149,6 +152,8 @@ export interface ViewParameters {
   readonly versionFloor?: number;
   /** Instant of the last good backup, in ms since 1970. */
   readonly backupMs?: number;
+  /** See `protocolOf`. */
+  readonly protocol?: number;
 }
 
 /** Everything that the processes must agree on, at one epoch. Immutable. */
@@ -270,6 +275,11 @@ export function targetsIn(rows: Iterable<LogRow>): (readonly Ordinal[])[] {
 /** The primary of a bucket, or undefined before the cluster is founded. */
 export function primaryOf(view: View, bucket: BucketId): Ordinal | undefined {
   return view.rows[bucket]?.replicas[0];
+}
+
+/** Returns the active protocol version. No process may use what a later one adds (C1). */
+export function protocolOf({ parameters }: Pick<View, 'parameters'>): number {
+  return parameters.protocol ?? FIRST_PROTOCOL;
 }
 
 /** Returns the view as clients get it. */

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer';
 
+import { BUILD } from '../../core/common/build.js';
 import { FORMATS } from '../../core/common/formats.js';
 import {
   type KeyVersion,
@@ -10,7 +11,6 @@ import {
 } from '../../core/common/ordered.js';
 import { loggedBytes } from '../../core/ordered/transaction-writes.js';
 import { clock } from '../../runtime/clock.js';
-import { packageVersion } from '../../runtime/version.js';
 import { batchesOf, BlockWriter } from '../../wire/backup-blocks.js';
 import { versionToWire } from '../../wire/convert-ordered.js';
 import { viewToWire } from '../../wire/convert-view.js';
@@ -65,7 +65,7 @@ function headerOf({ server, served }: EtcdCall, revision: Revision): BackupHeade
   const namespaces = new Map([[number, view.namespaces.get(number)!]]);
   return {
     format: FORMATS.backup,
-    build: packageVersion(),
+    build: BUILD.name,
     createdMs: Math.floor(clock.wallMs()),
     view: viewToWire({ ...view, namespaces, users: new Map() }),
     version: Math.max(revision, view.parameters.versionFloor ?? 0),

@@ -83,8 +83,11 @@ export class CallError extends Error {
     return this.isSent && !REFUSALS.has(this.status);
   }
 
-  /** Returns the refusal if the client is unknown or has no permission. */
+  /** Returns the refusal if the client is unknown, has no permission, or an incompatible build. */
   denial(): KvsError | null {
+    if (this.refusal === CODES[Code.IncompatibleBuild].name) {
+      return KvsError.ofCode(Code.IncompatibleBuild, this.details);
+    }
     const isUnknown = this.status === STATUS.UNAUTHENTICATED;
     if (!isUnknown && this.status !== STATUS.PERMISSION_DENIED) return null;
     const hint = isUnknown

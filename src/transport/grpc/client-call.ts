@@ -97,7 +97,7 @@ export class ClientCall extends EventEmitter {
     this.stream = this.connection.begin(requestBlock({ address, path, clusterId }, credentials), {
       onFields: (fields, last) => {
         const ended = endIn(fields, last);
-        if (ended !== null) this.close(ended.status, ended.details);
+        if (ended !== null) this.close(ended.status, ended.details, ended.refusal);
       },
       onData: (chunk, start, end, last) => {
         this.reader.read(chunk, start, end);
@@ -168,10 +168,10 @@ export class ClientCall extends EventEmitter {
     this.connection.close('cancelled');
   }
 
-  private close(code: number, details: string): void {
+  private close(code: number, details: string, refusal = ''): void {
     if (this.isOver) return;
     this.cancel();
-    this.emit('closed', { code, details } satisfies Ended);
+    this.emit('closed', { code, details, ...(refusal !== '' && { refusal }) } satisfies Ended);
   }
 
   /** The answer may have arrived already if only the event loop is late. */

@@ -35,6 +35,8 @@ export function senderOf(call: unknown): Identity {
 export interface Ended {
   readonly code: status;
   readonly details: string;
+  /** Name of the refusal if a kvs process sent one. */
+  readonly refusal?: string;
 }
 
 const UNIT_MS: Readonly<Record<string, number>> = {

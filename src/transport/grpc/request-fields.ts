@@ -3,6 +3,7 @@ import { unescape } from 'node:querystring';
 
 import { encodeFields, type HeaderField, type HeaderFields, valueOf } from '../http2/hpack.js';
 import type { Credentials } from '../security/credentials.js';
+import { buildField } from './build-field.js';
 import { CallError, CLUSTER_FIELD, CODE_FIELD, LEADER_FIELD, STATUS } from './call-error.js';
 
 /** Encodes the head of a request. `clusterId`: the cluster that it is meant for; '': any. */
@@ -18,6 +19,7 @@ export function requestBlock(
     [':authority', address],
     ['te', 'trailers'],
     ['content-type', 'application/grpc'],
+    buildField(),
     ...more,
   ];
   if (authorization !== '') fields.push(['authorization', authorization]);

@@ -39,6 +39,7 @@ const OWN: Readonly<Record<keyof typeof REQUESTS, Rule>> = {
   '/kvs.v1.LeaderService/DeleteNamespace': Rule.Admin,
   '/kvs.v1.LeaderService/SteerRebalance': Rule.Admin,
   '/kvs.v1.LeaderService/ChangeSettings': Rule.Admin,
+  '/kvs.v1.LeaderService/FinalizeUpgrade': Rule.Admin,
   '/kvs.v1.LeaderService/PreviewPlacement': Rule.Admin,
   '/kvs.v1.LeaderService/ListShards': Rule.User,
   '/kvs.v1.LeaderService/AddShardMember': Rule.Admin,

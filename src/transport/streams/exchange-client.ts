@@ -26,6 +26,8 @@ export interface LinkBroken {
   readonly isDenied?: boolean;
   /** The server belongs to another cluster. */
   readonly isForeign?: boolean;
+  /** The builds of the server and of this process are too far apart. */
+  readonly isIncompatible?: boolean;
 }
 
 /**
@@ -164,16 +166,23 @@ export class ExchangeClient {
       asker.onResult(result, address);
     };
     let hasAnswered = false;
-    const broken = (why: string, code = STATUS.UNAVAILABLE): void => {
+    const broken = (why: string, code = STATUS.UNAVAILABLE, refusal = ''): void => {
       if (this.stream !== stream) return;
       this.stream = null;
       this.outflow = null;
       const isDenied = code === STATUS.UNAUTHENTICATED;
+      const isIncompatible = refusal === CODES[Code.IncompatibleBuild].name;
+      const isForeign = code === CODES[Code.WrongCluster].grpcStatus && !isIncompatible;
       // What the server does not implement, or refuses at the beginning, has had no effect.
-      const isForeign = code === CODES[Code.WrongCluster].grpcStatus;
-      const isRefused = code === STATUS.UNIMPLEMENTED || ((isDenied || isForeign) && !hasAnswered);
+      const isEarly = (isDenied || isForeign || isIncompatible) && !hasAnswered;
+      const isRefused = code === STATUS.UNIMPLEMENTED || isEarly;
       this.breakAll(
-        { why, ...(isDenied && { isDenied }), ...(isForeign && { isForeign }) },
+        {
+          why,
+          ...(isDenied && { isDenied }),
+          ...(isForeign && { isForeign }),
+          ...(isIncompatible && { isIncompatible }),
+        },
         !isRefused,
       );
     };
@@ -199,7 +208,7 @@ export class ExchangeClient {
       }
       if (this.queue.length > 0) this.schedule();
     });
-    stream.once('closed', ({ code, details }: Ended) => broken(details, code));
+    stream.once('closed', ({ code, details, refusal }: Ended) => broken(details, code, refusal));
     stream.isPolled = () => this.longPolls.length > 0;
     stream.on('silent', () => {
       for (const asker of this.longPolls) asker.onSilent?.(address);

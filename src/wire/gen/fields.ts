@@ -230,6 +230,12 @@ export const FIELDS = {
     slowness: [20, 'Slowness'],
     machine: [12, 'string'],
     pinned: [13, 'bool'],
+    build: [14, 'Build'],
+  },
+  Build: {
+    name: [1, 'string'],
+    oldestProtocol: [2, 'uint32'],
+    newestProtocol: [3, 'uint32'],
   },
   Slowness: {
     epoch: [1, 'uint64'],
@@ -286,6 +292,7 @@ export const FIELDS = {
     defaultMaxBytes: [15, 'uint64'],
     versionFloor: [30, 'uint64'],
     backupMs: [60, 'uint64'],
+    protocol: [16, 'uint32'],
   },
   HistoryLimits: {
     ms: [1, 'uint64'],
@@ -698,6 +705,7 @@ export const FIELDS = {
     view: [8, 'View'],
     start: [9, 'uint64'],
     machine: [10, 'string'],
+    build: [11, 'Build'],
   },
   RegisterResponse: {
     ordinal: [1, 'uint32'],
@@ -786,6 +794,13 @@ export const FIELDS = {
     epoch: [1, 'uint64'],
     effects: [2, 'string', 'repeated'],
     preview: [3, 'PreviewPlacementResponse'],
+  },
+  FinalizeUpgradeRequest: {
+  },
+  FinalizeUpgradeResponse: {
+    epoch: [1, 'uint64'],
+    protocol: [2, 'uint32'],
+    formerProtocol: [3, 'uint32'],
   },
   ListShardsRequest: {
   },
@@ -1050,6 +1065,7 @@ export const FIELDS = {
     address: [2, 'string'],
     zone: [3, 'string'],
     machine: [4, 'string'],
+    build: [5, 'Build'],
   },
   ListLeadersResponse: {
     id: [1, 'string'],
@@ -1068,6 +1084,7 @@ export const FIELDS = {
     sinceMs: [5, 'uint64'],
     zone: [6, 'string'],
     machine: [7, 'string'],
+    build: [8, 'Build'],
   },
   ViewStoreStatus: {
     name: [1, 'string'],
@@ -1128,6 +1145,14 @@ export const FIELDS = {
     store: [31, 'ViewStoreStatus'],
     namespaces: [50, 'NamespaceSize', 'repeated'],
     backupMs: [60, 'uint64'],
+    upgrade: [32, 'UpgradeStatus'],
+  },
+  UpgradeStatus: {
+    state: [1, 'string'],
+    protocol: [2, 'uint32'],
+    newestProtocol: [3, 'uint32'],
+    builds: [4, 'string', 'repeated'],
+    lacking: [5, 'string', 'repeated'],
   },
   NamespaceSize: {
     name: [1, 'string'],
@@ -1488,7 +1513,7 @@ export const ENUMS = {
   AccessRight: [0, 1, 2],
   OperationKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16],
   ConditionKind: [0, 1, 2, 3, 4],
-  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 30, 31, 32, 40, 45, 46, 60],
+  ResultCode: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 30, 31, 32, 40, 45, 46, 47, 60],
   SnapshotStep: [0, 1, 2, 3, 4, 5, 6, 7],
   EntryKind: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12],
 } as const;
@@ -1525,6 +1550,7 @@ export const REQUESTS = {
   '/kvs.v1.LeaderService/DeleteNamespace': 'DeleteNamespaceRequest',
   '/kvs.v1.LeaderService/SteerRebalance': 'SteerRebalanceRequest',
   '/kvs.v1.LeaderService/ChangeSettings': 'ChangeSettingsRequest',
+  '/kvs.v1.LeaderService/FinalizeUpgrade': 'FinalizeUpgradeRequest',
   '/kvs.v1.LeaderService/PreviewPlacement': 'PreviewPlacementRequest',
   '/kvs.v1.LeaderService/ListShards': 'ListShardsRequest',
   '/kvs.v1.LeaderService/AddShardMember': 'AddShardMemberRequest',

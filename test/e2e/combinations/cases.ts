@@ -278,6 +278,10 @@ const CLIENT: Record<string, Case> = {
   'internal.recordBackup': after(async ({ kvs }) => {
     expect(await internals(kvs).recordBackup(0)).toBeGreaterThan(0);
   }),
+  'internal.finalizeUpgrade': after(async ({ kvs }) => {
+    const { protocol, formerProtocol } = await internals(kvs).finalizeUpgrade();
+    expect(protocol).toBe(formerProtocol);
+  }),
   'Admin.status': after(async ({ kvs }) => {
     expect((await kvs.admin.status()).servers.length).toBeGreaterThanOrEqual(3);
   }),
@@ -518,5 +522,5 @@ export const CASES: Readonly<Record<string, Case>> = { ...CLIENT, ...CAUSAL, ...
 
 /** True for a case that only an administrator can run. Others run with permissions on keys. */
 export function needsAdministrator(name: string): boolean {
-  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|recordBackup|restore)$/.test(name);
+  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|recordBackup|restore|finalizeUpgrade)$/.test(name);
 }

@@ -101,6 +101,7 @@ internal.snapshot               p     denied  denied  ok      ok      ok      ok
 internal.wholeView              p     denied  denied  ok      ok      ok      ok      ok        other
 internal.restoreView            p     denied  denied  ok      ok      ok      ok      ok        other
 internal.recordBackup           p     denied  denied  ok      ok      ok      ok      ok        other
+internal.finalizeUpgrade        p     denied  denied  ok      ok      ok      ok      ok        other
 Admin.status                    p     ok      ok      ok      ok      ok      ok      ok        other
 internal.view                   p     ok      ok      ok      ok      ok      ok      ok        ok
 Admin.locate                    phoc  ok      ok      ok      ok      ok      ok      ok        ok

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { packageVersion } from '../../../src/runtime/version.js';
+import { BUILD } from '../../../src/core/common/build.js';
 import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { newCluster, temporaryDirectory } from '../support.js';
 
@@ -68,7 +68,7 @@ test('the logs tell a start, a clean stop, a crash and a lost view leader apart'
     return members.every(({ disk }) => disk !== undefined);
   });
   for (const daemon of cluster.daemons) {
-    expect(linesOf(daemon)[0]).toContain(`info kvs ${packageVersion()} starts`);
+    expect(linesOf(daemon)[0]).toContain(`info kvs ${BUILD.name} starts`);
     // On a very slow machine, a step may last long enough for a warning.
     const isNews = (line: string): boolean =>
       !line.startsWith('info') && !/seconds=\d\d/.test(line);

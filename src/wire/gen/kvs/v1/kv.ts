@@ -154,6 +154,8 @@ export enum ResultCode {
   RESULT_CODE_WRONG_CLUSTER = 45,
   /** RESULT_CODE_WRONG_NAMESPACE - The namespace was deleted; a new one with its name has another number. Nothing changed. */
   RESULT_CODE_WRONG_NAMESPACE = 46,
+  /** RESULT_CODE_INCOMPATIBLE_BUILD - The request metadata `kvs-build` names a build that the process cannot serve. Nothing changed. */
+  RESULT_CODE_INCOMPATIBLE_BUILD = 47,
   /** RESULT_CODE_STALE_CLOCK - A write in a causal namespace needs a clock later than `version`. This attempt changed nothing. */
   RESULT_CODE_STALE_CLOCK = 60,
 }

@@ -23,6 +23,7 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import {
+  Build,
   ConsistencyMode,
   HistoryLimits,
   LogSize,
@@ -59,6 +60,8 @@ export interface RegisterRequest {
   start: number;
   /** Servers with the same machine fail together. */
   machine: string;
+  /** Absent: the server speaks only protocol version 1. */
+  build?: Build | undefined;
 }
 
 export interface RegisterResponse {
@@ -209,6 +212,16 @@ export interface ChangeSettingsResponse {
   effects: string[];
   /** Data that would move. Set only for a dry run. */
   preview: PreviewPlacementResponse | undefined;
+}
+
+export interface FinalizeUpgradeRequest {
+}
+
+export interface FinalizeUpgradeResponse {
+  epoch: number;
+  /** The active protocol version, and the one before the call. Equal if nothing was changed. */
+  protocol: number;
+  formerProtocol: number;
 }
 
 export interface ListShardsRequest {
@@ -624,11 +637,12 @@ export interface EpochSummary {
 
 /** Empty, except in the probe of a standby. Ignored unless the sender has a node certificate. */
 export interface ListLeadersRequest {
-  /** Id, advertised address and failure domains of the standby. */
+  /** Id, advertised address, failure domains and build of the standby. */
   id: string;
   address: string;
   zone: string;
   machine: string;
+  build?: Build | undefined;
 }
 
 export interface ListLeadersResponse {
@@ -663,6 +677,8 @@ export interface ViewLeaderStatus {
   /** Its failure domains; both are empty if they are not known yet. */
   zone: string;
   machine: string;
+  /** Absent if it is not known yet. */
+  build?: Build | undefined;
 }
 
 export interface ViewStoreStatus {
@@ -763,6 +779,20 @@ export interface GetStatusResponse {
   namespaces: NamespaceSize[];
   /** See `ViewParameters.backup_ms`; 0: there was none. */
   backupMs: number;
+  upgrade?: UpgradeStatus | undefined;
+}
+
+/** The builds of the servers and view leaders. Servers that were removed or replaced do not count. */
+export interface UpgradeStatus {
+  /** "current", "mixed" (the builds differ) or "unfinalized" (all have a newer protocol version). */
+  state: string;
+  /** The active protocol version, and the newest one that any process has. */
+  protocol: number;
+  newestProtocol: number;
+  /** Names of the builds in use. */
+  builds: string[];
+  /** The processes that lack `newest_protocol`, one phrase each. */
+  lacking: string[];
 }
 
 /** Size of one copy of a namespace. */
@@ -788,6 +818,7 @@ function createBaseRegisterRequest(): RegisterRequest {
     view: undefined,
     start: 0,
     machine: "",
+    build: undefined,
   };
 }
 
@@ -822,6 +853,9 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     }
     if (message.machine !== "") {
       writer.uint32(82).string(message.machine);
+    }
+    if (message.build !== undefined) {
+      Build.encode(message.build, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -919,6 +953,14 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
             message.machine = reader.string();
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.build = Build.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -946,6 +988,7 @@ export const RegisterRequest: MessageFns<RegisterRequest> = {
     message.view = (object.view !== undefined && object.view !== null) ? View.fromPartial(object.view) : undefined;
     message.start = object.start ?? 0;
     message.machine = object.machine ?? "";
+    message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
     return message;
   },
 };
@@ -2360,6 +2403,128 @@ export const ChangeSettingsResponse: MessageFns<ChangeSettingsResponse> = {
     message.preview = (object.preview !== undefined && object.preview !== null)
       ? PreviewPlacementResponse.fromPartial(object.preview)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseFinalizeUpgradeRequest(): FinalizeUpgradeRequest {
+  return {};
+}
+
+export const FinalizeUpgradeRequest: MessageFns<FinalizeUpgradeRequest> = {
+  encode(_: FinalizeUpgradeRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FinalizeUpgradeRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFinalizeUpgradeRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<FinalizeUpgradeRequest>): FinalizeUpgradeRequest {
+    return FinalizeUpgradeRequest.fromPartial(base ?? {});
+  },
+  fromPartial(_: DeepPartial<FinalizeUpgradeRequest>): FinalizeUpgradeRequest {
+    const message = createBaseFinalizeUpgradeRequest();
+    return message;
+  },
+};
+
+function createBaseFinalizeUpgradeResponse(): FinalizeUpgradeResponse {
+  return { epoch: 0, protocol: 0, formerProtocol: 0 };
+}
+
+export const FinalizeUpgradeResponse: MessageFns<FinalizeUpgradeResponse> = {
+  encode(message: FinalizeUpgradeResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.epoch !== 0) {
+      writer.uint32(8).uint64(message.epoch);
+    }
+    if (message.protocol !== 0) {
+      writer.uint32(16).uint32(message.protocol);
+    }
+    if (message.formerProtocol !== 0) {
+      writer.uint32(24).uint32(message.formerProtocol);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FinalizeUpgradeResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFinalizeUpgradeResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.epoch = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.protocol = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.formerProtocol = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<FinalizeUpgradeResponse>): FinalizeUpgradeResponse {
+    return FinalizeUpgradeResponse.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<FinalizeUpgradeResponse>): FinalizeUpgradeResponse {
+    const message = createBaseFinalizeUpgradeResponse();
+    message.epoch = object.epoch ?? 0;
+    message.protocol = object.protocol ?? 0;
+    message.formerProtocol = object.formerProtocol ?? 0;
     return message;
   },
 };
@@ -6603,7 +6768,7 @@ export const EpochSummary: MessageFns<EpochSummary> = {
 };
 
 function createBaseListLeadersRequest(): ListLeadersRequest {
-  return { id: "", address: "", zone: "", machine: "" };
+  return { id: "", address: "", zone: "", machine: "", build: undefined };
 }
 
 export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
@@ -6619,6 +6784,9 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
     }
     if (message.machine !== "") {
       writer.uint32(34).string(message.machine);
+    }
+    if (message.build !== undefined) {
+      Build.encode(message.build, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -6668,6 +6836,14 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
             message.machine = reader.string();
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.build = Build.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6689,6 +6865,7 @@ export const ListLeadersRequest: MessageFns<ListLeadersRequest> = {
     message.address = object.address ?? "";
     message.zone = object.zone ?? "";
     message.machine = object.machine ?? "";
+    message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
     return message;
   },
 };
@@ -6823,7 +7000,7 @@ export const ListLeadersResponse: MessageFns<ListLeadersResponse> = {
 };
 
 function createBaseViewLeaderStatus(): ViewLeaderStatus {
-  return { id: "", address: "", role: "", silentMs: 0, sinceMs: 0, zone: "", machine: "" };
+  return { id: "", address: "", role: "", silentMs: 0, sinceMs: 0, zone: "", machine: "", build: undefined };
 }
 
 export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
@@ -6848,6 +7025,9 @@ export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
     }
     if (message.machine !== "") {
       writer.uint32(58).string(message.machine);
+    }
+    if (message.build !== undefined) {
+      Build.encode(message.build, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -6921,6 +7101,14 @@ export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
             message.machine = reader.string();
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.build = Build.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -6945,6 +7133,7 @@ export const ViewLeaderStatus: MessageFns<ViewLeaderStatus> = {
     message.sinceMs = object.sinceMs ?? 0;
     message.zone = object.zone ?? "";
     message.machine = object.machine ?? "";
+    message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
     return message;
   },
 };
@@ -7570,6 +7759,7 @@ function createBaseGetStatusResponse(): GetStatusResponse {
     store: undefined,
     namespaces: [],
     backupMs: 0,
+    upgrade: undefined,
   };
 }
 
@@ -7629,6 +7819,9 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
     }
     if (message.backupMs !== 0) {
       writer.uint32(480).uint64(message.backupMs);
+    }
+    if (message.upgrade !== undefined) {
+      UpgradeStatus.encode(message.upgrade, writer.uint32(258).fork()).join();
     }
     return writer;
   },
@@ -7792,6 +7985,14 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
             message.backupMs = longToNumber(reader.uint64());
             continue;
           }
+          case 32: {
+            if (tag !== 258) {
+              break;
+            }
+
+            message.upgrade = UpgradeStatus.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -7830,6 +8031,112 @@ export const GetStatusResponse: MessageFns<GetStatusResponse> = {
       : undefined;
     message.namespaces = object.namespaces?.map((e) => NamespaceSize.fromPartial(e)) || [];
     message.backupMs = object.backupMs ?? 0;
+    message.upgrade = (object.upgrade !== undefined && object.upgrade !== null)
+      ? UpgradeStatus.fromPartial(object.upgrade)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseUpgradeStatus(): UpgradeStatus {
+  return { state: "", protocol: 0, newestProtocol: 0, builds: [], lacking: [] };
+}
+
+export const UpgradeStatus: MessageFns<UpgradeStatus> = {
+  encode(message: UpgradeStatus, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.state !== "") {
+      writer.uint32(10).string(message.state);
+    }
+    if (message.protocol !== 0) {
+      writer.uint32(16).uint32(message.protocol);
+    }
+    if (message.newestProtocol !== 0) {
+      writer.uint32(24).uint32(message.newestProtocol);
+    }
+    for (const v of message.builds) {
+      writer.uint32(34).string(v!);
+    }
+    for (const v of message.lacking) {
+      writer.uint32(42).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): UpgradeStatus {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseUpgradeStatus();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.state = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.protocol = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.newestProtocol = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.builds.push(reader.string());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.lacking.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<UpgradeStatus>): UpgradeStatus {
+    return UpgradeStatus.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpgradeStatus>): UpgradeStatus {
+    const message = createBaseUpgradeStatus();
+    message.state = object.state ?? "";
+    message.protocol = object.protocol ?? 0;
+    message.newestProtocol = object.newestProtocol ?? 0;
+    message.builds = object.builds?.map((e) => e) || [];
+    message.lacking = object.lacking?.map((e) => e) || [];
     return message;
   },
 };
@@ -8095,6 +8402,18 @@ export const LeaderServiceService = {
       Buffer.from(ChangeSettingsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ChangeSettingsResponse => ChangeSettingsResponse.decode(value),
   },
+  /** Activates the newest protocol version, if all servers and view leaders have it. Idempotent. */
+  finalizeUpgrade: {
+    path: "/kvs.v1.LeaderService/FinalizeUpgrade" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: FinalizeUpgradeRequest): Buffer =>
+      Buffer.from(FinalizeUpgradeRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FinalizeUpgradeRequest => FinalizeUpgradeRequest.decode(value),
+    responseSerialize: (value: FinalizeUpgradeResponse): Buffer =>
+      Buffer.from(FinalizeUpgradeResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): FinalizeUpgradeResponse => FinalizeUpgradeResponse.decode(value),
+  },
   /** Reports what a membership change would move. Changes nothing. */
   previewPlacement: {
     path: "/kvs.v1.LeaderService/PreviewPlacement" as const,
@@ -8264,6 +8583,8 @@ export interface LeaderServiceServer extends UntypedServiceImplementation {
   steerRebalance: handleUnaryCall<SteerRebalanceRequest, SteerRebalanceResponse>;
   /** Changes settings of a running cluster. The view has the current settings. */
   changeSettings: handleUnaryCall<ChangeSettingsRequest, ChangeSettingsResponse>;
+  /** Activates the newest protocol version, if all servers and view leaders have it. Idempotent. */
+  finalizeUpgrade: handleUnaryCall<FinalizeUpgradeRequest, FinalizeUpgradeResponse>;
   /** Reports what a membership change would move. Changes nothing. */
   previewPlacement: handleUnaryCall<PreviewPlacementRequest, PreviewPlacementResponse>;
   /** Lists the shards of a cluster with the policy "shards", with their servers and key counts. */
@@ -8514,6 +8835,22 @@ export interface LeaderServiceClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ChangeSettingsResponse) => void,
+  ): ClientUnaryCall;
+  /** Activates the newest protocol version, if all servers and view leaders have it. Idempotent. */
+  finalizeUpgrade(
+    request: FinalizeUpgradeRequest,
+    callback: (error: ServiceError | null, response: FinalizeUpgradeResponse) => void,
+  ): ClientUnaryCall;
+  finalizeUpgrade(
+    request: FinalizeUpgradeRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: FinalizeUpgradeResponse) => void,
+  ): ClientUnaryCall;
+  finalizeUpgrade(
+    request: FinalizeUpgradeRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: FinalizeUpgradeResponse) => void,
   ): ClientUnaryCall;
   /** Reports what a membership change would move. Changes nothing. */
   previewPlacement(

@@ -75,6 +75,16 @@ export interface Member {
   machine: string;
   /** An operator chose its shard, so it is not moved to spread copies. */
   pinned: boolean;
+  /** The build with which it registered last. */
+  build?: Build | undefined;
+}
+
+/** A release of kvs, and the range of protocol versions that it speaks. */
+export interface Build {
+  /** The version of the package, such as "0.1.0". */
+  name: string;
+  oldestProtocol: number;
+  newestProtocol: number;
 }
 
 /** The last time that a server was found slow. */
@@ -183,7 +193,11 @@ export interface ViewParameters {
     | number
     | undefined;
   /** Instant of the last good backup, in milliseconds since 1970 by the view leader's clock. */
-  backupMs?: number | undefined;
+  backupMs?:
+    | number
+    | undefined;
+  /** The active protocol version. Only FinalizeUpgrade raises it. Absent: 1. */
+  protocol?: number | undefined;
 }
 
 /** Retention of an ordered namespace. Old versions are compacted when they exceed either limit. */
@@ -335,6 +349,7 @@ function createBaseMember(): Member {
     slowness: undefined,
     machine: "",
     pinned: false,
+    build: undefined,
   };
 }
 
@@ -381,6 +396,9 @@ export const Member: MessageFns<Member> = {
     }
     if (message.pinned !== false) {
       writer.uint32(104).bool(message.pinned);
+    }
+    if (message.build !== undefined) {
+      Build.encode(message.build, writer.uint32(114).fork()).join();
     }
     return writer;
   },
@@ -510,6 +528,14 @@ export const Member: MessageFns<Member> = {
             message.pinned = reader.bool();
             continue;
           }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.build = Build.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -543,6 +569,86 @@ export const Member: MessageFns<Member> = {
       : undefined;
     message.machine = object.machine ?? "";
     message.pinned = object.pinned ?? false;
+    message.build = (object.build !== undefined && object.build !== null) ? Build.fromPartial(object.build) : undefined;
+    return message;
+  },
+};
+
+function createBaseBuild(): Build {
+  return { name: "", oldestProtocol: 0, newestProtocol: 0 };
+}
+
+export const Build: MessageFns<Build> = {
+  encode(message: Build, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.oldestProtocol !== 0) {
+      writer.uint32(16).uint32(message.oldestProtocol);
+    }
+    if (message.newestProtocol !== 0) {
+      writer.uint32(24).uint32(message.newestProtocol);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Build {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseBuild();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.oldestProtocol = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.newestProtocol = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<Build>): Build {
+    return Build.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Build>): Build {
+    const message = createBaseBuild();
+    message.name = object.name ?? "";
+    message.oldestProtocol = object.oldestProtocol ?? 0;
+    message.newestProtocol = object.newestProtocol ?? 0;
     return message;
   },
 };
@@ -1218,6 +1324,7 @@ function createBaseViewParameters(): ViewParameters {
     defaultMaxBytes: undefined,
     versionFloor: undefined,
     backupMs: undefined,
+    protocol: undefined,
   };
 }
 
@@ -1264,6 +1371,9 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     }
     if (message.backupMs !== undefined) {
       writer.uint32(480).uint64(message.backupMs);
+    }
+    if (message.protocol !== undefined) {
+      writer.uint32(128).uint32(message.protocol);
     }
     return writer;
   },
@@ -1393,6 +1503,14 @@ export const ViewParameters: MessageFns<ViewParameters> = {
             message.backupMs = longToNumber(reader.uint64());
             continue;
           }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.protocol = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1424,6 +1542,7 @@ export const ViewParameters: MessageFns<ViewParameters> = {
     message.defaultMaxBytes = object.defaultMaxBytes ?? undefined;
     message.versionFloor = object.versionFloor ?? undefined;
     message.backupMs = object.backupMs ?? undefined;
+    message.protocol = object.protocol ?? undefined;
     return message;
   },
 };
