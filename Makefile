@@ -68,11 +68,12 @@ bench-peers: build ## Measure kvs beside etcd and Redis, and write docs/benchmar
 	node dist/tools/bench/main.js peers --save $(ARGS)
 
 .PHONY: check
-check: $(INSTALLED) ## Format, lint, types, generated code up to date
+check: $(INSTALLED) ## Format, lint, types, generated code up to date, no breaking change in proto
 	$(BIN)/prettier --check --log-level warn .
 	$(BIN)/oxlint --deny-warnings
 	$(BIN)/tsc -b
 	$(BIN)/buf lint
+	set -e; for image in test/fixtures/*/proto.binpb.gz; do $(BIN)/buf breaking --against $$image; done
 	node scripts/generate.mjs --check
 	node scripts/api.mjs --check
 
@@ -83,6 +84,10 @@ fix: $(INSTALLED) ## Format, repair what lint can repair, and write docs/api.md
 .PHONY: proto
 proto: $(INSTALLED) ## Generate src/wire/gen from proto
 	node scripts/generate.mjs
+
+.PHONY: fixtures
+fixtures: build ## Before a release: write its data directories, backup and proto image to test/fixtures
+	node scripts/fixtures.mjs
 
 .PHONY: clean
 clean: ## Remove what build and test made

@@ -10,4 +10,5 @@ lint:
     - proto/grpc
 breaking:
   use:
-    - WIRE_JSON
+    # Also names and methods, because programs in other languages use generated stubs.
+    - FILE

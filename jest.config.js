@@ -32,6 +32,7 @@ const FEATURES = [
   'test/e2e/monitoring/metrics.test.ts',
   'test/e2e/ordered.test.ts',
   'test/e2e/security.test.ts',
+  'test/e2e/upgrade/fixtures.test.ts',
   'test/e2e/view-changes/rebalance.test.ts',
   'test/e2e/view-changes/shards.test.ts',
   'test/e2e/view-stores/takeover.test.ts',

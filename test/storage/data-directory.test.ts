@@ -3,6 +3,7 @@ import { join } from 'node:path';
 
 import { describe, expect, test } from '@jest/globals';
 
+import { BUILD } from '../../src/core/common/build.js';
 import { FORMATS } from '../../src/core/common/formats.js';
 import { MAX_INCARNATION } from '../../src/core/common/ids.js';
 import { DataDirectory } from '../../src/storage/data-directory.js';
@@ -48,6 +49,18 @@ describe('a data directory', () => {
     await second.close();
   });
 
+  test('that a newer build has opened waits for a registration, also after a restart', async () => {
+    const later = BUILD.newestProtocol + 1;
+    const path = await withIdentity({ ...WHOLE, build: '9.0.0', newest_protocol: later });
+    await (await DataDirectory.open(path)).close();
+    const directory = await DataDirectory.open(path);
+    expect(directory.hasGoneBack).toBe(true);
+    await directory.join(WHOLE.cluster_id, WHOLE.ordinal);
+    expect(directory.hasGoneBack).toBe(false);
+    expect(() => directory.useProtocol(later)).toThrow(`has protocol version ${later}`);
+    await directory.close();
+  });
+
   test('a start that was interrupted before there was an identity is repeated', async () => {
     const path = await temporaryDirectory();
     await mkdir(join(path, 'lock'));
@@ -82,6 +95,8 @@ describe('a data directory', () => {
     ['no cluster', { ...WHOLE, cluster_id: undefined }, 'DAMAGED'],
     ['no ordinal', { ...WHOLE, ordinal: -1 }, 'DAMAGED'],
     ['no incarnation', { ...WHOLE, incarnation: '8' }, 'DAMAGED'],
+    ['a malformed protocol version', { ...WHOLE, protocol: '1' }, 'DAMAGED'],
+    ['a later protocol version', { ...WHOLE, protocol: 99, format: 99 }, 'INCOMPATIBLE_BUILD'],
     ['too many openings', { ...WHOLE, incarnation: MAX_INCARNATION }, 'EXHAUSTED'],
   ])('an identity with %s is refused and kept', async (_, fields, code) => {
     const path = await withIdentity(fields);
