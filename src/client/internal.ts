@@ -6,7 +6,11 @@ import type { SnapshotRequest } from '../core/common/snapshot.js';
 import { DEFAULT_NAMESPACE, keyIn, type Namespace } from '../core/view/namespace.js';
 import type { View } from '../core/view/view.js';
 import type { KvsError } from '../runtime/kvs-error.js';
-import type { FinalizeUpgradeResponse, GetStatusResponse, RestoreViewRequest } from '../wire/gen/kvs/v1/leader.js';
+import type {
+  FinalizeUpgradeResponse,
+  GetStatusResponse,
+  RestoreViewRequest,
+} from '../wire/gen/kvs/v1/leader.js';
 import type { Bytes, CallOptions } from './api/calls.js';
 import type { CausalKeys } from './api/causal.js';
 import type { KvsClient } from './api/client.js';

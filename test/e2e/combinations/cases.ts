@@ -522,5 +522,7 @@ export const CASES: Readonly<Record<string, Case>> = { ...CLIENT, ...CAUSAL, ...
 
 /** True for a case that only an administrator can run. Others run with permissions on keys. */
 export function needsAdministrator(name: string): boolean {
-  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|recordBackup|restore|finalizeUpgrade)$/.test(name);
+  return /^\w+Admin\.|\.(snapshot|wholeView|restoreView|recordBackup|restore|finalizeUpgrade)$/.test(
+    name,
+  );
 }
