@@ -148,11 +148,12 @@ export class Driver implements Outbox {
     this.tickSoon();
   }
 
-  /** Waits at most `deadlineMs` until the view leader has removed this server from all sets. */
+  /** Waits at most `deadlineMs` until this server is in no set, and others have its writes. */
   async leave(deadlineMs: number): Promise<void> {
     this.run(() => this.machine.prepareToStop());
     const end = monotonicMs() + deadlineMs;
-    while (this.machine.needed && monotonicMs() < end && !this.stopped) {
+    const { machine } = this;
+    while ((machine.needed || machine.isGossiping) && monotonicMs() < end && !this.stopped) {
       await new Promise((resolve) => setTimeout(resolve, TICK_MS));
     }
   }

@@ -155,6 +155,17 @@ export class CausalServer {
     }
   }
 
+  /** From now on, writes are forwarded to other replicas. */
+  prepareToStop(): void {
+    this.operations.isStopping = true;
+  }
+
+  /** True while a session could have to wait for a write that only this server has (C1). */
+  get isNeeded(): boolean {
+    if (!hasCausal(this.host.view)) return false;
+    return this.writes.durable < this.writes.number || !this.gossip.isSpread;
+  }
+
   /** See `CausalOperations.mayRepeat`. */
   mayRepeat(operation: Operation): boolean {
     return this.operations.mayRepeat(operation);

@@ -4,7 +4,7 @@ import { hasCausal } from '../view/namespace.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
-import { type LogRow, isGivenUp } from '../view/view.js';
+import { type LogRow, isGivenUp, isUp } from '../view/view.js';
 
 /** Maximum number of records in one message, and of their bytes. */
 const PUSH_RECORDS = 512;
@@ -137,6 +137,20 @@ export class CausalGossip {
     return this.others(bucket.id).every((other) =>
       this.isDone(bucket, this.peer(bucket.id, other)),
     );
+  }
+
+  /** True when all servers that are up have our durable writes, and were sent a mark for them. */
+  get isSpread(): boolean {
+    const { view } = this.host;
+    const upTo = this.callbacks.markable();
+    for (const [server, mark] of this.marked) {
+      if (isUp(view, server) && (mark.upTo !== upTo || mark.epoch !== view.epoch)) return false;
+    }
+    return Array.from(this.open).every((id) => {
+      const last = this.buckets.get(id)?.ownLast ?? 0;
+      const has = (other: Ordinal): boolean => Math.max(0, this.peer(id, other).acked) >= last;
+      return this.others(id).every((other) => !isUp(view, other) || has(other));
+    });
   }
 
   /** True when the vector of every holder covers `vector`. */

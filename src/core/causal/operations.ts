@@ -44,6 +44,8 @@ export class CausalOperations {
   /** True while operations wait because the time of the servers is unknown. */
   private isWaiting = true;
   private turn = 0;
+  /** True once the server is about to stop. */
+  isStopping = false;
 
   constructor(
     private readonly host: ServerContext,
@@ -125,7 +127,9 @@ export class CausalOperations {
       else host.parking.add(request, operation, bucket, Code.Unavailable, why);
       return;
     }
-    if (!this.buckets.serves(bucket, row)) {
+    // Sessions would wait for a write that is not sent on in time, until this server is back.
+    const isTooLate = this.isStopping && isWrite(operation) && this.othersUp(row).length > 0;
+    if (isTooLate || !this.buckets.serves(bucket, row)) {
       this.pass(request, operation, bucket, row);
       return;
     }
@@ -161,7 +165,7 @@ export class CausalOperations {
   /** Forwards the operation to a replica of the bucket. They take turns, as one may be silent. */
   private pass(request: number, operation: Operation, id: BucketId, row: LogRow): void {
     const { host } = this;
-    const up = row.replicas.filter((one) => one !== host.self && isUp(host.view, one));
+    const up = this.othersUp(row);
     this.turn += 1;
     const to = up[this.turn % Math.max(1, up.length)];
     if (to === undefined || operation.hops >= LIMITS.hops) {
@@ -169,6 +173,11 @@ export class CausalOperations {
       return;
     }
     host.forward(to, request, operation, row);
+  }
+
+  private othersUp({ replicas }: LogRow): Ordinal[] {
+    const { self, view } = this.host;
+    return replicas.filter((one) => one !== self && isUp(view, one));
   }
 
   private answer(

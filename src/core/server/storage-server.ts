@@ -276,6 +276,7 @@ export class StorageServer implements ReplicationContext {
   /** Asks the view leader to take this server out of the write path, before it stops. */
   prepareToStop(): void {
     this.reporter.leave();
+    this.causal.prepareToStop();
   }
 
   get isKnown(): boolean {
@@ -295,6 +296,11 @@ export class StorageServer implements ReplicationContext {
   /** True while others may still take over what this server does. */
   get needed(): boolean {
     return isAwaited(this.view, this.self);
+  }
+
+  /** True while other servers lack causal writes of this one. */
+  get isGossiping(): boolean {
+    return this.causal.isNeeded;
   }
 
   /** Call at the end of a batch of inputs. */

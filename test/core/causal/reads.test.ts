@@ -49,3 +49,20 @@ test('a read waits for the writes of a server that leaves its bucket in a new vi
   carts.heal();
   expect(text(cluster.results.get(request))).toBe('new');
 });
+
+test('no session waits for a server that has stopped cleanly (C1)', () => {
+  const carts = new Carts([1, 2, 3]);
+  const { machine } = carts.cluster.node(1);
+  const anna = new Session(carts, 'anna');
+  carts.cut(1);
+  anna.set(1, 'early', 'A');
+  machine.prepareToStop();
+  expect(machine.isGossiping).toBe(true);
+  carts.heal();
+  expect(machine.isGossiping).toBe(false);
+  // It would be too late to gossip this write.
+  carts.cluster.lost = ({ from }) => from === 1;
+  expect(anna.set(1, 'late', 'B')).toMatchObject({ code: Code.Ok });
+  carts.cluster.pass(100);
+  expect(['early', 'late'].map((key) => anna.get(2, key))).toEqual(['A', 'B']);
+});

@@ -166,7 +166,7 @@ class Load {
       for (let count = 1; !this.isStopped; count += 1) {
         await write(String(count));
         this.counts.set(key, count);
-        await sleep(20);
+        await sleep(50);
       }
     };
     this.writers.push(run().catch((error: unknown) => void this.failures.push(error)));
