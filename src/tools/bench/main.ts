@@ -4,10 +4,11 @@ import process from 'node:process';
 
 import { Command, Option } from 'commander';
 
-import { wholeNumber } from '../../cli/options.js';
+import { parseSize, wholeNumber } from '../../cli/options.js';
 import { exitOnInterrupt } from '../harness/temporary-clusters.js';
 import { backupsTable, measureBackups, saveBackups } from './backups.js';
 import { threeDigits } from './figures.js';
+import { type LargeOptions, measureLargeStore } from './large-store.js';
 import { ROOT } from './machine.js';
 import { measurePackages } from './packages.js';
 import { save, tableOf, writePage } from './page.js';
@@ -103,6 +104,12 @@ program
     saveBackups(DOCS, measured);
     writePage(DOCS);
   });
+program
+  .command('large')
+  .description("a large store through etcd's API: written, listed, compacted and restarted")
+  .option('--size <size>', 'of all values', parseSize, parseSize('10GiB'))
+  .option('--memory <size>', 'for the caches of the server; default: that of kvs-server')
+  .action((options: LargeOptions) => measureLargeStore(options, say));
 program
   .command('page')
   .description('measure nothing; write docs/benchmarks.md from the saved results')

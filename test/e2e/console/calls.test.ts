@@ -91,7 +91,7 @@ test('a view leader serves it without servers, and with a certificate for anothe
   });
   expect(await visitor.call('load', { windowMs: 0 })).toEqual({ points: [], servers: {} });
   // Warnings name users and namespaces, so a probe without an identity gets none.
-  expect((await visitor.send('/readyz')).body).toContain('not founded');
+  expect((await visitor.send('/readyz')).body).toContain('no server has registered');
   expect((await new Visitor(visitor.address, '', tls).send('/readyz')).body).toBe('ready\n');
 });
 

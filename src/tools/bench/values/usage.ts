@@ -25,7 +25,8 @@ export function diskBytes(system: DiskSystem): number {
   return Math.max(...system.directories.map(bytesAt));
 }
 
-function bytesAt(path: string): number {
+/** Returns the space that a file or directory takes, without write-ahead logs. */
+export function bytesAt(path: string): number {
   // The server may have removed the file meanwhile.
   const found = statSync(path, { throwIfNoEntry: false });
   if (found?.isDirectory() !== true) return (found?.blocks ?? 0) * BLOCK_BYTES;

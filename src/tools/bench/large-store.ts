@@ -1,0 +1,224 @@
+// A store beyond etcd's recommended size, through etcd's API: written, listed, compacted, restarted.
+import { Buffer } from 'node:buffer';
+import { randomBytes } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as pause } from 'node:timers/promises';
+
+import { count, size } from '../../cli/output.js';
+import { CallError, STATUS } from '../../transport/grpc/call-error.js';
+import type { Callable } from '../../transport/grpc/channel-call.js';
+import { Channel } from '../../transport/grpc/channel.js';
+import { KVService, PutRequest, RangeRequest } from '../../wire/gen/etcd/rpc.js';
+import { type Daemon, waitFor } from '../harness/local-cluster.js';
+import { cpuMs, quantile, threeDigits } from './figures.js';
+import { occasionOf } from './machine.js';
+import { withSurroundings } from './runner.js';
+import { bytesAt } from './values/usage.js';
+
+const VALUE_BYTES = 32 * 1024;
+const CALLERS = 64;
+/** The page size of Kubernetes. */
+const PAGE_KEYS = 500;
+/** Share of the keys that is overwritten. At 10 GiB that is less than the history may keep. */
+const OVERWRITTEN = 0.08;
+/** The compaction has ended when the disk has got this share of the replaced values back. */
+const FREED = 0.9;
+/** A prime. Keys are written with this distance, so their order is not that of the files. */
+const STRIDE = 1_000_003;
+const PREFIX = { start: '/registry/', end: '/registry0' } as const;
+const PROBE = { key: Buffer.from('probe'), pauseMs: 20 } as const;
+const DEADLINE_MS = 600_000;
+const POLL_MS = 250;
+const RETRIED: ReadonlySet<number> = new Set([STATUS.UNAVAILABLE, STATUS.RESOURCE_EXHAUSTED]);
+const HEAD =
+  '| step | duration, s | server CPU, s | peak memory | disk | ' +
+  'other client: p50, ms | p99 | longest | retries |\n|---|--:|--:|--:|--:|--:|--:|--:|--:|';
+
+export interface LargeOptions {
+  /** Bytes of all values. */
+  readonly size: number;
+  readonly memory?: string;
+}
+
+/** Prints a row after each step. Throws if a listing is wrong, or the space does not come back. */
+export function measureLargeStore(options: LargeOptions, say: (line: string) => void) {
+  return withSurroundings(async ({ create }) => {
+    const { memory } = options;
+    const cluster = create({ serverOptions: memory === undefined ? [] : ['--memory', memory] });
+    await cluster.start(1);
+    const keys = Math.ceil(options.size / VALUE_BYTES);
+    const replaced = Math.ceil(keys * OVERWRITTEN);
+    const store = new LargeStore(cluster.servers[0]!, keys, say);
+    say(`${count(keys)} random values of ${size(VALUE_BYTES)} on one server\n\n${HEAD}`);
+    await store.served(`write, ${CALLERS} callers`, () => store.write(keys));
+    await store.served(`list in pages of ${PAGE_KEYS}`, () => store.list(false));
+    await store.served(`overwrite ${count(replaced)} keys`, () => store.write(replaced));
+    await store.served('compact, until the space is free', () => store.compact(replaced));
+    await store.step('restart after a kill, until the first read', () => store.restart());
+    await store.served('list the keys without values', () => store.list(true));
+    say(`\n${occasionOf([])}`);
+  });
+}
+
+class LargeStore {
+  /** Each value is another part of these bytes. */
+  private readonly random = randomBytes(4 * 1024 * 1024);
+  /** Number of writes to each key. */
+  private readonly writes: Uint8Array;
+  private readonly client: Client;
+  private readonly otherClient: Client;
+  private revision = 0;
+
+  constructor(
+    private readonly server: Daemon,
+    private readonly keys: number,
+    private readonly say: (line: string) => void,
+  ) {
+    this.writes = new Uint8Array(keys);
+    this.client = new Client(server);
+    this.otherClient = new Client(server);
+  }
+
+  /** Like `step`, while another client writes and reads a small key. */
+  served(name: string, work: () => Promise<void>): Promise<void> {
+    const { key, pauseMs } = PROBE;
+    const timesMs: number[] = [];
+    const timed = async <Request>(method: Callable<Request, unknown>, request: Request) => {
+      const startMs = performance.now();
+      await this.otherClient.call(method, request);
+      timesMs.push(performance.now() - startMs);
+    };
+    let isDone = false;
+    const probe = async (): Promise<void> => {
+      for (;;) {
+        await timed(KVService.put, PutRequest.create({ key, value: key }));
+        await timed(KVService.range, RangeRequest.create({ key }));
+        if (isDone) return;
+        await pause(pauseMs);
+      }
+    };
+    const both = () => Promise.all([probe(), work().finally(() => (isDone = true))]);
+    return this.step(name, both, timesMs);
+  }
+
+  async step(name: string, work: () => Promise<unknown>, timesMs: number[] = []): Promise<void> {
+    const { server, client, otherClient } = this;
+    const { pid } = server;
+    const [startMs, usedMs] = [performance.now(), cpuMs([pid])];
+    let peakBytes = 0;
+    const sample = (): void => void (peakBytes = Math.max(peakBytes, residentBytes(server)));
+    const timer = setInterval(sample, POLL_MS);
+    await work().finally(() => clearInterval(timer));
+    sample();
+    const cells = [
+      threeDigits((performance.now() - startMs) / 1000),
+      threeDigits((cpuMs([server.pid]) - (server.pid === pid ? usedMs : 0)) / 1000),
+      size(peakBytes),
+      size(this.diskBytes),
+      ...[0.5, 0.99, 1].map((at) => (timesMs.length > 0 ? threeDigits(quantile(timesMs, at)) : '')),
+      client.takeRetries() + otherClient.takeRetries(),
+    ];
+    this.say(`| ${name} | ${cells.join(' | ')} |`);
+  }
+
+  /** Writes the first keys of the order of writing. */
+  async write(keys: number): Promise<void> {
+    let next = 0;
+    const caller = async (): Promise<void> => {
+      while (next < keys) {
+        const at = (next++ * STRIDE) % this.keys;
+        this.writes[at]! += 1;
+        const request = PutRequest.create({ key: keyAt(at), value: this.valueAt(at) });
+        const { header } = await this.client.call(KVService.put, request);
+        this.revision = Math.max(this.revision, header!.revision);
+      }
+    };
+    await Promise.all(Array.from({ length: CALLERS }, caller));
+  }
+
+  /** Lists at one revision as Kubernetes does, and checks each count, key and value. */
+  async list(keysOnly: boolean): Promise<void> {
+    const page = { rangeEnd: Buffer.from(PREFIX.end), limit: PAGE_KEYS, keysOnly };
+    let [key, revision, at] = [Buffer.from(PREFIX.start), 0, 0];
+    for (let hasMore = true; hasMore; ) {
+      const request = RangeRequest.create({ ...page, key, revision });
+      const { header, kvs, more, count: left } = await this.client.call(KVService.range, request);
+      if (left !== this.keys - at) throw new Error(`the page at key ${at} has the count ${left}`);
+      for (const found of kvs) {
+        const isRight = found.key.equals(keyAt(at)) && (keysOnly || found.value.equals(this.valueAt(at)));
+        if (!isRight) throw new Error(`the listing is wrong at key ${at}`);
+        at += 1;
+      }
+      revision ||= header!.revision;
+      key = Buffer.concat([keyAt(at - 1), Buffer.of(0)]);
+      hasMore = more;
+    }
+    if (at !== this.keys) throw new Error(`the listing has ${at} of ${this.keys} keys`);
+  }
+
+  async compact(replaced: number): Promise<void> {
+    const mostBytes = (this.keys * 1.01 + replaced * (1 - FREED)) * VALUE_BYTES;
+    await this.client.call(KVService.compact, { revision: this.revision, physical: false });
+    await waitFor('the space to be free', DEADLINE_MS, () => this.diskBytes <= mostBytes, POLL_MS);
+  }
+
+  async restart(): Promise<void> {
+    const { server } = this;
+    const { listen } = server;
+    await server.kill();
+    server.spawn(['--listen', listen]);
+    await server.ready(DEADLINE_MS);
+    const { kvs } = await this.client.call(KVService.range, RangeRequest.create({ key: keyAt(0) }));
+    if (kvs[0]?.value.equals(this.valueAt(0)) !== true) throw new Error('the first key is wrong');
+  }
+
+  /** Without the write-ahead log. */
+  private get diskBytes(): number {
+    return bytesAt(join(this.server.directory, 'data'));
+  }
+
+  private valueAt(at: number): Buffer {
+    const start = (at * 11 + this.writes[at]!) % (this.random.length - VALUE_BYTES);
+    return this.random.subarray(start, start + VALUE_BYTES);
+  }
+}
+
+/** Repeats calls that the server refuses for the moment, and counts these retries. */
+class Client {
+  private channel: Channel | null = null;
+  private retries = 0;
+
+  constructor(private readonly server: Daemon) {}
+
+  async call<Request, Response>(
+    method: Callable<Request, Response>,
+    request: Request,
+  ): Promise<Response> {
+    for (const endMs = performance.now() + DEADLINE_MS; ; await pause(POLL_MS)) {
+      if (this.channel?.isUsable !== true) this.channel = new Channel(this.server.listen);
+      const { channel } = this;
+      const outcome = await new Promise<Response | CallError>((resolve) => {
+        channel.unary(method, request, {}, resolve);
+      });
+      if (!(outcome instanceof CallError)) return outcome;
+      if (!RETRIED.has(outcome.code) || performance.now() > endMs) throw outcome;
+      this.retries += 1;
+    }
+  }
+
+  takeRetries(): number {
+    const { retries } = this;
+    this.retries = 0;
+    return retries;
+  }
+}
+
+function keyAt(at: number): Buffer {
+  return Buffer.from(`${PREFIX.start}configmaps/default/${String(at).padStart(12, '0')}`);
+}
+
+function residentBytes({ alive, pid }: Daemon): number {
+  const status = alive ? readFileSync(`/proc/${pid}/status`, 'utf8') : '';
+  return Number(/^VmRSS:\s*(\d+)/m.exec(status)?.[1] ?? 0) * 1024;
+}
