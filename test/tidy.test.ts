@@ -50,7 +50,7 @@ const mayImportInCore: Record<string, readonly string[]> = {
   placement: ['common', 'view'],
   protocol: ['common', 'view'],
   records: ['common', 'view', 'protocol'],
-  watches: ['common', 'protocol'],
+  watches: ['common', 'protocol', 'records'],
   'view-leader': ['common', 'view', 'placement', 'protocol'],
   election: ['common', 'view', 'protocol', 'view-leader'],
   replication: ['common', 'view', 'protocol', 'records'],

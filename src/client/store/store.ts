@@ -116,7 +116,7 @@ export interface Pages {
 
 export interface FollowOptions extends WatchOptions, AfterRevision {
   readonly signal: AbortSignal;
-  /** A large delete comes in several batches, which bounds the memory: see `ChangeBatch.hasMore`. */
+  /** A large delete comes in several batches, to bound the memory: see `ChangeBatch.hasMore`. */
   readonly inParts?: boolean;
 }
 

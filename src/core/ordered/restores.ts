@@ -37,8 +37,8 @@ export const BEING_RESTORED =
 const OTHER_BACKUP =
   'the namespace has a part of another backup: finish that restore, or delete the namespace';
 
-/** Stands for the reason if the rest of a part must wait for the end of a sweep. */
-const SWEEPING = 'sweeping';
+/** The rest of a part must wait for the end of a sweep. */
+const SWEEPING = Symbol('sweeping');
 
 /** Rows that may repeat a written key beyond `loggedBytes`: its value, and those of its leases. */
 const MORE_NAMES = 3;
@@ -95,10 +95,10 @@ export class Restores {
       host.refuse(request, log.id, Code.Compacted, why, compacted);
       return;
     }
-    const why = isOurs ? (this.addKeys(space, part) ?? this.addChanges(space, part)) : OTHER_BACKUP;
-    if (why === null) this.conclude(request, operation, space, part);
-    else if (why === SWEEPING) spaces.awaitSweep(request, operation, space);
-    else host.refuse(request, log.id, Code.Invalid, why);
+    const obstacle = isOurs ? (this.addKeys(space, part) ?? this.addChanges(space, part)) : OTHER_BACKUP;
+    if (obstacle === null) this.conclude(request, operation, space, part);
+    else if (obstacle === SWEEPING) spaces.awaitSweep(request, operation, space);
+    else host.refuse(request, log.id, Code.Invalid, obstacle);
   }
 
   end(): void {
@@ -142,7 +142,7 @@ export class Restores {
   }
 
   /** Logs the missing transactions. Returns why one of them is refused, or null. */
-  private addChanges(space: Space, { changes }: RestorePart): string | null {
+  private addChanges(space: Space, { changes }: RestorePart): string | typeof SWEEPING | null {
     for (const { revision, versions, deleted: ranges } of changes) {
       const state = this.spaces.rows.stateOf(space, false);
       const next = state.revision + 1;

@@ -88,7 +88,7 @@ export class Sweeps {
     this.reader.page(space, after, onPage, host.settings.deletedAtOnce);
   }
 
-  /** False if the role has ended or the namespace was deleted, or while the log takes no entries. */
+  /** False if the role has ended, the namespace was deleted, or the log takes no entries. */
   private mayLog(progress: Progress): boolean {
     const { prefix } = progress.space;
     if (this.running.get(prefix) !== progress || !this.log.mayAct) return false;

@@ -21,8 +21,8 @@ export interface ServerSettings {
   /** A participant requests the decision for an intent that is older than this. */
   readonly intentAgeMs: number;
   /**
-   * A lease gets a checkpoint this long after its grant or last renewal. Until then, the next primary
-   * gives it its whole time to live, because a failover takes much of a short one from its holder.
+   * A lease gets a checkpoint this long after its grant or last renewal. Until then, the next
+   * primary gives it its whole time to live, because a failover uses up much of a short lease.
    */
   readonly leaseCheckpointMs: number;
   /** Snapshots that one server sends at a time. */

@@ -125,7 +125,7 @@ export class EtcdServer {
     if (view === null || view.rows.length === 0) return undefined;
     const name = this.nameFor(sender);
     const space = namespaceNamed(view, name);
-    const hint = `create it with \`kvs-client namespace create ${name} --kind ordered\`, or restore it`;
+    const hint = `run \`kvs-client namespace create ${name} --kind ordered\`, or restore it`;
     if (space === undefined) {
       // An empty store must not take the place of one that an operator is about to restore.
       if (name !== USUAL_NAME || [...view.namespaces.values()].some((one) => one.name === name)) {

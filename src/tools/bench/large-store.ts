@@ -1,4 +1,4 @@
-// A store beyond etcd's recommended size, through etcd's API: written, listed, compacted, restarted.
+// A store beyond etcd's recommended size: written, listed, compacted and restarted.
 import { Buffer } from 'node:buffer';
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';

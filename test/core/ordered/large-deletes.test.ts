@@ -58,7 +58,7 @@ function rowsIn(cluster: Cluster, start: string, server = 1): number {
   return records.filter(({ key }) => key.startsWith(PREFIX + start)).length;
 }
 
-test('a large delete is one revision at once, and reads and writes go on during its sweep', () => {
+test('a large delete is one revision at once, and reads and writes continue during its sweep', () => {
   const cluster = filled();
   // Fills the caches of counts and of keys.
   expect([countOf(cluster), keysOf(settled(cluster, asked(read()))).length]).toEqual([3002, 1000]);

@@ -22,7 +22,7 @@ const RESPONSE_BYTES = 12 * 1024 * 1024;
 const PAGE_ATTEMPT = { timeoutMs: 10_000 } as const;
 
 /** All selected events up to a revision that are not in an earlier batch. */
-export interface Batch {
+export interface BacklogBatch {
   readonly revision: Revision;
   readonly events: Event[];
   /** Further changes of the only transaction, which has deleted ranges of any size. */
@@ -32,7 +32,7 @@ export interface Batch {
 /** One read of the history, for a watcher that is behind the shared feed. */
 export class Backlog {
   /** One for each transaction with selected events. */
-  private readonly found: Batch[] = [];
+  private readonly found: BacklogBatch[] = [];
   /** Memory that is counted for them. */
   private bytes = 0;
 
@@ -48,7 +48,7 @@ export class Backlog {
    * that a progress response is never older than an event. Rejects with `COMPACTED`, `NOT_ALLOWED`,
    * or `ERRORS.tooManyRequests` if the replaced values of one transaction do not fit into memory.
    */
-  async read(after: Revision, feed: { readonly position: Revision }): Promise<Batch[]> {
+  async read(after: Revision, feed: { readonly position: Revision }): Promise<BacklogBatch[]> {
     const { range, wantsPrevious: previous } = this.selection;
     const request = { type: 'changes', range, waitMs: 0, previous } as const;
     let upTo = after;
@@ -128,8 +128,8 @@ export class Backlog {
     return ordered.results[0]?.versions[0];
   }
 
-  private batchesUpTo(upTo: Revision): Batch[] {
-    const batches: Batch[] = [];
+  private batchesUpTo(upTo: Revision): BacklogBatch[] {
+    const batches: BacklogBatch[] = [];
     for (let at = 0; at === 0 || at < this.found.length; at += RESPONSE_REVISIONS) {
       const some = this.found.slice(at, at + RESPONSE_REVISIONS);
       const isLast = at + RESPONSE_REVISIONS >= this.found.length;

@@ -14,7 +14,7 @@ import { type Ask, isRefusal, newestRevision } from './requests.js';
 const ALL_KEYS: KeyRange = { start: '', end: '' };
 /** Longest wait of a poll at the primary, ms. */
 const WAIT_MS = 1000;
-/** The unit of work is one transaction for a watcher. Selecting from this number of keys is as much. */
+/** Selecting from this number of keys is one unit of work, as is a transaction for a watcher. */
 const KEYS_PER_UNIT = 4;
 /** Work in one turn of the event loop. */
 const TURN_WORK = 10_000;

@@ -17,7 +17,7 @@ import { rangeOf } from '../convert.js';
 import { ERRORS } from '../errors.js';
 import type { Send } from '../etcd-call.js';
 import type { EtcdSettings } from '../settings.js';
-import { Backlog, type Batch } from './backlog.js';
+import { Backlog, type BacklogBatch } from './backlog.js';
 import { bytesOf, eventsOf, FIELD_BYTES, fragmentsOf, nameOf, responseOf } from './events.js';
 import { type Ask, isRefusal, newestRevision } from './requests.js';
 import type { Delivery, Follower, FollowingStream, SharedFeed } from './shared-feed.js';
@@ -338,7 +338,7 @@ export class WatchStream implements FollowingStream {
    * Sends the events of a transaction as fragments while it reads them, even if the watcher has not
    * asked for fragments, because one response would have no bound (R1). Returns the last events.
    */
-  private async sendLarge(watcher: Watcher, batch: Batch): Promise<Event[]> {
+  private async sendLarge(watcher: Watcher, batch: BacklogBatch): Promise<Event[]> {
     const { host } = this;
     let { events } = batch;
     let bytes = bytesOf(events);
