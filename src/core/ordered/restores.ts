@@ -95,7 +95,9 @@ export class Restores {
       host.refuse(request, log.id, Code.Compacted, why, compacted);
       return;
     }
-    const obstacle = isOurs ? (this.addKeys(space, part) ?? this.addChanges(space, part)) : OTHER_BACKUP;
+    const obstacle = isOurs
+      ? (this.addKeys(space, part) ?? this.addChanges(space, part))
+      : OTHER_BACKUP;
     if (obstacle === null) this.conclude(request, operation, space, part);
     else if (obstacle === SWEEPING) spaces.awaitSweep(request, operation, space);
     else host.refuse(request, log.id, Code.Invalid, obstacle);

@@ -141,12 +141,13 @@ class LargeStore {
   async list(keysOnly: boolean): Promise<void> {
     const page = { rangeEnd: Buffer.from(PREFIX.end), limit: PAGE_KEYS, keysOnly };
     let [key, revision, at] = [Buffer.from(PREFIX.start), 0, 0];
-    for (let hasMore = true; hasMore; ) {
+    for (let hasMore = true; hasMore;) {
       const request = RangeRequest.create({ ...page, key, revision });
       const { header, kvs, more, count: left } = await this.client.call(KVService.range, request);
       if (left !== this.keys - at) throw new Error(`the page at key ${at} has the count ${left}`);
       for (const found of kvs) {
-        const isRight = found.key.equals(keyAt(at)) && (keysOnly || found.value.equals(this.valueAt(at)));
+        const isRight =
+          found.key.equals(keyAt(at)) && (keysOnly || found.value.equals(this.valueAt(at)));
         if (!isRight) throw new Error(`the listing is wrong at key ${at}`);
         at += 1;
       }
