@@ -203,7 +203,7 @@ class Client {
         channel.unary(method, request, {}, resolve);
       });
       if (!(outcome instanceof CallError)) return outcome;
-      if (!RETRIED.has(outcome.code) || performance.now() > endMs) throw outcome;
+      if (!RETRIED.has(outcome.status) || performance.now() > endMs) throw outcome;
       this.retries += 1;
     }
   }
