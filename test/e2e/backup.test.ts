@@ -255,6 +255,9 @@ test('`-` is a pipe, and a reader that closes it makes the backup fail', async (
   const closed = spawnSync('bash', pipeline, { encoding: 'utf8' });
   expect(closed).toMatchObject({ status: 1, stderr: expect.stringContaining('OUTPUT') });
   expect((await cluster.status()).backupMs).toBe(0);
+  const script = '"${@:1:6}" backup /dev/stdout | "${@:1:2}" backup verify -';
+  const byName = spawnSync('bash', ['-c', script, '-', process.execPath, ...argv]);
+  expect(String(byName.stdout)).toContain('is complete: 1 record');
 
   const { code, stdout, stderr } = await cluster.client(['backup', '-', '-o', 'json']);
   expect(code).toBe(0);

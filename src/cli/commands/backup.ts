@@ -18,6 +18,8 @@ import { Progress } from '../progress.js';
 import type { Session } from '../session.js';
 
 const SOURCE = 'a file, s3://BUCKET/KEY, - for standard input, or a folder for its newest backup';
+/** Paths that mean `-`. As named pipes they would get the result line after the backup. */
+const STANDARD_OUTPUT = /^\/(?:dev\/stdout|(?:dev|proc\/self)\/fd\/1)$/;
 
 /** Adds `backup`, `backup verify` and `restore`. */
 export function addBackupCommands(program: Command, session: Session): void {
@@ -41,7 +43,9 @@ export function addBackupCommands(program: Command, session: Session): void {
       '\nExamples:\n  $ kvs-client backup monday.kvs\n' +
         '  $ kvs-client backup s3://backups/kvs/ --keep 14',
     )
-    .action((target: string, { keep }: { keep?: number }) => backUp(session, target, keep))
+    .action((target: string, { keep }: { keep?: number }) => {
+      return backUp(session, STANDARD_OUTPUT.test(target) ? '-' : target, keep);
+    })
     .command('verify')
     .description('check a backup and show what it has; needs no cluster')
     .argument('<backup>', SOURCE)
@@ -242,7 +246,7 @@ async function restore(
       if (session.surroundings.interrupted.aborted) session.output.note(again);
       const { code, message, hint } = failureOf(error);
       const first = code === 'QUOTA_EXCEEDED' || code === 'DISK_FULL' ? `${hint}; ` : '';
-      const next = `what was written stays; ${first}${again}`;
+      const next = `what was restored until then stays; ${first}${again}`;
       throw new CommandError(code, message, next, Exit.Unknown);
     }
     const { records, bytes, kept, expired, transactions, users } = run;

@@ -155,7 +155,7 @@ export class UserCommands {
       }
       next = withUser(next, user);
     }
-    return this.changeAll(next, `${users.length} users restored from a backup`);
+    return this.changeAll(next, 'users were restored from a backup');
   }
 
   private userNamed(name: string): User {
