@@ -138,7 +138,7 @@ export class KubernetesViewStore implements ViewStore {
     const error = (problem: Problem, hint: string): KvsError =>
       storeError(this.name, problem, what, hint);
     if (status === 401) return error('LOGIN', 'renew the token or the client certificate');
-    if (status === 403) return error('DENIED', 'apply deploy/kubernetes/view-store.yaml');
+    if (status === 403) return error('DENIED', 'let this account get and update the Secret');
     if (status === 408 || status === 429 || status >= 500) return unavailable(this.name, what);
     return error('SETTINGS', 'check the address of the API server, the namespace and the name');
   }

@@ -287,6 +287,47 @@ test('a drain is not reported as finished because another cluster lacks the serv
   });
 });
 
+describe('server keep', () => {
+  /** Runs it on servers 1 to 4, which are changed by `states`. Returns the commands it has sent. */
+  async function keep(names: string, states: Record<number, object>): Promise<unknown[]> {
+    const sent: unknown[] = [];
+    let chosen: string[] | null = null;
+    const members = (): GetStatusResponse['members'] =>
+      [1, 2, 3, 4].map((ordinal) => {
+        const one = { ...member(ordinal, MemberState.Up), ...states[ordinal] };
+        if (chosen?.includes(one.id) === false) one.drained = true;
+        return { ...status.members[0]!, member: one, buckets: one.drained ? 0 : 2 };
+      });
+    const servers = {
+      choose: (ids: string[]) => sent.push((chosen = ids)),
+      drain: (id: string, options: object) => sent.push([id, options]),
+    };
+    const { code } = await kvsClient(['server', 'keep', ...names.split(' ')], {
+      status: () => ({ ...status, members: members() }),
+      client: { admin: { servers } },
+    });
+    return [code, ...sent];
+  }
+
+  test('drains the others in one command, also if a named server is gone', async () => {
+    expect(await keep('1 2', {})).toEqual([0, ['id-1', 'id-2']]);
+    const gone = { 2: { state: MemberState.Replaced } };
+    expect(await keep('1 2 3', gone)).toEqual([0, ['id-1', 'id-3']]);
+  });
+
+  test('cancels the drain of a stopped server, and accepts one that has not joined', async () => {
+    const stopped = { 4: { state: MemberState.Replaced, drained: true } };
+    expect(await keep('1 2 3 4 db5:7411', stopped)).toEqual([0, ['id-4', { undo: true }]]);
+  });
+
+  test('changes nothing if no server leaves, or if it knows none of the names', async () => {
+    expect(await keep('1 2 3', { 2: { state: MemberState.Down }, 4: { drained: true } })).toEqual([
+      0,
+    ]);
+    expect(await keep('db1:7411', {})).toEqual([1]);
+  });
+});
+
 test('a server is named by its number, its id or its address', async () => {
   const removed: string[] = [];
   const removeServer = (id: string): Promise<unknown> => {

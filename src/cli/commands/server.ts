@@ -1,7 +1,9 @@
 import { type Command, Option } from 'commander';
 
 import type { Removed } from '../../client/index.js';
+import { MemberState } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
+import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
 import { serverIds } from '../server-ids.js';
 import type { Session } from '../session.js';
@@ -30,6 +32,12 @@ export function addServerCommands(program: Command, session: Session): void {
     .addOption(new Option('--no-wait', 'return without waiting until the data has moved'))
     .addHelpText('after', '\nExample:\n  $ kvs-client server drain 3')
     .action((id: string, options: DrainOptions) => drain(session, id, options));
+  server
+    .command('keep')
+    .description('drain all servers but the named ones, and cancel the drains of those')
+    .argument('<servers...>', 'numbers, ids or addresses; they may be stopped, or yet to join')
+    .addHelpText('after', '\nExample:\n  $ kvs-client server keep db1:7411 db2:7411 db3:7411')
+    .action((names: string[]) => keep(session, names));
   server
     .command('remove')
     .description('remove a server that is gone for good; its copies are rebuilt on other servers')
@@ -90,6 +98,42 @@ async function progressOf(
     return waitsFor === '' ? moved : `${moved}; waits: ${waitsFor}`;
   });
   return { held, isEmpty };
+}
+
+/**
+ * Prepares a change of the number of servers. Unlike `view change`, it accepts servers that have
+ * not started yet, and waits only for those that leave: if none does, a fault does not delay it.
+ */
+async function keep(session: Session, names: readonly string[]): Promise<void> {
+  const named = new Set(await serverIds(session, names));
+  const { members } = await session.surroundings.status(session.target);
+  const all = members.flatMap(({ member, buckets }) => (member ? { ...member, buckets } : []));
+  const kept = all.filter(({ id }) => named.has(id));
+  const leaving = all.filter(({ id, drained, state, buckets }) => {
+    return !named.has(id) && state !== MemberState.Replaced && (!drained || buckets > 0);
+  });
+  const staying = kept.filter(({ state }) => state !== MemberState.Replaced);
+  if (leaving.length > 0 && staying.length === 0) {
+    const what = 'none of these servers belongs to the cluster; nothing was changed';
+    throw new CommandError('NO_SERVERS', what, '`kvs-client members` lists them', Exit.Refused);
+  }
+  const returning = kept.filter(({ drained }) => drained);
+  await session.withClient(async ({ admin }) => {
+    // One command, so that either all of them are drained or none.
+    if (leaving.length > 0) await admin.servers.choose(staying.map(({ id }) => id));
+    for (const { id } of returning) await admin.servers.drain(id, { undo: true });
+  });
+  for (const { id, buckets } of leaving) {
+    if (!(await progressOf(session, id, buckets, true)).isEmpty) return;
+  }
+  const lines = [
+    ...leaving.map(({ address }) => `${address} is drained: it holds nothing and can be stopped`),
+    ...returning.map(({ address }) => `${address} gets its share again`),
+  ];
+  await session.output.result(
+    { drained: leaving.map(({ id }) => id), undrained: returning.map(({ id }) => id) },
+    lines.join('\n') || 'no server leaves or returns',
+  );
 }
 
 async function remove(session: Session, name: string, options: RemoveOptions): Promise<void> {

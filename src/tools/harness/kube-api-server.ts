@@ -1,7 +1,10 @@
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { get } from 'node:https';
+import type { IncomingMessage } from 'node:http';
+import { Agent, get, request } from 'node:https';
 import { join } from 'node:path';
+import { json } from 'node:stream/consumers';
 
 import { makeCertificates } from './certificates.js';
 import { freePort } from './free-port.js';
@@ -36,6 +39,7 @@ export class KubeApiServer {
   /** File with the credentials of an administrator, for `KUBECONFIG`. */
   readonly kubeconfig: string;
   private readonly token = randomUUID();
+  private readonly agent = new Agent({ keepAlive: true });
   private process: Spawned | null = null;
 
   private constructor(
@@ -95,12 +99,32 @@ export class KubeApiServer {
 
   async kill(): Promise<void> {
     await this.process?.stop('SIGKILL');
+    this.agent.destroy();
   }
 
   /** Runs `kubectl` as the administrator. Returns its output. */
   control(...args: string[]): Promise<string> {
     const env = { KUBECONFIG: this.kubeconfig, KUBECACHEDIR: this.file('cache') };
     return output('kubectl', args, { ...env, NO_PROXY: this.host });
+  }
+
+  /** Calls the API as the administrator. Resolves to null for 404, and rejects for other errors. */
+  async call<Answer>(method: string, path: string, body?: object): Promise<Answer | null> {
+    const text = body === undefined ? '' : JSON.stringify(body);
+    const headers = {
+      authorization: `Bearer ${this.token}`,
+      // Node.js sets none for DELETE.
+      'content-length': Buffer.byteLength(text),
+      'content-type': method === 'PATCH' ? 'application/merge-patch+json' : 'application/json',
+    };
+    const ca = readFileSync(join(this.certsDir, 'ca.crt'));
+    const sent = request(this.server + path, { method, headers, ca, agent: this.agent });
+    sent.end(text);
+    const [response] = (await once(sent, 'response')) as [IncomingMessage];
+    const [answer, status = 0] = [await json(response), response.statusCode];
+    if (status === 404) return null;
+    if (status >= 300) throw new Error(`${method} ${path}: ${JSON.stringify(answer)}`);
+    return answer as Answer;
   }
 
   private file(name: string): string {

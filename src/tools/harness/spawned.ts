@@ -46,6 +46,11 @@ export class Spawned {
     return running.has(this.child);
   }
 
+  /** Null while it runs, and after a signal has ended it. */
+  get exitCode(): number | null {
+    return this.child.exitCode;
+  }
+
   signal(signal: NodeJS.Signals): void {
     this.child.kill(signal);
   }

@@ -9,6 +9,7 @@ import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { KubeApiServer, kubeconfigOf } from '../../../src/tools/harness/kube-api-server.js';
+import { output } from '../../../src/tools/harness/spawned.js';
 import type { ViewStore } from '../../../src/viewstore/port.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
 import { newCluster, temporaryDirectory } from '../support.js';
@@ -16,18 +17,19 @@ import { describeWith, expectProblem, open, Relay, testNetwork } from './shared.
 
 jest.setTimeout(240_000);
 
-const MANIFEST = fileURLToPath(
-  new URL('../../../deploy/kubernetes/view-store.yaml', import.meta.url),
-);
+const CHART = fileURLToPath(new URL('../../../deploy/helm/kvs', import.meta.url));
 
 describeWith(
   'etcd',
   'kube-apiserver',
   'kubectl',
+  'helm',
 )('a real API server', () => {
   let directory: string;
   let etcd: EtcdCluster;
   let api: KubeApiServer;
+  /** File with the chart's objects for the view store. */
+  let manifest: string;
   /** Of the service account in the manifest. */
   let token: string;
 
@@ -64,7 +66,10 @@ describeWith(
     api = await KubeApiServer.start({ directory, etcd });
     await kubectl('create namespace team');
     await kubectl('create rolebinding root -n team --role kvs-viewleader --user root');
-    await api.control('apply', '-n', 'team', '-f', MANIFEST);
+    manifest = join(directory, 'view-store.yaml');
+    const only = ['--namespace=team', '--show-only=templates/view-store.yaml'];
+    writeFileSync(manifest, await output('helm', ['template', 'kvs', CHART, ...only]));
+    await api.control('apply', '-n', 'team', '-f', manifest);
     token = (await kubectl('create token -n team kvs-viewleader')).trim();
   });
   afterAll(async () => {
@@ -110,7 +115,7 @@ describeWith(
     writeFileSync(join(serviceAccount, 'token'), token);
     expect(await readWhenBack(store)).toBeNull();
     const version = await store.write(null, bytesOf('view'), inTime());
-    await api.control('apply', '-n', 'team', '-f', MANIFEST);
+    await api.control('apply', '-n', 'team', '-f', manifest);
     expect(shown(await store.read(inTime()))).toEqual([version, 'view']);
     await expectProblem((await open('kubernetes:///other', pod)).read(inTime()), 'DENIED');
   });

@@ -1,0 +1,83 @@
+{{- $own := .Values.servers -}}
+{{- $component := list . "server" -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "kvs.metadata" $component | nindent 2 }}
+automountServiceAccountToken: false
+---
+{{ include "kvs.group" (list . 7411 "server") }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "kvs.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "kvs.labels" $component | nindent 4 }}
+  {{- with .Values.service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ .Values.service.type }}
+  selector:
+    {{- include "kvs.selector" $component | nindent 4 }}
+  # A server answers both APIs on one port. These are the default ports of their clients.
+  ports:
+    - { name: kvs, port: 7400, targetPort: kvs }
+    - { name: etcd, port: 2379, targetPort: kvs }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "kvs.metadata" $component | nindent 2 }}
+spec:
+  replicas: {{ $own.replicas }}
+  serviceName: {{ include "kvs.name" . }}-server
+  # After all servers have stopped, each needs the others to become ready. Updates still roll.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ $own.minReadySeconds }}
+  selector:
+    matchLabels:
+      {{- include "kvs.selector" $component | nindent 6 }}
+  template:
+    metadata:
+      {{- include "kvs.podMetadata" (list . $own "server") | nindent 6 }}
+    spec:
+      {{- include "kvs.pod" (list . $own "server") | nindent 6 }}
+      {{- include "kvs.spread" (list . $own "server") | nindent 6 }}
+      containers:
+        - name: server
+          {{- include "kvs.container" (list . $own.resources) | nindent 10 }}
+          command: [kvs-server]
+          args:
+            {{- include "kvs.daemonArgs" (list . "server" 7411 7481) | nindent 12 }}
+            - --leader={{ include "kvs.domain" (list . "viewleader") }}
+            # The root of a volume may have other files, and belongs to another user.
+            - --data-dir=/data/kvs
+            {{- include "kvs.options" $own.options | indent 12 }}
+          env:
+            {{- include "kvs.daemonEnv" . | nindent 12 }}
+          ports:
+            - { name: kvs, containerPort: 7411 }
+            - { name: http, containerPort: 7481 }
+          {{- include "kvs.probes" . | nindent 10 }}
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            {{- include "kvs.volumeMounts" . | nindent 12 }}
+      volumes:
+        {{- include "kvs.volumes" (list . (list "node")) | nindent 8 }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $own.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ $own.storage.size | quote }}
