@@ -194,7 +194,9 @@ test('a directory goes from open to --dev and back, and grows by the documented 
   const dev = await startDev(['--data-dir', dataDir]);
   await expectFilled(dev.kvs);
   dev.child.kill('SIGTERM');
-  expect((await dev.ended).stderr).toMatch(/^.* the data is kept in .*\n$/);
+  const { stderr } = await dev.ended;
+  expect(stderr).toContain(' the data is kept in ');
+  expect(stderr).toMatch(/^(\S+ info .*\n)+$/);
   const again = await opened(dataDir);
   await expectFilled(again);
   await again.close();
