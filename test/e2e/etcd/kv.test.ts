@@ -212,7 +212,7 @@ test('members, status and hashes agree, and a replaced namespace is another clus
   const { ended } = await etcd.watching('a');
   await namespaces.delete('etcd');
   expect(await ended).toMatch(/^9 kvs: .*was deleted/);
-  const isGone = async () => /^9 .*was deleted; create/.test(await failureOf(etcd.get('a')));
+  const isGone = async () => /^9 .*was deleted; run/.test(await failureOf(etcd.get('a')));
   await waitFor('the refusal', 20_000, isGone);
   await namespaces.create('etcd', { kind: 'ordered' });
   await waitFor('the new namespace', 20_000, async () => !(await isGone()));
