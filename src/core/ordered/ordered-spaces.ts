@@ -37,7 +37,7 @@ import { NewestReader } from './newest-reader.js';
 import { RangeReader } from './range-reader.js';
 import { RangeReads } from './range-reads.js';
 import { Readings } from './readings.js';
-import { Reservations } from './reservations.js';
+import { rangeQueueOf, Reservations } from './reservations.js';
 import { BEING_RESTORED, Restores } from './restores.js';
 import { SpaceRows } from './space-rows.js';
 import type { SpaceWriter } from './space-writer.js';
@@ -338,7 +338,7 @@ export class OrderedSpaces implements SpaceWriter {
     // Ends of leases come first, because requests may follow each other without a pause.
     if (this.reservations.isFreeFor(space, NO_HOLDER)) this.leases.onFree(space);
     if (!this.reservations.isFreeFor(space, NO_HOLDER)) return;
-    this.host.parking.retry(this.log.id, [space.prefix]);
+    this.host.parking.retry(this.log.id, [space.prefix, rangeQueueOf(space)]);
   }
 
   write(

@@ -11,6 +11,14 @@ interface Reservation {
 }
 
 /**
+ * Returns the key under which transactions with ranges wait for a reservation. Other writes wait
+ * under the prefix and go first, because each of these transactions may take a reservation.
+ */
+export function rangeQueueOf({ prefix }: Space): Key {
+  return `${prefix}\0`;
+}
+
+/**
  * Namespaces whose writes wait while one operation reads ranges. They only avoid repeated work: the
  * holder checks before it writes that no other transaction was logged since it read.
  */

@@ -1,13 +1,16 @@
 import {
   type Space,
   answerAt,
+  conditionsIn,
   type HeldLock,
   type LeaseId,
   type LeaseStatus,
   onlyKeyOf,
   type OrderedAnswer,
+  rangeOfStep,
   type Revision,
   type Step,
+  stepsIn,
 } from '../common/ordered.js';
 import { newestRow, Row, unpackSweep } from './rows.js';
 import { Code } from '../common/codes.js';
@@ -21,6 +24,7 @@ import { attachObjection } from './lease-access.js';
 import type { Leases } from './leases.js';
 import type { OrderedLog } from './ordered-log.js';
 import type { RangeReads } from './range-reads.js';
+import { rangeQueueOf } from './reservations.js';
 import type { Base } from './select.js';
 import type { SpaceWriter } from './space-writer.js';
 import { loggedBytes } from './transaction-writes.js';
@@ -57,7 +61,8 @@ export class OrderedTransactions {
     }
     if (isWrite && !spaces.reservations.isFreeFor(space, request)) {
       const why = 'a transaction reads ranges of the namespace';
-      this.host.parking.add(request, operation, log.id, Code.Unavailable, why, space.prefix);
+      const queue = hasRange(transaction) ? rangeQueueOf(space) : space.prefix;
+      this.host.parking.add(request, operation, log.id, Code.Unavailable, why, queue);
       return;
     }
     const { sweep } = spaces.rows.stateOf(space, false);
@@ -314,6 +319,14 @@ function leaseNamedBy(step: Step): LeaseId {
   if (step.type === 'put') return step.lease;
   if (step.type === 'add') return step.ifNew?.lease ?? 0;
   return step.type === 'expire' ? (step.grant?.lease ?? 0) : 0;
+}
+
+function hasRange(transaction: TransactRequest): boolean {
+  const ranges = [
+    ...stepsIn(transaction).map(rangeOfStep),
+    ...conditionsIn(transaction).map(({ range }) => range),
+  ];
+  return ranges.some((range) => onlyKeyOf(range) === null);
 }
 
 function deletesRange(step: Step): boolean {

@@ -72,6 +72,22 @@ test.each([
   expect(requests.map((request) => cluster.results.get(request)?.code)).toEqual([Code.Ok, Code.Ok]);
 });
 
+test('writes of single keys do not wait for a whole queue of transactions with ranges', () => {
+  const cluster = ordered();
+  // A range with a large value is never in memory.
+  cluster.run(1, asked(transaction([put('a', '1'), put('b', 'x'.repeat(2000))])));
+  const reading = transaction([{ type: 'read', range: ALL }, put('a', '2')]);
+  const queue = Array.from({ length: 20 }, () => cluster.submit(1, asked(reading)));
+  const writes = [cluster.set('c', '1'), asked(transaction([put('d', '1')]))].map((write) =>
+    cluster.submit(1, write),
+  );
+  while (!writes.every((request) => cluster.results.has(request))) cluster.step();
+  expect(queue.filter((request) => cluster.results.has(request)).length).toBeLessThan(3);
+  cluster.pass(1000);
+  const codes = [...queue, ...writes].map((request) => cluster.results.get(request)?.code);
+  expect(new Set(codes)).toEqual(new Set([Code.Ok]));
+});
+
 test('requests that were answered leave no trace', () => {
   const cluster = ordered();
   for (let lease = 1; lease <= 20; lease += 1)
