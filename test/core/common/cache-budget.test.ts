@@ -53,17 +53,17 @@ function useCaches(cacheBytes: number) {
   const start = cluster.run(1, follow(0, 0))!.ordered!.revision;
   const uses = [
     () => {
-      ask(asked({ type: 'changes', ...waits, after: 1 }));
+      ask(asked({ type: 'changes', ...waits, after: 2 }));
       ask(follow(start, view.epoch));
       write('b');
       return ask(follow(start, view.epoch));
     },
     () => ask(asked(read())),
     () =>
-      KEYS.flatMap((key) => ask(asked({ type: 'changes', ...waits, range: only(key), after: 1 }))),
+      KEYS.flatMap((key) => ask(asked({ type: 'changes', ...waits, range: only(key), after: 2 }))),
     // Last, because former versions are dropped after a few ticks.
-    () => ask(asked(read(ALL, 1))),
-    () => ask(asked({ type: 'changes', ...waits, after: 1, previous: true })),
+    () => ask(asked(read(ALL, 2))),
+    () => ask(asked({ type: 'changes', ...waits, after: 2, previous: true })),
   ].map((use) => ({ answer: use(), bytes: caches.bytes }));
   return {
     cluster,

@@ -51,7 +51,7 @@ test('damaged and lost rows are copied again from another replica; other differe
   // The large value begins a second block. So only the scrub of a secondary reads the first one.
   for (const value of ['former value', 'x'.repeat(2000)]) await config.set('a', value);
   const { bucket, primary } = await client.admin.locate('a', { namespace: 'config' });
-  const block = (rows: Rows): Buffer => rowOf(rows, keyIn(FIRST_ORDERED, blockRow(1)), bucket);
+  const block = (rows: Rows): Buffer => rowOf(rows, keyIn(FIRST_ORDERED, blockRow(2)), bucket);
   const victim = cluster.servers.find((server) => server.listen !== primary);
   if (victim === undefined) throw new Error('there is no second server');
   const { listen } = victim;
