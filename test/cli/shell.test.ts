@@ -23,7 +23,11 @@ const client = {
     const keys = ['navaid/a b', 'other'].filter((key) => key.startsWith(String(prefix)));
     for (const key of keys) yield { ...WRITTEN, key: Buffer.from(key), value: Buffer.from('x') };
   },
-  view: () => Promise.resolve({ namespaces: new Map([[1, { name: 'carts' }]]), parameters: {} } as never as View),
+  view: () =>
+    Promise.resolve({
+      namespaces: new Map([[1, { name: 'carts' }]]),
+      parameters: {},
+    } as never as View),
   watchView: () => () => undefined,
   close: () => void (closed += 1),
 } as never;
