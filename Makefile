@@ -32,7 +32,7 @@ release: node-version ## Build and test the packages of the last commit, with ch
 	node scripts/release/main.mjs
 
 .PHONY: test
-test: build ## Unit tests, and each feature once with real processes, in 5 minutes (ALL=1: all tests; TEST=pattern: all in the matching files; STALLS=1: pause processes at random)
+test: build ## Unit tests, and each feature once with real processes, in about 10 minutes (ALL=1: all tests; TEST=pattern: all in the matching files; STALLS=1: pause processes at random)
 	SUITE=$(if $(ALL)$(TEST),,short) $(JEST) $(if $(TEST),'$(TEST)')
 
 .PHONY: test-quick
