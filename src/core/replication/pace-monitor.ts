@@ -214,7 +214,8 @@ export class PaceMonitor {
     if ((!trips.isWaiting && mate.windowsBehind === 0) || !this.isJudged(mate)) return false;
     const waitedMs = trips.waitedMs(this.awakeMs);
     if (!trips.hasAnswered && waitedMs < FIRST_ANSWER_MS) return true;
-    const patience = this.patienceWith(mate);
+    // Single waits are common on a busy machine, so a lower limit would prolong a probation.
+    const patience = Math.max(1, this.patienceWith(mate));
     if (mate.windowsBehind >= patience) this.report(mate, trips.medianMs ?? 0, mate.othersMs);
     else if (waitedMs >= patience * view.parameters.slowAfterMs) {
       const othersMs = this.ofOthers(mate, (other) => other.recentMs(now));
@@ -241,8 +242,8 @@ export class PaceMonitor {
   }
 
   /**
-   * Returns the factor for all limits. It is 2 for a primary, because a hand-over costs more than
-   * the removal of a secondary, and 1/2 on probation, so that a server at the limit does not flap.
+   * Returns the factor for the limits. It is 2 for a primary, because a hand-over costs more than
+   * the removal of a secondary, and 1/2 on probation, so that a lag at the limit does not flap.
    */
   private patienceWith(mate: Mate): number {
     if (mate.slowEpoch > 0 && !this.isCounted(mate)) return 1 / 2;

@@ -15,7 +15,7 @@ import {
 import { learnersOf, type LogRow, type Member, type Slowness } from '../view/view.js';
 
 /** One strike is forgotten in each such time after the end of a probation. */
-const FORGET_STRIKE_MS = 120_000;
+const FORGET_STRIKE_MS = 30_000;
 
 export interface SlowServersCallbacks {
   isLive(server: Ordinal): boolean;
@@ -79,7 +79,7 @@ export class SlowServers {
       return;
     }
     const { lagMs, othersMs } = report;
-    const strikes = Math.min(MOST_STRIKES, this.strikesAround(member.ordinal, wallMs) + 1);
+    const strikes = Math.min(MOST_STRIKES, strikesLeft(member.slowness, wallMs) + 1);
     const mark = { epoch: draft.nextEpoch, reporter: from, lagMs, othersMs, strikes, endedAtMs: 0 };
     draft.setMember({ ...member, slowness: mark }, describeSlow(member, mark));
     draft.markFault();
@@ -175,15 +175,6 @@ export class SlowServers {
     if (rivals.length === 0) return isNew;
     const strikes = Math.min(...rivals);
     return windows > 2 * strikes || lagMs >= draft.parameters.slowAfterMs * 2 ** (strikes + 1);
-  }
-
-  /**
-   * Returns the most recent strikes of the server, or of one that shares a log with it. Servers
-   * that are slow in turns thus get longer probations, too, which bounds the rate of epochs.
-   */
-  private strikesAround(server: Ordinal, wallMs: number): number {
-    const all = [server, ...this.mates(server)].map((mate) => this.draft.member(mate)?.slowness);
-    return Math.max(...all.map((slowness) => strikesLeft(slowness, wallMs)));
   }
 
   /** Servers of all logs that the server holds or should hold, including itself. */

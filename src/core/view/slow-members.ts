@@ -10,9 +10,9 @@ export interface Membership {
 
 /** Largest value of the setting `slow-after`. */
 export const MOST_SLOW_AFTER_MS = 3_600_000;
-const FIRST_PROBATION_MS = 5000;
-/** The longest probation is 320 s. */
-export const MOST_STRIKES = 7;
+const FIRST_PROBATION_MS = 2000;
+/** The longest probation is 16 s. */
+export const MOST_STRIKES = 4;
 
 /** Returns the evidence against a server that is up and on probation, else undefined. */
 export function slownessOf(member: Member | undefined): Slowness | undefined {

@@ -207,19 +207,20 @@ describe('the probation', () => {
     return seconds;
   }
 
-  test('doubles with each relapse, and shrinks after a healthy time', () => {
+  test('doubles with each relapse of that server up to 16 s, and shrinks after a healthy time', () => {
     const weather = new Weather();
     weather.readEveryMs = Infinity;
     weather.writeEveryMs = 50;
     weather.pass(1000);
     const server = weather.row.replicas[1]!;
-    const out = (): number => Math.floor(secondsOut(weather, server) / 5) * 5;
-    expect([out(), out(), out()]).toEqual([5, 10, 20]);
+    const out = (one = server): number => 2 ** Math.floor(Math.log2(secondsOut(weather, one) - 1));
+    expect([out(), out(), out(), out(), out()]).toEqual([2, 4, 8, 16, 16]);
+    expect(out(weather.row.replicas[2])).toBe(2);
     weather.writeEveryMs = Infinity;
-    weather.pass(370_000);
+    weather.pass(125_000);
     weather.writeEveryMs = 50;
     weather.pass(1000);
-    expect(out()).toBe(5);
+    expect(out()).toBe(2);
   });
 
   test('outlives the view leader, and ends with a restart of the server', () => {
@@ -303,7 +304,7 @@ test('no replica leaves when all disks are slow', () => {
 test.each([
   [15, 0.01],
   [5, 0.002],
-])('ten minutes with waits of %d ms, %d of them long, make at most 20 epochs', (meanMs, long) => {
+])('ten minutes with waits of %d ms, %d of them long, make at most 100 epochs', (meanMs, long) => {
   const weather = new Weather();
   weather.writeEveryMs = 100;
   weather.readEveryMs = Infinity;
@@ -312,7 +313,7 @@ test.each([
     random.chance(long) ? random.between(100, 400) : -meanMs * Math.log(random.between(0.001, 1));
   for (const server of row.replicas) weather.stutter(server, waitMs, () => random.between(3, 12));
   for (let minute = 0; minute < 10; minute += 1) weather.pass(60_000);
-  expect(weather.epoch - epoch).toBeLessThanOrEqual(20);
+  expect(weather.epoch - epoch).toBeLessThanOrEqual(100);
 });
 
 test('a slow server can be drained, and is released when the setting is off', () => {
