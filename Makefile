@@ -32,8 +32,8 @@ release: node-version ## Build and test the packages of the last commit, with ch
 	node scripts/release/main.mjs
 
 .PHONY: test
-test: build ## Unit tests, and each feature once with real processes, in about 10 minutes (ALL=1: all tests; TEST=pattern: all in the matching files; STALLS=1: pause processes at random)
-	SUITE=$(if $(ALL)$(TEST),,short) $(JEST) $(if $(TEST),'$(TEST)')
+test: build ## Unit tests, and each feature once with real processes (ALL=1: also *.long.test.ts; SOAK=1: only *.soak.test.ts; TEST=pattern: the matching files; STALLS=1: pause processes at random)
+	SUITE=$(if $(SOAK),soak,$(if $(ALL)$(TEST),all,short)) $(JEST) $(if $(TEST),'$(TEST)')
 
 .PHONY: test-quick
 test-quick: $(INSTALLED) ## Unit tests of the protocol and its codecs, and the house rules, in a minute

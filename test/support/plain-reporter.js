@@ -6,8 +6,7 @@ export default class PlainReporter {
     // A file that could not even be loaded holds no counted tests, yet it is a failure.
     const failed = results.numFailedTests + results.numRuntimeErrorTestSuites;
     const skipped = results.numPendingTests + results.numTodoTests;
-    const needed = `${process.env.SUITE ? 'ALL=1, or ' : ''}what this machine lacks`;
-    const left = skipped > 0 ? `${skipped} skipped: they need ${needed}\n` : '';
+    const left = skipped > 0 ? `${skipped} skipped: they need what this machine lacks\n` : '';
     const counts = `${results.numPassedTests} passed, ${failed} failed\n`;
     // Jest's own summary is printed after every reporter has run.
     process.once('exit', () => process.stdout.write(`${left}${counts}`));

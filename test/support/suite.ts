@@ -1,9 +1,8 @@
-// The size of the run. `make test` and `make test-quick` set SUITE, and every other run is complete.
 import process from 'node:process';
 
 import { test } from '@jest/globals';
 
-const isComplete = !process.env['SUITE'];
+const isComplete = !['quick', 'short'].includes(process.env['SUITE'] ?? '');
 
 /** A test that only a complete run has. `jest.config.js` lists whole files of that kind. */
 export const longTest = isComplete ? test : test.skip;

@@ -1,5 +1,5 @@
 // A slow secondary leaves the write path, is named, and returns (H2). The times are checked in
-// test/tools/sim/slow-servers.test.ts, because any process here may stand still at any moment.
+// test/tools/sim/slow-servers.long.test.ts, because any process here may stand still at any moment.
 import { expect, jest, test } from '@jest/globals';
 
 import { isSlow } from '../../../src/core/view/slow-members.js';

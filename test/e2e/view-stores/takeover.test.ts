@@ -1,4 +1,4 @@
-// The shortest way through a takeover, on each shared store. standbys.test.ts has the other faults.
+// The shortest way through a takeover, on each shared store. standbys.long.test.ts has the other faults.
 import { expect, jest, test } from '@jest/globals';
 
 import { internals } from '../../../src/client/internal.js';

@@ -16,7 +16,7 @@ const CLIENT = fileURLToPath(new URL('../../bin/kvs-client.js', import.meta.url)
 
 const obstacle = Islands.obstacle();
 const testIfPossible = obstacle === null ? test : test.skip;
-if (obstacle !== null) process.stderr.write(`test/e2e/two-machines.test.ts: ${obstacle}\n`);
+if (obstacle !== null) process.stderr.write(`test/e2e/two-machines.long.test.ts: ${obstacle}\n`);
 
 function daemonOn(
   islands: Islands,

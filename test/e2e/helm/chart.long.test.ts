@@ -91,7 +91,7 @@ describeWith('helm')('helm lint', () => {
 });
 
 const obstacle = Islands.obstacle();
-if (obstacle !== null) process.stderr.write(`test/e2e/helm/chart.test.ts: ${obstacle}\n`);
+if (obstacle !== null) process.stderr.write(`test/e2e/helm/chart.long.test.ts: ${obstacle}\n`);
 
 // Each test continues with the release as the former one has left it.
 (obstacle === null ? describeWith(...PROGRAMS) : describe.skip)('a release', () => {
