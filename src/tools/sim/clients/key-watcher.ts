@@ -18,8 +18,6 @@ import { CLIENTS } from '../network.js';
 import { answeredWithinMs } from '../settings.js';
 import type { World } from '../world.js';
 
-/** A transaction is answered when it is decided. Without faults all logs have it after this, ms. */
-const RESOLVED_MS = 2000;
 /** Probability that another client continues with the token, for each answer. */
 const HANDED_OVER = 0.03;
 
@@ -190,7 +188,7 @@ export class KeyWatcher {
     if (end === null) {
       if (this.endMs > 0) return;
       this.endMs = now;
-      world.clock.after(RESOLVED_MS, () => {
+      this.whenResolved(buckets, () => {
         this.positionsNow(new SnapshotFilter(), (found) => {
           if (this.stretch === stretch) this.end = found;
         });
@@ -204,6 +202,18 @@ export class KeyWatcher {
     } else if (now - this.endMs > answeredWithinMs(world.settings)) {
       this.history.violated(`watcher ${this.index} is silent`);
       this.idle = true;
+    }
+  }
+
+  /**
+   * Waits until the buckets have every acknowledged `setr`. It is acknowledged when it is decided,
+   * and a log may receive the outcome at any later time. A scan waits for that.
+   */
+  private whenResolved([bucket, ...rest]: readonly BucketId[], done: () => void): void {
+    if (bucket === undefined) done();
+    else {
+      const scan = this.operation(OperationKind.ScanLog, this.space, bucket, 1, null, 0);
+      this.send(scan, () => this.whenResolved(rest, done));
     }
   }
 
