@@ -43,6 +43,10 @@ test-quick: $(INSTALLED) ## Unit tests of the protocol and its codecs, and the h
 sim: build ## Simulated clusters with faults (SEEDS=n SEED_FROM=n: a range; SEED=n: one; CAUSAL=n, ORDERED=n: clients of such a namespace too; WATCHERS=n: watches of keys; SLOW=1: links or disks stay slow)
 	node dist/tools/sim/main.js $(SIM_FLAGS)
 
+.PHONY: sim-ci
+sim-ci: build ## The 670 seeds of CI; every kind of operation must succeed, and every kind of fault occur (SEED_FROM=n: other seeds)
+	node dist/tools/sim/main.js --ci --seed-from $(or $(SEED_FROM),1)
+
 .PHONY: sim-nightly
 sim-nightly: build ## Simulated clusters without end, from SEED_FROM on or a seed of the day; Ctrl-C ends it
 	node dist/tools/sim/main.js --endless --seed-from $(or $(SEED_FROM),$(shell date +%s))

@@ -6,6 +6,7 @@ import { Worker } from 'node:worker_threads';
 
 import { Command, InvalidArgumentError } from 'commander';
 
+import { Coverage } from '../checkers/coverage.js';
 import { tellFailure, tellShrunk, tellSummary } from './report.js';
 import { type Limits, run } from './run.js';
 import { SABOTAGES } from './sabotage/all.js';
@@ -21,8 +22,24 @@ const FIRST_SEEDS = new URL('../../../src/tools/sim/sabotage/first-seeds.json', 
 /** Interval of progress messages, ms. */
 const SAY_EVERY_MS = 60_000;
 const WORKERS = Math.min(2, availableParallelism());
+/** Fewer seeds may miss a rare kind by chance, so a kind at zero does not fail them. */
+const COVERING_SEEDS = 500;
+
+interface Range {
+  readonly count: number;
+  readonly limits: Limits;
+}
+
+const CI_RANGES: readonly Range[] = [
+  { count: 60, limits: { slow: true } },
+  { count: 60, limits: { slow: true, watchers: 2 } },
+  { count: 100, limits: { ordered: 3, watchers: 2 } },
+  { count: 150, limits: { causal: 3 } },
+  { count: 300, limits: {} },
+];
 
 interface Flags {
+  readonly ci?: true;
   readonly seeds?: number;
   readonly seedFrom: number;
   readonly seed?: number;
@@ -96,7 +113,24 @@ async function withWorkers(work: (runSeed: RunSeed) => Promise<void>): Promise<v
   );
 }
 
-async function runRange(task: Task, from: number, count: number): Promise<boolean> {
+function* seedsOf(ranges: readonly Range[], from: number): Generator<readonly [number, Limits]> {
+  for (const { count, limits } of ranges) {
+    for (let seed = from; seed < from + count; seed += 1) yield [seed, limits];
+  }
+}
+
+/** Prints the table. Returns false if a kind stayed at zero although there were enough seeds. */
+function isCovered(coverage: Coverage, seeds: number): boolean {
+  say(coverage.table());
+  if (coverage.missing.length === 0) return true;
+  const isShort = seeds < COVERING_SEEDS;
+  const verdict = isShort ? `allowed with fewer than ${COVERING_SEEDS} seeds` : 'FAILED';
+  say(`stayed at zero (${verdict}): ${coverage.missing.join(', ')}`);
+  return isShort;
+}
+
+async function runRanges(ranges: readonly Range[], from: number, sabotage: string): Promise<boolean> {
+  const coverage = new Coverage();
   const startedMs = performance.now();
   let seeds = 0;
   let failed = 0;
@@ -117,11 +151,12 @@ async function runRange(task: Task, from: number, count: number): Promise<boolea
         `${(virtualMs / 3_600_000 / minutes).toFixed(1)} simulated hours per minute`,
     );
   };
-  let next = from;
-  const hasMore = (): boolean => next < from + count && !interrupted;
+  const left = seedsOf(ranges, from);
   await withWorkers(async (runSeed) => {
-    while (hasMore()) {
-      const told = await runSeed(task, next++);
+    for (const [seed, limits] of left) {
+if (interrupted) break;
+const told = await runSeed({ sabotage, shrinks: true, limits }, seed);
+coverage.add(told.coverage);
       seeds += 1;
       operations += told.operations;
       undecided += told.undecided;
@@ -133,8 +168,10 @@ async function runRange(task: Task, from: number, count: number): Promise<boolea
       if (performance.now() - saidMs > SAY_EVERY_MS) sayTotal();
     }
   });
+  // A sabotage chooses its own clients and faults.
+  const isComplete = sabotage !== '' || isCovered(coverage, seeds);
   sayTotal();
-  return failed === 0;
+  return failed === 0 && isComplete;
 }
 
 /**
@@ -222,6 +259,7 @@ async function main(): Promise<boolean> {
     .option('--seeds <n>', 'how many runs', whole)
     .option('--seed-from <n>', 'the first seed', whole, 1)
     .option('--seed <n>', 'one run, told in full', whole)
+    .option('--ci', 'the ranges of CI, with all kinds of clients')
     .option('--endless', 'seeds without end, until Ctrl-C')
     .option('--steps', 'a crash at every step of a view change, in each policy')
     .option('--shrink', 'with --seed: make a failed run smaller')
@@ -245,8 +283,8 @@ async function main(): Promise<boolean> {
   const flags = { ...asked, causal, ordered, watchers };
   if (flags.steps === true) return runSteps(broken);
   if (seed !== undefined) return runOne(seed, broken, limitsOf(flags), shrinks);
-  const task = { sabotage, shrinks: true, limits: limitsOf(flags) };
-  return runRange(task, seedFrom, endless ? Infinity : seeds);
+  const range = { count: endless ? Infinity : seeds, limits: limitsOf(flags) };
+  return runRanges(flags.ci === true ? CI_RANGES : [range], seedFrom, sabotage);
 }
 
 process.exitCode = (await main()) ? 0 : 1;

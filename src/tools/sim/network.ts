@@ -7,6 +7,8 @@ export type Node = number;
 export const LEADER_NODE: Node = 0;
 export const CLIENTS: Node = 100;
 export const CAUSAL_CLIENTS: Node = CLIENTS + 100;
+/** The only client that sends invalid requests on purpose. */
+export const FORGER_NODE: Node = CLIENTS + 310;
 
 export interface Weather {
   readonly minDelayMs: number;
@@ -28,6 +30,11 @@ export const CALM: Weather = {
 /** A run sends some ten thousand messages. More than this is an endless storm. */
 const STORM = 1_000_000;
 
+/** Returns the number of one direction of a link. */
+function linkOf(from: Node, to: Node): number {
+return from * 10_000 + to;
+}
+
 /**
  * The network. Every message has its own delay and may be lost, duplicated or overtaken. Each
  * direction of a link may be cut or slow. This guarantees less than the real network, whose streams
@@ -39,13 +46,14 @@ export class Network {
   lastingMs: (from: Node, to: Node) => number = () => 0;
   sent = 0;
   lost = 0;
+  duplicated = 0;
   /** For faults: called when a message arrives. */
   onArrival: ((kind: string, from: Node, to: Node) => void) | null = null;
-  private readonly cuts = new Set<string>();
+  private readonly cuts = new Set<number>();
   /** Machines that refuse new connections. Connections that they opened still work. */
   private readonly deaf = new Set<Node>();
-  private readonly slow = new Map<string, number>();
-  private readonly lastArrivalMs = new Map<string, number>();
+  private readonly slow = new Map<number, number>();
+  private readonly lastArrivalMs = new Map<number, number>();
 
   constructor(
     private readonly clock: Clock,
@@ -57,7 +65,9 @@ export class Network {
 
   send(from: Node, to: Node, kind: string, deliver: () => void): void {
     this.sendOnce(from, to, kind, deliver);
-    if (this.random.chance(this.weather.duplication)) this.sendOnce(from, to, kind, deliver);
+    if (!this.random.chance(this.weather.duplication)) return;
+this.duplicated += 1;
+this.sendOnce(from, to, kind, deliver);
   }
 
   /** For operations and their answers. Streams never duplicate them, and D4 relies on that. */
@@ -69,11 +79,11 @@ export class Network {
   }
 
   cut(from: Node, to: Node): void {
-    this.cuts.add(`${from}>${to}`);
+    this.cuts.add(linkOf(from, to));
   }
 
   mend(from: Node, to: Node): void {
-    this.cuts.delete(`${from}>${to}`);
+    this.cuts.delete(linkOf(from, to));
   }
 
   /**
@@ -98,8 +108,8 @@ export class Network {
 
   /** Delays messages of this link by `extraMs`; 0 ends the delay. */
   slowDown(from: Node, to: Node, extraMs: number): void {
-    if (extraMs === 0) this.slow.delete(`${from}>${to}`);
-    else this.slow.set(`${from}>${to}`, extraMs);
+    if (extraMs === 0) this.slow.delete(linkOf(from, to));
+    else this.slow.set(linkOf(from, to), extraMs);
   }
 
   /** Ends every fault. */
@@ -115,7 +125,7 @@ export class Network {
   }
 
   private isCut(from: Node, to: Node): boolean {
-    return this.cuts.size > 0 && this.cuts.has(`${from}>${to}`);
+    return this.cuts.size > 0 && this.cuts.has(linkOf(from, to));
   }
 
   private carry(from: Node, to: Node, kind: string, deliver: () => void): void {
@@ -135,7 +145,7 @@ export class Network {
     const { random, weather, clock } = this;
     const { minDelayMs, maxDelayMs } = weather;
     const far = random.chance(weather.tail) ? maxDelayMs * 10 : maxDelayMs;
-    const link = `${from}>${to}`;
+    const link = linkOf(from, to);
     const extraMs = (this.slow.get(link) ?? 0) + this.lastingMs(from, to);
     const delayMs = random.between(minDelayMs, far) + extraMs;
     if (!this.ordered) return delayMs;

@@ -6,6 +6,8 @@ import { isSlow } from '../../core/view/slow-members.js';
 import { ChangePhase, isGivenUp, isUp, primaryOf } from '../../core/view/view.js';
 import { checkBackup } from '../checkers/backups.js';
 import { checkChanges } from '../checkers/changes.js';
+import type { Coverage } from '../checkers/coverage.js';
+import { kindsSentBy } from '../checkers/operation-kinds.js';
 import { checkSpread } from '../checkers/spread.js';
 import { checkLists } from '../checkers/lists.js';
 import { checkHistory, checkLastWrites } from '../checkers/register.js';
@@ -29,11 +31,13 @@ import { CAUSAL_NAMESPACE, CausalClient } from './clients/causal-client.js';
 import { KeyWatcher } from './clients/key-watcher.js';
 import { PipeliningClient } from './clients/pipelining-client.js';
 import { PreviousClients } from './clients/previous-clients.js';
+import { OrderedOwner } from './clients/ordered-owner.js';
+import type { Owner } from './clients/owner.js';
 import { RangeOwner } from './clients/range-owner.js';
 import { OrderedClients } from './clients/ordered-clients.js';
 import { Client, type Patience, type Script } from './clients/client.js';
 import { SimulatedUsers } from './clients/users.js';
-import { type Fault, Faults } from './faults/faults.js';
+import { type Fault, FAULT_KINDS, Faults } from './faults/faults.js';
 import { writeToFullDisk } from './faults/full-disk.js';
 import { changeLoads } from './faults/loads.js';
 import { History, type Violation } from '../checkers/history.js';
@@ -76,7 +80,7 @@ const BRIEF_CLIENTS = 2;
 const WITH_USERS = 0.4;
 /** Share of the runs in which a client sends operations behind unanswered writes. */
 const WITH_PIPELINES = 0.3;
-/** Share of the runs in which a client expires and clears keys. */
+/** Share of the runs in which a client expires, counts and clears keys. */
 const WITH_RANGE_OWNER = 0.4;
 /** Share of the runs in which a client takes backups. */
 const WITH_BACKUPS = 0.3;
@@ -94,6 +98,7 @@ export interface RunReport {
   readonly undecided: readonly Key[];
   readonly history: History;
   readonly namespaceOperations: number;
+  readonly coverage: Coverage;
   /** Hash of all events. The same seed has the same hash. */
   readonly hash: string;
   readonly events: number;
@@ -149,7 +154,7 @@ class Run {
   private readonly watched = new WatchHistory();
   private readonly watchers: KeyWatcher[] = [];
   private previous: PreviousClients | null = null;
-  private readonly owners: RangeOwner[] = [];
+  private readonly owners: Owner[] = [];
   private backups: BackupClient | null = null;
 
   constructor(
@@ -202,6 +207,7 @@ class Run {
     }
     this.violations.push(...(this.world.users?.checker.violations ?? []));
     this.violations.push(...this.world.watch.violations);
+    this.judgeCoverage();
     this.violations.unshift(...failed.violations);
     const { seed, limits, settings, violations, undecided, history, world } = this;
     const { hash, events } = world.trace;
@@ -216,6 +222,7 @@ class Run {
       undecided,
       history,
       namespaceOperations: this.namespaceOperations(),
+      coverage: world.coverage,
       hash,
       events,
       virtualMs,
@@ -223,6 +230,18 @@ class Run {
   }
 
   private readonly undecided: Key[] = [];
+
+  /** A refusal as invalid fails this seed. Only a range of seeds can judge the counts. */
+  private judgeCoverage(): void {
+    const { coverage, network } = this.world;
+    // A sabotage must be caught by the checker of its promise.
+    const refusals = this.sabotage === HONEST ? coverage.problems : [];
+    for (const what of refusals) this.violations.push({ promise: 'coverage', what, keys: [] });
+    coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
+    coverage.expect(...FAULT_KINDS);
+    coverage.count('fault message lost', network.lost);
+    coverage.count('fault message duplicated', network.duplicated);
+  }
 
   private namespaceOperations(): number {
     const { causal, briefs } = this;
@@ -308,6 +327,9 @@ class Run {
     const isCalm = (): boolean => this.healing;
     const parts = { isCalm, isOver: play.over };
     this.ordered = new OrderedClients(world, drawn, clients, replicas, parts);
+ const own = random.fork('ordered owner');
+ if (this.sabotage !== HONEST || !own.chance(WITH_RANGE_OWNER)) return;
+ this.owners.push(new OrderedOwner(world, own, play.over).begin());
   }
 
   private beginWatchers(): void {
@@ -333,7 +355,7 @@ class Run {
     const { world, play, limits, sabotage } = this;
     const random = this.random.fork('range owner');
     const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_RANGE_OWNER);
-    if (isDrawn || sabotage.rangeOwner) this.owners.push(new RangeOwner(world, random, play.over));
+    if (isDrawn || sabotage.rangeOwner) this.owners.push(new RangeOwner(world, random, play.over).begin());
   }
 
   private beginBackups(): void {
@@ -434,6 +456,7 @@ class Run {
     if (!random.chance(0.2) || !this.allUp()) return;
     const host = random.pick(world.hosts);
     host.fill(true);
+    world.coverage.count('fault lasting full disk');
     world.clock.run(world.clock.now + REST_MS);
     const script = writeToFullDisk(world, play, host.disk.ordinal, violations);
     this.addClient(random, script);
@@ -545,7 +568,7 @@ class Run {
     violations.push(...this.watched.violations);
     for (const one of [...this.briefs, ...this.owners]) violations.push(...one.violations);
     if (this.owners.some(({ idle }) => !idle)) {
-      violations.push({ promise: 'liveness', what: 'the range owner is not answered', keys: [] });
+      violations.push({ promise: 'liveness', what: 'an owner of keys is not answered', keys: [] });
     }
     violations.push(...checkReplicas(world.view, recordsOf));
   }

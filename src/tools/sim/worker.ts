@@ -1,5 +1,6 @@
 import { parentPort } from 'node:worker_threads';
 
+import type { Counted } from '../checkers/coverage.js';
 import { ASSERTION, isCaughtByChecker } from './assertions.js';
 import { tellFailure, tellShrunk } from './report.js';
 import { type Limits, run } from './run.js';
@@ -20,6 +21,7 @@ export interface Task {
 export interface Told {
   readonly seed: number;
   readonly operations: number;
+  readonly coverage: Counted;
   readonly undecided: number;
   readonly virtualMs: number;
   /** '' if every promise was kept. */
@@ -37,6 +39,7 @@ parentPort?.on('message', ({ seed, sabotage: name, shrinks, limits }: Task & { s
   const told: Told = {
     seed,
     operations: outcome.history.calls.length + outcome.namespaceOperations,
+    coverage: outcome.coverage,
     undecided: outcome.undecided.length,
     virtualMs: outcome.virtualMs,
     failure: outcome.violations.length === 0 ? '' : tell(),

@@ -9,12 +9,14 @@ import type { PermissionChecker } from '../checkers/permissions.js';
 import type { LeaderMessage } from '../../core/protocol/messages.js';
 import type { Alarm } from '../../core/protocol/outbox.js';
 import type { View } from '../../core/view/view.js';
+import { Coverage } from '../checkers/coverage.js';
+import { countAnswer } from '../checkers/operation-kinds.js';
 import { Watch } from './watch.js';
 import { Clock, ProcessClock } from './clock.js';
 import { type Codec, codecOf } from './codec.js';
 import { Disk } from './disk.js';
 import { type LeaderProcess, Leaders, type LeaderWorld } from './leader-process.js';
-import { LEADER_NODE, Network, type Node } from './network.js';
+import { CLIENTS, FORGER_NODE, LEADER_NODE, Network, type Node } from './network.js';
 import type { Prng } from '../checkers/prng.js';
 import { type ProcessSabotage, ServerProcess, type ServerWorld } from './server-process.js';
 import { leaderSettingsOf, type Settings } from './settings.js';
@@ -216,6 +218,7 @@ export class World implements ServerWorld, LeaderWorld {
   readonly network: Network;
   readonly codec: Codec;
   readonly watch = new Watch();
+  readonly coverage = new Coverage();
   readonly hosts: Host[] = [];
   readonly nodes = new Map<Ordinal, Node>();
   readonly clusterId = 'simulated';
@@ -337,6 +340,9 @@ export class World implements ServerWorld, LeaderWorld {
     const arriving = codec.operation(users?.sentBy(from, operation) ?? operation);
     network.sendOnce(from, host.node, 'operation', () => {
       host.process?.submit(arriving, (result) => {
+        // Servers forward the operations of clients, and send the steps of snapshots themselves.
+ const isCounted = from >= CLIENTS ? from !== FORGER_NODE : operation.snapshot !== null;
+ if (isCounted) countAnswer(this.coverage, operation, result);
         const answer = codec.result(users?.seenBy(from, arriving, result) ?? result);
         network.sendOnce(host.node, from, 'answer', () => onAnswer(answer));
       });

@@ -1,7 +1,7 @@
 import { type Context, NO_CONTEXT } from '../../../core/common/session-context.js';
 import type { Key, Ordinal } from '../../../core/common/ids.js';
 import { keyIn } from '../../../core/view/namespace.js';
-import { Operation, OperationKind, type Result } from '../../../core/common/operation.js';
+import { isRead, Operation, OperationKind, type Result } from '../../../core/common/operation.js';
 import { bucketOf } from '../../../core/view/key-location.js';
 import { type CausalHistory, LONG_TTL_MS } from '../../checkers/causal.js';
 import { toBytes, toText } from '../../checkers/history.js';
@@ -91,6 +91,10 @@ export class CausalClient {
     const key = random.pick(this.keys);
     const to = random.chance(0.8) ? this.home : random.whole(1, this.world.hosts.length);
     const draw = random.real();
+    if (draw < 0.02) {
+this.count(key, to);
+return;
+}
     if (draw < 0.1) {
       this.scan(key, to);
       return;
@@ -133,6 +137,20 @@ export class CausalClient {
     });
   }
 
+  /** Counts a range of one key. The answer has no version, so only its bound can be judged. */
+  private count(key: Key, to: Ordinal): void {
+    const { view, watch } = this.world;
+    const operation = Object.assign(this.operation(OperationKind.Count, key, null, 0), {
+      bucket: bucketOf(keyIn(CAUSAL_NAMESPACE, key), view),
+      end: `${key}\0`,
+    });
+    this.send(operation, to, (result) => {
+      const what = `${key} was counted ${result?.count} times`;
+      if ((result?.count ?? 0) > 1) watch.violations.push({ promise: 'D5', what, keys: [] });
+      this.next();
+    });
+  }
+
   private drawTtl(): number {
     const { random } = this;
     if (!random.chance(0.25)) return 0;
@@ -151,14 +169,13 @@ export class CausalClient {
   }
 
   private operation(kind: OperationKind, key: Key, value: string | null, ttlMs: number): Operation {
-    const isRead = kind === OperationKind.Get || kind === OperationKind.ScanLog;
     return Operation.of({
       kind,
       key: keyIn(CAUSAL_NAMESPACE, key),
       value: value === null ? null : toBytes(value),
       client: this.id,
-      clientSequence: isRead ? 0 : this.sequence,
-      resolvedBelow: isRead ? 0 : this.sequence,
+      clientSequence: isRead(kind) ? 0 : this.sequence,
+      resolvedBelow: isRead(kind) ? 0 : this.sequence,
       timeoutMs: this.world.settings.attemptMs,
       context: this.context,
       ttlMs,

@@ -27,6 +27,8 @@ export type Wish = Pick<
   readonly reads?: ReadSet;
   /** Bucket of a scan. */
   readonly bucket?: BucketId;
+  /** The keys that the page of a scan may have. Only checkers use them. */
+  readonly covers?: readonly Key[];
   /** A scan reads backwards. */
   readonly isReverse?: boolean;
 };
@@ -113,6 +115,7 @@ export class Client {
       isReverse: wish.isReverse ?? false,
     });
     const call = this.history.begin(this.index, operation, world.clock.now);
+    call.keys = wish.covers ?? call.keys;
     const once = random.chance(patience.once);
     const untilMs = world.clock.now + patience.deadlineMs;
     this.attempt(call, once ? 0 : untilMs, patience.attemptMs);

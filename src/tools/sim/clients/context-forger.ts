@@ -6,7 +6,7 @@ import { including } from '../../../core/common/version-vector.js';
 import type { CausalRecord } from '../../../core/protocol/causal-record.js';
 import { keyIn, plainKey } from '../../../core/view/namespace.js';
 import { isGivenUp } from '../../../core/view/view.js';
-import { CLIENTS } from '../network.js';
+import { FORGER_NODE } from '../network.js';
 import type { World } from '../world.js';
 import { CAUSAL_NAMESPACE } from './causal-client.js';
 
@@ -24,7 +24,7 @@ const AHEAD_MS = 7 * 3_600_000 + 1234;
  * stored (S2).
  */
 export class ContextForger {
-  private readonly node = CLIENTS + 310;
+  private readonly node = FORGER_NODE;
   private context: Context = NO_CONTEXT;
   private readonly clocks = new Set<number>();
 

@@ -1,25 +1,12 @@
-import { Code, CODES } from '../../../core/common/codes.js';
+import { Code } from '../../../core/common/codes.js';
+import { bucketInPool } from '../../../core/common/hash.js';
 import type { BucketId, Key } from '../../../core/common/ids.js';
-import {
-  ConditionKind,
-  isRead,
-  Operation,
-  OperationKind,
-  type Result,
-} from '../../../core/common/operation.js';
-import { toBytes, toText, type Violation } from '../../checkers/history.js';
-import type { Prng } from '../../checkers/prng.js';
+import { ConditionKind, OperationKind } from '../../../core/common/operation.js';
+import { toBytes, toText } from '../../checkers/history.js';
 import { CLIENTS } from '../network.js';
-import type { World } from '../world.js';
+import { LONG_MS, Owner, type Steps } from './owner.js';
 
-const NODE = CLIENTS + 250;
-const ID = 'range owner'.padEnd(16, '.');
 const KEYS = ['own/a', 'own/b', 'own/c', 'own/d', 'own/e'];
-/** Longer than any run. */
-const LONG_MS = 86_400_000;
-
-type Request = Pick<Operation, 'kind' | 'key'> & Partial<Operation>;
-type Steps<T = void> = Generator<Request, T, Result>;
 
 /** A key that exists. */
 interface Held {
@@ -27,36 +14,23 @@ interface Held {
   readonly hasTtl: boolean;
 }
 
-/**
- * The only writer of a range of keys in `default`, which it expires and clears. It retries each
- * request until it is answered, so it knows every key, and what each answer must be (D4).
- */
-export class RangeOwner {
-  readonly violations: Violation[] = [];
-  idle = false;
+/** The only writer of a range of keys in `default`, which it expires, counts and clears. */
+export class RangeOwner extends Owner {
+  protected readonly node = CLIENTS + 250;
   private readonly keys = new Map<Key, Held>();
-  private sequence = 0;
-  private readonly script: Steps;
 
-  constructor(
-    private readonly world: World,
-    private readonly random: Prng,
-    isOver: () => boolean,
-  ) {
-    this.script = this.work(isOver);
-    this.advance(this.script.next());
-  }
-
-  private *work(isOver: () => boolean): Steps {
-    const { random } = this;
+  protected *work(): Steps {
+    const { random, isOver } = this;
     while (!isOver() && this.violations.length === 0) {
       const key = random.pick(KEYS);
       const draw = random.real();
       if (draw < 0.3) yield* this.write(KEYS.filter((one) => one === key || random.chance(0.5)));
       else if (draw < 0.5)
         yield* this.clear(random.pick(['own/', key]), random.pick(['own0', 'own/d']));
-      else if (draw < 0.65) yield* this.expire(key, random.pick([0, LONG_MS]));
+      else if (draw < 0.6) yield* this.expire(key, random.pick([0, LONG_MS]));
+else if (draw < 0.65) yield* this.expireBySetR(key);
       else if (draw < 0.75) yield* this.race(key);
+else if (draw < 0.85) yield* this.count(random.pick(['own/', key]), random.pick(['own0', 'own/d']));
       else yield* this.check(key);
     }
     for (const key of KEYS) yield* this.check(key);
@@ -96,6 +70,27 @@ export class RangeOwner {
     if (counted !== deleted) this.violated(`a clear counted ${counted} of ${deleted} keys`);
   }
 
+  /** Counts the keys of a range in one log. */
+  private *count(start: Key, end: Key): Steps {
+    const { bucketsOf, settings } = this.world;
+    const bucket = bucketInPool(this.random.pick(KEYS), settings.view);
+    const { count, log } = yield { kind: OperationKind.Count, key: start, end, bucket };
+    const { length } = Array.from(this.keys.keys())
+      .filter((key) => key >= start && key < end)
+      .filter((key) => bucketsOf.get(log)?.includes(bucketInPool(key, settings.view)));
+    if (count !== length) this.violated(`a count found ${count} of ${length} keys`, 'D1');
+  }
+
+  /** Expires a key in the way in which the library does under a lock. */
+  private *expireBySetR(key: Key): Steps {
+    const held = this.keys.get(key);
+    if (held === undefined) return;
+    const condition = ConditionKind.KeepsValue;
+    const writes = [{ key, value: toBytes(''), condition, ifVersion: 0, ttlMs: LONG_MS }];
+    const { code } = yield { kind: OperationKind.SetR, key, writes };
+    if (code === Code.Ok) this.keys.set(key, { ...held, hasTtl: true });
+  }
+
   private *expire(key: Key, ttlMs: number): Steps {
     const held = this.keys.get(key);
     const { found } = yield { kind: OperationKind.Expire, key, ttlMs };
@@ -128,54 +123,4 @@ export class RangeOwner {
     if (seen !== wanted) this.violated(`${key} is ${seen} instead of ${wanted}`);
   }
 
-  private advance(step: IteratorResult<Request, void>): void {
-    const { world, random } = this;
-    if (step.done === true) {
-      this.idle = true;
-      return;
-    }
-    const isWrite = !isRead(step.value.kind);
-    if (isWrite) this.sequence += 1;
-    const number = isWrite ? this.sequence : 0;
-    const numbered = { client: ID, clientSequence: number, resolvedBelow: number };
-    const timeoutMs = world.settings.attemptMs;
-    world.clock.after(random.between(0, 4) * world.settings.thinkMs, () => {
-      this.send(Operation.of({ ...step.value, ...numbered, timeoutMs }));
-    });
-  }
-
-  /** Sends the operation until it has an outcome. Some answers are ignored, as if lost. */
-  private send(operation: Operation): void {
-    const { world, random } = this;
-    let isOver = false;
-    let attempts = 0;
-    const attempt = (): void => {
-      attempts += 1;
-      const own = attempts;
-      const again = (): void => {
-        if (!isOver && attempts === own) attempt();
-      };
-      world.operate(NODE, random.whole(1, world.hosts.length), operation, (result) => {
-        if (isOver) return;
-        const isFinal = result.code === Code.Ok || result.code === Code.Conflict;
-        const isFault = result.code === Code.Damaged || result.code === Code.DiskFull;
-        if (!isFinal && !isFault && !CODES[result.code].retryable) {
-          this.violated(`a request was refused: ${result.detail}`);
-        }
-        if (!isFinal || random.chance(0.1)) {
-          world.clock.after(random.between(1, 30), again);
-          return;
-        }
-        isOver = true;
-        world.trace.note('owner', world.clock.now, NODE, result.version);
-        this.advance(this.script.next(result));
-      });
-      world.clock.after(operation.timeoutMs * 1.2, again);
-    };
-    attempt();
-  }
-
-  private violated(what: string): void {
-    if (this.violations.length === 0) this.violations.push({ promise: 'D4', what, keys: [] });
-  }
 }

@@ -9,6 +9,7 @@ import type { Users, World } from '../world.js';
 import { BACKUP_NODE } from './backup-client.js';
 import { INTRUDER, INTRUDER_NODE } from './intruder.js';
 import { LONE_NODE } from './lone-writer.js';
+import { ORDERED_OWNER_NODE } from './ordered-owner.js';
 
 const NAMES = ['ann', 'bob', 'cid'];
 /** Beginnings of the keys of all kinds of clients. */
@@ -57,6 +58,8 @@ export class SimulatedUsers implements Users {
 
   private nameOf(node: Node): string {
     if (node === INTRUDER_NODE) return INTRUDER;
+    // Only an administrator may restore.
+    if (node === ORDERED_OWNER_NODE) return '';
     // The lone writer must get an answer in time, and a backup reads all keys.
     if (node < CLIENTS || node === LONE_NODE || node === BACKUP_NODE || this.isOver) return '';
     return NAMES[node % NAMES.length]!;

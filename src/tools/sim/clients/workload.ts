@@ -46,7 +46,7 @@ function scan(random: Prng, [bucket, all]: readonly [BucketId, readonly Key[]]):
   const after = random.chance(0.5) ? '' : random.pick(all);
   const isReverse = bucket % 3 === 0;
   const keys = all.filter((key) => (isReverse ? after === '' || key < after : key > after));
-  return { ...get(after, OperationKind.Scan), bucket, isReverse, reads: { keys, holdMs: 0 } };
+  return { ...get(after, OperationKind.Scan), bucket, isReverse, covers: keys };
 }
 
 /** Scans a page of all buckets that share the log of one, at one instant, in either direction. */
@@ -56,7 +56,7 @@ function scanLog(random: Prng, buckets: Playground['buckets']): Wish {
   const after = random.chance(0.5) ? '' : random.pick(all);
   const isReverse = bucket % 3 === 1;
   const keys = all.filter((key) => (isReverse ? after === '' || key < after : key > after));
-  return { ...get(after, OperationKind.ScanLog), bucket, isReverse, reads: { keys, holdMs: 0 } };
+  return { ...get(after, OperationKind.ScanLog), bucket, isReverse, covers: keys };
 }
 
 export function set(

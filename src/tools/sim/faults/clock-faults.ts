@@ -19,7 +19,7 @@ export const restartPrimary: Injector = (world, random) => {
     return process?.alive === true && held.every(({ state }) => state.verified);
   });
   const isAlone = world.view.rows.some(({ replicas }) => replicas.length < 2);
-  if (primary === undefined || !isWhole || isAlone) return 'no primary to restart';
+  if (primary === undefined || !isWhole || isAlone) return null;
   primary.crash();
   world.clock.after(random.between(1, 20), () => primary.start());
   return `kill -9 server on host ${primary.node}, back at once`;
@@ -52,7 +52,7 @@ const sleepAll: Injector = (world, random) => {
 const wrongWall: Injector = (world, random) => {
   const host = random.pick(world.hosts);
   const { process } = host;
-  if (process === null) return 'no wall clock to set';
+  if (process === null) return null;
   const byMs = random.pick([-3_600_000, -500, 500, 3_600_000]);
   const forMs = random.pick([10, 300, 3_000]);
   process.stepWall(byMs);

@@ -39,7 +39,8 @@ function whenOthersHoldAll(world: World, host: Host, lie: () => void, lost = 0):
   world.clock.after(AGAIN_MS, untilSound);
 }
 
-const loseTail: Injector = (world, random) => {
+const loseTail: Injector = (world, random, defer) => {
+const onHappened = defer();
   const host = random.pick(world.hosts);
   const lost = random.pick([1, 3, 30]);
   const backMs = random.pick([1, 300, 3_000]);
@@ -47,7 +48,8 @@ const loseTail: Injector = (world, random) => {
     world,
     host,
     () => {
-      host.crash(lost);
+      onHappened();
+host.crash(lost);
       world.clock.after(backMs, () => host.start());
     },
     lost,
@@ -55,7 +57,8 @@ const loseTail: Injector = (world, random) => {
   return `server on host ${host.node} killed, its disk loses ${lost} records, back in ${backMs} ms`;
 };
 
-const restoreCopy: Injector = (world, random) => {
+const restoreCopy: Injector = (world, random, defer) => {
+const onHappened = defer();
   const host = random.pick(world.hosts);
   const copy = host.disk.copy();
   const { disk } = host;
@@ -66,7 +69,8 @@ const restoreCopy: Injector = (world, random) => {
   world.clock.after(laterMs, () => {
     if (host.disk !== disk) return;
     whenOthersHoldAll(world, host, () => {
-      host.kill();
+      onHappened();
+host.kill();
       // No server starts without its engine if the log is incomplete.
       if (losesEngine && disk.log.isWhole) disk.loseEngine();
       else disk.restore(copy);
@@ -85,7 +89,8 @@ const restoreCopy: Injector = (world, random) => {
 };
 
 /** All servers lose power together until the view leader notices; one disk loses its tail. */
-export const cutPower: Injector = (world, random) => {
+export const cutPower: Injector = (world, random, defer) => {
+const onHappened = defer();
   const host = random.pick(world.hosts);
   const lost = random.pick([1, 3, 30]);
   const { downAfterMs } = world.settings.leader;
@@ -95,7 +100,8 @@ export const cutPower: Injector = (world, random) => {
     world,
     host,
     () => {
-      for (const one of world.hosts) {
+      onHappened();
+for (const one of world.hosts) {
         if (!one.up) continue;
         one.crash(one === host ? lost : 0);
         const backMs = downAfterMs * random.between(1.5, 3) + (one === host ? 0 : laterMs);
@@ -115,7 +121,7 @@ export const cutPowerOfTwo: Injector = (world, random) => {
   const { clock, hosts, settings } = world;
   const { downAfterMs, replaceAfterMs } = settings.leader;
   const running = hosts.filter(({ up }) => up);
-  if (running.length < settings.servers || world.suspect !== null) return 'no power cut';
+  if (running.length < settings.servers || world.suspect !== null) return null;
   const first = random.pick(running);
   const second = random.pick(running.filter((host) => host !== first));
   const lost = 30;
@@ -150,7 +156,7 @@ function soundReplicas(world: World): Host[] {
 export const crashAfterCheck: Injector = (world) => {
   const { clock, network, settings } = world;
   const [primary, secondary] = soundReplicas(world);
-  if (primary === undefined || secondary === undefined) return 'no replicas to restart';
+  if (primary === undefined || secondary === undefined) return null;
   const lost = 3;
   const awayMs = 3 * settings.leader.downAfterMs;
   const crashIfChecked = (): void => {
@@ -178,7 +184,7 @@ export const crashAfterCheck: Injector = (world) => {
 export const restoreLoneCopy: Injector = (world) => {
   const { clock, hosts, leaders, settings } = world;
   const [primary, secondary] = soundReplicas(world);
-  if (primary === undefined || secondary === undefined) return 'no disk to copy';
+  if (primary === undefined || secondary === undefined) return null;
   const others = [...leaders.all, ...hosts]
     .filter((one) => one !== primary)
     .map(({ node }) => node);

@@ -9,6 +9,7 @@ import { cutGroups, type Injector } from './injector.js';
 import {
   beginLastingFault,
   LASTING,
+  LASTING_KINDS,
   type LastingFault,
   type LastingKind,
 } from './lasting-faults.js';
@@ -67,13 +68,15 @@ export const crashLeader: Injector = (world, random) => {
 };
 
 /** Crashes the view leader at the worst moment, while an epoch is being written to the disk. */
-const crashLeaderAtEpoch: Injector = (world, random) => {
+const crashLeaderAtEpoch: Injector = (world, random, defer) => {
+const onHappened = defer();
   const { leader } = world;
   const backMs = random.pick([5, 200]);
   leader.onPublish = () => {
     leader.onPublish = null;
     world.clock.after(random.between(0, 10), () => {
-      leader.crash();
+      onHappened();
+leader.crash();
       world.clock.after(backMs, () => {
         world.leaders.restart(leader);
       });
@@ -83,17 +86,19 @@ const crashLeaderAtEpoch: Injector = (world, random) => {
 };
 
 /** Crashes a server at the worst moment, after it has logged an important record. */
-const crashAtRecord: Injector = (world, random) => {
+const crashAtRecord: Injector = (world, random, defer) => {
+const onHappened = defer();
   const host = random.pick(world.hosts);
   const type = random.pick(['dropped', 'installed', 'cut', 'viewDelta'] as const);
   const { process } = host;
-  if (process === null) return `no server on host ${host.node} to kill`;
+  if (process === null) return null;
   process.onPersist = (record) => {
     if (record.type !== type) return;
     process.onPersist = null;
     world.clock.after(random.between(0, 4), () => {
       if (host.process !== process) return;
-      host.kill();
+      onHappened();
+host.kill();
       world.clock.after(random.pick([1, 300]), () => host.start());
     });
   };
@@ -160,7 +165,7 @@ const steerRebalance: Injector = (world, random) => {
 export const changeView: Injector = (world, random) => {
   const chosen = world.hosts.filter(() => random.chance(0.6));
   // This server would have the only copy.
-  if (chosen.every((host) => host === world.suspect)) return 'a disk has lost something: no change';
+  if (chosen.every((host) => host === world.suspect)) return null;
   world.leader.changeView(chosen.map(({ disk }) => disk.id));
   const afterMs = random.pick([100, 1_000, 4_000]);
   world.clock.after(afterMs, () => world.leader.changeView(world.hosts.map(({ disk }) => disk.id)));
@@ -172,7 +177,7 @@ export const changeView: Injector = (world, random) => {
 const reshard: Injector = (world, random) => {
   const shardCount = random.whole(1, Math.max(1, Math.floor(world.hosts.length / 2)));
   world.leader.reshard(shardCount);
-  return `reshard to ${shardCount}`;
+  return world.settings.view.policy === 'shards' ? `reshard to ${shardCount}` : null;
 };
 
 /** Damages a record on one disk while another replica is in sync and intact. */
@@ -188,7 +193,7 @@ const damageRecord: Injector = (world, random) => {
   const halves = [bucket, causalHalf(bucket)].filter((half) => {
     return (host?.disk.store.records(half).length ?? 0) > 0;
   });
-  if (host === undefined || halves.length === 0) return 'no record to damage';
+  if (host === undefined || halves.length === 0) return null;
   const half = random.pick(halves);
   const records = host.disk.store.records(half);
   const { key } = random.pick(records);
@@ -201,7 +206,8 @@ const damageRecord: Injector = (world, random) => {
  * A disk breaks, in some runs after its server was cut off, so no other server has its last writes.
  * The cluster continues, and a new server with an empty disk takes its place.
  */
-export const loseDisk: Injector = (world, random) => {
+export const loseDisk: Injector = (world, random, defer) => {
+const onHappened = defer();
   const host = random.pick(world.hosts);
   const aloneMs = random.pick([0, 200, 800]);
   const afterMs = world.settings.leader.downAfterMs * random.between(0, 2);
@@ -210,7 +216,8 @@ export const loseDisk: Injector = (world, random) => {
   world.clock.after(aloneMs, () => {
     // One at a time, so that only a minority is lost.
     if (world.suspect !== null || world.hosts.some(({ broken }) => broken)) return;
-    host.breakDown();
+    onHappened();
+host.breakDown();
     const untilMs = world.clock.now + afterMs + MISSED_MS;
     world.clock.after(afterMs, () => replaceDisk(world, host, random, untilMs));
   });
@@ -276,7 +283,7 @@ const lossBurst: Injector = (world, random) => {
 
 const stepWall: Injector = (world, random) => {
   const { running } = world;
-  if (running.length === 0) return 'no wall clock to set';
+  if (running.length === 0) return null;
   const process = random.pick(running);
   const byMs = Math.floor(random.between(-7_200_000, 7_200_000));
   process.stepWall(byMs);
@@ -325,6 +332,12 @@ const COMBINED = [
   disturbRegrouping,
   ...ELECTION_FAULTS,
 ];
+
+/** Every kind of fault that a run may draw. */
+export const FAULT_KINDS: readonly string[] = [
+  ...[...INJECTORS, ...ROT, ...RESTARTS, ...COMBINED, ...SLOW_FAULTS, loseDisk].map(({ name }) => name),
+  ...[...LASTING_KINDS, 'leaderless', 'full disk'].map((kind) => `lasting ${kind}`),
+].map((name) => `fault ${name}`);
 
 const RESTART_EVERY_MS = 400;
 
@@ -418,6 +431,17 @@ export class Faults {
     return fault;
   }
 
+  private inject(injector: Injector, random: Prng): string {
+    const count = (): void => this.world.coverage.count(`fault ${injector.name}`);
+    let isDeferred = false;
+    const what = injector(this.world, random, () => {
+      isDeferred = true;
+      return count;
+    });
+    if (what !== null && !isDeferred) count();
+    return what ?? `${injector.name} is not possible now`;
+  }
+
   private next(number = 1): void {
     const { world, random, settings, only } = this;
     const everyMs = world.isPunctual ? RESTART_EVERY_MS : settings.faultEveryMs;
@@ -426,7 +450,7 @@ export class Faults {
       this.next(number + 1);
       if (only?.has(number) === false) return;
       const own = this.draws.fork(String(number));
-      const what = own.pick(this.kinds)(world, own);
+      const what = this.inject(own.pick(this.kinds), own);
       this.injected.push({ number, atMs: world.clock.now, what });
       world.trace.note('fault', world.clock.now, number, 0);
     });

@@ -2,8 +2,12 @@ import type { Prng } from '../../checkers/prng.js';
 import type { Node } from '../network.js';
 import type { World } from '../world.js';
 
-/** Begins one fault and returns its description. */
-export type Injector = (world: World, random: Prng) => string;
+/**
+ * Begins one fault and returns its description, or null if it is not possible now. The fault is
+ * counted under the name of the function. One that depends on a condition calls `defer`, and the
+ * returned function if it happens.
+ */
+export type Injector = (world: World, random: Prng, defer: () => () => void) => string | null;
 
 /** Cuts every link between two groups for a while, in one or both directions. */
 export function cutGroups(

@@ -12,6 +12,7 @@ export const LASTING = 0;
 
 /** The kinds of lasting faults, with their cumulative probabilities. */
 const KINDS = { removed: 0.2, dead: 0.3, deaf: 0.6, cut: 1 } as const;
+export const LASTING_KINDS = Object.keys(KINDS);
 /** `learner` is never drawn; a sabotage chooses it. */
 export type LastingKind = keyof typeof KINDS | 'learner';
 
@@ -45,13 +46,16 @@ export function beginLastingFault(
   if (draw <= KINDS.dead) {
     victim.crash();
     if (draw <= KINDS.removed && removeWhileOthersRestart(world, random, victim)) {
-      return { what: `${who} removed while the others restart`, end: () => victim.start() };
+      world.coverage.count('fault lasting removed');
+return { what: `${who} removed while the others restart`, end: () => victim.start() };
     }
-    return { what: `${who} dead`, end: () => victim.start() };
+    world.coverage.count('fault lasting dead');
+return { what: `${who} dead`, end: () => victim.start() };
   }
   if (draw <= KINDS.deaf) {
     network.deafen(victim.node);
-    return { what: `${who} deaf`, end: () => network.undeafen(victim.node) };
+    world.coverage.count('fault lasting deaf');
+return { what: `${who} deaf`, end: () => network.undeafen(victim.node) };
   }
   const { node } = random.pick(hosts.filter((host) => host !== victim));
   network.cut(victim.node, node);
@@ -61,7 +65,8 @@ export function beginLastingFault(
     calm();
     network.calm();
   };
-  return { what: `${who} cut off from host ${node}, an epoch in each lease`, end };
+  world.coverage.count('fault lasting cut');
+return { what: `${who} cut off from host ${node}, an epoch in each lease`, end };
 }
 
 /**

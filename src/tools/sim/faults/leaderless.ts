@@ -84,6 +84,7 @@ export function beginLeaderless(
       clock.after(random.pick([1, 300]), () => host.start());
     });
   }
+  world.coverage.count('fault lasting leaderless');
   const names = restarted.map(({ node }) => node).join(', ');
   return { what: `until the end: ${what}; hosts [${names}] restart`, end };
 }

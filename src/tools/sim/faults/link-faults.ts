@@ -24,7 +24,7 @@ function maybeRestart(world: World, random: Prng, host: Host, withinMs: number):
 /** Cuts a link between two servers, in one or both directions. Both still reach the view leader. */
 const cutLinkForLong: Injector = (world, random) => {
   const { hosts } = world;
-  if (hosts.length < 2) return 'no link between servers to cut';
+  if (hosts.length < 2) return null;
   const one = random.pick(hosts);
   const other = random.pick(hosts.filter((host) => host !== one));
   const forMs = longMs(world, random);

@@ -38,12 +38,13 @@ const removeMost: Injector = (world, random) => {
  * One server continues alone, then its disk is lost. The others return, and an operator accepts the
  * loss of data that only this server had. See `losesNothing`.
  */
-const loseTheLast: Injector = (world, random) => {
+const loseTheLast: Injector = (world, random, defer) => {
+const onHappened = defer();
   const last = random.pick(world.hosts);
   const others = world.hosts.filter((host) => host !== last);
   const { clock, settings } = world;
   const name = `all but the server on host ${last.node} killed, then its disk lost`;
-  if (!last.up || world.hosts.some(({ broken }) => broken)) return `not: ${name}`;
+  if (!last.up || world.hosts.some(({ broken }) => broken)) return null;
   for (const host of others) host.crash();
   const untilMs = clock.now + PATIENCE_MS;
   const look = (): void => {
@@ -55,7 +56,8 @@ const loseTheLast: Injector = (world, random) => {
     }
     for (const host of others) host.start();
     if (!isAlone || !last.up || clock.now >= settings.chaosMs) return;
-    last.breakDown();
+    onHappened();
+last.breakDown();
     replaceDisk(world, last, random, clock.now + PATIENCE_MS);
   };
   clock.after(LOOK_MS, look);

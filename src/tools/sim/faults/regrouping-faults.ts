@@ -23,7 +23,8 @@ function strike(world: World, random: Prng): void {
 }
 
 /** Moves buckets, and strikes once or twice while their logs are divided or joined. */
-export const disturbRegrouping: Injector = (world, random) => {
+export const disturbRegrouping: Injector = (world, random, defer) => {
+const onHappened = defer();
   const { clock, leader, settings } = world;
   const { disk } = random.pick(world.hosts);
   const forMs = random.pick([300, 2_000]);
@@ -31,7 +32,8 @@ export const disturbRegrouping: Injector = (world, random) => {
   leader.onPublish = ({ rows }) => {
     if (rows.every(({ ending }) => ending === null)) return;
     leader.onPublish = null;
-    for (let strikes = random.whole(1, 2); strikes > 0; strikes -= 1) {
+    onHappened();
+for (let strikes = random.whole(1, 2); strikes > 0; strikes -= 1) {
       clock.after(random.between(0, withinMs), () => {
         if (clock.now < settings.chaosMs) strike(world, random);
       });

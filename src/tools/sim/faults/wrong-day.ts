@@ -8,8 +8,8 @@ const DAY_MS = 24 * 3_600_000;
  */
 export const dayAhead: Injector = (world, random) => {
   const [host] = world.hosts;
-  if (host === undefined || world.hosts.length < 2) return 'no other clock to compare with';
-  if (host.wallErrorMs !== 0) return 'the clock is wrong already';
+  if (host === undefined || world.hosts.length < 2) return null;
+  if (host.wallErrorMs !== 0) return null;
   const forMs = random.pick([500, 3_000, Infinity]);
   const restarts = random.chance(0.5);
   host.setWall(DAY_MS);

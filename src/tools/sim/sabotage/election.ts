@@ -7,12 +7,12 @@ import { type Sabotage, stormy } from './sabotage.js';
 
 /** Adds an epoch every 20 ms to a fault, for 2 s. */
 function withEpochs(fault: Injector): Injector {
-  return (world, random) => {
+  return (world, random, defer) => {
     const { leader, clock } = world;
     for (let at = 1; at <= 100; at += 1) {
       clock.after(20 * at, () => leader.steer({ rateBytes: 1_000_000 + at }));
     }
-    return fault(world, random);
+    return fault(world, random, defer);
   };
 }
 

@@ -1,9 +1,28 @@
+import { Operation } from '../../../core/common/operation.js';
+import { Scans } from '../../../core/operations/scans.js';
 import { Serving } from '../../../core/operations/serving.js';
 import { during, wrap } from './patch.js';
 import type { Sabotage } from './sabotage.js';
 
-/** Sabotages of expires and clears. */
+/** Sabotages of scans, counts, expires and clears. */
 export const RANGES: readonly Sabotage[] = [
+  {
+    name: 'scan-skips-record',
+    breaks: 'D1: the page of a scan lacks its first record',
+    install: () =>
+      wrap(Scans.prototype, 'answer', (original, _scans, [request, operation, page]) => {
+        original(request, operation, { ...page, records: page.records.slice(1) });
+      }),
+  },
+  {
+    name: 'count-ignores-end',
+    breaks: 'D1: a count includes keys after the end of its range',
+    rangeOwner: true,
+    install: () =>
+      wrap(Scans.prototype, 'count', (original, _scans, [request, operation]) => {
+        original(request, Operation.of({ ...operation, end: '' }));
+      }),
+  },
   {
     name: 'clear-repeated',
     breaks: 'D4: the retry of a step of a clear is carried out again, and its count is lost',
