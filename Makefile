@@ -63,6 +63,10 @@ sim-sabotage: build ## Break each promise on purpose; every break must be caught
 chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=pause, stall, kill, disk, gone, deaf, peers, setr, move, backup, watch, lock, etcd, cut or fuzz)
 	set -e; for name in $(or $(CHAOS),pause stall kill disk gone deaf peers setr move backup watch lock etcd cut fuzz); do node dist/tools/chaos/main.js $$name; done
 
+.PHONY: known-failures
+known-failures: build ## Run the checks in docs/known-failures.md, and report whether each still fails
+	node dist/tools/chaos/known-failures/main.js
+
 .PHONY: bench
 bench: build ## Measure real clusters (BENCH=peers, values, failover, weather, …; BENCH=help lists all; ARGS: options)
 	node dist/tools/bench/main.js $(or $(BENCH),failover) $(ARGS)

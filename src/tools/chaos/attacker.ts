@@ -3,6 +3,7 @@ import { connect as connectTls } from 'node:tls';
 import { setTimeout as pause } from 'node:timers/promises';
 import { parentPort, workerData } from 'node:worker_threads';
 
+import { Coverage } from '../checkers/coverage.js';
 import { Prng } from '../checkers/prng.js';
 import { ATTACKS } from './attacks.js';
 
@@ -24,6 +25,10 @@ const CONNECTIONS = 8;
 /** Pause between two parts that a connection sends, ms. */
 const PART_MS = 2;
 
+function nameOf(kind: string, isEncrypted: boolean): string {
+  return `fault ${kind}${isEncrypted ? ' over TLS' : ''}`;
+}
+
 /** Runs one attack. Resolves when the connection is closed. */
 async function attack(address: string, kind: string, random: Prng): Promise<void> {
   const [host = '', port = ''] = address.split(':');
@@ -34,6 +39,9 @@ async function attack(address: string, kind: string, random: Prng): Promise<void
     ? connectTls({ ...target, rejectUnauthorized: false, ALPNProtocols: [protocol] })
     : connect({ ...target, noDelay: true });
   socket.on('error', () => undefined);
+  socket.once(isEncrypted ? 'secureConnect' : 'connect', () =>
+    coverage.count(nameOf(kind, isEncrypted)),
+  );
   // A `greed` attack may leave its answers unread for a while.
   const isPatient = kind === 'greed' && random.chance(0.7);
   if (!isPatient) socket.resume();
@@ -50,6 +58,8 @@ async function attack(address: string, kind: string, random: Prng): Promise<void
 const { addresses, seed, forMs, kinds, hasTls, token } = workerData as Orders;
 const endMs = performance.now() + forMs;
 let count = 0;
+const coverage = new Coverage();
+coverage.expect(...kinds.map((kind) => nameOf(kind, hasTls)));
 
 async function goOn(): Promise<void> {
   while (performance.now() < endMs) {
@@ -62,4 +72,4 @@ async function goOn(): Promise<void> {
 
 await Promise.all(Array.from({ length: CONNECTIONS }, goOn));
 // oxlint-disable-next-line unicorn/require-post-message-target-origin -- no window
-parentPort?.postMessage(count);
+parentPort?.postMessage(coverage);

@@ -5,6 +5,7 @@ import { connect, type KvsClient, KvsError } from '../../client/index.js';
 import { makeCertificates } from '../harness/certificates.js';
 import type { LocalCluster } from '../harness/local-cluster.js';
 import type { NewCluster } from '../harness/temporary-clusters.js';
+import { coverage } from './coverage.js';
 
 const TELLERS = 4;
 const ACCOUNTS_EACH = 25;
@@ -35,6 +36,7 @@ export async function backUpBanks(
   { servers: sizes, times }: BankOptions,
   say: (line: string) => void,
 ): Promise<void> {
+  coverage.expect('backup', 'restore', 'fault kill', 'fault join');
   const certsDir = makeCertificates(join(directory, 'certs'));
   const target = create({ certsDir });
   await target.start(1);
@@ -48,6 +50,7 @@ export async function backUpBanks(
     const bank = new Bank(await connectAs(source, token), name);
     const restarts = await bank.during(() => backUp(source, files));
     await source.killAll();
+    coverage.count(`transfer on ${servers} servers`, bank.transfers);
     for (const file of files) {
       await run(target, 'restore', file, '--existing', 'replace');
       await bank.check(await connectAs(target, token), file);
@@ -80,6 +83,7 @@ function connectAs(cluster: LocalCluster, token: string): Promise<KvsClient> {
 async function run(cluster: LocalCluster, ...args: string[]): Promise<string> {
   const { code, stderr } = await cluster.client([...args, '--timeout', `${TIMEOUT_MS}ms`]);
   if (code !== 0) throw new Error(`B1: ${args.join(' ')} has failed: ${stderr}`);
+  coverage.count(args[0]!);
   return stderr;
 }
 
@@ -94,8 +98,12 @@ async function backUp(cluster: LocalCluster, files: readonly string[]): Promise<
         // The start of the program takes the first half of the time.
         await sleep(lastMs * (0.5 + Math.random() / 2));
         await cluster.servers[Math.floor(Math.random() * cluster.servers.length)]!.kill();
+        coverage.count('fault kill');
       }
-      if (at === Math.floor(files.length / 2)) await cluster.addServer();
+      if (at === Math.floor(files.length / 2)) {
+        await cluster.addServer();
+        coverage.count('fault join');
+      }
     };
     const [notes] = await Promise.all([backup, faults()]);
     if (notes.includes('starting again')) restarts += 1;

@@ -4,6 +4,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 
 import { type LocalCluster, waitFor } from '../harness/local-cluster.js';
 import { connect, type KvsClient, KvsError } from '../../client/index.js';
+import { coverage } from './coverage.js';
 
 export const SERVERS = 4;
 const HANDS = 8;
@@ -49,6 +50,8 @@ export async function killCoordinators(
         endings.push(...(await round(cluster, client, join(directory, point), time)));
       }
       const committed = endings.filter((ending) => ending.committed).length;
+      coverage.count(`fault kill ${point}`, times);
+      coverage.count('setr', committed);
       const worstMs = Math.max(...endings.map(({ tookMs }) => tookMs));
       say(
         `coordinator killed ${times} times ${point.replace('-', ' its ')}: ${endings.length} ` +
@@ -96,10 +99,12 @@ async function commit(client: KvsClient, value: string): Promise<Ending> {
     told = true;
   } catch (error) {
     if (!(error instanceof KvsError)) throw error;
+    if (error.code === 'INVALID') coverage.refusedAsInvalid('setr', error.message);
     told = error.outcome === 'unknown' ? null : false;
   }
   const tookMs = performance.now() - startMs;
   const records = await client.getr(keys);
+  coverage.count('getr');
   const written = records.filter((record) => Buffer.from(record?.value ?? '').toString() === value);
   const committed = written.length === KEYS;
   if (!committed && written.length > 0) {

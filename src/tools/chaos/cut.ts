@@ -8,6 +8,7 @@ import type { NewCluster } from '../harness/temporary-clusters.js';
 import { connect } from '../../client/index.js';
 import type { Errand, Held, Wrote } from './islander.js';
 import { Islands } from './islands.js';
+import { coverage } from './coverage.js';
 
 const ISLANDER = fileURLToPath(new URL('./islander.js', import.meta.url));
 const NAMESPACE = 'carts';
@@ -58,7 +59,8 @@ export async function cutInTwo(
 ): Promise<void> {
   const islands = new Islands(3);
   const cluster = create({
-    leaderOptions: ['--replicas', '2', '--buckets', '64'],
+    // One copy on each side.
+    leaderOptions: ['--replicas', '2'],
     place: (name) => {
       const island = Number(/^server-(\d)$/.exec(name)?.[1] ?? 3);
       return { prefix: islands.prefix(island), host: islands.address(island) };
@@ -84,10 +86,12 @@ export async function cutInTwo(
       );
     const before = await write('before', BEFORE_MS);
     islands.cut(1);
+    coverage.count('fault cut link');
     const during = await write('cut', seconds * 1000);
     for (const [at, wrote] of during.entries()) {
       const { writes, failed, p50Ms, p99Ms, firstError } = wrote;
       const earlier = before[at]!;
+      coverage.count(`causal set on side ${at + 1}`, writes);
       say(
         `side ${at + 1}: ${writes} writes in ${seconds} s of cut, ${failed} failed; p50 ` +
           `${p50Ms.toFixed(1)} ms (before ${earlier.p50Ms.toFixed(1)}), ` +

@@ -16,6 +16,8 @@ import type { Orders } from './attacker.js';
 import { LARGE_KEY } from './attacks.js';
 import { randomMethod, randomRequest } from './etcd/attacks.js';
 import { EtcdConnection } from './etcd/client.js';
+import type { Counted } from '../checkers/coverage.js';
+import { coverage } from './coverage.js';
 
 const MiB = 1024 * 1024;
 /** Operations per second of the normal client. */
@@ -90,7 +92,7 @@ export async function fuzz(
     token,
   };
   const worker = new Worker(new URL('./attacker.js', import.meta.url), { workerData });
-  const attacks = new Promise<number>((resolve, reject) => {
+  const attacks = new Promise<Counted>((resolve, reject) => {
     worker.once('message', resolve);
     worker.once('error', reject);
   });
@@ -100,7 +102,8 @@ export async function fuzz(
     work(cluster.clientOptions, etcds, forMs),
     kinds.includes('etcd') ? probe(etcds, new Prng(seed), forMs) : [],
   ]).finally(() => etcds.forEach((etcd) => etcd.close()));
-  say(`${await attacks} connections from seed ${seed} on (${kinds.join(', ')})`);
+  coverage.add(await attacks);
+  say(`connections from seed ${seed} on (${kinds.join(', ')})`);
   const sorted = latencies.toSorted((a, b) => a - b);
   const at = (part: number): string => (sorted[Math.floor(part * sorted.length)] ?? 0).toFixed(1);
   say(`normal client: ${sorted.length} operations, p50 ${at(0.5)} ms, p99 ${at(0.99)} ms`);
@@ -137,6 +140,7 @@ async function prepareEtcd({ clientOptions, certsDir }: LocalCluster): Promise<s
  */
 async function probe(etcds: EtcdConnection[], random: Prng, forMs: number): Promise<string[]> {
   const faults = new Set<string>();
+  coverage.expect('etcd call with extreme fields');
   const calls: Promise<unknown>[] = [];
   for (
     const endMs = performance.now() + forMs;
@@ -149,7 +153,7 @@ async function probe(etcds: EtcdConnection[], random: Prng, forMs: number): Prom
     const onFailure = ({ code, details }: ServiceError): void => {
       if (code === status.INTERNAL) faults.add(`${path}: ${details}`);
     };
-    calls.push(call.catch(onFailure));
+    calls.push(call.then(() => coverage.count('etcd call with extreme fields'), onFailure));
   }
   await Promise.all(calls);
   return Array.from(faults);
@@ -167,6 +171,7 @@ async function work(
 ): Promise<{ latencies: number[]; failures: Map<string, number> }> {
   const client = await connect(options);
   await client.set(LARGE_KEY, Buffer.alloc(1_000_000, 'x'));
+  coverage.expect('etcd put', 'set', 'get');
   const latencies: number[] = [];
   const failures = new Map<string, number>();
   const one = async (number: number): Promise<void> => {
@@ -174,13 +179,17 @@ async function work(
     const key = `normal ${number % KEYS}`;
     try {
       const etcd = etcds[number % etcds.length]!;
-      if (number % 10 === 0)
+      const kind = number % 10 === 0 ? 'etcd put' : number % 2 === 0 ? 'set' : 'get';
+      if (kind === 'etcd put')
         await etcd.call(KVService.put, PutRequest.create({ key: Buffer.from(key) }));
-      else if (number % 2 === 0) await client.set(key, String(number));
+      else if (kind === 'set') await client.set(key, String(number));
       else await client.get(key);
+      coverage.count(kind);
       latencies.push(performance.now() - beganMs);
     } catch (error) {
-      failures.set(String(error), (failures.get(String(error)) ?? 0) + 1);
+      // Without ports and times, equal failures have equal texts.
+      const what = String(error).replace(/\d+[.:][\d.:]+/g, '…');
+      failures.set(what, (failures.get(what) ?? 0) + 1);
     }
   };
   const all: Promise<void>[] = [];

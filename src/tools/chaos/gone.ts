@@ -2,6 +2,7 @@ import { rmSync } from 'node:fs';
 
 import { type Daemon, type LocalCluster, waitFor } from '../harness/local-cluster.js';
 import type { Scenario } from './scenarios.js';
+import { coverage } from './coverage.js';
 
 /** Number of servers, of which two are lost each time. */
 export const SERVERS = 3;
@@ -14,6 +15,7 @@ const COMMAND_MS = 60_000;
  * docs/operating.md.
  */
 export function mostGone(times: number): Scenario {
+  coverage.expect('fault lost disk');
   return async (cluster, say, answered) => {
     for (let time = 1; time <= times; time += 1) {
       const alive = cluster.servers.filter((server) => server.alive);
@@ -23,7 +25,9 @@ export function mostGone(times: number): Scenario {
       const isPowerCut = time % 2 === 0;
       await Promise.all((isPowerCut ? alive : gone).map((server) => server.kill()));
       for (const { directory } of gone) rmSync(directory, { recursive: true });
+      coverage.count('fault lost disk', gone.length);
       if (isPowerCut) {
+        coverage.count('fault power cut');
         left.spawn();
         await left.ready();
       }

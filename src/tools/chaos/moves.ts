@@ -2,6 +2,7 @@ import { MemberState } from '../../core/view/view.js';
 import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
 import { connect, type KvsClient } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
+import { coverage } from './coverage.js';
 
 const SERVERS = 3;
 const REPLICAS = 3;
@@ -41,6 +42,8 @@ export async function killMovers(
       for (let time = 1; time <= times; time += 1) {
         worstMs = Math.max(worstMs, await round(cluster, client, records, role));
       }
+      coverage.count(`fault kill of the ${role}`, times);
+      coverage.count(`set beside a kill of the ${role}`, records.written - writtenBefore);
       say(
         `${role} killed ${times} times in the middle of a move: completed each time, ` +
           `${(worstMs / 1000).toFixed(1)} s after the kill at worst; ` +
@@ -81,6 +84,7 @@ async function round(
     return status.records === RECORDS && replicas === RECORDS * REPLICAS;
   });
   await records.verify();
+  coverage.count('export');
   await takeOut(cluster, client, receiver);
   return tookMs;
 }

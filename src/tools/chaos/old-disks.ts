@@ -3,6 +3,7 @@ import { join } from 'node:path';
 
 import { type Daemon, waitFor } from '../harness/local-cluster.js';
 import { type Scenario, workGoesOn } from './scenarios.js';
+import { coverage } from './coverage.js';
 
 const SERVERS = 4;
 const STOP_MS = 30_000;
@@ -12,6 +13,7 @@ const STOP_MS = 30_000;
  * server. Every other time all servers are killed, as in a power cut.
  */
 export function oldDisks(times: number): Scenario {
+  coverage.expect('fault old disk');
   return async (cluster, say, answered) => {
     for (let time = 1; time <= times; time += 1) {
       const victim = cluster.servers[(time - 1) % cluster.servers.length];
@@ -24,6 +26,8 @@ export function oldDisks(times: number): Scenario {
       const data = join(victim.directory, 'data');
       rmSync(data, { recursive: true });
       renameSync(copy, data);
+      coverage.count('fault old disk');
+      if (isPowerCut) coverage.count('fault power cut');
       for (const server of killed) server.spawn();
       await Promise.all(killed.map((server) => server.ready()));
       await cluster.settled(SERVERS);

@@ -4,6 +4,7 @@ import { checkAtomicity, checkTotal } from '../checkers/transactions.js';
 import { MemberState } from '../../core/view/view.js';
 import type { Daemon, LocalCluster } from '../harness/local-cluster.js';
 import { BALANCE, Workload } from './workload.js';
+import { coverage } from './coverage.js';
 
 const SERVERS = 4;
 const CLIENTS = 8;
@@ -21,12 +22,14 @@ export type Scenario = (
 
 /** Repeatedly pauses a process for longer than its lease. */
 export function pauses(times: number): Scenario {
+  coverage.expect('fault pause');
   return async (cluster, say) => {
     for (let time = 1; time <= times; time += 1) {
       const victim = pick(cluster.servers);
       const forMs = 800 + Math.random() * 1700;
       victim.signal('SIGSTOP');
       await pause(forMs);
+      coverage.count('fault pause');
       victim.signal('SIGCONT');
       say(`${time}: SIGSTOP ${victim.name} for ${forMs.toFixed(0)} ms`);
       await pause(300 + Math.random() * 700);
@@ -39,6 +42,7 @@ export function pauses(times: number): Scenario {
  * host. The cluster must take each dead server out and go on before the stalls end.
  */
 export function stalls(times: number): Scenario {
+  coverage.expect('fault kill', 'fault stall');
   return async (cluster, say, answered) => {
     const over = new AbortController();
     const stalling = stallUntil(cluster, over.signal);
@@ -48,6 +52,7 @@ export function stalls(times: number): Scenario {
         const id = victim.ports?.id;
         const killedMs = performance.now();
         await victim.kill();
+        coverage.count('fault kill');
         await cluster.waitForStatus(`${victim.name} to be down`, DONE_MS, ({ members }) =>
           members.some(({ member }) => member?.id === id && member?.state !== MemberState.Up),
         );
@@ -70,6 +75,7 @@ async function stallUntil({ daemons }: LocalCluster, signal: AbortSignal): Promi
   while (!signal.aborted) {
     const victims = Math.random() < 0.5 ? daemons : [pick(daemons)];
     for (const victim of victims) victim.signal('SIGSTOP');
+    coverage.count('fault stall');
     await pause(400 + Math.random() * 300);
     for (const victim of victims) victim.signal('SIGCONT');
     await pause(200 + Math.random() * 600);
@@ -78,16 +84,19 @@ async function stallUntil({ daemons }: LocalCluster, signal: AbortSignal): Promi
 
 /** Kills a random process with `kill -9` every two seconds, the view leader included. */
 export function kills(forMs: number): Scenario {
+  coverage.expect('fault kill of a server', 'fault kill of the view leader');
   return async (cluster, say) => {
     const listen = ['--listen', cluster.leader.listen];
     const endMs = performance.now() + forMs;
     const restarts: Promise<void>[] = [];
     const running = new Set(cluster.daemons);
-    while (performance.now() < endMs) {
-      const victim = pick([...running]);
+    for (let time = 0; time < 2 || performance.now() < endMs; time += 1) {
+      // Both kinds of process are killed, however short the run is.
+      const victim = pick([cluster.servers, [cluster.leader]][time] ?? [...running]);
       running.delete(victim);
       const backMs = Math.random() * 1500;
       await victim.kill();
+      coverage.count(`fault kill of ${victim === cluster.leader ? 'the view leader' : 'a server'}`);
       say(`kill -9 ${victim.name}, back in ${backMs.toFixed(0)} ms`);
       const restart = async (): Promise<void> => {
         await pause(backMs);
@@ -120,6 +129,7 @@ export async function underFaults(
     await scenario(cluster, say, () => workload.answered);
     const healing = performance.now();
     await cluster.settled(cluster.servers.filter(({ alive }) => alive).length);
+    await workGoesOn(cluster, () => workload.answered);
     await workload.stop();
     const rest = await workload.readAll();
     const healedMs = performance.now() - healing;

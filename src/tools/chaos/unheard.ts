@@ -2,6 +2,7 @@ import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster
 import { Forwarder } from './forwarder.js';
 import { Islands } from './islands.js';
 import { type Scenario, workGoesOn } from './scenarios.js';
+import { coverage } from './coverage.js';
 
 const SERVERS = 4;
 /** The view leader reacts to a fault within about 2 s, but a busy machine takes longer. */
@@ -14,6 +15,7 @@ type Place = NonNullable<LocalClusterOptions['place']>;
  * process can connect to the server, but the server reaches all others.
  */
 export function deafServer(times: number): Scenario {
+  coverage.expect('fault deaf server');
   return async (cluster, say, answered) => {
     const forwarder = await Forwarder.open();
     const deaf = await cluster.addServer(forwarder.options);
@@ -28,6 +30,7 @@ export function deafServer(times: number): Scenario {
       await workGoesOn(cluster, answered);
       await forwarder.reopen();
       await cluster.settled(SERVERS + 1);
+      coverage.count('fault deaf server');
       say(`${time}: ${deaf.name} refused connections, and led no bucket after ${seconds(tookMs)}`);
     }
   };
@@ -35,6 +38,7 @@ export function deafServer(times: number): Scenario {
 
 /** Repeatedly cuts a link between two servers. Both reach all others and the view leader. */
 export function cutPeers(islands: Islands, times: number): Scenario {
+  coverage.expect('fault cut link');
   return async (cluster, say, answered) => {
     for (let time = 1; time <= times; time += 1) {
       const one = 1 + (time % SERVERS);
@@ -42,6 +46,7 @@ export function cutPeers(islands: Islands, times: number): Scenario {
       islands.part(one, other);
       const beganMs = performance.now();
       await isReported(cluster);
+      coverage.count('fault cut link');
       const tookMs = performance.now() - beganMs;
       await workGoesOn(cluster, answered);
       islands.unite(one, other);

@@ -15,6 +15,8 @@ import {
   type StoredRecord,
 } from '../../core/common/operation.js';
 import { Code, CODES } from '../../core/common/codes.js';
+import { countAnswer } from '../checkers/operation-kinds.js';
+import { coverage } from './coverage.js';
 
 const TIMEOUT_MS = 10_000;
 const THINK_MS = 10;
@@ -27,6 +29,26 @@ const ACCOUNTS = 6;
 const LISTS = 3;
 /** Initial balance of every account. */
 export const BALANCE = 100;
+
+/** The kinds that this workload sends. The simulator sends all of them. */
+const SENT: Record<keyof typeof OperationKind, boolean> = {
+  Get: true,
+  ConfirmedGet: true,
+  Set: true,
+  Delete: true,
+  SetR: true,
+  GetR: true,
+  Scan: false,
+  ScanLog: false,
+  Count: false,
+  Add: false,
+  Expire: false,
+  Clear: false,
+  Snapshot: false,
+  Follow: false,
+  OrderedRead: false,
+  OrderedWrite: false,
+};
 
 type Wish = Pick<Operation, 'kind' | 'key' | 'value' | 'condition' | 'ifVersion' | 'writes'> & {
   readonly reads?: ReadSet;
@@ -78,6 +100,8 @@ export class Workload {
 
   /** Opens the accounts, then starts the clients. */
   async start(): Promise<void> {
+    for (const [kind, isSent] of Object.entries(SENT))
+      if (isSent) coverage.expect(`operation ${kind}`);
     await this.views.current();
     const opening = this.accounts.map((key) => this.write(key, this.unique(BALANCE)));
     const { SetR } = OperationKind;
@@ -136,7 +160,7 @@ export class Workload {
   private single(key: Key, version: Version): Wish {
     const draw = Math.random();
     const { Get, ConfirmedGet, Set: Write, Delete } = OperationKind;
-    if (draw < 0.05) return wishOf(ConfirmedGet, key);
+    if (draw < 0.1) return wishOf(ConfirmedGet, key);
     if (draw < 0.45) return wishOf(Get, key);
     if (draw < 0.7) return wishOf(Write, key, this.unique('v'));
     if (draw < 0.9) return wishOf(Write, key, this.unique('c'), ConditionKind.IfVersion, version);
@@ -220,6 +244,7 @@ export class Workload {
       this.router.submit(operation, {
         done: (result) => {
           if (number > 0) numbering.resolve(number);
+          countAnswer(coverage, operation, result);
           const outcome = outcomeOf(result.code);
           const failedRead = call.isRead && outcome !== 'ok';
           this.history.finish(call, failedRead ? 'nothing' : outcome, result, performance.now());

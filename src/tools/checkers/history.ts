@@ -22,7 +22,7 @@ export function toBytes(text: string): Uint8Array {
 }
 
 export function toText(bytes: Uint8Array | null): string | null {
-  return bytes === null ? null : String.fromCharCode(...bytes);
+  return bytes === null ? null : (Reflect.apply(String.fromCharCode, null, bytes) as string);
 }
 
 /** The part of an operation on one key; `value` null deletes. */

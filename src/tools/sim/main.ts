@@ -129,7 +129,11 @@ function isCovered(coverage: Coverage, seeds: number): boolean {
   return isShort;
 }
 
-async function runRanges(ranges: readonly Range[], from: number, sabotage: string): Promise<boolean> {
+async function runRanges(
+  ranges: readonly Range[],
+  from: number,
+  sabotage: string,
+): Promise<boolean> {
   const coverage = new Coverage();
   const startedMs = performance.now();
   let seeds = 0;
@@ -154,9 +158,9 @@ async function runRanges(ranges: readonly Range[], from: number, sabotage: strin
   const left = seedsOf(ranges, from);
   await withWorkers(async (runSeed) => {
     for (const [seed, limits] of left) {
-if (interrupted) break;
-const told = await runSeed({ sabotage, shrinks: true, limits }, seed);
-coverage.add(told.coverage);
+      if (interrupted) break;
+      const told = await runSeed({ sabotage, shrinks: true, limits }, seed);
+      coverage.add(told.coverage);
       seeds += 1;
       operations += told.operations;
       undecided += told.undecided;

@@ -32,7 +32,7 @@ const STORM = 1_000_000;
 
 /** Returns the number of one direction of a link. */
 function linkOf(from: Node, to: Node): number {
-return from * 10_000 + to;
+  return from * 10_000 + to;
 }
 
 /**
@@ -66,8 +66,8 @@ export class Network {
   send(from: Node, to: Node, kind: string, deliver: () => void): void {
     this.sendOnce(from, to, kind, deliver);
     if (!this.random.chance(this.weather.duplication)) return;
-this.duplicated += 1;
-this.sendOnce(from, to, kind, deliver);
+    this.duplicated += 1;
+    this.sendOnce(from, to, kind, deliver);
   }
 
   /** For operations and their answers. Streams never duplicate them, and D4 relies on that. */

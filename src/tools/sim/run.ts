@@ -327,9 +327,9 @@ class Run {
     const isCalm = (): boolean => this.healing;
     const parts = { isCalm, isOver: play.over };
     this.ordered = new OrderedClients(world, drawn, clients, replicas, parts);
- const own = random.fork('ordered owner');
- if (this.sabotage !== HONEST || !own.chance(WITH_RANGE_OWNER)) return;
- this.owners.push(new OrderedOwner(world, own, play.over).begin());
+    const own = random.fork('ordered owner');
+    if (this.sabotage !== HONEST || !own.chance(WITH_RANGE_OWNER)) return;
+    this.owners.push(new OrderedOwner(world, own, play.over).begin());
   }
 
   private beginWatchers(): void {
@@ -355,7 +355,8 @@ class Run {
     const { world, play, limits, sabotage } = this;
     const random = this.random.fork('range owner');
     const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_RANGE_OWNER);
-    if (isDrawn || sabotage.rangeOwner) this.owners.push(new RangeOwner(world, random, play.over).begin());
+    if (isDrawn || sabotage.rangeOwner)
+      this.owners.push(new RangeOwner(world, random, play.over).begin());
   }
 
   private beginBackups(): void {

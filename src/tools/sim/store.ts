@@ -128,7 +128,7 @@ export class SimulatedStore implements StateStore {
 
   /** Throws DamagedBucket. */
   private verify(bucket: BucketId, key: Key): void {
-    if (!this.damaged.has(`${bucket}/${key}`)) return;
+    if (this.damaged.size === 0 || !this.damaged.has(`${bucket}/${key}`)) return;
     throw new DamagedBucket(bucket, `${key} is damaged`, key);
   }
 

@@ -341,8 +341,8 @@ export class World implements ServerWorld, LeaderWorld {
     network.sendOnce(from, host.node, 'operation', () => {
       host.process?.submit(arriving, (result) => {
         // Servers forward the operations of clients, and send the steps of snapshots themselves.
- const isCounted = from >= CLIENTS ? from !== FORGER_NODE : operation.snapshot !== null;
- if (isCounted) countAnswer(this.coverage, operation, result);
+        const isCounted = from >= CLIENTS ? from !== FORGER_NODE : operation.snapshot !== null;
+        if (isCounted) countAnswer(this.coverage, operation, result);
         const answer = codec.result(users?.seenBy(from, arriving, result) ?? result);
         network.sendOnce(host.node, from, 'answer', () => onAnswer(answer));
       });
@@ -357,7 +357,7 @@ export class World implements ServerWorld, LeaderWorld {
   }
 
   get running(): ServerProcess[] {
-    return this.hosts.flatMap(({ process }) => (process === null ? [] : [process]));
+    return this.hosts.map(({ process }) => process).filter((process) => process !== null);
   }
 
   noteLogs({ logs }: View): void {

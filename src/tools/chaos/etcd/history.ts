@@ -13,6 +13,8 @@ import { EtcdConnection } from './client.js';
 import { send } from './messages.js';
 import { ALL_KEYS, RandomRequests } from './requests.js';
 import { Watchers } from './watchers.js';
+import { countRequest } from '../../checkers/operation-kinds.js';
+import { coverage } from '../coverage.js';
 
 export interface HistoryOptions {
   readonly seconds: number;
@@ -20,6 +22,7 @@ export interface HistoryOptions {
   readonly seed: number;
 }
 
+/** Frequent progress responses, so that many of them race with events. */
 export const SERVER_OPTIONS = ['--etcd-progress-interval', '100ms'];
 const SERVERS = 3;
 const TICK_MS = 20;
@@ -47,6 +50,21 @@ const REFUSALS = new Map<string, Code>([
 /** Statuses that leave the outcome open. */
 const DOUBTS = new Set([status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED]);
 
+/** The requests that `RandomRequests` draws. Watches are counted apart. */
+const SENT: Record<OrderedRequest['type'], boolean> = {
+  read: true,
+  transact: true,
+  grant: true,
+  renew: true,
+  revoke: true,
+  timeToLive: true,
+  compact: true,
+  leases: false,
+  changes: false,
+  follow: false,
+  restore: false,
+};
+
 interface Member {
   readonly server: Daemon;
   readonly etcd: EtcdConnection;
@@ -65,6 +83,8 @@ export async function etcdHistory(
   say: (line: string) => void,
 ): Promise<void> {
   say(`seed ${seed}`);
+  coverage.expect('fault kill', 'fault pause', 'fault join');
+  for (const [type, isSent] of Object.entries(SENT)) if (isSent) coverage.expect(`request ${type}`);
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const random = new Prng(seed);
@@ -77,6 +97,7 @@ export async function etcdHistory(
       await clients.untilWritten();
       if (fault === 2) {
         clients.add(await cluster.addServer());
+        coverage.count('fault join');
         say('a server joined');
         continue;
       }
@@ -86,6 +107,9 @@ export async function etcdHistory(
       say(`${await harm(victim, random)}${isPrimary ? ', the primary' : ''}`);
     }
     await clients.untilWritten();
+    // A short run may not have drawn the rare requests yet.
+    const untilMs = performance.now() + WAIT_MS;
+    while (coverage.missing.length > 0 && performance.now() < untilMs) await pause(TICK_MS);
     await clients.finish();
   } finally {
     clients.close();
@@ -96,6 +120,7 @@ export async function etcdHistory(
 async function kill(victim: Daemon, random: Prng): Promise<string> {
   const { listen } = victim;
   await victim.kill();
+  coverage.count('fault kill');
   await pause(random.whole(0, 1500));
   victim.spawn(['--listen', listen]);
   await victim.ready(WAIT_MS);
@@ -105,6 +130,7 @@ async function kill(victim: Daemon, random: Prng): Promise<string> {
 async function stop(victim: Daemon, random: Prng): Promise<string> {
   const forMs = random.whole(1000, 3500);
   victim.signal('SIGSTOP');
+  coverage.count('fault pause');
   await pause(forMs);
   victim.signal('SIGCONT');
   return `SIGSTOP for ${forMs} ms of ${victim.name}`;
@@ -115,6 +141,8 @@ function judge({ history, members }: Clients, say: (line: string) => void): void
   const { calls, violations, seen, watches } = history;
   const unknown = calls.filter(({ answer, isRefused }) => answer === null && !isRefused);
   const progress = members.reduce((sum, { watchers }) => sum + watchers.progress, 0);
+  coverage.count('watch response', watches);
+  coverage.count('watch progress', progress);
   say(
     `${calls.length} requests: ${calls.filter(({ isRefused }) => isRefused).length} refused, ` +
       `${unknown.length} unknown, of which ${unknown.filter(({ took }) => took > 0).length} took ` +
@@ -204,6 +232,7 @@ class Clients {
     const call = history.begin(server.name, request, performance.now());
     try {
       const answer = await send(etcd, request);
+      countRequest(coverage, request, answer.succeeded);
       const [first] = request.type === 'transact' ? request.success : [];
       // A put without `prev_kv` does not report whether the key existed.
       const isBare = first?.type === 'put' && first.countOnly === true;

@@ -6,6 +6,7 @@ import { ClientProcess, sharedMs } from '../../harness/client-process.js';
 import type { LocalCluster } from '../../harness/local-cluster.js';
 import { Latencies } from '../../../cli/workload/latencies.js';
 import type { Attempt, Taken, Task } from './contender.js';
+import { coverage } from '../coverage.js';
 
 export interface LockScenarioOptions {
   readonly processes: number;
@@ -45,6 +46,13 @@ export async function lockQueue(
   { processes: count, faults, ttlMs }: LockScenarioOptions,
   say: (line: string) => void,
 ): Promise<void> {
+  coverage.expect(
+    'lock',
+    'release',
+    'set under the lock',
+    'fault kill of a holder',
+    'fault stop of a holder',
+  );
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const { leaderAddress: leader } = cluster;
@@ -125,7 +133,9 @@ class HandOvers {
       if (stopped !== null) await this.resume(stopped);
       stopped = null;
       last = taken;
-      harm = harmAt(index);
+      harm = harmAt(index - this.gaveUp);
+      coverage.count('lock');
+      coverage.count(harm === 'release' ? harm : `fault ${harm} of a holder`);
       if (harm === 'release') {
         letGoMs = await contender.process.ask<number>({ do: 'release' });
         continue;
@@ -183,6 +193,7 @@ class HandOvers {
   private async write(contender: Contender, index: number): Promise<void> {
     const task = { do: 'write', key: KEY, value: `${index}` } as const;
     const { held, refusal } = await contender.process.ask<Attempt>(task);
+    if (refusal === '') coverage.count('set under the lock');
     // On a slow machine a holder may have lost its lock already.
     if (held && refusal !== '') throw new Error(`L1: a holder cannot write: ${refusal}`);
   }

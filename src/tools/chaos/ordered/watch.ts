@@ -8,6 +8,7 @@ import { type Position, prefixOf, PREFIXES, START } from './digest.js';
 import { judge } from './judge.js';
 import type { Task as WatcherTask, Watcher } from './watcher.js';
 import type { Task as WriterTask, Written } from './writer.js';
+import { coverage } from '../coverage.js';
 
 export interface WatchOptions {
   /** Number of transactions. */
@@ -77,6 +78,7 @@ export async function watchUnderKills(
   { changes, watchers: count, faults: faultCount }: WatchOptions,
   say: (line: string) => void,
 ): Promise<void> {
+  coverage.expect('fault kill of a server', 'fault kill of watchers', 'fault join');
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const leader = cluster.leaderAddress;
@@ -113,7 +115,8 @@ export async function watchUnderKills(
     // The loop below notices a failure first.
     isOver.catch(() => undefined);
     const faults = new Faults(cluster, groups);
-    for (let fault = 1; !(await Promise.race([isOver, pause(POLL_MS, false)]));) {
+    let fault = 1;
+    while (!(await Promise.race([isOver, pause(POLL_MS, false)]))) {
       const revision = await space.revision();
       if (fault > faultCount || revision < (changes * fault) / (faultCount + 1)) continue;
       fault += 1;
@@ -121,17 +124,27 @@ export async function watchUnderKills(
     }
     const written = (await writing).flat();
     say(`${seconds()}: all written`);
+    // The writers may outrun the faults. Slow watchers are still reading then.
+    for (; fault <= faultCount; fault += 1) say(`${seconds()}: ${await faults.next()}`);
     const upTo = await caughtUp(space, groups);
     say(`${seconds()}: all watchers are at ${upTo}`);
     const { positions, tookEffect } = await judge(space, upTo, written);
     for (const { prefix, position } of groups.flatMap((group) => group.watchers)) {
       const { hash, transactions } = positions.get(prefix)!;
+      coverage.count(
+        `change in a watch of ${prefix === '' ? 'all keys' : 'a prefix'}`,
+        position.transactions,
+      );
       if (String(position.hash) === String(hash)) continue;
       const told = `${position.transactions} transactions instead of ${transactions}`;
       throw new Error(`W1: a watcher of "${prefix}" got ${told}, or others`);
     }
     const sum = (of: (one: Written) => number): number =>
       written.reduce((all, one) => all + of(one), 0);
+    coverage.count(
+      'transaction',
+      sum((one) => one.acknowledged),
+    );
     say(
       `${upTo - 1} changes: ${sum((one) => one.acknowledged)} acknowledged, ` +
         `${sum((one) => one.unknown.length)} unknown, of which ${tookEffect} took effect; ` +
@@ -179,18 +192,21 @@ class Faults {
     for (const group of this.groups) await group.ask('report');
     if (this.kills >= JOINS_AFTER && this.cluster.servers.length === SERVERS) {
       await this.cluster.addServer();
+      coverage.count('fault join');
       return 'a server joined';
     }
     const { servers } = this.cluster;
     const victim = servers[Math.floor(Math.random() * servers.length)]!;
     await victim.kill();
     this.kills += 1;
+    coverage.count('fault kill of a server');
     await pause(Math.random() * AWAY_MS);
     victim.spawn();
     const group = this.groups[this.kills % this.groups.length]!;
     const alsoWatchers = this.kills % KILLS_PER_WATCHER === 0;
     if (alsoWatchers) {
       await group.kill();
+      coverage.count('fault kill of watchers');
       await group.start();
       this.killedWatchers += group.watchers.length;
     }

@@ -92,9 +92,9 @@ export class CausalClient {
     const to = random.chance(0.8) ? this.home : random.whole(1, this.world.hosts.length);
     const draw = random.real();
     if (draw < 0.02) {
-this.count(key, to);
-return;
-}
+      this.count(key, to);
+      return;
+    }
     if (draw < 0.1) {
       this.scan(key, to);
       return;

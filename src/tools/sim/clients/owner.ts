@@ -45,7 +45,7 @@ export abstract class Owner {
     if (isWrite) this.sequence += 1;
     const number = isWrite ? this.sequence : 0;
     const client = `owner ${this.node}`.padEnd(16, '.');
- const numbered = { client, clientSequence: number, resolvedBelow: number };
+    const numbered = { client, clientSequence: number, resolvedBelow: number };
     const timeoutMs = world.settings.attemptMs;
     world.clock.after(random.between(0, 4) * world.settings.thinkMs, () => {
       this.send(Operation.of({ ...step.value, ...numbered, timeoutMs }));

@@ -28,9 +28,10 @@ export class RangeOwner extends Owner {
       else if (draw < 0.5)
         yield* this.clear(random.pick(['own/', key]), random.pick(['own0', 'own/d']));
       else if (draw < 0.6) yield* this.expire(key, random.pick([0, LONG_MS]));
-else if (draw < 0.65) yield* this.expireBySetR(key);
+      else if (draw < 0.65) yield* this.expireBySetR(key);
       else if (draw < 0.75) yield* this.race(key);
-else if (draw < 0.85) yield* this.count(random.pick(['own/', key]), random.pick(['own0', 'own/d']));
+      else if (draw < 0.85)
+        yield* this.count(random.pick(['own/', key]), random.pick(['own0', 'own/d']));
       else yield* this.check(key);
     }
     for (const key of KEYS) yield* this.check(key);
@@ -122,5 +123,4 @@ else if (draw < 0.85) yield* this.count(random.pick(['own/', key]), random.pick(
     const wanted = JSON.stringify(this.keys.get(key) ?? null);
     if (seen !== wanted) this.violated(`${key} is ${seen} instead of ${wanted}`);
   }
-
 }

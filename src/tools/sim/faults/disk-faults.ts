@@ -40,7 +40,7 @@ function whenOthersHoldAll(world: World, host: Host, lie: () => void, lost = 0):
 }
 
 const loseTail: Injector = (world, random, defer) => {
-const onHappened = defer();
+  const onHappened = defer();
   const host = random.pick(world.hosts);
   const lost = random.pick([1, 3, 30]);
   const backMs = random.pick([1, 300, 3_000]);
@@ -49,7 +49,7 @@ const onHappened = defer();
     host,
     () => {
       onHappened();
-host.crash(lost);
+      host.crash(lost);
       world.clock.after(backMs, () => host.start());
     },
     lost,
@@ -58,7 +58,7 @@ host.crash(lost);
 };
 
 const restoreCopy: Injector = (world, random, defer) => {
-const onHappened = defer();
+  const onHappened = defer();
   const host = random.pick(world.hosts);
   const copy = host.disk.copy();
   const { disk } = host;
@@ -70,7 +70,7 @@ const onHappened = defer();
     if (host.disk !== disk) return;
     whenOthersHoldAll(world, host, () => {
       onHappened();
-host.kill();
+      host.kill();
       // No server starts without its engine if the log is incomplete.
       if (losesEngine && disk.log.isWhole) disk.loseEngine();
       else disk.restore(copy);
@@ -90,7 +90,7 @@ host.kill();
 
 /** All servers lose power together until the view leader notices; one disk loses its tail. */
 export const cutPower: Injector = (world, random, defer) => {
-const onHappened = defer();
+  const onHappened = defer();
   const host = random.pick(world.hosts);
   const lost = random.pick([1, 3, 30]);
   const { downAfterMs } = world.settings.leader;
@@ -101,7 +101,7 @@ const onHappened = defer();
     host,
     () => {
       onHappened();
-for (const one of world.hosts) {
+      for (const one of world.hosts) {
         if (!one.up) continue;
         one.crash(one === host ? lost : 0);
         const backMs = downAfterMs * random.between(1.5, 3) + (one === host ? 0 : laterMs);

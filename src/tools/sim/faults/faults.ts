@@ -69,14 +69,14 @@ export const crashLeader: Injector = (world, random) => {
 
 /** Crashes the view leader at the worst moment, while an epoch is being written to the disk. */
 const crashLeaderAtEpoch: Injector = (world, random, defer) => {
-const onHappened = defer();
+  const onHappened = defer();
   const { leader } = world;
   const backMs = random.pick([5, 200]);
   leader.onPublish = () => {
     leader.onPublish = null;
     world.clock.after(random.between(0, 10), () => {
       onHappened();
-leader.crash();
+      leader.crash();
       world.clock.after(backMs, () => {
         world.leaders.restart(leader);
       });
@@ -87,7 +87,7 @@ leader.crash();
 
 /** Crashes a server at the worst moment, after it has logged an important record. */
 const crashAtRecord: Injector = (world, random, defer) => {
-const onHappened = defer();
+  const onHappened = defer();
   const host = random.pick(world.hosts);
   const type = random.pick(['dropped', 'installed', 'cut', 'viewDelta'] as const);
   const { process } = host;
@@ -98,7 +98,7 @@ const onHappened = defer();
     world.clock.after(random.between(0, 4), () => {
       if (host.process !== process) return;
       onHappened();
-host.kill();
+      host.kill();
       world.clock.after(random.pick([1, 300]), () => host.start());
     });
   };
@@ -207,7 +207,7 @@ const damageRecord: Injector = (world, random) => {
  * The cluster continues, and a new server with an empty disk takes its place.
  */
 export const loseDisk: Injector = (world, random, defer) => {
-const onHappened = defer();
+  const onHappened = defer();
   const host = random.pick(world.hosts);
   const aloneMs = random.pick([0, 200, 800]);
   const afterMs = world.settings.leader.downAfterMs * random.between(0, 2);
@@ -217,7 +217,7 @@ const onHappened = defer();
     // One at a time, so that only a minority is lost.
     if (world.suspect !== null || world.hosts.some(({ broken }) => broken)) return;
     onHappened();
-host.breakDown();
+    host.breakDown();
     const untilMs = world.clock.now + afterMs + MISSED_MS;
     world.clock.after(afterMs, () => replaceDisk(world, host, random, untilMs));
   });
@@ -335,7 +335,9 @@ const COMBINED = [
 
 /** Every kind of fault that a run may draw. */
 export const FAULT_KINDS: readonly string[] = [
-  ...[...INJECTORS, ...ROT, ...RESTARTS, ...COMBINED, ...SLOW_FAULTS, loseDisk].map(({ name }) => name),
+  ...[...INJECTORS, ...ROT, ...RESTARTS, ...COMBINED, ...SLOW_FAULTS, loseDisk].map(
+    ({ name }) => name,
+  ),
   ...[...LASTING_KINDS, 'leaderless', 'full disk'].map((kind) => `lasting ${kind}`),
 ].map((name) => `fault ${name}`);
 

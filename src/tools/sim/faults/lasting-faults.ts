@@ -47,15 +47,15 @@ export function beginLastingFault(
     victim.crash();
     if (draw <= KINDS.removed && removeWhileOthersRestart(world, random, victim)) {
       world.coverage.count('fault lasting removed');
-return { what: `${who} removed while the others restart`, end: () => victim.start() };
+      return { what: `${who} removed while the others restart`, end: () => victim.start() };
     }
     world.coverage.count('fault lasting dead');
-return { what: `${who} dead`, end: () => victim.start() };
+    return { what: `${who} dead`, end: () => victim.start() };
   }
   if (draw <= KINDS.deaf) {
     network.deafen(victim.node);
     world.coverage.count('fault lasting deaf');
-return { what: `${who} deaf`, end: () => network.undeafen(victim.node) };
+    return { what: `${who} deaf`, end: () => network.undeafen(victim.node) };
   }
   const { node } = random.pick(hosts.filter((host) => host !== victim));
   network.cut(victim.node, node);
@@ -66,7 +66,7 @@ return { what: `${who} deaf`, end: () => network.undeafen(victim.node) };
     network.calm();
   };
   world.coverage.count('fault lasting cut');
-return { what: `${who} cut off from host ${node}, an epoch in each lease`, end };
+  return { what: `${who} cut off from host ${node}, an epoch in each lease`, end };
 }
 
 /**

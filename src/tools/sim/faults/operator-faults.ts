@@ -39,7 +39,7 @@ const removeMost: Injector = (world, random) => {
  * loss of data that only this server had. See `losesNothing`.
  */
 const loseTheLast: Injector = (world, random, defer) => {
-const onHappened = defer();
+  const onHappened = defer();
   const last = random.pick(world.hosts);
   const others = world.hosts.filter((host) => host !== last);
   const { clock, settings } = world;
@@ -57,7 +57,7 @@ const onHappened = defer();
     for (const host of others) host.start();
     if (!isAlone || !last.up || clock.now >= settings.chaosMs) return;
     onHappened();
-last.breakDown();
+    last.breakDown();
     replaceDisk(world, last, random, clock.now + PATIENCE_MS);
   };
   clock.after(LOOK_MS, look);

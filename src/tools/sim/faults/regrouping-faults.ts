@@ -24,7 +24,7 @@ function strike(world: World, random: Prng): void {
 
 /** Moves buckets, and strikes once or twice while their logs are divided or joined. */
 export const disturbRegrouping: Injector = (world, random, defer) => {
-const onHappened = defer();
+  const onHappened = defer();
   const { clock, leader, settings } = world;
   const { disk } = random.pick(world.hosts);
   const forMs = random.pick([300, 2_000]);
@@ -33,7 +33,7 @@ const onHappened = defer();
     if (rows.every(({ ending }) => ending === null)) return;
     leader.onPublish = null;
     onHappened();
-for (let strikes = random.whole(1, 2); strikes > 0; strikes -= 1) {
+    for (let strikes = random.whole(1, 2); strikes > 0; strikes -= 1) {
       clock.after(random.between(0, withinMs), () => {
         if (clock.now < settings.chaosMs) strike(world, random);
       });

@@ -1,0 +1,30 @@
+import { readFileSync } from 'node:fs';
+
+const PAGE = new URL('../../../../docs/known-failures.md', import.meta.url);
+
+export interface KnownFailure {
+  readonly title: string;
+  readonly promises: readonly string[];
+  readonly cause: string;
+  /** A shell command, and a part of its output when it fails; null if there is no check yet. */
+  readonly check: { readonly command: string; readonly sign: string } | null;
+}
+
+/** Returns the entries of docs/known-failures.md. Throws if one lacks a field. */
+export function knownFailures(page = readFileSync(PAGE, 'utf8')): KnownFailure[] {
+  return page.split(/^## /m).slice(1).map(entryOf);
+}
+
+function entryOf(section: string): KnownFailure {
+  const [title = ''] = section.split('\n');
+  const field = (name: string, form = '(.+)'): string => {
+    const value = new RegExp(`^- ${name}: ${form}$`, 'm').exec(section)?.[1];
+    if (value === undefined) throw new Error(`the known failure "${title}" lacks "${name}"`);
+    return value;
+  };
+  const check =
+    field('Check') === 'none in the repository yet'
+      ? null
+      : { command: field('Check', '`(.+)`'), sign: field('Fails with', '`(.+)`') };
+  return { title, promises: field('Promises').split(', '), cause: field('Cause'), check };
+}
