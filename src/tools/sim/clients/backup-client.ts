@@ -55,6 +55,8 @@ export class BackupClient {
   }
 
   private *backUp(): Steps {
+    // It only shortens the pause, so one log stands for all.
+    yield [0, snapshotRequest(SnapshotStep.Prepare)];
     const invoked = this.history.mark();
     const taken = yield [0, snapshotRequest(SnapshotStep.Take)];
     if (taken === null) return false;
