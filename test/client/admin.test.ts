@@ -1,11 +1,11 @@
 // What is known of a command to the view leader that got no answer (U1).
-import { connect as connectTo, createServer } from 'node:net';
 
 import type { sendUnaryData } from '@grpc/grpc-js';
 import { afterEach, describe, expect, test } from '@jest/globals';
 
 import { type Admin, connect } from '../../src/client/index.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
+import { Relay } from '../../src/tools/harness/relay.js';
 import { Channel } from '../../src/transport/grpc/channel.js';
 import { preconditionError, unavailableError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
@@ -35,17 +35,9 @@ function leaderThat(serve: Serve): Promise<string> {
 
 /** Returns the address of a view leader whose connection is reset when a command has arrived. */
 async function resettingLeader(): Promise<string> {
-  let reset = (): unknown => null;
-  const [host, port] = (await leaderThat(() => reset())).split(':');
-  const proxy = createServer((near) => {
-    const far = connectTo(Number(port), host);
-    for (const socket of [near, far]) socket.on('error', () => undefined);
-    near.pipe(far).pipe(near);
-    reset = () => near.resetAndDestroy();
-  });
-  undo.push(() => proxy.close());
-  await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve));
-  return `127.0.0.1:${(proxy.address() as { port: number }).port}`;
+  const relay: Relay = await Relay.to(await leaderThat(() => relay.cut()));
+  undo.push(() => relay.close());
+  return relay.address;
 }
 
 function relayTo(leader: string): Promise<string> {

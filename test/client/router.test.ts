@@ -1,6 +1,3 @@
-import { once } from 'node:events';
-import { type AddressInfo, connect, createServer } from 'node:net';
-
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Links } from '../../src/client/links.js';
@@ -10,6 +7,7 @@ import { keyIn, Mode, type Namespace } from '../../src/core/view/namespace.js';
 import { Operation, OperationKind, readdressed, Result } from '../../src/core/common/operation.js';
 import { Code } from '../../src/core/common/codes.js';
 import type { View } from '../../src/core/view/view.js';
+import { Relay } from '../../src/tools/harness/relay.js';
 import { Listener } from '../../src/transport/listener.js';
 import { KEY_VALUE_METHODS } from '../../src/transport/methods.js';
 import { ExchangeClient } from '../../src/transport/streams/exchange-client.js';
@@ -43,20 +41,6 @@ async function serverOf(serve: Serve): Promise<string> {
       }),
   });
   return listener.listen('127.0.0.1:0');
-}
-
-/** Returns another address of a server. No packet passes while `isCut`. */
-async function linkTo(server: string, isCut: () => boolean): Promise<string> {
-  const relay = createServer((near) => {
-    const far = connect(Number(server.split(':')[1]), '127.0.0.1');
-    for (const [from, to] of [[near, far] as const, [far, near] as const]) {
-      from.on('error', () => undefined).on('data', (bytes) => isCut() || to.write(bytes));
-      undo.push(() => from.destroy());
-    }
-  });
-  undo.push(() => relay.close());
-  await once(relay.listen(0, '127.0.0.1'), 'listening');
-  return `127.0.0.1:${(relay.address() as AddressInfo).port}`;
 }
 
 const carts: Namespace = {
@@ -323,18 +307,19 @@ test('a watch that waits at a silent server goes to the new primary with the vie
 }, 30_000);
 
 test('an idle watch leaves a machine that is cut off, also without a new view (H1)', async () => {
-  let isCut = false;
   const answers: ((result: Result) => void)[] = [];
   const primary = await serverOf((_, answer) => answers.push(answer));
   const next = await serverOf((_, answer) => answer(resultOf(Code.Ok, 2)));
-  const { router } = routerOf(await linkTo(primary, () => isCut), next);
+  const relay = await Relay.to(primary);
+  undo.push(() => relay.close());
+  const { router } = routerOf(relay.address, next);
   const first = ask(router, longPoll());
   const second = ask(router, longPoll());
   await Promise.race([first, until(() => answers.length === 2)]);
   // The client receives something after its last request, so the link has seemed to be healthy.
   answers[0]?.(resultOf(Code.Ok));
   await first;
-  isCut = true;
+  relay.fault = () => 'stall';
   expect(await second).toMatchObject({ code: Code.Ok, epoch: 2 });
 }, 30_000);
 

@@ -1,10 +1,8 @@
-import { once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
-
 import { afterEach, expect, test } from '@jest/globals';
 import { status } from '@grpc/grpc-js';
 import { pino } from 'pino';
 
+import { Relay } from '../../src/tools/harness/relay.js';
 import { type Credentials, PLAIN } from '../../src/transport/security/credentials.js';
 import { LeaderLink } from '../../src/server/leader-link.js';
 import { Listener } from '../../src/transport/listener.js';
@@ -48,25 +46,11 @@ async function leader(
   return Number(address.split(':').at(-1));
 }
 
-/** In front of it: what the first connections say is lost. */
-async function lossy(port: number, lost: number): Promise<{ server: Server; sockets: Socket[] }> {
-  const sockets: Socket[] = [];
-  const server = createServer((socket) => {
-    sockets.push(socket);
-    socket.on('error', () => undefined);
-    if (sockets.length <= lost) return;
-    const onward = connect(port, '127.0.0.1');
-    onward.on('error', () => undefined);
-    undo.push(() => onward.destroy());
-    socket.pipe(onward).pipe(socket);
-  });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  undo.push(() => {
-    for (const socket of sockets) socket.destroy();
-    server.close();
-  });
-  return { server, sockets };
+/** Returns a relay to the port, whose first `lost` connections are silent. */
+async function lossy(port: number, lost: number): Promise<Relay> {
+  const relay = await Relay.to((earlier) => (earlier < lost ? 'stall' : `127.0.0.1:${port}`));
+  undo.push(() => relay.close());
+  return relay;
 }
 
 /** Returns the number that the view leader gives the server. */
@@ -98,10 +82,9 @@ function register(port: number, credentials: Credentials): Promise<number> {
 }
 
 test('an attempt to register whose packets were lost is begun again, on another connection', async () => {
-  const { server, sockets } = await lossy(await leader(), 1);
-  const { port } = server.address() as AddressInfo;
-  expect(await register(port, PLAIN)).toBe(1);
-  expect(sockets.length).toBeGreaterThan(1);
+  const relay = await lossy(await leader(), 1);
+  expect(await register(relay.port, PLAIN)).toBe(1);
+  expect(relay.accepted).toBeGreaterThan(1);
 });
 
 test('a registration succeeds although each answer arrives after the next attempt', async () => {
@@ -118,17 +101,17 @@ test('new certificates are used for the next attempt, although the connection is
   /** The number of connections at each attempt. */
   const opened: number[] = [];
   const port = await leader(() => {
-    opened.push(sockets.length);
+    opened.push(relay.accepted);
     certificates.version += 1;
     return certificates.version === 2 ? 'the certificate is not accepted any more' : '';
   });
-  const { server, sockets } = await lossy(port, 0);
+  const relay = await lossy(port, 0);
   const credentials = {
     ...PLAIN,
     get version() {
       return certificates.version;
     },
   };
-  expect(await register((server.address() as AddressInfo).port, credentials)).toBe(1);
+  expect(await register(relay.port, credentials)).toBe(1);
   expect(opened[1]).toBeGreaterThan(opened[0]!);
 });

@@ -1,7 +1,5 @@
 // Servers and clients find the active view leader among fake ones (H1).
 import { execFile } from 'node:child_process';
-import { once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import { promisify } from 'node:util';
 
 import type { sendUnaryData, ServerWritableStream, ServiceError } from '@grpc/grpc-js';
@@ -18,6 +16,7 @@ import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { LeaderLink } from '../../src/server/leader-link.js';
 import { leaderRelay } from '../../src/server/leader-relay.js';
 import { insecure } from '../../src/tools/harness/grpc-js.js';
+import { Relay } from '../../src/tools/harness/relay.js';
 import type { Resolve } from '../../src/transport/discovery/candidates.js';
 import { codeOf, standbyError } from '../../src/transport/grpc-errors.js';
 import { Listener } from '../../src/transport/listener.js';
@@ -125,20 +124,9 @@ async function pair(): Promise<[Fake, Fake]> {
 
 /** A load balancer. Each connection leads to the next target; null swallows it. */
 async function balancer(...targets: (Fake | null)[]): Promise<string> {
-  let turn = 0;
-  const server = createServer((near) => {
-    const target = targets[turn++ % targets.length] ?? null;
-    const sockets: Socket[] = [near];
-    if (target !== null) sockets.push(connect(Number(target.address.split(':')[1]), '127.0.0.1'));
-    for (const socket of sockets) {
-      socket.on('error', () => undefined);
-      undo.push(() => socket.destroy());
-    }
-    if (sockets[1] !== undefined) near.pipe(sockets[1]).pipe(near);
-  });
-  undo.push(() => server.close());
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const relay = await Relay.to((turn) => targets[turn % targets.length]?.address ?? 'stall');
+  undo.push(() => relay.close());
+  return relay.address;
 }
 
 function blackHole(): Promise<string> {

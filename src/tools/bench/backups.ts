@@ -9,7 +9,7 @@ import { crc32 } from 'node:zlib';
 import { count, size } from '../../cli/output.js';
 import { connect } from '../../client/index.js';
 import type { LocalCluster } from '../harness/local-cluster.js';
-import type { LinkFault } from '../harness/s3-server.js';
+import { faultAt, type LinkFault } from '../harness/relay.js';
 import { withClusters } from '../harness/temporary-clusters.js';
 import { threeDigits } from './figures.js';
 import { occasionOf } from './machine.js';
@@ -39,7 +39,7 @@ interface MeasuredBackups {
 export function measureBackups(bytes: number): Promise<MeasuredBackups> {
   return withClusters(async (create, directory) => {
     // The other benchmarks do not load the S3 library.
-    const { faultAt, S3Server } = await import('../harness/s3-server.js');
+    const { S3Server } = await import('../harness/s3-server.js');
     const s3 = await S3Server.start(directory);
     const clientEnvironment = {
       KVS_TIMEOUT: `${TIMEOUT_MS}ms`,
@@ -60,11 +60,11 @@ export function measureBackups(bytes: number): Promise<MeasuredBackups> {
     };
     const run = (what: string, cluster: LocalCluster, args: string[], fault?: LinkFault) =>
       timed(what, async () => {
-        Object.assign(clientEnvironment, s3.environment(fault ? 'proxy' : 'direct'));
-        Object.assign(s3, { fault, hits: 0 });
+        Object.assign(clientEnvironment, s3.environment(fault ? 'relay' : 'direct'));
+        Object.assign(s3.relay, { fault: fault ?? null, hits: 0 });
         const { code, stderr } = await cluster.client(args);
         if (code !== 0) throw new Error(`${what}: ${stderr}`);
-        if (fault && s3.hits === 0) throw new Error(`${what}: no connection was cut`);
+        if (fault && s3.relay.hits === 0) throw new Error(`${what}: no connection was cut`);
         return 1024 * Number(/VmHWM:\s*(\d+)/.exec(stderr)![1]);
       });
     try {

@@ -1,5 +1,5 @@
 import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster.js';
-import { Forwarder } from './forwarder.js';
+import { AdvertisedRelay } from '../harness/relay.js';
 import { Islands } from './islands.js';
 import { type Scenario, workGoesOn } from './scenarios.js';
 import { coverage } from './coverage.js';
@@ -11,24 +11,24 @@ const NOTICED_MS = 30_000;
 type Place = NonNullable<LocalClusterOptions['place']>;
 
 /**
- * One more server advertises the address of a forwarder that repeatedly stops. During that time no
+ * One more server advertises the address of a relay that repeatedly stops. During that time no
  * process can connect to the server, but the server reaches all others.
  */
 export function deafServer(times: number): Scenario {
   coverage.expect('fault deaf server');
   return async (cluster, say, answered) => {
-    const forwarder = await Forwarder.open();
-    const deaf = await cluster.addServer(forwarder.options);
+    const relay = await AdvertisedRelay.open();
+    const deaf = await cluster.addServer(relay.options);
     await cluster.settled(SERVERS + 1);
     for (let time = 1; time <= times; time += 1) {
-      forwarder.close();
+      relay.close();
       const beganMs = performance.now();
       await cluster.waitForStatus('the deaf server to lead no bucket', NOTICED_MS, ({ members }) =>
         members.some(({ isUnreachable, primaries }) => isUnreachable && primaries === 0),
       );
       const tookMs = performance.now() - beganMs;
       await workGoesOn(cluster, answered);
-      await forwarder.reopen();
+      await relay.listen();
       await cluster.settled(SERVERS + 1);
       coverage.count('fault deaf server');
       say(`${time}: ${deaf.name} refused connections, and led no bucket after ${seconds(tookMs)}`);

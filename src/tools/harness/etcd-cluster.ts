@@ -22,7 +22,7 @@ export interface EtcdOptions {
   /** Directory from `makeCertificates`. Clients then need TLS and a certificate. */
   readonly certsDir?: string;
   /** The other members reach the last one at `address`, which forwards to `behind`. */
-  readonly forwarder?: { readonly address: string; readonly behind: string } | undefined;
+  readonly relay?: { readonly address: string; readonly behind: string } | undefined;
   /** Further flags of every member. */
   readonly flags?: readonly string[];
 }
@@ -100,15 +100,15 @@ export class EtcdCluster {
 
   /** Resolves when every member has a leader. */
   static async start(options: EtcdOptions): Promise<EtcdCluster> {
-    const { directory, hosts, certsDir, forwarder } = options;
+    const { directory, hosts, certsDir, relay } = options;
     const count = options.members ?? hosts?.length ?? 3;
     mkdirSync(directory, { recursive: true });
     const addresses = (await freePorts(2 * count)).map(
       (port, index) => `${hosts?.[index % count] ?? '127.0.0.1'}:${port}`,
     );
     const peers = addresses.slice(count).map((address) => `http://${address}`);
-    const listens = forwarder ? peers.with(count - 1, `http://${forwarder.behind}`) : peers;
-    if (forwarder) peers[count - 1] = `http://${forwarder.address}`;
+    const listens = relay ? peers.with(count - 1, `http://${relay.behind}`) : peers;
+    if (relay) peers[count - 1] = `http://${relay.address}`;
     const members = peers.map((peer, index) => {
       const [name, address] = [`etcd-${index}`, addresses[index]!];
       const client = `${certsDir === undefined ? 'http' : 'https'}://${address}`;

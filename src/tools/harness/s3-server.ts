@@ -1,5 +1,3 @@
-import { once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import process from 'node:process';
 
@@ -7,42 +5,22 @@ import { S3 } from '@aws-sdk/client-s3';
 
 import { freePort } from './free-port.js';
 import { waitFor } from './local-cluster.js';
+import { Relay } from './relay.js';
 import { type Spawned, spawnLogged } from './spawned.js';
 
 const HOST = '127.0.0.1';
 const CREDENTIALS = { accessKeyId: 'operator', secretAccessKey: 'not-a-secret' };
 const START_MS = 120_000;
 
-/** up: to the server · down: from it */
-export type Way = 'up' | 'down';
-
-/** Decides what happens to a connection at these bytes. `stall`: it stays open, and is silent. */
-export type LinkFault = (way: Way, bytes: Buffer) => 'cut' | 'stall' | null;
-
-/** Returns a fault that hits once at each of these numbers of bytes, over all connections. */
-export function faultAt(way: Way, what: 'cut' | 'stall', ...positions: number[]): LinkFault {
-  let passed = 0;
-  return (one, bytes) => {
-    if (one === way) passed += bytes.length;
-    if (passed < (positions[0] ?? Infinity)) return null;
-    positions.shift();
-    return what;
-  };
-}
-
-/** A real S3 server (MinIO) on this machine, and a TCP proxy before it that injects faults. */
+/** A real S3 server (MinIO) on this machine, and a TCP relay before it that injects faults. */
 export class S3Server {
-  fault: LinkFault | null = null;
-  /** Number of connections that a fault has hit. */
-  hits = 0;
-  /** A client that does not use the proxy. */
+  /** A client that does not use the relay. */
   readonly client: S3;
-  private readonly sockets = new Set<Socket>();
-  private readonly proxy = createServer((near) => this.forward(near));
 
   private constructor(
     private readonly port: number,
     private readonly running: Spawned,
+    readonly relay: Relay,
   ) {
     const endpoint = `http://${HOST}:${port}`;
     this.client = new S3({ endpoint, region: 'us-east-1', credentials: CREDENTIALS });
@@ -63,8 +41,7 @@ export class S3Server {
       ['env', ...settings, ...argv, '--certs-dir', join(directory, 's3-certs')],
       join(directory, 's3.log'),
     );
-    const server = new S3Server(port, running);
-    await once(server.proxy.listen(0, HOST).unref(), 'listening');
+    const server = new S3Server(port, running, await Relay.to(`${HOST}:${port}`));
     await waitFor('the S3 server', START_MS, async () => {
       if (!running.isRunning) throw new Error('minio has exited, or is not on PATH');
       return (await server.client.listBuckets().catch(() => null)) !== null;
@@ -74,8 +51,8 @@ export class S3Server {
   }
 
   /** Returns the variables with which a program uses this server. */
-  environment(route: 'proxy' | 'direct' = 'proxy'): Record<string, string> {
-    const port = route === 'proxy' ? (this.proxy.address() as AddressInfo).port : this.port;
+  environment(route: 'relay' | 'direct' = 'relay'): Record<string, string> {
+    const port = route === 'relay' ? this.relay.port : this.port;
     return {
       // With an IP address, the library would choose path style by itself.
       AWS_ENDPOINT_URL_S3: `http://localhost:${port}`,
@@ -92,33 +69,7 @@ export class S3Server {
 
   async stop(): Promise<void> {
     this.client.destroy();
-    this.proxy.close();
-    for (const socket of this.sockets) socket.destroy();
+    this.relay.close();
     await this.running.stop('SIGKILL');
-  }
-
-  private forward(near: Socket): void {
-    const far = connect(this.port, HOST);
-    let isHit = false;
-    for (const [from, to, way] of [
-      [near, far, 'up'],
-      [far, near, 'down'],
-    ] as const) {
-      this.sockets.add(from);
-      from.on('error', () => to.destroy());
-      from.on('close', () => {
-        this.sockets.delete(from);
-        if (!isHit || from === near) to.destroySoon();
-      });
-      to.on('drain', () => from.resume());
-      from.on('data', (bytes) => {
-        if (isHit) return;
-        const what = this.fault?.(way, bytes) ?? null;
-        isHit = what !== null;
-        if (isHit) this.hits += 1;
-        else if (!to.write(bytes)) from.pause();
-        if (what === 'cut') near.resetAndDestroy();
-      });
-    }
   }
 }

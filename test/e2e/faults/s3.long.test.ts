@@ -13,7 +13,8 @@ import { expect, jest, test } from '@jest/globals';
 import { partBytes, S3Bucket, type S3Options } from '../../../src/cli/backup/s3-bucket.js';
 import { fileOf } from '../../../src/cli/backup/series.js';
 import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { faultAt, S3Server } from '../../../src/tools/harness/s3-server.js';
+import { faultAt } from '../../../src/tools/harness/relay.js';
+import { S3Server } from '../../../src/tools/harness/s3-server.js';
 import { afterTest, clientOf, PATIENT, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 
@@ -89,19 +90,19 @@ describeWith('minio')('with an S3 server', () => {
     await run(lost, 'backup', folder);
     const values = Array.from({ length: 20 }, () => randomBytes(1_000_000));
     for (const [at, value] of values.entries()) await from.set(`${at}`, value);
-    s3.fault = faultAt('up', 'cut', 4 * MIB, 12 * MIB);
+    s3.relay.fault = faultAt('up', 'cut', 4 * MIB, 12 * MIB);
     const { file } = await run(lost, 'backup', folder, '--keep', '1');
-    expect(s3.hits).toBe(2);
+    expect(s3.relay.hits).toBe(2);
     expect(await contentsOf(s3)).toEqual({ objects: [file], uploads: [killed[1]] });
     expect((await lost.client(['backup', String(file)])).stderr).toContain('FILE_EXISTS');
     expect(await run(lost, 'backup', 'verify', folder)).toMatchObject({ file, records: 20 });
 
     // The job is stopped while its upload hangs.
-    s3.fault = faultAt('up', 'stall', MIB);
+    s3.relay.fault = faultAt('up', 'stall', MIB);
     const env = { ...process.env, ...environment, KVS_LEADER: lost.leaderAddress };
     const job = spawn(process.execPath, [CLIENT, 'backup', folder], { env, stdio: 'ignore' });
     afterTest(() => void job.kill('SIGKILL'));
-    await waitFor('the upload to hang', 120_000, () => s3.hits === 3);
+    await waitFor('the upload to hang', 120_000, () => s3.relay.hits === 3);
     job.kill('SIGTERM');
     expect(await once(job, 'exit')).toEqual([130, null]);
     expect(await contentsOf(s3)).toEqual({ objects: [file], uploads: [killed[1]] });
@@ -110,9 +111,9 @@ describeWith('minio')('with an S3 server', () => {
     await run(next, 'backup', folder, '--keep', '1');
     const refused = await next.client(['restore', folder]);
     expect(refused).toMatchObject({ code: 1, stderr: expect.stringContaining(String(file)) });
-    s3.fault = faultAt('down', 'cut', 10 * MIB, 30 * MIB);
+    s3.relay.fault = faultAt('down', 'cut', 10 * MIB, 30 * MIB);
     expect(await run(next, 'restore', String(file))).toMatchObject({ records: 20 });
-    expect(s3.hits).toBe(5);
+    expect(s3.relay.hits).toBe(5);
     const to = await clientOf(next);
     for (const [at, value] of values.entries()) {
       expect((await to.get(`${at}`))?.value.equals(value)).toBe(true);
@@ -146,13 +147,13 @@ describeWith('minio')('with an S3 server', () => {
     const bucket = await bucketOf(s3, { stallMs: 2000, note: (text) => notes.push(text) });
     const bytes = randomBytes(2 * partBytes(0));
     const sink = await bucket.sink('a b/ü');
-    s3.fault = () => (notes.length === 0 ? 'cut' : null);
+    s3.relay.fault = () => (notes.length === 0 ? 'cut' : null);
     await sink.write(randomBytes(3 * partBytes(0) + 1));
     await sink.rewind!();
     expect(notes[0]).toContain('trying again');
     const stall = faultAt('up', 'stall', MIB);
     let [isCompleting, isLost] = [false, false];
-    s3.fault = (way, some) => {
+    s3.relay.fault = (way, some) => {
       isCompleting ||= some.includes('<CompleteMultipartUpload');
       if (way === 'up' || !isCompleting || isLost) return stall(way, some);
       isLost = true;
@@ -164,16 +165,16 @@ describeWith('minio')('with an S3 server', () => {
     expect(await bucket.folder('a b/').list()).toEqual(['ü']);
 
     const source = bucket.source('a b/ü');
-    s3.fault = faultAt('down', 'stall', MIB);
+    s3.relay.fault = faultAt('down', 'stall', MIB);
     expect((await buffer(source.read())).equals(bytes)).toBe(true);
     await s3.client.putObject({ Bucket, Key: 'a b/ü', Body: 'another' });
     await expect(buffer(source.read())).rejects.toMatchObject({ code: 'BAD_BACKUP' });
 
     const failing = await (await bucketOf(s3, { patienceMs: 1 })).sink('failing');
-    s3.fault = () => 'cut';
+    s3.relay.fault = () => 'cut';
     await failing.write(bytes);
     await expect(failing.commit()).rejects.toMatchObject({ code: 'S3_UNAVAILABLE' });
-    s3.fault = null;
+    s3.relay.fault = null;
     await failing.abort();
     expect(await contentsOf(s3)).toEqual({ objects: [`s3://${Bucket}/a b/ü`], uploads: [] });
   });

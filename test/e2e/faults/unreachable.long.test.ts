@@ -4,7 +4,6 @@ import { join } from 'node:path';
 
 import { afterEach, expect, jest, test } from '@jest/globals';
 
-import { Forwarder } from '../../../src/tools/chaos/forwarder.js';
 import {
   type Daemon,
   type LocalCluster,
@@ -12,21 +11,22 @@ import {
 } from '../../../src/tools/harness/local-cluster.js';
 import type { KvsClient } from '../../../src/client/index.js';
 import { MemberState } from '../../../src/core/view/view.js';
+import { AdvertisedRelay } from '../../../src/tools/harness/relay.js';
 import { clientOf, newCluster, temporaryDirectory, says } from '../support.js';
 
 jest.setTimeout(180_000);
 
 const keys = Array.from({ length: 200 }, (_, at) => `key ${at}`);
-const forwarders: Forwarder[] = [];
+const relays: AdvertisedRelay[] = [];
 
 afterEach(() => {
-  for (const forwarder of forwarders.splice(0)) forwarder.close();
+  for (const relay of relays.splice(0)) relay.close();
 });
 
-async function newForwarder(): Promise<Forwarder> {
-  const forwarder = await Forwarder.open();
-  forwarders.push(forwarder);
-  return forwarder;
+async function newRelay(): Promise<AdvertisedRelay> {
+  const relay = await AdvertisedRelay.open();
+  relays.push(relay);
+  return relay;
 }
 
 async function writeAll(client: KvsClient, value: string): Promise<void> {
@@ -55,17 +55,17 @@ test('a server whose port refuses connections keeps no bucket to itself (D1, V5)
   const options = ['--replicas', '2', '--replace-after', '3s'];
   const cluster = newCluster(temporaryDirectory(), options);
   await cluster.start(3);
-  const forwarder = await newForwarder();
-  const deaf = await cluster.addServer(forwarder.options);
+  const relay = await newRelay();
+  const deaf = await cluster.addServer(relay.options);
   await cluster.settled(4);
   const client = await clientOf(cluster, 60_000);
   await writeAll(client, 'before');
 
-  forwarder.close();
+  relay.close();
   await writeAll(client, 'during');
   await readAll(client, 'during');
   const id = deaf.ports?.id ?? '';
-  await isWarned(cluster, new RegExp(`${id}.* cannot be reached at ${forwarder.address}`));
+  await isWarned(cluster, new RegExp(`${id}.* cannot be reached at ${relay.address}`));
   await says(deaf, /^503 not ready: the view leader has this server as down/);
   const { stdout } = await cluster.client(['members']);
   expect(stdout.toString()).toMatch(new RegExp(`${id} .*unreachable`));
@@ -73,7 +73,7 @@ test('a server whose port refuses connections keeps no bucket to itself (D1, V5)
     /cannot connect to this server at/.test(logOf(deaf)),
   );
 
-  await forwarder.reopen();
+  await relay.listen();
   await cluster.settled(4);
   await readAll(client, 'during');
   const { warnings } = await cluster.status();
@@ -84,18 +84,18 @@ test('a new server that cannot be reached is not registered, and says why', asyn
   const cluster = newCluster();
   await cluster.start(2);
   await cluster.settled(2);
-  const forwarder = await newForwarder();
-  forwarder.close();
-  const added = cluster.addServer(forwarder.options);
+  const relay = await newRelay();
+  relay.close();
+  const added = cluster.addServer(relay.options);
   const deaf = cluster.servers.at(-1)!;
   await waitFor('the server to say so', 15_000, () => {
     return logOf(deaf).includes(
-      `cannot connect to this server at ${forwarder.address} (connect ECONNREFUSED`,
+      `cannot connect to this server at ${relay.address} (connect ECONNREFUSED`,
     );
   });
   expect(logOf(deaf)).toMatch(/not registered, trying again: .*--advertise/);
   expect((await cluster.status()).members).toHaveLength(2);
-  await forwarder.reopen();
+  await relay.listen();
   await added;
   await cluster.settled(3);
   expect(logOf(deaf).match(/not registered/g)).toHaveLength(1);

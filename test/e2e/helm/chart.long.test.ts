@@ -368,7 +368,7 @@ if (obstacle !== null) process.stderr.write(`test/e2e/helm/chart.long.test.ts: $
     const variables = s3.environment('direct');
     const port = Number(new URL(variables['AWS_ENDPOINT_URL_S3']!).port);
     const stringData = { ...variables, AWS_ENDPOINT_URL_S3: `http://${cluster.api.host}:${port}` };
-    cluster.kubelet.proxy(port, () => [{ host: '127.0.0.1', port }]);
+    await cluster.kubelet.proxy(port, () => [`127.0.0.1:${port}`]);
     await cluster.call('POST', 'secrets', { metadata: { name: 'kvs-s3' }, stringData });
     await cluster.kubectl('create', 'job', 'now', '--from=cronjob/kvs-backup');
     const succeeded = ['get', 'job/now', '--output=jsonpath={.status.succeeded}'];

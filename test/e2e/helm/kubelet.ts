@@ -3,14 +3,13 @@ import { randomInt } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import https from 'node:https';
-import { connect, createServer, type Server } from 'node:net';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { pipeline } from 'node:stream';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import type { Islands } from '../../../src/tools/chaos/islands.js';
 import type { KubeApiServer } from '../../../src/tools/harness/kube-api-server.js';
+import { Relay } from '../../../src/tools/harness/relay.js';
 import { output, type Spawned, spawnLogged } from '../../../src/tools/harness/spawned.js';
 import type { EndpointSlice, Pod, Probe, Service } from './objects.js';
 import { sandboxOf } from './sandbox.js';
@@ -20,11 +19,6 @@ export const ISLANDS = 16;
 const SYNC_MS = 250;
 /** The hosts file is overwritten in place at this size, so that no reader finds it empty. */
 const HOSTS_BYTES = 4096;
-
-interface Backend {
-  readonly host: string;
-  readonly port: number;
-}
 
 interface RunningPod {
   readonly pod: Pod;
@@ -47,9 +41,9 @@ export class Kubelet {
   /** By uid: pods for which a step is running. */
   private readonly busy = new Map<string, Promise<unknown>>();
   private readonly free = Array.from({ length: ISLANDS }, (_, index) => index + 1);
-  private readonly proxies = new Map<number, Server>();
+  private readonly proxies = new Map<number, Relay>();
   /** The ready endpoints of each port of a Service with a cluster IP. */
-  private backends = new Map<number, Backend[]>();
+  private backends = new Map<number, string[]>();
   private isStopped = false;
   private readonly note = (error: unknown): void => void this.problems.push(String(error));
   private readonly loop: Promise<void>;
@@ -98,15 +92,10 @@ export class Kubelet {
   }
 
   /** Forwards each connection to a port of the address that all cluster IPs have. */
-  proxy(port: number, backends: () => readonly Backend[]): void {
+  async proxy(port: number, backends: () => readonly string[]): Promise<void> {
     if (this.proxies.has(port)) return;
-    const server = createServer({ noDelay: true }, (near) => {
-      const all = backends();
-      const backend = all[randomInt(all.length || 1)];
-      if (backend === undefined) near.destroy();
-      else pipeline(near, connect({ ...backend, noDelay: true }), near, () => undefined);
-    });
-    this.proxies.set(port, server.listen(port, this.islands.here));
+    const choose = (): string => backends()[randomInt(backends().length || 1)] ?? 'cut';
+    this.proxies.set(port, await Relay.to(choose, { host: this.islands.here, port }));
   }
 
   async stop(): Promise<void> {
@@ -264,10 +253,12 @@ export class Kubelet {
       lines.push(`${this.islands.here} ${short} ${short}.cluster.local`);
       for (const { name, port } of spec.ports) {
         const target = own.flatMap((one) => one.ports ?? []).find((one) => one.name === name);
-        const backends = ready.map(({ addresses: [host] }) => ({ host, port: target!.port }));
+        const backends = ready.map(({ addresses: [host] }) => `${host}:${target!.port}`);
         this.backends.set(port, backends);
-        this.proxy(port, () => this.backends.get(port) ?? []);
       }
+    }
+    for (const port of this.backends.keys()) {
+      await this.proxy(port, () => this.backends.get(port) ?? []);
     }
     const text = `${lines.toSorted().join('\n')}\n`.padEnd(HOSTS_BYTES, '\n');
     writeFileSync(join(this.directory, 'hosts'), text, { flag: 'r+' });

@@ -11,7 +11,7 @@ import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import type { EtcdOptions } from '../../../src/viewstore/etcd-connection.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
 import { afterTest, newCluster, temporaryDirectory } from '../support.js';
-import { describeWith, expectProblem, open, Relay, testNetwork } from './shared.js';
+import { describeWith, expectProblem, open, relayTo, testNetwork } from './shared.js';
 
 jest.setTimeout(120_000);
 
@@ -51,7 +51,7 @@ describeEtcd('the contract', () => {
   });
 
   testNetwork(async () => {
-    const [name, relay] = [randomUUID(), await Relay.to(etcd.members[0]!.address)];
+    const [name, relay] = [randomUUID(), await relayTo(etcd.members[0]!.address)];
     const relayed = await open(`etcd://${relay.address}/${name}`);
     return { relay, relayed, direct: await open(etcd.url(name)) };
   });

@@ -13,7 +13,7 @@ import { output } from '../../../src/tools/harness/spawned.js';
 import type { ViewStore } from '../../../src/viewstore/port.js';
 import { bytesOf, inTime, readWhenBack, shown, testContract } from '../../viewstore/contract.js';
 import { newCluster, temporaryDirectory } from '../support.js';
-import { describeWith, expectProblem, open, Relay, testNetwork } from './shared.js';
+import { describeWith, expectProblem, open, relayTo, testNetwork } from './shared.js';
 
 jest.setTimeout(240_000);
 
@@ -92,7 +92,7 @@ describeWith(
   });
 
   testNetwork(async () => {
-    const [url, relay] = [api.url(randomUUID()), await Relay.to(`${api.host}:${api.port}`)];
+    const [url, relay] = [api.url(randomUUID()), await relayTo(`${api.host}:${api.port}`)];
     const KUBECONFIG = join(temporaryDirectory(), 'config');
     const text = readFileSync(api.kubeconfig, 'utf8');
     writeFileSync(KUBECONFIG, text.replace(api.server, `https://${relay.address}`));

@@ -1,11 +1,10 @@
 // The part of the contract that concerns only stores behind a network.
-import { once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import process from 'node:process';
 
 import { describe, expect, test } from '@jest/globals';
 
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { Relay } from '../../../src/tools/harness/relay.js';
 import { programPath } from '../../../src/tools/harness/spawned.js';
 import { openViewStore, type ViewStoreOptions } from '../../../src/viewstore/open.js';
 import type { ViewStore } from '../../../src/viewstore/port.js';
@@ -33,53 +32,10 @@ export async function expectProblem(call: Promise<unknown>, problem: string): Pr
 }
 
 /** Forwards TCP connections until the test ends. */
-export class Relay {
-  address = '';
-  /** If true, a connection forwards no more answers once it has carried a large request. */
-  losesAnswers = false;
-  private readonly sockets = new Set<Socket>();
-  private readonly silent = new Set<Socket>();
-
-  static async to(target: string): Promise<Relay> {
-    const relay = new Relay();
-    const [host, port] = target.split(':');
-    const server = createServer((near) => relay.join(near, connect(Number(port), host)));
-    await once(server.listen(0, '127.0.0.1'), 'listening');
-    relay.address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
-    afterTest(() => {
-      server.close();
-      relay.reset();
-    });
-    return relay;
-  }
-
-  /** Number of sockets that drop all bytes and are still open. */
-  get silentCount(): number {
-    return [...this.silent].filter(({ destroyed }) => !destroyed).length;
-  }
-
-  /** Drops all further bytes of the present connections. */
-  silence(): void {
-    for (const socket of this.sockets) this.silent.add(socket);
-  }
-
-  reset(): void {
-    for (const socket of this.sockets) socket.destroy();
-  }
-
-  private join(near: Socket, far: Socket): void {
-    for (const [from, to] of [
-      [near, far],
-      [far, near],
-    ] as const) {
-      this.sockets.add(from.setNoDelay());
-      from.on('error', () => undefined).on('close', () => to.destroy());
-      from.on('data', (bytes) => {
-        const isLost = this.losesAnswers && from === far && near.bytesRead > LARGE_BYTES;
-        if (!isLost && !this.silent.has(from)) to.write(bytes);
-      });
-    }
-  }
+export async function relayTo(target: string): Promise<Relay> {
+  const relay = await Relay.to(target);
+  afterTest(() => relay.close());
+  return relay;
 }
 
 export interface Relayed {
@@ -96,12 +52,12 @@ export function testNetwork(create: () => Promise<Relayed>): void {
       const { relay, direct, relayed } = await create();
       const first = await direct.write(null, bytesOf('first'), inTime());
       const [text, abort] = ['x'.repeat(LARGE_BYTES), new AbortController()];
-      relay.losesAnswers = true;
+      relay.fault = (way, _, sent) => (way === 'down' && sent > LARGE_BYTES ? 'drop' : null);
       const outcome = relayed.write(first, bytesOf(text), abort.signal).catch((error) => error);
       await waitFor('the write to take effect', 30_000, async () => {
         return (await direct.read(inTime()))?.version !== first;
       });
-      if (end === 'reset') relay.reset();
+      if (end === 'reset') relay.cut();
       else abort.abort();
       expect(await outcome).toMatchObject({ code: 'VIEW_STORE_UNAVAILABLE', outcome: 'unknown' });
       expect(shown(await relayed.read(inTime()))?.[1]).toBe(text);
@@ -119,11 +75,11 @@ export function testNetwork(create: () => Promise<Relayed>): void {
   test('a connection that went silent is closed, and later calls use another', async () => {
     const { relay, relayed } = await create();
     const version = await relayed.write(null, bytesOf('a'), inTime());
-    relay.silence();
+    relay.stall();
     // This read fails, unless it is hedged in time.
     await relayed.read(AbortSignal.timeout(50)).catch(() => null);
     expect(await relayed.write(version, bytesOf('b'), inTime())).not.toBeNull();
-    await waitFor('the silent connection to close', 30_000, () => relay.silentCount === 0);
+    await waitFor('the silent connection to close', 30_000, () => relay.stalledCount === 0);
   });
 
   test.each([1.7, 4])('a value of %d MiB is refused, and the former one stays', async (size) => {

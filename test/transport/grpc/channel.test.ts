@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { createServer as createHttpServer } from 'node:http';
 import { createServer as createHttp2Server } from 'node:http2';
-import { type AddressInfo, connect, createServer, type Server as NetServer } from 'node:net';
+import { type AddressInfo, type Server as NetServer } from 'node:net';
 
 import {
   type sendUnaryData,
@@ -16,6 +16,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { causeOf } from '../../../src/client/causes.js';
 import { clock } from '../../../src/runtime/clock.js';
+import { Relay } from '../../../src/tools/harness/relay.js';
 import { standbyError } from '../../../src/transport/grpc-errors.js';
 import { CallError, STATUS } from '../../../src/transport/grpc/call-error.js';
 import type { CallOptions } from '../../../src/transport/grpc/channel-call.js';
@@ -142,18 +143,11 @@ test('a stream carries more than its window both ways, and its server learns of 
 });
 
 test('a connection that is cut silently ends its calls', async () => {
-  const [host, port] = (await serve(ECHO)).split(':');
-  let cut = (): unknown => null;
-  const proxy = createServer((near) => {
-    const far = connect(Number(port), host);
-    for (const socket of [near, far]) socket.on('error', () => undefined);
-    undo.push(() => far.destroy());
-    near.pipe(far).pipe(near);
-    cut = () => near.unpipe(far);
-  });
-  const channel = channelTo(await addressOf(proxy), 4);
+  const relay = await Relay.to(await serve(ECHO));
+  undo.push(() => relay.close());
+  const channel = channelTo(relay.address, 4);
   expect(await ask(channel, 'a')).toBe('a');
-  cut();
+  relay.stall();
   let nowMs = clock.now();
   const now = jest.spyOn(clock, 'now').mockImplementation(() => (nowMs += 100));
   undo.push(() => now.mockRestore());

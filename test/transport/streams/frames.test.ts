@@ -1,5 +1,5 @@
 import { EventEmitter, once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
 
 import { credentials, status } from '@grpc/grpc-js';
 import { describe, expect, jest, test } from '@jest/globals';
@@ -9,6 +9,7 @@ import { Inbound } from '../../../src/server/inbound.js';
 import type { Driver } from '../../../src/server/driver.js';
 import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
 import type { Beacon, PeerMessage } from '../../../src/core/protocol/messages.js';
+import { Relay } from '../../../src/tools/harness/relay.js';
 import { PeerLink, servePeer } from '../../../src/transport/streams/peer-link.js';
 import { PEER_METHODS, type PeerHandlers } from '../../../src/transport/methods.js';
 import { Setting, settingsOf, windowUpdate } from '../../../src/transport/http2/frame.js';
@@ -236,16 +237,10 @@ describe('messages between servers', () => {
 
   test('arrive over a link that answers later than a connection usually may', async () => {
     const heard: Heard[] = [];
-    const [host = '', port = ''] = (await listen(peers(heard))).split(':');
-    const proxy = createServer((near) => {
-      const far = connect(Number(port), host);
-      for (const one of [near, far]) one.on('error', () => undefined);
-      near.pipe(far);
-      far.on('data', (chunk: Buffer) => setTimeout(() => near.write(chunk), 1200).unref());
-    });
-    await once(proxy.listen(0, '127.0.0.1'), 'listening');
-    undo.push(() => proxy.close());
-    const link = new PeerLink(`127.0.0.1:${(proxy.address() as AddressInfo).port}`, SENDER, 5);
+    const relay = await Relay.to(await listen(peers(heard)));
+    undo.push(() => relay.close());
+    relay.delayMs.down = 1200;
+    const link = new PeerLink(relay.address, SENDER, 5);
     undo.push(() => link.close());
     const sender = setInterval(() => {
       link.send({ type: 'beacon', epoch: 1, sentMs: 1 });

@@ -2,8 +2,8 @@ import { readFileSync } from 'node:fs';
 import process from 'node:process';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { Forwarder } from '../../chaos/forwarder.js';
 import { connect } from '../../../client/index.js';
+import { AdvertisedRelay } from '../../harness/relay.js';
 import { Spawned } from '../../harness/spawned.js';
 import { clock, type Figures, finish, need, noteEpochs, type Trial, warmLoad } from './trial.js';
 import type { Third, Trio, Victim } from './trios.js';
@@ -51,11 +51,11 @@ export const CONDITIONS = {
   link: {
     role: 'secondary',
     prepare: async ({ defer }) => {
-      const forwarder = await Forwarder.open();
-      defer(() => forwarder.close());
-      return { forwarder };
+      const relay = await AdvertisedRelay.open();
+      defer(() => relay.close());
+      return { relay };
     },
-    begin: (_, { trio, third }) => void (third.forwarder!.delayMs[trio.way] = LINK_DELAY_MS),
+    begin: (_, { trio, third }) => void (third.relay!.delayMs[trio.way] = LINK_DELAY_MS),
   },
   kill: { role: 'secondary', begin: kill },
   'primary-kill': { role: 'primary', begin: kill },

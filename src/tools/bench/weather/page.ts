@@ -41,7 +41,7 @@ after 5 s. Every read is checked, and at the end all records are read back.
   leader. When that is gone, the client looks for the next one every 25 ms, and repeats its
   operations there. This favours etcd, whose own client repeats reads, but no put that it has sent.
 - \`disk\`: strace holds the member's \`fsync\`, \`fdatasync\` and \`pwrite\` calls.
-- \`link\`: a forwarder delays one direction between the member and the others.
+- \`link\`: a relay delays one direction between the member and the others.
 - \`machines\`, \`kubernetes\`: three network namespaces, each with a server and a view leader. Each
   also has a member of etcd, or one API server runs outside of them. Faults alternate: all processes
   of a machine are killed, or its packets are dropped, for at least 4 s. Before each fault the

@@ -1,9 +1,9 @@
 import { connect } from '../../../client/index.js';
 import { internals } from '../../../client/internal.js';
-import type { Forwarder } from '../../chaos/forwarder.js';
 import { EtcdCluster } from '../../harness/etcd-cluster.js';
 import { waitFor } from '../../harness/local-cluster.js';
 import { MemberState, type View } from '../../../core/view/view.js';
+import type { AdvertisedRelay, Way } from '../../harness/relay.js';
 import type { LoadClient } from '../steady-load.js';
 import { EtcdClient, moveLeader } from './etcd-client.js';
 import { noteEpochs, type Trial } from './trial.js';
@@ -20,14 +20,14 @@ export interface Trio {
   readonly client: LoadClient;
   /** Returns the primary or etcd's leader, or the third member. Throws if they are the same. */
   victim(role: 'primary' | 'secondary'): Promise<Victim>;
-  /** The direction in which a forwarder before a member carries half of each round trip. */
-  readonly way: 'there' | 'back';
+  /** The direction in which a relay before a member carries half of each round trip. */
+  readonly way: Way;
 }
 
 /** How the third member runs. It is made a secondary. */
 export interface Third {
   readonly prefix?: readonly string[];
-  readonly forwarder?: Forwarder;
+  readonly relay?: AdvertisedRelay;
 }
 
 /** True if `servers` servers are up, and every log has the replicas and the primary it should. */
@@ -49,7 +49,7 @@ export function primaryAddress({ members, rows }: View): string {
   return members.get(rows[0]!.replicas[0]!)!.address;
 }
 
-export async function startKvs(trial: Trial, { prefix = [], forwarder }: Third): Promise<Trio> {
+export async function startKvs(trial: Trial, { prefix = [], relay }: Third): Promise<Trio> {
   const place = (name: string) => ({
     prefix: name === 'server-3' ? prefix : [],
     host: '127.0.0.1',
@@ -59,7 +59,7 @@ export async function startKvs(trial: Trial, { prefix = [], forwarder }: Third):
   noteEpochs(trial, [cluster.leader]);
   await cluster.settled(2);
   // The server that joins last becomes a secondary.
-  const third = await cluster.addServer(forwarder?.options);
+  const third = await cluster.addServer(relay?.options);
   const client = await connect(cluster.clientOptions);
   trial.defer(() => client.close({ timeoutMs: 0 }));
   const whole = () =>
@@ -71,13 +71,13 @@ export async function startKvs(trial: Trial, { prefix = [], forwarder }: Third):
     const primary = cluster.servers.find(({ listen }) => listen === address) ?? third;
     return chosen(role, primary, third);
   };
-  return { client, victim, way: 'there' };
+  return { client, victim, way: 'up' };
 }
 
-export async function startEtcd(trial: Trial, { prefix = [], forwarder }: Third): Promise<Trio> {
+export async function startEtcd(trial: Trial, { prefix = [], relay }: Third): Promise<Trio> {
   const { directory, defer } = trial;
   const prefixOf = (index: number): readonly string[] => (index === 2 ? prefix : []);
-  const etcd = await EtcdCluster.start({ directory, forwarder, prefix: prefixOf });
+  const etcd = await EtcdCluster.start({ directory, relay, prefix: prefixOf });
   defer(() => etcd.stop());
   await moveLeader(etcd, etcd.members[0]!);
   const client = new EtcdClient(etcd.members.map(({ address }) => address));
@@ -85,7 +85,7 @@ export async function startEtcd(trial: Trial, { prefix = [], forwarder }: Third)
   const victim: Trio['victim'] = async (role) =>
     chosen(role, await etcd.leader(), etcd.members[2]!);
   // A member of etcd sends its messages as the answer to a request of the receiver.
-  return { client, victim, way: 'back' };
+  return { client, victim, way: 'down' };
 }
 
 function chosen(role: 'primary' | 'secondary', primary: Victim, third: Victim): Victim {
