@@ -67,6 +67,14 @@ chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=
 known-failures: build ## Run the checks in docs/known-failures.md, and report whether each still fails
 	node dist/tools/chaos/known-failures/main.js
 
+.PHONY: conformance
+conformance: build ## etcd's own tests on kvs, in about 20 minutes (PART=slice, gateway or clients: that instead; TEST=pattern)
+	TEST='$(value TEST)' test/conformance/run.sh $(or $(PART),grpc)
+
+.PHONY: soak
+soak: ## Real size, real time and fresh seeds, for hours (PART=list: name the parts; PART='sim chaos-kill': only these; SEED_FROM=n: repeat a run)
+	@.ci/soak $(PART)
+
 .PHONY: bench
 bench: build ## Measure real clusters (BENCH=peers, values, failover, weather, …; BENCH=help lists all; ARGS: options)
 	node dist/tools/bench/main.js $(or $(BENCH),failover) $(ARGS)

@@ -19,7 +19,7 @@ const installed =
   spawnSync('protoc', ['--version']).status === 0 &&
   spawnSync(PYTHON, ['-c', 'import grpc']).status === 0;
 
-(installed ? test : test.skip)(
+(installed || process.env['CI'] ? test : test.skip)(
   'an independent gRPC client does get, set, delete and setr',
   async () => {
     const generated = join(temporaryDirectory(), 'generated');

@@ -18,7 +18,7 @@ const limit = 3 * time.Minute // for one test
 
 type runner struct {
 	binaries, sources, work string
-	isolated bool
+	isolated                bool
 }
 
 // run runs one test, for the first time or again.
