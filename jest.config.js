@@ -26,11 +26,9 @@ export default {
   testMatch: SUITES[process.env.SUITE || 'all'].map((path) => `<rootDir>/${path}`),
   // A worker keeps the modules of all files that it has run, which slows its garbage collection.
   workerIdleMemoryLimit: '500MB',
-  setupFilesAfterEnv: ['<rootDir>/test/support/property-seed.js'],
   testTimeout: 60_000,
   extensionsToTreatAsEsm: ['.ts'],
-  // Sources import each other as `./name.js`, which is what tsc leaves in dist.
-  moduleNameMapper: { '^(\\.{1,2}/.*)\\.js$': '$1' },
+  resolver: '<rootDir>/test/support/resolver.cjs',
   transform: {
     '^.+\\.ts$': [
       '@swc/jest',
@@ -41,7 +39,7 @@ export default {
           transform: { verbatimModuleSyntax: true, useDefineForClassFields: false },
         },
         module: { type: 'es6' },
-        sourceMaps: 'inline',
+        sourceMaps: true,
       },
     ],
   },

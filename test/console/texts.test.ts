@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { excerptOf, keyBytes, keyText, valueBytes, valueText } from '../../src/console/texts.js';
+import * as fc from '../support/properties.js';
 
 const PIECES = ['\\', 'x', '41', '\r', '\n', '\0', 'é', '\ufeff', '\u202e', '😀', '/', ' '];
 const bytes = fc

@@ -3,7 +3,6 @@ import type { LogId } from '../../src/core/common/ids.js';
 import { Buffer } from 'node:buffer';
 
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
@@ -30,6 +29,7 @@ import { readPeerRequest, writePeerMessage } from '../../src/wire/peer-codec.js'
 import { fieldOf, fieldsOf, varintOf } from './fields.js';
 import { answer, messages, operation, some } from './support.js';
 import { sweep } from '../support/suite.js';
+import * as fc from '../support/properties.js';
 
 const MOST = Number.MAX_SAFE_INTEGER;
 const CLIENT = 'a client of 16 b';

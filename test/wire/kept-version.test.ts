@@ -1,6 +1,5 @@
 // Versions that stay in memory are encoded once.
 import { expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { KeptRun, RunsResult } from '../../src/core/common/kept-run.js';
 import { KeptVersion } from '../../src/core/common/kept-version.js';
@@ -8,6 +7,7 @@ import { answerAt, type KeyVersion } from '../../src/core/common/ordered.js';
 import { writeAnswer } from '../../src/wire/ordered-codec.js';
 import { ProtobufWriter } from '../../src/wire/protobuf-writer.js';
 import { binary, bytes, whole } from './values.js';
+import * as fc from '../support/properties.js';
 
 const out = new ProtobufWriter();
 

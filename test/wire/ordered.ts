@@ -1,10 +1,10 @@
 // Arbitrary requests to ordered namespaces, and their answers.
-import * as fc from 'fast-check';
 
 import { int64Of } from '../../src/core/common/int64.js';
 import { Field, type OrderedAnswer, type OrderedRequest } from '../../src/core/common/ordered.js';
 import { RANGES } from '../../src/wire/ranges.js';
 import { binary, bytes, small, some, whole, within } from './values.js';
+import * as fc from '../support/properties.js';
 
 const range = fc.record({ start: binary, end: binary });
 const id = fc.oneof(whole, fc.integer(), fc.bigInt(-(2n ** 63n), 2n ** 63n - 1n)).map(int64Of);

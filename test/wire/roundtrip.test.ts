@@ -1,5 +1,4 @@
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import * as message from '../../src/core/protocol/messages.js';
 import { Result } from '../../src/core/common/operation.js';
@@ -18,6 +17,7 @@ import * as kv from '../../src/wire/gen/kvs/v1/kv.js';
 import { HeartbeatRequest } from '../../src/wire/gen/kvs/v1/leader.js';
 import { PeerMessage } from '../../src/wire/gen/kvs/v1/peer.js';
 import { answer, log, messages, operation, small, some, whole } from './support.js';
+import * as fc from '../support/properties.js';
 
 describe('between servers', () => {
   for (const [kind, arbitrary] of Object.entries(messages)) {

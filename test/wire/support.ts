@@ -1,7 +1,6 @@
 // What the tests of the wire share: arbitrary operations, results and messages.
 import { Buffer } from 'node:buffer';
 
-import * as fc from 'fast-check';
 
 import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import { compareContents } from '../support/equality.js';
@@ -30,6 +29,7 @@ import { RANGES } from '../../src/wire/ranges.js';
 import { lineage, orderedAnswer, orderedRequest } from './ordered.js';
 import { users } from './users.js';
 import { binary, bytes, small, some, whole, within } from './values.js';
+import * as fc from '../support/properties.js';
 
 export { small, some, whole } from './values.js';
 

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer';
 
-import * as fc from 'fast-check';
 
 import { Right } from '../../src/core/view/access.js';
+import * as fc from '../support/properties.js';
 
 const prefix = fc
   .uint8Array({ maxLength: 12 })

@@ -1,10 +1,10 @@
 // Arbitrary values of fields.
 import { Buffer } from 'node:buffer';
 
-import * as fc from 'fast-check';
 
 import type { Whole } from '../../src/wire/range-kinds.js';
 import { RANGES } from '../../src/wire/ranges.js';
+import * as fc from '../support/properties.js';
 
 export const within = ({ least, most }: Whole): fc.Arbitrary<number> =>
   fc.integer({ min: least, max: most });

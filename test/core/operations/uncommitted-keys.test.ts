@@ -1,5 +1,4 @@
 import { expect, test } from '@jest/globals';
-import { array, assert, boolean, constantFrom, integer, property, record } from 'fast-check';
 
 import { Entry, EntryKind } from '../../../src/core/protocol/entry.js';
 import { PreparedEntries } from '../../../src/core/replication/prepared-entries.js';
@@ -8,6 +7,7 @@ import {
   UncommittedKeys,
 } from '../../../src/core/operations/uncommitted-keys.js';
 import { sweep } from '../../support/suite.js';
+import { array, assert, boolean, constantFrom, integer, property, record } from '../../support/properties.js';
 
 const { Add, Set, Delete, Commit, Digest } = EntryKind;
 

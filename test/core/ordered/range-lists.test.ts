@@ -1,6 +1,5 @@
 // Lists of ranges against sets of keys.
 import { expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { isInRange, type KeyRange } from '../../../src/core/common/ordered.js';
 import {
@@ -11,6 +10,7 @@ import {
   NO_RANGES,
   outside,
 } from '../../../src/core/records/range-lists.js';
+import * as fc from '../../support/properties.js';
 
 const KEYS = ['', 'a', 'b', 'c', 'd', 'e', 'f'];
 const RANGE = fc

@@ -1,6 +1,5 @@
 // What the primary accepts of a backup, and from which clients.
 import { expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { Code } from '../../../src/core/common/codes.js';
 import type { Operation } from '../../../src/core/common/operation.js';
@@ -21,6 +20,7 @@ import {
   read,
   transaction,
 } from './namespace.js';
+import * as fc from '../../support/properties.js';
 
 const KEY = { key: 'a', value: Uint8Array.of(1), created: 2, modified: 3, writes: 2, lease: 0 };
 

@@ -1,5 +1,4 @@
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { bucketInPool, murmur3 } from '../../../src/core/common/hash.js';
 import type { PlacementCandidate, PlacementTable } from '../../../src/core/placement/placement.js';
@@ -7,6 +6,7 @@ import { placeByRing } from '../../../src/core/placement/bounded-ring.js';
 import { placePools } from '../../../src/core/placement/place-pools.js';
 import { Mode } from '../../../src/core/view/namespace.js';
 import { NO_VIEW } from '../../../src/core/view/view.js';
+import * as fc from '../../support/properties.js';
 
 function serversOf(
   count: number,

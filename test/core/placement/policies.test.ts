@@ -1,7 +1,6 @@
 import { createHash } from 'node:crypto';
 
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { comparePolicies } from '../../../src/core/placement/compare-policies.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
@@ -10,6 +9,7 @@ import { evenSplit, seededSplit } from '../../../src/core/placement/shards.js';
 import { sha1, sha1Modulo } from '../../../src/core/common/sha1.js';
 import { learnersOf } from '../../../src/core/view/view.js';
 import { founded, LeaderHarness } from '../leader-harness.js';
+import * as fc from '../../support/properties.js';
 
 function serversOf(count: number) {
   return Array.from({ length: count }, (_, at) => {

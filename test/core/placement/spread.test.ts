@@ -1,6 +1,5 @@
 // H3: copies are in different zones, and on different machines, whenever that is possible.
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { bestSpread, checkSpread } from '../../../src/tools/checkers/spread.js';
 import { byDomain, type FailureDomains } from '../../../src/core/view/failure-domains.js';
@@ -9,6 +8,7 @@ import type { PlacementTable } from '../../../src/core/placement/placement.js';
 import { type ShardCandidate, spreadShards } from '../../../src/core/placement/shards.js';
 import { learnersOf, type ViewParameters } from '../../../src/core/view/view.js';
 import { LeaderHarness } from '../leader-harness.js';
+import * as fc from '../../support/properties.js';
 
 /** `a1` is machine 1 in zone a, and `1` a machine without a zone. */
 function locations(text: string): FailureDomains[] {

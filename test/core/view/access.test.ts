@@ -1,6 +1,5 @@
 // Decisions about permissions, compared with a model that looks at each key byte by byte.
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
 import {
@@ -25,6 +24,7 @@ import {
   storedRange,
 } from '../../../src/core/view/namespace.js';
 import { sweep } from '../../support/suite.js';
+import * as fc from '../../support/properties.js';
 
 const { Add, Get, ConfirmedGet, GetR, Set, Delete, SetR, Scan, Count, Snapshot } = OperationKind;
 const { Follow } = OperationKind;

@@ -2,7 +2,6 @@
 import { Buffer } from 'node:buffer';
 
 import { afterEach, describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import type { Answered } from '../../../src/client/ordered/ordered-store.js';
 import { Code } from '../../../src/core/common/codes.js';
@@ -28,6 +27,7 @@ import {
   type WatchRequest,
   WatchResponse,
 } from '../../../src/wire/gen/etcd/rpc.js';
+import * as fc from '../../support/properties.js';
 
 const MIB = 1024 * 1024;
 const LARGE = Buffer.alloc(MIB);

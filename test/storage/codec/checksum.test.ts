@@ -2,9 +2,9 @@
 import { crc32 } from 'node:zlib';
 
 import { expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { checksum } from '../../../src/storage/codec/checksum.js';
+import * as fc from '../../support/properties.js';
 
 test('a checksum is the CRC-32 of the runtime, however many bytes and whatever went before', () => {
   fc.assert(

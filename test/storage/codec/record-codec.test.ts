@@ -1,5 +1,4 @@
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { EntryRun } from '../../../src/core/protocol/entry-run.js';
 import { Entry, EntryKind } from '../../../src/core/protocol/entry.js';
@@ -16,6 +15,7 @@ import {
 } from '../../../src/storage/codec/record-codec.js';
 import { delta, view } from '../../wire/support.js';
 import { logged } from '../support.js';
+import * as fc from '../../support/properties.js';
 
 const count = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 const EMPTY = new Uint8Array(0);

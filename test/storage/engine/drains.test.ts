@@ -1,6 +1,5 @@
 // Reads of the engine against a model while what was written is on its way into it.
 import { describe, expect, jest, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
@@ -12,6 +11,7 @@ import { keyOf } from '../../../src/storage/engine/rows.js';
 import { StoredRows } from '../../../src/storage/engine/stored-rows.js';
 import { bytes, noFatal, temporaryDirectory } from '../support.js';
 import { sweep } from '../../support/suite.js';
+import * as fc from '../../support/properties.js';
 
 const BUCKETS = [0, 1, 65_535];
 const KEYS = ['a', 'ab', 'b', 'c', '\xff', 'z'];

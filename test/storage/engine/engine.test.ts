@@ -3,7 +3,6 @@ import { join } from 'node:path';
 
 import { describe, expect, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
-import * as fc from 'fast-check';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
@@ -15,6 +14,7 @@ import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/eng
 
 import { pageAfter, Child, bytes, meta, noFatal, temporaryDirectory, view } from '../support.js';
 import { sweep } from '../../support/suite.js';
+import * as fc from '../../support/properties.js';
 
 function open(directory: string): Promise<Engine> {
   return Engine.open(directory, DEFAULT_ENGINE_SETTINGS, { onFatal: noFatal });

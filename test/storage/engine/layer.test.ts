@@ -1,9 +1,9 @@
 import { expect, jest, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { Layer, recordsOf } from '../../../src/storage/engine/layer.js';
 import { NOWHERE } from '../../../src/storage/engine/place-table.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
+import * as fc from '../../support/properties.js';
 
 const BUCKET = 3;
 const ALL = { buckets: [BUCKET], start: '', end: '', bytes: Infinity };

@@ -1,9 +1,9 @@
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { murmur3 } from '../../../src/core/common/hash.js';
 import { KeyHash } from '../../../src/storage/engine/key-hash.js';
 import { NOWHERE, PlaceTable } from '../../../src/storage/engine/place-table.js';
+import * as fc from '../../support/properties.js';
 
 /** Places with this hash, in numeric order. */
 function placesOf(table: PlaceTable, hash: number): number[] {

@@ -1,10 +1,10 @@
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import { NOWHERE } from '../../../src/storage/engine/place-table.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { sweep } from '../../support/suite.js';
+import * as fc from '../../support/properties.js';
 
 const LIMIT_BYTES = 4000;
 const BUCKETS = [0, 1, 65_535];

@@ -1,7 +1,6 @@
 // One key order across buckets: the engine, and the simulator's store that stands in for it.
 import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
-import * as fc from 'fast-check';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
 import type { PageRequest } from '../../../src/core/protocol/outbox.js';
@@ -12,6 +11,7 @@ import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
 import { sweep } from '../../support/suite.js';
 import { bytes, keptAfter, noFatal, temporaryDirectory } from '../support.js';
+import * as fc from '../../support/properties.js';
 
 const BUCKETS = [0, 1, 2, 300];
 const ALL = { buckets: BUCKETS, start: '', end: '', records: 100, bytes: 1e9 };

@@ -7,7 +7,6 @@ import { join } from 'node:path';
 
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
-import * as fc from 'fast-check';
 
 import { sizeOf, type StoredRecord } from '../../../src/core/common/operation.js';
 import { blockRow } from '../../../src/core/ordered/rows.js';
@@ -25,6 +24,7 @@ import { Prng } from '../../../src/tools/checkers/prng.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { sweep } from '../../support/suite.js';
 import { keptAfter, noFatal, pageAfter, temporaryDirectory } from '../support.js';
+import * as fc from '../../support/properties.js';
 
 const BUCKET = 3;
 const SIZE = 4096;

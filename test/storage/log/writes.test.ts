@@ -2,7 +2,6 @@
 import { createHash } from 'node:crypto';
 
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { EntryRun } from '../../../src/core/protocol/entry-run.js';
 import type { LogRecord } from '../../../src/core/protocol/outbox.js';
@@ -11,6 +10,7 @@ import type { StorageError } from '../../../src/storage/storage-error.js';
 import { type Fault, MemoryFiles } from '../memory-files.js';
 import { entry, logged, noFatal } from '../support.js';
 import { sweep } from '../../support/suite.js';
+import * as fc from '../../support/properties.js';
 
 const KIB = 1024;
 

@@ -1,5 +1,4 @@
 import { describe, expect, test } from '@jest/globals';
-import { array, assert, nat, property } from 'fast-check';
 
 import { EntryRun } from '../../../src/core/protocol/entry-run.js';
 import { Entry, EntryKind } from '../../../src/core/protocol/entry.js';
@@ -11,6 +10,7 @@ import { CALM, Network } from '../../../src/tools/sim/network.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
 import { Trace } from '../../../src/tools/sim/trace.js';
+import { array, assert, nat, property } from '../../support/properties.js';
 
 const SPEED = { minFlushMs: 1, maxFlushMs: 3, stall: 0 };
 

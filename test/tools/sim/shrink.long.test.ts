@@ -1,10 +1,10 @@
 import { describe, expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
 import { tellShrunk } from '../../../src/tools/sim/report.js';
 import { run } from '../../../src/tools/sim/run.js';
 import { SABOTAGES } from '../../../src/tools/sim/sabotage/all.js';
 import { fewest, shrink } from '../../../src/tools/sim/shrink.js';
+import * as fc from '../../support/properties.js';
 
 describe('shrinking', () => {
   test('finds the few that it takes, whatever they are', () => {

@@ -2,15 +2,6 @@ import { Buffer } from 'node:buffer';
 import { gzipSync } from 'node:zlib';
 
 import { describe, expect, test } from '@jest/globals';
-import {
-  asyncProperty,
-  array,
-  assert,
-  constantFrom,
-  integer,
-  property,
-  uint8Array,
-} from 'fast-check';
 
 import { TRUSTED } from '../../../src/transport/security/identity.js';
 import { Rule } from '../../../src/transport/security/rules.js';
@@ -20,6 +11,15 @@ import { EXCHANGE } from '../../../src/transport/methods.js';
 import { headers, played, REQUEST } from '../http2/played.js';
 import { data, message } from '../raw-client.js';
 import { until } from '../support.js';
+import {
+  asyncProperty,
+  array,
+  assert,
+  constantFrom,
+  integer,
+  property,
+  uint8Array,
+} from '../../support/properties.js';
 
 const DIRECT = settingsOf([[Setting.Direct, 1]]);
 const NOTHING = Buffer.alloc(0);

@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer';
 
 import { describe, expect, test } from '@jest/globals';
-import { array, assert, property, string, tuple, uint8Array } from 'fast-check';
 
 import { HpackError } from '../../../src/transport/http2/hpack-error.js';
 import { encodeFields, HpackDecoder } from '../../../src/transport/http2/hpack.js';
+import { array, assert, property, string, tuple, uint8Array } from '../../support/properties.js';
 
 describe('header fields', () => {
   test('are those of the examples in the standard (RFC 7541, C.4)', () => {

@@ -4,7 +4,6 @@ import { connect } from 'node:http2';
 import { type AddressInfo, createServer } from 'node:net';
 
 import { describe, expect, test } from '@jest/globals';
-import { array, assert, constantFrom, integer, property, uint8Array } from 'fast-check';
 
 import { frameOf, FrameType, HEAD_BYTES, Reason } from '../../../src/transport/http2/frame.js';
 import { encodeFields, type HeaderFields } from '../../../src/transport/http2/hpack.js';
@@ -12,6 +11,7 @@ import { type Serve, ServerConnection } from '../../../src/transport/http2/serve
 import { undo, until } from '../support.js';
 import { headers, played } from './played.js';
 import { sweep } from '../../support/suite.js';
+import { array, assert, constantFrom, integer, property, uint8Array } from '../../support/properties.js';
 
 const OK = encodeFields([['grpc-status', '0']]);
 

@@ -3,7 +3,6 @@ import type { Socket } from 'node:net';
 
 import { Client } from '@grpc/grpc-js';
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
-import { array, assert, integer, property, tuple } from 'fast-check';
 
 import { Code } from '../../../src/core/common/codes.js';
 import { Operation, OperationKind, Result } from '../../../src/core/common/operation.js';
@@ -19,6 +18,7 @@ import { TokenBucket } from '../../../src/transport/security/token-bucket.js';
 import { ExchangeClient } from '../../../src/transport/streams/exchange-client.js';
 import { GetRequest, GetResponse } from '../../../src/wire/gen/kvs/v1/kv.js';
 import { ask, exchange, get, resultOf, undo, until } from '../support.js';
+import { array, assert, integer, property, tuple } from '../../support/properties.js';
 
 const UNLIMITED = { operations: 0, bytes: 0, connections: 0 };
 

@@ -4,4 +4,6 @@ import { configureGlobal } from 'fast-check';
 
 import { sweep } from './suite.js';
 
-configureGlobal({ seed: Number(process.env.PROPERTY_SEED ?? 1), numRuns: sweep(100) });
+export * from 'fast-check';
+
+configureGlobal({ seed: Number(process.env['PROPERTY_SEED'] ?? 1), numRuns: sweep(100) });
