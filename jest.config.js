@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
 
-// The directory for what all workers of this run share: see test/support/packages.ts.
+// The directory for what all workers of this run share: packages and clusters.
 const shared = join(tmpdir(), `kvs-test-run-${process.pid}-${Date.now()}`);
 process.env.KVS_TEST_RUN = shared;
 process.once('exit', () => rmSync(shared, { recursive: true, force: true }));
@@ -26,6 +26,7 @@ export default {
   testMatch: SUITES[process.env.SUITE || 'all'].map((path) => `<rootDir>/${path}`),
   // A worker keeps the modules of all files that it has run, which slows its garbage collection.
   workerIdleMemoryLimit: '500MB',
+  testSequencer: '<rootDir>/test/support/sequencer.js',
   testTimeout: 60_000,
   extensionsToTreatAsEsm: ['.ts'],
   resolver: '<rootDir>/test/support/resolver.cjs',

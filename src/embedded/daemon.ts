@@ -1,17 +1,17 @@
-import { type ChildProcess, spawn } from 'node:child_process';
-import { once } from 'node:events';
+import { spawn } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { clock, sleep } from '../runtime/clock.js';
+import { Child } from './child.js';
 import { BIN } from './programs.js';
 
 /** Polling interval. It grows with the waiting time, so that long waits cost little. */
 const POLL_MS = { least: 50, most: 500 } as const;
 const POLL_SHARE = 0.02;
 const READY_POLL_MS = 5;
-const START_MS = 20_000;
-const STOP_MS = 15_000;
+/** Long, because test machines are often overloaded. */
+const START_MS = 60_000;
 const LOG_TAIL_LINES = 15;
 
 /** Content of the file that a daemon writes with `--ports-file`. */
@@ -23,13 +23,13 @@ export interface Ports {
 }
 
 /** One kvs daemon, in a directory of its own: `data`, `ports.json` and `log`. */
-export class Daemon {
+export class Daemon extends Child {
   ports: Ports | null = null;
   /** Like `ports`, but kept while the daemon restarts. */
   lastPorts: Ports | null = null;
   /** Called when a process has started or ended. */
   onChange: () => void = () => undefined;
-  private child: ChildProcess | null = null;
+  protected readonly stopMs = 15_000;
 
   constructor(
     readonly name: string,
@@ -42,16 +42,8 @@ export class Daemon {
     private readonly prefix: readonly string[],
     private readonly bin = BIN,
   ) {
+    super();
     mkdirSync(directory, { recursive: true });
-  }
-
-  get alive(): boolean {
-    const { child } = this;
-    return child !== null && child.exitCode === null && child.signalCode === null;
-  }
-
-  get pid(): number {
-    return this.child?.pid ?? 0;
   }
 
   /** Listen address. Throws if the daemon is not ready. */
@@ -95,35 +87,6 @@ export class Daemon {
     await waitFor(`${this.name} to be ready`, deadlineMs, isReady, READY_POLL_MS);
     this.ports = JSON.parse(readFileSync(portsFile, 'utf8')) as Ports;
     this.lastPorts = this.ports;
-  }
-
-  signal(signal: NodeJS.Signals): void {
-    if (this.alive) this.child?.kill(signal);
-  }
-
-  /** Asks the process to stop. Resolves to its exit code, or null if it had to be killed. */
-  async stop(): Promise<number | null> {
-    const { child } = this;
-    if (child === null) return null;
-    if (this.alive) {
-      const timer = clock.setTimeout(() => child.kill('SIGKILL'), STOP_MS);
-      child.kill('SIGTERM');
-      await once(child, 'exit');
-      clock.clear(timer);
-    }
-    return child.exitCode;
-  }
-
-  /** Kills the process without warning, as a crash does. */
-  async kill(): Promise<void> {
-    if (!this.alive || this.child === null) return;
-    this.child.kill('SIGKILL');
-    await once(this.child, 'exit');
-  }
-
-  /** Lets this process exit while the daemon continues. */
-  release(): void {
-    this.child?.unref();
   }
 
   logTail(): string {

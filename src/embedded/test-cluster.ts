@@ -9,6 +9,7 @@ import { KvsError } from '../runtime/kvs-error.js';
 import { Daemon, waitFor } from './daemon.js';
 import { emptyAll } from './empty.js';
 import { Janitor } from './janitor.js';
+import { ProcessCluster } from './process-cluster.js';
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions {
@@ -45,7 +46,9 @@ export interface TestCluster extends AsyncDisposable {
 }
 
 const OPTIONS = fields<TestClusterOptions>({ servers: optional(whole(1, 16)) });
-const FREE_PORT = '127.0.0.1:0';
+const FREE_PORTS = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'];
+/** Lets writes continue while one of two servers is away. */
+const TWO_COPIES = ['--replicas=2', '--min-in-sync=1'];
 /** Tests need neither large caches nor a reserve on the disk. */
 const SERVER_OPTIONS = ['--memory', '64MiB', '--min-free', '16MiB'];
 /** Limit of each wait. It is long, because test machines are often overloaded. */
@@ -63,9 +66,9 @@ const POLL_MS = 10;
  */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   check('options', options, OPTIONS);
-  const cluster = new ProcessCluster();
+  const cluster = new TemporaryCluster(options.servers ?? 1);
   try {
-    await cluster.start(options.servers ?? 1);
+    await cluster.start();
     return cluster;
   } catch (error) {
     await cluster.close();
@@ -73,36 +76,24 @@ export async function testCluster(options: TestClusterOptions = {}): Promise<Tes
   }
 }
 
-class ProcessCluster implements TestCluster {
+class TemporaryCluster implements TestCluster {
   url = '';
   private readonly directory = mkdtempSync(join(tmpdir(), 'kvs-test-'));
   private readonly janitor = new Janitor(this.directory);
-  /** All processes. The first is the view leader, which may also be the only server. */
-  private readonly daemons: Daemon[] = [];
-  private readonly servers: Daemon[] = [];
+  private readonly processes: ProcessCluster;
+  private readonly servers: readonly Daemon[];
   private readonly paused = new Set<Daemon>();
   private readonly clients = new Set<KvsClient>();
   private closing: Promise<void> | null = null;
 
-  async start(count: number): Promise<void> {
-    const copies = Math.min(3, count);
-    // Writes continue while one server is away, and a resumed server has no probation.
-    const rules = [`--replicas=${copies}`, `--min-in-sync=${copies - 1}`, '--slow-after=off'];
-    const first =
-      count === 1
-        ? this.addServer(['--dev', '--listen', FREE_PORT])
-        : this.add('leader', 'kvs-viewleader', [
-            '--listen',
-            FREE_PORT,
-            '--http',
-            FREE_PORT,
-            ...rules,
-          ]);
-    await first.ready(PATIENCE_MS);
-    this.url = `kvs://${first.listen}`;
-    if (count === 1) return;
-    while (this.servers.length < count) this.addServer(['--leader', first.listen]);
-    await Promise.all(this.servers.map((server) => server.ready(PATIENCE_MS)));
+  constructor(private readonly count: number) {
+    this.processes = new ProcessCluster(count === 1 ? 0 : 1, (...args) => this.create(...args));
+    this.servers = this.processes.servers;
+  }
+
+  async start(): Promise<void> {
+    await this.processes.start(this.count);
+    this.url = `kvs://${this.processes.leaderAddress}`;
     await this.settle();
   }
 
@@ -177,20 +168,16 @@ class ProcessCluster implements TestCluster {
     return !server.alive || this.paused.has(server);
   }
 
-  private addServer(options: readonly string[]): Daemon {
-    const name = `server-${this.servers.length}`;
-    const server = this.add(name, 'kvs-server', [...options, ...SERVER_OPTIONS]);
-    this.servers.push(server);
-    return server;
-  }
-
-  private add(name: string, program: Daemon['program'], options: readonly string[]): Daemon {
-    const daemon = new Daemon(name, program, join(this.directory, name), options, false, [], []);
-    this.daemons.push(daemon);
+  private create(program: Daemon['program'], index: number, options: readonly string[]): Daemon {
+    const isServer = program === 'kvs-server';
+    const name = isServer ? `server-${index}` : 'leader';
+    const all = isServer
+      ? [...options, ...SERVER_OPTIONS]
+      : [...FREE_PORTS, ...(this.count === 2 ? TWO_COPIES : [])];
+    const daemon = new Daemon(name, program, join(this.directory, name), all, false, [], []);
     daemon.onChange = () => {
-      this.janitor.watch(this.daemons.filter(({ alive }) => alive).map(({ pid }) => pid));
+      this.janitor.watch(this.processes.daemons.filter(({ alive }) => alive).map(({ pid }) => pid));
     };
-    daemon.spawn();
     return daemon;
   }
 
@@ -198,7 +185,8 @@ class ProcessCluster implements TestCluster {
     this.paused.delete(server);
     if (server.alive) server.signal('SIGCONT');
     // The view leader keeps its port, because that is in the URL.
-    else server.spawn(server === this.daemons[0] ? ['--listen', server.lastPorts!.listen] : []);
+    else
+      server.spawn(server === this.processes.leader ? ['--listen', server.lastPorts!.listen] : []);
     await server.ready(PATIENCE_MS);
   }
 
@@ -226,7 +214,7 @@ class ProcessCluster implements TestCluster {
 
   private async end(): Promise<void> {
     await Promise.all(Array.from(this.clients, (client) => client.close({ timeoutMs: 0 })));
-    await Promise.all(this.daemons.map((daemon) => daemon.kill()));
+    await this.processes.killAll();
     rmSync(this.directory, { recursive: true, force: true });
     await this.janitor.close();
   }

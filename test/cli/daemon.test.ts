@@ -17,7 +17,6 @@ import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
-import { longTest } from '../support/suite.js';
 
 const here = fileURLToPath(new URL('.', import.meta.url));
 let directory = '';
@@ -229,7 +228,7 @@ describe('the real daemons check their settings', () => {
     });
   });
 
-  longTest.each([
+  test.each([
     [server, [], 'the view leader is not named'],
     [server, ['--leader', 'a', '--weight', '0'], '--weight'],
     [server, ['--leader', 'a', '--memory', '1MiB'], '--memory'],

@@ -6,8 +6,7 @@ import { expect, test } from '@jest/globals';
 
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { connect } from '../../src/client/index.js';
-import { LocalCluster } from '../../src/tools/harness/local-cluster.js';
-import { afterTest, PATIENT, temporaryDirectory } from './support.js';
+import { afterTest, OwnCluster, temporaryDirectory } from './support.js';
 
 type Line = Readonly<Record<string, unknown>>;
 
@@ -19,12 +18,10 @@ test('changes and refusals are recorded once, without reads and values', async (
   await createClient('root', certsDir);
   const files = ['leader', 'server-1', 'server-2'].map((name) => join(directory, `${name}.audit`));
   const [leaderOptions, ...serverOptions] = files.map((file) => ['--audit-log', file]);
-  const clientEnvironment = { KVS_USER: 'root', KVS_TIMEOUT: '20s' };
-  const cluster = new LocalCluster({
+  const cluster = new OwnCluster({
     directory,
     certsDir,
-    leaderOptions: [...PATIENT, ...leaderOptions!],
-    clientEnvironment,
+    leaderOptions: leaderOptions!,
   });
   afterTest(() => cluster.killAll());
   await cluster.start(0);

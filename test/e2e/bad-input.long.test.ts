@@ -8,9 +8,10 @@ import { fileURLToPath } from 'node:url';
 import { credentials, status } from '@grpc/grpc-js';
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
-import { type Daemon, type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
+import { type Daemon, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { LeaderServiceClient, RegisterRequest } from '../../src/wire/gen/kvs/v1/leader.js';
-import { newCluster, startCluster, temporaryDirectory } from './support.js';
+import { newCluster, startCluster, temporaryDirectory, THROUGH_FAULTS_MS } from './support.js';
+import { sharedCluster, type SharedCluster, unique } from '../support/shared-cluster.js';
 
 jest.setTimeout(120_000);
 
@@ -58,7 +59,7 @@ function dataOf(daemon: Daemon | undefined): string {
 }
 
 describe('clients', () => {
-  let cluster: LocalCluster;
+  let cluster: SharedCluster;
 
   /** The exit code, after checking that there is one line and that it says this. */
   async function refused(
@@ -73,22 +74,23 @@ describe('clients', () => {
   }
 
   test('keys and values out of bounds, unknown keys, wrong addresses', async () => {
-    cluster = await startCluster(2);
-    expect((await cluster.client(['set', 'k', 'kept'])).code).toBe(0);
+    cluster = await sharedCluster();
+    const key = unique('k');
+    expect((await cluster.client(['set', key, 'kept'])).code).toBe(0);
     expect(await refused(['get', 'nothing'], /NOT_FOUND.*"nothing"/)).toBe(3);
     expect(await refused(['get', ''], /INVALID.*empty/)).toBe(2);
     expect(await refused(['set', '', 'v'], /INVALID.*empty/)).toBe(2);
     expect(await refused(['set', 'k'.repeat(4097), 'v'], /TOO_LARGE.*4097.*4 KiB/)).toBe(1);
     const large = 'v'.repeat(1.5 * 1024 * 1024 + 1);
-    expect(await refused(['set', 'k', '-'], /TOO_LARGE.*1572865.*1\.5 MiB/, large)).toBe(1);
-    expect(await refused(['set', 'k'], /USAGE.*missing/)).toBe(2);
+    expect(await refused(['set', key, '-'], /TOO_LARGE.*1572865.*1\.5 MiB/, large)).toBe(1);
+    expect(await refused(['set', key], /USAGE.*missing/)).toBe(2);
     expect(await refused(['frob'], /USAGE.*unknown command/)).toBe(2);
-    const wrongAddress = ['--leader', '127.0.0.1:1', '--timeout', '1s', 'get', 'k'];
+    const wrongAddress = ['--leader', '127.0.0.1:1', '--timeout', '1s', 'get', key];
     expect(await refused(wrongAddress, /UNAVAILABLE.*connection refused at 127\.0\.0\.1:1;/)).toBe(
       5,
     );
-    expect(await refused(['--leader', 'a b', 'get', 'k'], /INVALID.*"a b"/)).toBe(2);
-    expect((await cluster.client(['get', 'k'])).stdout.toString()).toBe('kept');
+    expect(await refused(['--leader', 'a b', 'get', key], /INVALID.*"a b"/)).toBe(2);
+    expect((await cluster.client(['get', key])).stdout.toString()).toBe('kept');
     // The bounds themselves are fine.
     expect((await cluster.client(['set', 'k'.repeat(4096), '-'], large.slice(1))).code).toBe(0);
   });
@@ -170,7 +172,9 @@ describe('daemons', () => {
     first?.spawn();
     await first?.ready();
     await cluster.settled(2);
-    expect((await cluster.client(['get', 'k'])).stdout.toString()).toBe('kept');
+    expect(
+      (await cluster.client(['get', 'k', '--timeout', `${THROUGH_FAULTS_MS}ms`])).stdout.toString(),
+    ).toBe('kept');
   });
 
   test('a damaged data directory is refused, and not changed (D7)', async () => {

@@ -36,7 +36,7 @@ test.each([
   const there = `cp -r "${join(root, 'data')}" . && ${script}`;
   await run('bash', ['-c', there], {
     cwd: directory,
-    env: { ...process.env, KVS_LEADER: cluster.leaderAddress, KVS_TIMEOUT: '20s' },
+    env: { ...process.env, KVS_LEADER: cluster.leaderAddress },
   });
 });
 

@@ -15,7 +15,7 @@ import { channelCredentials, channelOptions } from '../../src/tools/harness/grpc
 import { LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { codeOf } from '../../src/transport/grpc-errors.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
-import { afterTest, PATIENT } from './support.js';
+import { afterTest } from './support.js';
 
 jest.setTimeout(180_000);
 
@@ -130,8 +130,7 @@ beforeAll(async () => {
     directory,
     certsDir,
     // With two replicas there are several logs, and no server has all keys.
-    leaderOptions: [...PATIENT, '--replicas', '2', '--min-in-sync', '1'],
-    clientEnvironment: { KVS_USER: 'root' },
+    leaderOptions: ['--replicas', '2', '--min-in-sync', '1'],
   });
   await cluster.start(0);
   await Promise.all([0, 1, 2].map((at) => cluster.addServer(['--audit-log', auditOf(at)])));

@@ -17,7 +17,7 @@ import {
   type ServerReflectionResponse,
 } from '../../src/wire/gen/grpc/reflection/v1/reflection.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
-import { startCluster } from './support.js';
+import { sharedCluster, unique } from '../support/shared-cluster.js';
 
 jest.setTimeout(120_000);
 
@@ -68,7 +68,7 @@ function reflect(address: string, ask: Ask): Promise<ServerReflectionResponse['m
 }
 
 test('a client that reads proto/ at run time needs nothing else from here', async () => {
-  const cluster = await startCluster(2);
+  const cluster = await sharedCluster();
   const definition = await load('kvs/v1/kv.proto', { includeDirs: [PROTO], longs: Number });
   const { kvs } = loadPackageDefinition(definition) as unknown as Loaded;
   const client = new kvs.v1.KeyValueService(cluster.servers[0]?.listen ?? '', plain);
@@ -76,9 +76,10 @@ test('a client that reads proto/ at run time needs nothing else from here', asyn
     new Promise((resolve, reject) => {
       client[method](request, (error, response) => (error ? reject(error) : resolve(response)));
     });
+  const key = Buffer.from(unique('k'));
   try {
-    const set = await call('set', { key: Buffer.from('k'), value: Buffer.from('v') });
-    const get = await call('get', { key: Buffer.from('k') });
+    const set = await call('set', { key, value: Buffer.from('v') });
+    const get = await call('get', { key });
     expect(get).toMatchObject({ found: true, version: set['version'] });
     expect(String(get['value'])).toBe('v');
   } finally {
@@ -87,11 +88,11 @@ test('a client that reads proto/ at run time needs nothing else from here', asyn
 });
 
 test('every daemon answers health, reflection, /livez, /readyz and /metrics', async () => {
-  const cluster = await startCluster(2);
-  for (const daemon of cluster.daemons) {
+  const cluster = await sharedCluster();
+  for (const daemon of [cluster.leader, ...cluster.servers]) {
     // A server compares its logs after its start.
-    await waitFor(`${daemon.name} to be ready for clients`, 30_000, async () => {
-      return (await fetch(`http://${daemon.ports?.http}/readyz`)).status === 200;
+    await waitFor(`${daemon.listen} to be ready for clients`, 30_000, async () => {
+      return (await fetch(`http://${daemon.http}/readyz`)).status === 200;
     });
     const own = daemon === cluster.leader ? 'kvs.v1.LeaderService' : 'kvs.v1.KeyValueService';
     for (const service of ['', own]) {
@@ -112,7 +113,7 @@ test('every daemon answers health, reflection, /livez, /readyz and /metrics', as
     const unknown = await reflect(daemon.listen, { $case: 'fileByFilename', value: 'no.proto' });
     expect(unknown?.$case).toBe('errorResponse');
 
-    const http = `http://${daemon.ports?.http}`;
+    const http = `http://${daemon.http}`;
     expect((await fetch(`${http}/livez`)).status).toBe(200);
     expect((await fetch(`${http}/readyz`)).status).toBe(200);
     expect(await (await fetch(`${http}/metrics`)).text()).toMatch(/^kvs_epoch \d+$/m);

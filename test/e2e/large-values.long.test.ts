@@ -10,7 +10,14 @@ import { expect, jest, test } from '@jest/globals';
 import type { KvsClient } from '../../src/client/index.js';
 import { type Daemon, type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { KeyValueServiceClient, SetRequest } from '../../src/wire/gen/kvs/v1/kv.js';
-import { afterTest, clientOf, newCluster, startCluster, temporaryDirectory } from './support.js';
+import {
+  afterTest,
+  clientOf,
+  newCluster,
+  startCluster,
+  temporaryDirectory,
+  THROUGH_FAULTS_MS,
+} from './support.js';
 
 jest.setTimeout(240_000);
 
@@ -114,7 +121,7 @@ test('large values survive kill -9, lost files, a move and a restore, and their 
   const cluster = newCluster(temporaryDirectory(), [], ['--scrub-interval', '1s']);
   await cluster.start(3);
   await cluster.settled(3);
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   await createSpaces(client);
   const written = new Map<string, string>();
   const write = async (): Promise<void> => {
@@ -162,5 +169,5 @@ test('large values survive kill -9, lost files, a move and a restore, and their 
   await run(cluster, 'backup', file);
   const target = await startCluster(1);
   await run(target, 'restore', file);
-  expect(await contentOf(await clientOf(target))).toEqual(content);
+  expect(await contentOf(await clientOf(target, THROUGH_FAULTS_MS))).toEqual(content);
 });

@@ -8,12 +8,12 @@ import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { connect, type KvsClient, KvsError } from '../../src/client/index.js';
 import { deferred } from '../../src/runtime/deferred.js';
 import { LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
-import { afterTest, PATIENT } from './support.js';
+import { afterTest } from './support.js';
 
 jest.setTimeout(120_000);
 
 const directory = mkdtempSync(join(tmpdir(), 'kvs-library-'));
-const cluster = new LocalCluster({ directory, leaderOptions: PATIENT });
+const cluster = new LocalCluster({ directory });
 let kvs: KvsClient;
 
 beforeAll(async () => {

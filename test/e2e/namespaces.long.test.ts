@@ -3,7 +3,7 @@ import { describe, expect, jest, test } from '@jest/globals';
 
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { internals } from '../../src/client/internal.js';
-import { clientOf, startCluster } from './support.js';
+import { clientOf, startCluster, THROUGH_FAULTS_MS } from './support.js';
 
 jest.setTimeout(120_000);
 
@@ -85,7 +85,7 @@ describe.each(KINDS)('a %s namespace', (kind) => {
 
 test('a namespace has as many replicas as it asks for, and moves with its servers', async () => {
   const cluster = await startCluster(4);
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   const run = async (...args: string[]): Promise<string> => {
     const { stdout, stderr } = await cluster.client(args);
     return stdout.toString().trim() + stderr.trim();

@@ -1,13 +1,13 @@
 // An ordered namespace on real servers, while its primary is killed.
 import { expect, test } from '@jest/globals';
 
-import { clientOf, startCluster } from './support.js';
+import { clientOf, startCluster, THROUGH_FAULTS_MS } from './support.js';
 
 const KEYS = [[0], [0, 0], [0, 255], [1], [97], [97, 0], [97, 0, 1], [97, 1], [255, 255]];
 
 test('a watch has no gap and a lock stays when the primary is killed', async () => {
   const cluster = await startCluster(3);
-  const kvs = await clientOf(cluster);
+  const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   const history = { ms: 3_600_000, bytes: 1e8 };
   await kvs.admin.namespaces.create('config', { kind: 'ordered', history });
   const config = kvs.namespace('config', { kind: 'ordered' });

@@ -20,11 +20,11 @@ test('servers, the library and kvs-client use no proxy within a cluster', async 
   for (const name of EXCEPTIONS) delete process.env[name];
   for (const name of VARIABLES) process.env[name] = 'http://127.0.0.1:1';
   const cluster = await startCluster(2);
-  const client = await clientOf(cluster, 10_000);
+  const client = await clientOf(cluster);
   await client.set('k', 'v');
-  const { stdout, stderr } = await cluster.client(['get', 'k']);
+  const { stdout, stderr } = await cluster.clientProcess(['get', 'k']);
   expect({ stdout: stdout.toString(), stderr }).toEqual({ stdout: 'v', stderr: '' });
   const [server] = cluster.servers;
-  const told = await cluster.client(['--server', server!.listen, 'members']);
+  const told = await cluster.clientProcess(['--server', server!.listen, 'members']);
   expect(told.code).toBe(0);
 });

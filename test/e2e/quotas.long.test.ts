@@ -6,7 +6,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import type { KvsError, Namespace } from '../../src/client/index.js';
 import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
-import { clientOf, startCluster, temporaryDirectory } from './support.js';
+import { clientOf, startCluster, temporaryDirectory, THROUGH_FAULTS_MS } from './support.js';
 
 jest.setTimeout(180_000);
 
@@ -36,7 +36,7 @@ async function fill(keys: Pick<Namespace, 'set'>): Promise<number> {
 
 test('a namespace at its quota accepts only what frees space, and then writes again', async () => {
   const cluster = await startCluster(3);
-  const kvs = await clientOf(cluster);
+  const kvs = await clientOf(cluster, THROUGH_FAULTS_MS);
   const { namespaces } = kvs.admin;
   expect(await run(cluster, 'namespace', 'create', 'hashed', '--max-size', '64KiB')).toBe(
     '0 hashed: hashed, quota of 64.0 KiB\n',
@@ -98,7 +98,7 @@ test('a namespace at its quota accepts only what frees space, and then writes ag
 
   const other = await startCluster(1);
   expect(await run(other, 'restore', file)).toMatch(/^0 /);
-  const restored = await clientOf(other);
+  const restored = await clientOf(other, THROUGH_FAULTS_MS);
   const quotas = (all: typeof before) => all.map(({ name, maxBytes }) => [name, maxBytes]);
   expect(quotas(await restored.admin.namespaces.list())).toEqual(quotas(before));
   expect(await restored.namespace('hashed').count()).toBe(records);

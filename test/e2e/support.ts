@@ -4,13 +4,34 @@ import { join } from 'node:path';
 
 import { afterEach, expect } from '@jest/globals';
 
-import { type Daemon, LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
+import {
+  type Daemon,
+  LocalCluster,
+  type Ran,
+  waitFor,
+} from '../../src/tools/harness/local-cluster.js';
 import { connect, type KvsClient } from '../../src/client/index.js';
+import { type Reachable, runClient } from '../support/command-line.js';
 
-/** Options of the view leader with which a stall of the test machine changes no replica set. */
-export const PATIENT = ['--slow-after', 'off'];
+/**
+ * Timeout for calls that must outlast a failover, a restart or a move of data. With the default of
+ * 5 s, such a test would assert the speed of the machine.
+ */
+export const THROUGH_FAULTS_MS = 30_000;
 
-const undo: (() => void | Promise<void>)[] = [];
+/** A cluster that belongs to one test or file. Its command line runs in this process. */
+export class OwnCluster extends LocalCluster {
+  override client(args: readonly string[], input?: string | Uint8Array): Promise<Ran> {
+    return runClient(this, args, input);
+  }
+
+  /** Runs `kvs-client` as a process, for tests of its environment, signals and pipes. */
+  clientProcess(args: readonly string[], input?: string | Uint8Array): Promise<Ran> {
+    return super.client(args, input);
+  }
+}
+
+const undo: (() => unknown)[] = [];
 
 afterEach(async () => {
   // Every step runs, because a skipped one would leave processes behind.
@@ -26,7 +47,7 @@ afterEach(async () => {
 });
 
 /** Does this when the test is over. */
-export function afterTest(step: () => void | Promise<void>): void {
+export function afterTest(step: () => unknown): void {
   undo.push(step);
 }
 
@@ -37,24 +58,19 @@ export function temporaryDirectory(): string {
   return directory;
 }
 
-/** A cluster that ends with the test. */
+/** A cluster that ends with the test, for faults and for changes of the whole cluster. */
 export function newCluster(
   directory = temporaryDirectory(),
   leaderOptions: readonly string[] = [],
   serverOptions: readonly string[] = [],
-): LocalCluster {
-  const cluster = new LocalCluster({
-    directory,
-    leaderOptions: [...PATIENT, ...leaderOptions],
-    serverOptions,
-    clientEnvironment: { KVS_TIMEOUT: '20s' },
-  });
+): OwnCluster {
+  const cluster = new OwnCluster({ directory, leaderOptions, serverOptions });
   undo.push(() => cluster.killAll());
   return cluster;
 }
 
 /** A cluster whose servers are in sync. */
-export async function startCluster(servers: number): Promise<LocalCluster> {
+export async function startCluster(servers: number): Promise<OwnCluster> {
   const cluster = newCluster();
   await cluster.start(servers);
   await cluster.settled(servers);
@@ -62,7 +78,7 @@ export async function startCluster(servers: number): Promise<LocalCluster> {
 }
 
 /** A client of the library that is closed after the test. */
-export async function clientOf(cluster: LocalCluster, timeoutMs = 30_000): Promise<KvsClient> {
+export async function clientOf(cluster: Reachable, timeoutMs?: number): Promise<KvsClient> {
   const client = await connect({ addresses: cluster.leaderAddress, timeoutMs });
   undo.push(() => client.close({ timeoutMs: 0 }));
   return client;

@@ -1,5 +1,6 @@
 import type { KvsClient } from '../../src/client/index.js';
 import { textOf } from '../../src/tools/bench/steady-load.js';
+import { afterTest } from './support.js';
 
 /** Valid values of a key: the last acknowledged one, and later ones with unknown outcome. */
 interface Expected {
@@ -37,9 +38,10 @@ export class Writers {
     await Promise.all(Array.from({ length: LOADERS }, loader));
   }
 
-  /** Starts `hands` workers over all records; `stop` ends them. */
+  /** Starts `hands` workers over all records; `stop` or the end of the test ends them. */
   start(hands: number): void {
     this.stopping = false;
+    afterTest(() => void (this.stopping = true));
     const hand = async (index: number): Promise<void> => {
       // Each worker has its own records, so that the order of writes to a record is known.
       for (let record = index; !this.stopping; record += hands) {

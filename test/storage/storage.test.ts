@@ -8,7 +8,6 @@ import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
 import { openStorage } from '../../src/storage/storage.js';
 import type { Storage } from '../../src/storage/storage.js';
 import { asDelta, bytes, logged, meta, noFatal, temporaryDirectory, view } from './support.js';
-import { longTest } from '../support/suite.js';
 
 const SETTINGS = {
   log: { segmentBytes: 4096, retainBytes: 0 },
@@ -146,34 +145,31 @@ describe('storage', () => {
     await storage.close();
   });
 
-  longTest(
-    'a checkpoint is due after some log and rows, and later when it is itself large',
-    async () => {
-      const storage = await open(await temporaryDirectory());
-      const value = 'v'.repeat(1e6);
-      let sequence = 0;
-      const writesUntilDue = async (keyOf: (sequence: number) => string): Promise<number> => {
-        const first = sequence;
-        while (!storage.checkpointDue) {
-          sequence += 1;
-          storage.store.put(1, { key: keyOf(sequence), value: bytes(value), version: sequence });
-          await append(storage, logged(1, sequence, value));
-        }
-        return sequence - first;
-      };
-      const save = (client: string): Promise<void> => {
-        const dedup = [{ client, floor: 0, atMs: 0, results: [] }];
-        return storage.checkpoint(new Map([[1, { ...meta(sequence), dedup }]]), view(1));
-      };
-      // Each its own row, then one row again and again.
-      expect(await writesUntilDue(String)).toBe(42);
-      await save('c');
-      expect(await writesUntilDue(() => 'hot')).toBe(22);
-      await save('c'.repeat(12e6));
-      expect(await writesUntilDue(String)).toBe(48);
-      await storage.close();
-    },
-  );
+  test('a checkpoint is due after some log and rows, and later when it is itself large', async () => {
+    const storage = await open(await temporaryDirectory());
+    const value = 'v'.repeat(1e6);
+    let sequence = 0;
+    const writesUntilDue = async (keyOf: (sequence: number) => string): Promise<number> => {
+      const first = sequence;
+      while (!storage.checkpointDue) {
+        sequence += 1;
+        storage.store.put(1, { key: keyOf(sequence), value: bytes(value), version: sequence });
+        await append(storage, logged(1, sequence, value));
+      }
+      return sequence - first;
+    };
+    const save = (client: string): Promise<void> => {
+      const dedup = [{ client, floor: 0, atMs: 0, results: [] }];
+      return storage.checkpoint(new Map([[1, { ...meta(sequence), dedup }]]), view(1));
+    };
+    // Each its own row, then one row again and again.
+    expect(await writesUntilDue(String)).toBe(42);
+    await save('c');
+    expect(await writesUntilDue(() => 'hot')).toBe(22);
+    await save('c'.repeat(12e6));
+    expect(await writesUntilDue(String)).toBe(48);
+    await storage.close();
+  });
 
   test('a checkpoint while entries come in replays them all', async () => {
     const path = await temporaryDirectory();

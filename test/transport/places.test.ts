@@ -1,12 +1,10 @@
 // Connections without an identity, and what they leave to others.
-import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect as connectHttp2 } from 'node:http2';
 import { get as httpsGet } from 'node:https';
 import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { setTimeout as pause } from 'node:timers/promises';
 
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 
@@ -18,11 +16,10 @@ import { CLIENT_PATIENCE } from '../../src/transport/limits.js';
 import { Listener } from '../../src/transport/listener.js';
 import { CertificateFiles } from '../../src/transport/security/certificate-files.js';
 import { credentialsOf } from '../../src/transport/security/credentials.js';
-import { OpenGuard, TlsGuard } from '../../src/transport/security/guard.js';
+import { TlsGuard } from '../../src/transport/security/guard.js';
 import { ExchangeClient } from '../../src/transport/streams/exchange-client.js';
 import { ask, exchange, get, resultOf, undo, until } from './support.js';
 import { hashOf, userOf } from './security/support.js';
-import { longTest } from '../support/suite.js';
 
 const certs = mkdtempSync(join(tmpdir(), 'kvs-places-'));
 const TOKEN = 'app.c2VjcmV0';
@@ -103,29 +100,6 @@ test.each([
   for (const client of later) expect(await ask(client, get('k'))).toMatchObject(ok);
   for (const client of before) expect(await ask(client, get('k'))).toMatchObject(ok);
 });
-
-longTest(
-  'the HTTP port closes a connection whose answer is not read',
-  async () => {
-    const pages = new HttpListener(new OpenGuard(false), {
-      readiness: () => ({ obstacles: [], limits: [] }),
-      metrics: () => Promise.resolve('x'.repeat(2 ** 25)),
-    });
-    undo.push(() => pages.stop());
-    const [host, port] = parseAddress(await pages.listen('127.0.0.1:0'), null);
-    const socket = connect({ host, port });
-    undo.push(() => socket.destroy());
-    socket.on('error', () => undefined).write('GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n');
-    await pause(11_000);
-    // What had arrived is read before the end.
-    const closed = once(socket, 'close').then(() => true);
-    let bytes = 0;
-    socket.on('data', (chunk: Buffer) => (bytes += chunk.length));
-    expect(await Promise.race([closed, pause(3000)])).toBe(true);
-    expect(bytes).toBeLessThan(2 ** 25);
-  },
-  20_000,
-);
 
 test('at most half of the connections have no identity, and the oldest is closed first', async () => {
   const sockets = await openBare(await serve(), MOST);

@@ -1,7 +1,6 @@
 // What the tests of the wire share: arbitrary operations, results and messages.
 import { Buffer } from 'node:buffer';
 
-
 import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import { compareContents } from '../support/equality.js';
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';

@@ -1,6 +1,5 @@
 import { Buffer } from 'node:buffer';
 
-
 import { Right } from '../../src/core/view/access.js';
 import * as fc from '../support/properties.js';
 

@@ -1,7 +1,6 @@
 // Arbitrary values of fields.
 import { Buffer } from 'node:buffer';
 
-
 import type { Whole } from '../../src/wire/range-kinds.js';
 import { RANGES } from '../../src/wire/ranges.js';
 import * as fc from '../support/properties.js';

@@ -8,7 +8,7 @@ type Fates<T> = Readonly<Record<keyof T, Fate>>;
 
 /**
  * What a restore does with each field of the view, all of which are in a backup. A new field does
- * not compile until it is listed here. `test/e2e/backup.test.ts` fails until a field that is listed
+ * not compile until it is listed here. `test/e2e/backup` fails until a field that is listed
  * as restored has a value of its own there, and comes back.
  */
 export const VIEW_FIELDS = {

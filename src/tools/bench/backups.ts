@@ -46,8 +46,7 @@ export function measureBackups(bytes: number): Promise<MeasuredBackups> {
       NODE_OPTIONS: `--import=data:text/javascript;base64,${btoa(PEAK)}`,
     };
     const start = async (): Promise<LocalCluster> => {
-      const leaderOptions = ['--slow-after', 'off', '--down-after', '30s'];
-      const cluster = create({ clientEnvironment, leaderOptions });
+      const cluster = create({ clientEnvironment });
       await cluster.start(SERVERS);
       await cluster.settled(SERVERS);
       return cluster;

@@ -44,7 +44,7 @@ export class EtcdMember {
   }
 
   get isRunning(): boolean {
-    return this.process?.isRunning ?? false;
+    return this.process?.alive ?? false;
   }
 
   /** Starts the process unless it runs. `EtcdCluster.leader` waits until it has joined. */

@@ -83,7 +83,7 @@ export class KubeApiServer {
     this.process = started;
     try {
       await waitFor('kube-apiserver to be ready', START_MS, async () => {
-        if (started.isRunning)
+        if (started.alive)
           return (await this.has('/readyz')) && this.has('/api/v1/namespaces/default');
         throw new Error(`kube-apiserver has exited: ${readFileSync(logFile, 'utf8').slice(-2000)}`);
       });

@@ -2,20 +2,17 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
 
-import { connect } from '../../client/index.js';
 import type { ConnectOptions } from '../../client/index.js';
 import { ViewSource } from '../../client/view-source.js';
-import { internals } from '../../client/internal.js';
 import { MemberState } from '../../core/view/view.js';
 import { Daemon, environment, waitFor } from '../../embedded/daemon.js';
+import { ProcessCluster } from '../../embedded/process-cluster.js';
 import { BIN } from '../../embedded/programs.js';
 import { credentialsOf } from '../../transport/security/credentials.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 
 export { Daemon, waitFor };
 
-/** A wait that lasts this long ends the probations of slow servers. */
-const PROBATION_MS = 10_000;
 const STATUS_MS = 2000;
 const SETTLE_MS = 60_000;
 
@@ -57,39 +54,9 @@ export interface Ran {
 }
 
 /** A cluster of real processes on this machine, on free ports, for the demo and the tests. */
-export class LocalCluster {
-  /** The first of `leaders`. */
-  readonly leader: Daemon;
-  readonly leaders: readonly Daemon[];
-  readonly servers: Daemon[] = [];
-
+export class LocalCluster extends ProcessCluster {
   constructor(private readonly options: LocalClusterOptions) {
-    this.leaders = Array.from({ length: options.leaders ?? 1 }, (_, at) => {
-      const name = at === 0 ? 'leader' : `leader-${at + 1}`;
-      return this.daemon(name, 'kvs-viewleader', options.leaderOptions ?? []);
-    });
-    this.leader = this.leaders[0]!;
-  }
-
-  /** Starts the view leaders and the servers. Resolves when all of them serve. */
-  async start(servers: number): Promise<void> {
-    for (const leader of this.leaders) leader.spawn();
-    await Promise.all(this.leaders.map((leader) => leader.ready()));
-    // Started together, so that one epoch adds them all.
-    const added = Array.from({ length: servers }, () => this.spawnServer());
-    await Promise.all(added.map((server) => server.ready()));
-  }
-
-  async addServer(options: readonly string[] = []): Promise<Daemon> {
-    const server = this.spawnServer(options);
-    await server.ready();
-    return server;
-  }
-
-  /** Value of `--leader` for every client and server. */
-  get leaderAddress(): string {
-    if (this.leaders.length === 1) return this.leader.listen;
-    return this.leaders.map(({ lastPorts }) => lastPorts?.listen).join(',');
+    super(options.leaders ?? 1, (...args) => daemonOf(options, ...args));
   }
 
   /** Waits until a view leader that runs is active, and returns it. */
@@ -101,12 +68,6 @@ export class LocalCluster {
       return found !== undefined;
     });
     return found!;
-  }
-
-  /** Starts a view leader that has ended again, at its former address. */
-  async restartLeader(leader: Daemon): Promise<void> {
-    leader.spawn(['--listen', leader.lastPorts!.listen]);
-    await leader.ready();
   }
 
   /** Directory of the certificates; undefined without TLS. */
@@ -121,11 +82,6 @@ export class LocalCluster {
       addresses: this.leaderAddress,
       ...(directory !== undefined && { tls: { directory } }),
     };
-  }
-
-  /** All processes, the view leaders first. */
-  get daemons(): readonly Daemon[] {
-    return [...this.leaders, ...this.servers];
   }
 
   /** Returns the view leader's status. */
@@ -153,7 +109,6 @@ export class LocalCluster {
       status: null,
       trouble: '',
     };
-    const startMs = performance.now();
     try {
       await waitFor(what, deadlineMs, async () => {
         try {
@@ -163,10 +118,7 @@ export class LocalCluster {
           seen.trouble = String(error);
           return false;
         }
-        if (await wanted(seen.status)) return true;
-        const isLong = performance.now() - startMs > PROBATION_MS;
-        if (isLong && hasSlowServer(seen.status)) await this.endProbations();
-        return false;
+        return wanted(seen.status);
       });
     } catch (error) {
       const last = seen.status === null ? seen.trouble : JSON.stringify(seen.status);
@@ -206,84 +158,24 @@ export class LocalCluster {
     const [code] = (await once(child, 'close')) as [number | null];
     return { code, stdout: Buffer.concat(stdout), stderr: Buffer.concat(stderr).toString() };
   }
-
-  /** Stops every process, servers first. Returns the names of those with a nonzero exit code. */
-  async stopAll(): Promise<string[]> {
-    const alive = this.servers.filter((server) => server.alive);
-    const codes = await Promise.all(alive.map((server) => server.stop()));
-    const bad = alive.filter((_, index) => codes[index] !== 0);
-    for (const leader of this.leaders) {
-      if (leader.alive && (await leader.stop()) !== 0) bad.push(leader);
-    }
-    return bad.map(({ name }) => name);
-  }
-
-  /** Kills every process at once. */
-  async killAll(): Promise<void> {
-    await Promise.all(this.daemons.map((daemon) => daemon.kill()));
-  }
-
-  /** Starts a server without waiting for it. */
-  spawnServer(options: readonly string[] = []): Daemon {
-    const server = this.daemon(`server-${this.servers.length + 1}`, 'kvs-server', [
-      '--leader',
-      this.leaderAddress,
-      ...(this.options.serverOptions ?? []),
-      ...options,
-    ]);
-    this.servers.push(server);
-    server.spawn();
-    return server;
-  }
-
-  /** Ends all probations, because they last for minutes after a series of injected faults. */
-  private async endProbations(): Promise<void> {
-    const client = await connect({ ...this.clientOptions, timeoutMs: SETTLE_MS });
-    try {
-      const { slowAfterMs } = (await internals(client).view()).parameters;
-      await client.admin.settings.change({ slowAfterMs: 0 });
-      await waitFor('the end of the probations', SETTLE_MS, () =>
-        internals(client)
-          .status()
-          .then(
-            (status) => !hasSlowServer(status),
-            () => false,
-          ),
-      );
-      await client.admin.settings.change({ slowAfterMs });
-    } finally {
-      await client.close();
-    }
-  }
-
-  private daemon(
-    name: string,
-    program: 'kvs-viewleader' | 'kvs-server',
-    options: readonly string[],
-  ): Daemon {
-    const directory = join(this.options.directory, name);
-    const { detached = false, serverNodeOptions = [], place = () => HERE, certsDir } = this.options;
-    const nodeOptions = program === 'kvs-server' ? serverNodeOptions : [];
-    const { prefix, host } = place(name);
-    const listens = program === 'kvs-viewleader' || host !== HERE.host;
-    const free = listens ? ['--listen', `${host}:0`, '--http', `${host}:0`] : [];
-    const security = certsDir === undefined ? ['--insecure'] : ['--certs-dir', certsDir];
-    const all = [...free, ...security, ...options];
-    return new Daemon(
-      name,
-      program,
-      directory,
-      all,
-      detached,
-      nodeOptions,
-      prefix,
-      this.options.bin,
-    );
-  }
 }
 
-function hasSlowServer({ members }: GetStatusResponse): boolean {
-  return members.some(
-    ({ member }) => member?.state === MemberState.Up && member.slowness?.endedAtMs === 0,
-  );
+function daemonOf(
+  options: LocalClusterOptions,
+  program: Daemon['program'],
+  index: number,
+  more: readonly string[],
+): Daemon {
+  const { detached = false, place = () => HERE, certsDir, bin } = options;
+  const isServer = program === 'kvs-server';
+  const name = isServer ? `server-${index + 1}` : index === 0 ? 'leader' : `leader-${index + 1}`;
+  const { prefix, host } = place(name);
+  const free =
+    isServer && host === HERE.host ? [] : ['--listen', `${host}:0`, '--http', `${host}:0`];
+  const security = certsDir === undefined ? ['--insecure'] : ['--certs-dir', certsDir];
+  const own = (isServer ? options.serverOptions : options.leaderOptions) ?? [];
+  const nodeOptions = isServer ? (options.serverNodeOptions ?? []) : [];
+  const all = [...free, ...security, ...own, ...more];
+  const directory = join(options.directory, name);
+  return new Daemon(name, program, directory, all, detached, nodeOptions, prefix, bin);
 }

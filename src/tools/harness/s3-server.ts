@@ -43,7 +43,7 @@ export class S3Server {
     );
     const server = new S3Server(port, running, await Relay.to(`${HOST}:${port}`));
     await waitFor('the S3 server', START_MS, async () => {
-      if (!running.isRunning) throw new Error('minio has exited, or is not on PATH');
+      if (!running.alive) throw new Error('minio has exited, or is not on PATH');
       return (await server.client.listBuckets().catch(() => null)) !== null;
     });
     await server.client.createBucket({ Bucket: 'backups' });

@@ -4,9 +4,9 @@ import { accessSync, closeSync, constants, openSync } from 'node:fs';
 import { delimiter, resolve } from 'node:path';
 import process from 'node:process';
 
+import { Child } from '../../embedded/child.js';
 import { freePort } from './free-port.js';
 
-const STOP_MS = 5000;
 const running = new Set<ChildProcess>();
 
 process.once('exit', () => {
@@ -28,41 +28,19 @@ export function programPath(name: string): string | null {
 }
 
 /** A server that is stopped at the end, even if this process exits early. */
-export class Spawned {
-  readonly pid: number;
+export class Spawned extends Child {
+  protected readonly stopMs = 5000;
 
   constructor(
     program: string,
     args: readonly string[],
-    private readonly child = spawn(program, args, { stdio: 'ignore' }),
+    child = spawn(program, args, { stdio: 'ignore' }),
   ) {
-    this.pid = child.pid ?? 0;
+    super();
+    this.child = child;
     running.add(child);
     child.once('exit', () => running.delete(child));
     child.once('error', () => running.delete(child));
-  }
-
-  get isRunning(): boolean {
-    return running.has(this.child);
-  }
-
-  /** Null while it runs, and after a signal has ended it. */
-  get exitCode(): number | null {
-    return this.child.exitCode;
-  }
-
-  signal(signal: NodeJS.Signals): void {
-    this.child.kill(signal);
-  }
-
-  /** Resolves when the process has exited. It is killed if it ignores `signal` for 5 s. */
-  async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
-    if (!this.isRunning) return;
-    const gone = once(this.child, 'exit');
-    this.child.kill(signal);
-    const force = setTimeout(() => this.child.kill('SIGKILL'), STOP_MS);
-    await gone;
-    clearTimeout(force);
   }
 }
 

@@ -2,7 +2,14 @@ import { expect, test } from '@jest/globals';
 
 import { OrderedByNumber } from '../../../src/core/common/ordered-by-number.js';
 import { sweep } from '../../support/suite.js';
-import { array, assert, constantFrom, integer, property, record } from '../../support/properties.js';
+import {
+  array,
+  assert,
+  constantFrom,
+  integer,
+  property,
+  record,
+} from '../../support/properties.js';
 
 const step = record({
   does: constantFrom('add', 'add', 'next', 'next', 'delete', 'deleteBelow', 'keepLast'),

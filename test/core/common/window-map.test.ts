@@ -2,7 +2,15 @@ import { describe, expect, test } from '@jest/globals';
 
 import { WindowMap } from '../../../src/core/common/window-map.js';
 import { sweep } from '../../support/suite.js';
-import { array, assert, constantFrom, integer, oneof, property, record } from '../../support/properties.js';
+import {
+  array,
+  assert,
+  constantFrom,
+  integer,
+  oneof,
+  property,
+  record,
+} from '../../support/properties.js';
 
 /** Near each other, as numbers of requests are, or anywhere. */
 const near = integer({ min: 1, max: 60 });

@@ -7,7 +7,15 @@ import {
   UncommittedKeys,
 } from '../../../src/core/operations/uncommitted-keys.js';
 import { sweep } from '../../support/suite.js';
-import { array, assert, boolean, constantFrom, integer, property, record } from '../../support/properties.js';
+import {
+  array,
+  assert,
+  boolean,
+  constantFrom,
+  integer,
+  property,
+  record,
+} from '../../support/properties.js';
 
 const { Add, Set, Delete, Commit, Digest } = EntryKind;
 

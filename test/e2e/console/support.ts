@@ -9,7 +9,6 @@ import { connect, type KvsClient } from '../../../src/client/index.js';
 import type { CallAnswer, CallName, CallRequest } from '../../../src/console/protocol.js';
 import { makeCertificates } from '../../../src/tools/harness/certificates.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { PATIENT } from '../support.js';
 
 export const WAIT_MS = 60_000;
 
@@ -23,7 +22,8 @@ export class SecureCluster {
 
   constructor(leaderOptions: readonly string[], leaders = 1) {
     const { directory, certsDir } = this;
-    const patient = [...PATIENT, '--down-after', '5s', '--replace-after', '1h'];
+    // A browser that starts must not make a server count as down, and a killed one must stay listed.
+    const patient = ['--down-after', '5s', '--replace-after', '1h'];
     const audit = leaders === 1 ? ['--audit-log', join(directory, 'leader.audit')] : [];
     const options = [...patient, ...audit, ...leaderOptions];
     this.cluster = new LocalCluster({ directory, certsDir, leaders, leaderOptions: options });

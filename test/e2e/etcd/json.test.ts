@@ -10,8 +10,7 @@ import { text } from 'node:stream/consumers';
 import { expect, test } from '@jest/globals';
 
 import { createCa, createClient, createNode } from '../../../src/cli/files/certs-directory.js';
-import { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
-import { afterTest, PATIENT, startCluster, temporaryDirectory } from '../support.js';
+import { afterTest, OwnCluster, startCluster, temporaryDirectory } from '../support.js';
 
 /** Sends a POST, or a GET if there is no body. */
 async function send(url: string, body?: string, options: RequestOptions = {}) {
@@ -84,12 +83,10 @@ test('users, permissions and audit lines are those of gRPC', async () => {
   await createCa(certsDir);
   await createNode(['127.0.0.1'], certsDir);
   await createClient('root', certsDir);
-  const cluster = new LocalCluster({
+  const cluster = new OwnCluster({
     directory,
     certsDir,
-    leaderOptions: PATIENT,
     serverOptions: ['--audit-log', audit],
-    clientEnvironment: { KVS_USER: 'root', KVS_TIMEOUT: '20s' },
   });
   afterTest(() => cluster.killAll());
   await cluster.start(1);

@@ -8,9 +8,9 @@ import { createCa, createClient, createNode } from '../../../src/cli/files/certs
 import { connect } from '../../../src/client/index.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { KubeApiServer, type KubeOptions } from '../../../src/tools/harness/kube-api-server.js';
-import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { spawnLogged } from '../../../src/tools/harness/spawned.js';
-import { afterTest, PATIENT, temporaryDirectory } from '../support.js';
+import { afterTest, OwnCluster, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 
 jest.setTimeout(480_000);
@@ -95,11 +95,9 @@ describeWith(
     const before = await list(former, MAPS);
     await former.kill();
 
-    const cluster = new LocalCluster({
+    const cluster = new OwnCluster({
       directory: temporaryDirectory(),
       certsDir,
-      leaderOptions: PATIENT,
-      clientEnvironment: { KVS_USER: 'root', KVS_TIMEOUT: '20s' },
     });
     afterTest(() => cluster.killAll());
     await cluster.start(3);

@@ -1,4 +1,5 @@
-// The services KV, Cluster and Maintenance, on real servers.
+// The services KV, Cluster and Maintenance, on real servers. The namespace `etcd` of the shared
+// cluster belongs to this file.
 import { Buffer } from 'node:buffer';
 
 import { expect, jest, test } from '@jest/globals';
@@ -24,6 +25,7 @@ import {
 } from '../../../src/wire/gen/etcd/rpc.js';
 import { clientOf, newCluster, startCluster, temporaryDirectory } from '../support.js';
 import { bytes, EtcdClient, failureOf, prefix, throughSecondary } from './support.js';
+import { sharedCluster } from '../../support/shared-cluster.js';
 
 jest.setTimeout(180_000);
 
@@ -50,7 +52,7 @@ const TOO_MANY = '3 etcdserver: too many operations in txn request';
 const EXTREMES = ['ffffffffffffffff7f', '80808080808080808001'];
 
 test('keys have the revisions, options and errors of etcd, also through a secondary', async () => {
-  const cluster = await startCluster(2);
+  const cluster = await sharedCluster();
   const etcd = await throughSecondary(cluster);
   const all = prefix('');
   expect((await etcd.range(all)).header?.revision).toBe(1);
@@ -144,7 +146,7 @@ test('keys have the revisions, options and errors of etcd, also through a second
 });
 
 test('answers of more than one page are whole, also those of transactions', async () => {
-  const cluster = await startCluster(1);
+  const cluster = await sharedCluster();
   const etcd = new EtcdClient(cluster.servers[0]!.listen);
   const keys = Array.from({ length: 10_240 }, (_, at) => `k${String(at).padStart(5, '0')}`);
   for (let at = 0; at < keys.length; at += 128) {

@@ -10,7 +10,7 @@ import { connect, type KvsClient } from '../../../src/client/index.js';
 import { makeCertificates } from '../../../src/tools/harness/certificates.js';
 import { EtcdCluster, type EtcdOptions } from '../../../src/tools/harness/etcd-cluster.js';
 import { freePort } from '../../../src/tools/harness/free-port.js';
-import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { output, spawnLogged } from '../../../src/tools/harness/spawned.js';
 import { credentialsOf } from '../../../src/transport/security/credentials.js';
 import {
@@ -19,7 +19,14 @@ import {
   type WatchResponse,
   WatchService,
 } from '../../../src/wire/gen/etcd/rpc.js';
-import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from '../support.js';
+import {
+  afterTest,
+  clientOf,
+  OwnCluster,
+  startCluster,
+  temporaryDirectory,
+  THROUGH_FAULTS_MS,
+} from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 import { bytes, EtcdClient, prefix } from './support.js';
 
@@ -126,7 +133,7 @@ describeEtcd('import-etcd', () => {
   test('keeps keys, revisions and leases as they were at one revision', async () => {
     const [{ address, real }, cluster] = await Promise.all([startEtcd(), startCluster(1)]);
     const [etcd, kvs] = [new EtcdClient(address), new EtcdClient(cluster.servers[0]!.listen)];
-    const client = await clientOf(cluster);
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
     const timeOf = (store: EtcdClient, ID: string) =>
       store.call(LeaseService.leaseTimeToLive, { ID, keys: true });
     for (const ID of [HELD, EMPTY, REVOKED]) {
@@ -210,11 +217,9 @@ describeEtcd('import-etcd', () => {
     ]) {
       await real.control(...command.split(' '));
     }
-    const cluster = new LocalCluster({
+    const cluster = new OwnCluster({
       directory: temporaryDirectory(),
       certsDir,
-      leaderOptions: PATIENT,
-      clientEnvironment: { KVS_TIMEOUT: '20s' },
     });
     afterTest(() => cluster.killAll());
     await cluster.start(1);

@@ -7,7 +7,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { createCa, createClient, createNode } from '../../../src/cli/files/certs-directory.js';
 import { connect } from '../../../src/client/index.js';
-import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { credentialsOf } from '../../../src/transport/security/credentials.js';
 import { ElectionService } from '../../../src/wire/gen/etcd/election.js';
 import { LockService } from '../../../src/wire/gen/etcd/lock.js';
@@ -17,7 +17,7 @@ import {
   LeaseService,
   MaintenanceService,
 } from '../../../src/wire/gen/etcd/rpc.js';
-import { afterTest, PATIENT, temporaryDirectory } from '../support.js';
+import { afterTest, OwnCluster, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 import { bytes, EtcdClient, failureOf, prefix } from './support.js';
 
@@ -32,12 +32,10 @@ async function start(...users: string[]) {
   await createNode(['127.0.0.1'], certsDir);
   for (const user of ['root', ...users]) await createClient(user, certsDir);
   const audit = join(temporaryDirectory(), 'audit.log');
-  const cluster = new LocalCluster({
+  const cluster = new OwnCluster({
     directory: temporaryDirectory(),
     certsDir,
-    leaderOptions: PATIENT,
     serverOptions: ['--audit-log', audit],
-    clientEnvironment: { KVS_USER: 'root', KVS_TIMEOUT: '20s' },
   });
   afterTest(() => cluster.killAll());
   await cluster.start(1);

@@ -19,7 +19,6 @@ import {
   type WatchResponse,
   WatchService,
 } from '../../../src/wire/gen/etcd/rpc.js';
-import { PATIENT } from '../support.js';
 import { bytes, EtcdClient, failureOf, prefix } from './support.js';
 
 jest.setTimeout(180_000);
@@ -70,9 +69,7 @@ beforeAll(async () => {
   cluster = new LocalCluster({
     directory,
     certsDir,
-    leaderOptions: PATIENT,
     serverOptions: ['--etcd-progress-interval', '200ms'],
-    clientEnvironment: { KVS_USER: 'root' },
   });
   await cluster.start(3);
   await cluster.settled(3);

@@ -11,11 +11,7 @@ import {
 } from '@grpc/grpc-js';
 
 import { channelCredentials, channelOptions } from '../../../src/tools/harness/grpc-js.js';
-import {
-  type Daemon,
-  type LocalCluster,
-  waitFor,
-} from '../../../src/tools/harness/local-cluster.js';
+import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { type Credentials, PLAIN } from '../../../src/transport/security/credentials.js';
 import {
   type DeepPartial,
@@ -132,11 +128,18 @@ export function failureOf(call: Promise<unknown>): Promise<string> {
   );
 }
 
+interface Server {
+  readonly listen: string;
+  readonly alive?: boolean;
+}
+
 /** Returns the server that names itself as the leader. */
-export async function primaryOf({ servers }: LocalCluster): Promise<Daemon> {
-  let primary: Daemon | undefined;
+export async function primaryOf<One extends Server>(cluster: {
+  servers: readonly One[];
+}): Promise<One> {
+  let primary: One | undefined;
   await waitFor('a primary', DEADLINE_MS, async () => {
-    for (const server of servers.filter(({ alive }) => alive)) {
+    for (const server of cluster.servers.filter(({ alive }) => alive !== false)) {
       const status = await new EtcdClient(server.listen).call(MaintenanceService.status, {});
       if (status.leader === status.header!.memberId) primary = server;
     }
@@ -146,7 +149,11 @@ export async function primaryOf({ servers }: LocalCluster): Promise<Daemon> {
 }
 
 /** Returns a client whose requests are forwarded. */
-export async function throughSecondary(cluster: LocalCluster): Promise<EtcdClient> {
+export async function throughSecondary(cluster: {
+  servers: readonly Server[];
+}): Promise<EtcdClient> {
   const primary = await primaryOf(cluster);
-  return new EtcdClient(cluster.servers.find((one) => one.alive && one !== primary)!.listen);
+  return new EtcdClient(
+    cluster.servers.find((one) => one.alive !== false && one !== primary)!.listen,
+  );
 }

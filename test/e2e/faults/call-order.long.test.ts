@@ -11,7 +11,6 @@ import { Code } from '../../../src/core/common/codes.js';
 import { OperationKind, refused } from '../../../src/core/common/operation.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
-import { PATIENT } from '../support.js';
 
 const KEYS = ['a', 'b', 'c'];
 const SLOW = 120_000;
@@ -26,7 +25,7 @@ const open = (more = {}): Promise<KvsClient> =>
 
 beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), 'kvs-e2e-'));
-  cluster = new LocalCluster({ directory, leaderOptions: PATIENT });
+  cluster = new LocalCluster({ directory });
   await cluster.start(3);
   await cluster.settled(3);
   kvs = await open();

@@ -3,7 +3,13 @@ import { expect, jest, test } from '@jest/globals';
 
 import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { connect, type KvsClient } from '../../../src/client/index.js';
-import { afterTest, clientOf, PATIENT, startCluster, temporaryDirectory } from '../support.js';
+import {
+  afterTest,
+  clientOf,
+  startCluster,
+  temporaryDirectory,
+  THROUGH_FAULTS_MS,
+} from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -28,13 +34,12 @@ async function readAfterSleep(
   const directory = temporaryDirectory();
   const cluster = new LocalCluster({
     directory,
-    leaderOptions: PATIENT,
     serverNodeOptions: ['--import', preload],
   });
   afterTest(() => cluster.killAll());
   await cluster.start(3);
   await cluster.settled(3);
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   await client.set('key', 'old');
   const address = (await client.get('key'))?.origin.server;
   const primary = cluster.servers.find(({ listen }) => listen === address);
@@ -58,7 +63,7 @@ test('a confirmed read is right even when no clock of a paused machine advanced'
 
 test('a value ends in time although its primary restarts', async () => {
   const cluster = await startCluster(3);
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   await client.admin.namespaces.create('sessions');
   const sessions = client.namespace('sessions');
   await sessions.set('key', 'value', { ttlMs: 8000 });

@@ -15,7 +15,7 @@ import {
   encodeRecord,
   recordKey,
 } from '../../../src/storage/engine/rows.js';
-import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -44,8 +44,8 @@ test('damaged and lost rows are copied again from another replica; other differe
   const cluster = newCluster(temporaryDirectory(), [], ['--scrub-interval', '50ms']);
   await cluster.start(3);
   await cluster.settled(3);
-  const client = await clientOf(cluster);
-  for (const key of keys) await client.set(key, `value of ${key}`);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  await Promise.all(keys.map((key) => client.set(key, `value of ${key}`)));
   await client.admin.namespaces.create('config', { kind: 'ordered' });
   const config = client.namespace('config', { kind: 'ordered' });
   // The large value begins a second block. So only the scrub of a secondary reads the first one.

@@ -7,7 +7,14 @@ import { expect, jest, test } from '@jest/globals';
 
 import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { SmallDisk } from '../../support/small-disk.js';
-import { afterTest, clientOf, newCluster, temporaryDirectory, says } from '../support.js';
+import {
+  afterTest,
+  clientOf,
+  newCluster,
+  says,
+  temporaryDirectory,
+  THROUGH_FAULTS_MS,
+} from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -23,7 +30,7 @@ testIfPossible(
     const cluster = newCluster(disk.path, [], ['--min-free', '100MiB']);
     await cluster.start(3);
     await cluster.settled(3);
-    const client = await clientOf(cluster);
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
     for (const key of ['kept', 'deleted']) await client.set(key, 'before');
 
     disk.fill(80 * MiB);
@@ -70,7 +77,7 @@ testIfPossible(
     const cluster = newCluster(disk.path, [], ['--min-free', '128MiB']);
     await cluster.start(1);
     await cluster.settled(1);
-    const client = await clientOf(cluster);
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
     const value = randomBytes(MiB / 4);
     const isTaken = (key: number): Promise<boolean> =>
       client.set(`${key}`, value).then(
@@ -100,7 +107,7 @@ testIfPossible(
     const cluster = newCluster(temporaryDirectory(), ['--data-dir', join(disk.path, 'view')]);
     await cluster.start(3);
     await cluster.settled(3);
-    const client = await clientOf(cluster);
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
     await client.admin.namespaces.create('carts', { kind: 'causal' });
     const carts = client.namespace('carts');
 

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import type { Daemon, LocalCluster } from '../../../src/tools/harness/local-cluster.js';
-import { clientOf, isRefused, startCluster } from '../support.js';
+import { clientOf, isRefused, startCluster, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -37,7 +37,7 @@ async function startAgain(servers: readonly Daemon[]): Promise<void> {
 
 test.each([0, 1])('no record is lost when server %d comes back without its engine', async (at) => {
   const cluster = await foundedTogether();
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   for (const key of keys) await client.set(key, `value of ${key}`);
   await killAll(cluster);
   rmSync(partOf(cluster.servers[at]!, 'engine'), { recursive: true });
@@ -49,7 +49,7 @@ test.each([0, 1])('no record is lost when server %d comes back without its engin
 
 test('a server does not start without the records that came with a snapshot', async () => {
   const cluster = await startCluster(2);
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   for (const key of keys) await client.set(key, `value of ${key}`);
   const newest = await cluster.addServer();
   await cluster.settled(3);
@@ -62,7 +62,7 @@ test('a server does not start without the records that came with a snapshot', as
 
 test('a server with a log that is older than its state engine does not start', async () => {
   const cluster = await startCluster(3);
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   const [victim] = cluster.servers;
   if (victim === undefined) throw new Error('there is no server');
   expect(await victim.stop()).toBe(0);

@@ -15,7 +15,7 @@ import { fileOf } from '../../../src/cli/backup/series.js';
 import { LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { faultAt } from '../../../src/tools/harness/relay.js';
 import { S3Server } from '../../../src/tools/harness/s3-server.js';
-import { afterTest, clientOf, PATIENT, temporaryDirectory } from '../support.js';
+import { afterTest, clientOf, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 
 jest.setTimeout(300_000);
@@ -45,8 +45,8 @@ function bucketOf(s3: S3Server, options: Partial<S3Options> = {}): Promise<S3Buc
 async function startCluster(environment: Record<string, string>): Promise<LocalCluster> {
   const cluster = new LocalCluster({
     directory: temporaryDirectory(),
-    leaderOptions: PATIENT,
-    clientEnvironment: Object.assign(environment, { KVS_TIMEOUT: '30s' }),
+    // The commands run as processes, because they take their credentials from the environment.
+    clientEnvironment: environment,
   });
   afterTest(() => cluster.killAll());
   await cluster.start(1);

@@ -10,7 +10,10 @@ import { internals } from '../../../src/client/internal.js';
 jest.setTimeout(180_000);
 
 test('writes and reads continue without a stopped secondary that is not down', async () => {
+  // The stopped server must count as slow, not as down, and must be the first slow one.
   const cluster = newCluster(temporaryDirectory(), [
+    '--slow-after',
+    'off',
     '--down-after',
     '10m',
     '--replace-after',

@@ -5,9 +5,11 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
-import { newCluster } from '../support.js';
+import { newCluster, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(120_000);
+
+const THROUGH_FAULT = ['--timeout', `${THROUGH_FAULTS_MS}ms`];
 
 /** Starts one shard of two servers, and kills one. The floor does not fall during the test. */
 async function withOneLeft(...options: string[]): Promise<LocalCluster> {
@@ -28,15 +30,15 @@ function logOf({ leader }: LocalCluster): string {
 test('by default, reads continue and writes wait for a second copy', async () => {
   const cluster = await withOneLeft();
   expect(logOf(cluster)).toMatch(/founded .* writes wait .* --min-in-sync 1/);
-  expect((await cluster.client(['get', 'a'])).stdout.toString()).toMatch(/^1/);
+  expect((await cluster.client(['get', 'a', ...THROUGH_FAULT])).stdout.toString()).toMatch(/^1/);
   expect((await cluster.client(['set', 'a', '2', '--timeout', '1s'])).code).not.toBe(0);
   await cluster.addServer();
-  expect((await cluster.client(['set', 'a', '3'])).code).toBe(0);
+  expect((await cluster.client(['set', 'a', '3', ...THROUGH_FAULT])).code).toBe(0);
 });
 
 test('with --min-in-sync 1, writes continue on one copy', async () => {
   const cluster = await withOneLeft('--min-in-sync', '1');
   expect(logOf(cluster)).toMatch(/founded .* writes continue on one/);
-  expect((await cluster.client(['set', 'a', '2'])).code).toBe(0);
+  expect((await cluster.client(['set', 'a', '2', ...THROUGH_FAULT])).code).toBe(0);
   expect((await cluster.client(['get', 'a'])).stdout.toString()).toMatch(/^2/);
 });

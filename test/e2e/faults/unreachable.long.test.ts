@@ -76,8 +76,7 @@ test('a server whose port refuses connections keeps no bucket to itself (D1, V5)
   await relay.listen();
   await cluster.settled(4);
   await readAll(client, 'during');
-  const { warnings } = await cluster.status();
-  expect(warnings).toEqual([]);
+  await cluster.waitForStatus('no warning', 60_000, ({ warnings }) => warnings.length === 0);
 });
 
 test('a new server that cannot be reached is not registered, and says why', async () => {
@@ -148,7 +147,10 @@ test.each([
   dead?.spawn();
   await cluster.settled(servers);
   await readAll(client, 'alone');
-  const { warnings, members } = await cluster.status();
-  expect(warnings).toEqual([]);
+  const { members } = await cluster.waitForStatus(
+    'no warning',
+    60_000,
+    ({ warnings }) => warnings.length === 0,
+  );
   expect(members.every(({ member }) => member?.state === MemberState.Up)).toBe(true);
 });

@@ -39,6 +39,7 @@ const BACKUPS = {
 /** Without a pause, so that only the readiness probe holds a rolling update back. */
 const DAEMONS = {
   servers: { minReadySeconds: 0 },
+  // Pods that start stall the others here, and the tests count the servers that are in sync.
   viewLeaders: { minReadySeconds: 0, options: { 'slow-after': 'off', 'down-after': '3s' } },
 };
 const VALUES = {

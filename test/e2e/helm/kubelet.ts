@@ -159,7 +159,7 @@ export class Kubelet {
   private async remove({ metadata }: Pod, running: RunningPod | undefined): Promise<void> {
     const { name, uid } = metadata;
     if (running !== undefined) {
-      if (running.process.isRunning) await this.beforeStop(name);
+      if (running.process.alive) await this.beforeStop(name);
       await running.process.stop();
       this.islands.cut(running.island);
       this.free.push(running.island);
@@ -174,8 +174,8 @@ export class Kubelet {
   private async report(running: RunningPod): Promise<void> {
     const { pod, process, island, isLost } = running;
     const { name } = pod.metadata;
-    const isReady = process.isRunning && (await this.isReady(running));
-    const hasEnded = !process.isRunning && !isLost && !running.isLost;
+    const isReady = process.alive && (await this.isReady(running));
+    const hasEnded = !process.alive && !isLost && !running.isLost;
     const end = process.exitCode === 0 ? 'Succeeded' : 'Failed';
     const phase = hasEnded && pod.spec.restartPolicy === 'Never' ? end : 'Running';
     const now = `${phase} ${isReady} ${hasEnded}`;

@@ -15,7 +15,7 @@ import { internals } from '../../../src/client/internal.js';
 import { type Daemon, LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { Spawned } from '../../../src/tools/harness/spawned.js';
 import { SmallDisk } from '../../support/small-disk.js';
-import { afterTest, PATIENT, temporaryDirectory } from '../support.js';
+import { afterTest, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 import { Prometheus, scraperOf, SHIPPED, shipped } from './prometheus.js';
 
@@ -76,7 +76,8 @@ async function start(): Promise<{ cluster: LocalCluster; client: KvsClient; disk
   const cluster = new LocalCluster({
     directory: disk.path,
     certsDir,
-    leaderOptions: [...PATIENT, '--down-after', '20s', '--replace-after', '1h'],
+    // The alerts about slow disks and stalls need their servers to stay in the write path.
+    leaderOptions: ['--slow-after', 'off', '--down-after', '20s', '--replace-after', '1h'],
     serverOptions: ['--min-free', '100MiB'],
   });
   afterTest(() => cluster.killAll());

@@ -18,9 +18,14 @@ jest.setTimeout(180_000);
 const key = Buffer.from('secret-key');
 const REQUESTS = 'kvs_requests_total';
 
-/** Starts three servers that stay in the view when they stall. Returns them, the primary first. */
+/**
+ * Starts three servers, and returns them, the primary first. They keep their roles when they stall,
+ * because the tests count requests by server, and make a write wait for a stopped one.
+ */
 async function start(): Promise<{ cluster: LocalCluster; servers: [Daemon, Daemon, Daemon] }> {
   const cluster = newCluster(temporaryDirectory(), [
+    '--slow-after',
+    'off',
     '--down-after',
     '10m',
     '--replace-after',

@@ -58,7 +58,7 @@ export class Prometheus {
     afterTest(() => running.stop('SIGKILL'));
     const prometheus = new Prometheus(address);
     await waitFor('the first scrapes', WAIT_MS, async () => {
-      if (!running.isRunning) throw new Error(readFileSync(log, 'utf8'));
+      if (!running.alive) throw new Error(readFileSync(log, 'utf8'));
       return (await prometheus.query('up == 1').catch(() => [])).length === targets.length;
     });
     return prometheus;

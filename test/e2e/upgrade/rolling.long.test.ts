@@ -12,10 +12,18 @@ import type { KvsClient, Namespace } from '../../../src/client/index.js';
 import { BUILD } from '../../../src/core/common/build.js';
 import { environment } from '../../../src/embedded/daemon.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
-import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import type { LocalCluster} from '../../../src/tools/harness/local-cluster.js';
+import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { output } from '../../../src/tools/harness/spawned.js';
 import { bytes, EtcdClient } from '../etcd/support.js';
-import { afterTest, clientOf, PATIENT, readyz, temporaryDirectory } from '../support.js';
+import {
+  afterTest,
+  clientOf,
+  OwnCluster,
+  readyz,
+  temporaryDirectory,
+  THROUGH_FAULTS_MS,
+} from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 
 jest.setTimeout(480_000);
@@ -42,12 +50,11 @@ class Installation {
 
   constructor(build: string, leaderOptions: readonly string[] = [], leaders = 1) {
     this.install(build);
-    this.cluster = new LocalCluster({
+    this.cluster = new OwnCluster({
       directory: this.directory,
       bin: join(this.link, 'bin'),
       leaders,
-      leaderOptions: [...PATIENT, '--buckets', '16', ...leaderOptions],
-      clientEnvironment: { KVS_TIMEOUT: '30s' },
+      leaderOptions: ['--buckets', '16', ...leaderOptions],
     });
     afterTest(() => this.cluster.killAll());
   }
@@ -80,7 +87,11 @@ class Installation {
 
   /** Runs the `kvs-client` of this build, which must succeed. */
   async run(...args: string[]): Promise<string> {
-    const { code, stdout, stderr } = await this.cluster.client(args);
+    const { code, stdout, stderr } = await this.cluster.client([
+      '--timeout',
+      `${THROUGH_FAULTS_MS}ms`,
+      ...args,
+    ]);
     if (code !== 0) throw new Error(`${args.join(' ')} exited with ${code}: ${stderr}`);
     return stdout.toString();
   }
@@ -195,7 +206,7 @@ test('a cluster under load is upgraded, goes back, is upgraded again and finaliz
   await cluster.start(3);
   await cluster.settled(3);
   const { leader, servers } = cluster;
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   const load = new Load();
   const lock = await load.start(client);
   let etcdWrites = 0;
@@ -259,7 +270,7 @@ test('builds that are too far apart refuse each other by name, and change nothin
   await cluster.start(1);
   await cluster.settled(1);
   const [leader, server] = [cluster.leader, cluster.servers[0]!];
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   await client.set('key', 'kept');
   const [oldBackup, newBackup] = ['old', 'new'].map((name) => join(site.directory, name));
   await site.run('backup', oldBackup!);

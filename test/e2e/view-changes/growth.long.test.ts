@@ -3,7 +3,7 @@ import { expect, jest, test } from '@jest/globals';
 
 import { Writers } from '../writers.js';
 import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
-import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 import { internals } from '../../../src/client/internal.js';
 
 jest.setTimeout(120_000);
@@ -23,7 +23,7 @@ test('a fourth server joins under load, all are killed, and one is drained: noth
   await cluster.start(3);
   await cluster.settled(3);
   await untilLogs(cluster, 1);
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   const load = new Writers(client, RECORDS, 128);
   await load.fill();
   load.start(16);

@@ -10,7 +10,7 @@ import {
   waitFor,
 } from '../../../src/tools/harness/local-cluster.js';
 import { MemberState } from '../../../src/core/view/view.js';
-import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(180_000);
 
@@ -25,7 +25,7 @@ async function fill(cluster: LocalCluster): Promise<void> {
 
 /** How many of the records are there, and right. */
 async function countRecords(cluster: LocalCluster): Promise<number> {
-  const client = await clientOf(cluster);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   const keys = Array.from({ length: RECORDS }, (_, index) => index);
   const read = await Promise.all(keys.map((index) => client.get(`key-${index}`)));
   const isRight = (index: number): boolean =>

@@ -2,7 +2,7 @@
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Writers } from '../writers.js';
-import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -16,13 +16,13 @@ afterEach(async () => {
 
 describe('kvs-client', () => {
   test('previews a join, pauses and resumes it, and drains a server, under load', async () => {
-    // On a machine that stands still for a second, a server that is taken for down and comes back
+    // On a machine that stands still for a second, a server that is taken for down or slow
     // would be one more change, which no preview could know.
-    const options = ['--rebalance-rate', '256KiB', '--down-after', '15s'];
+    const options = ['--rebalance-rate', '256KiB', '--down-after', '15s', '--slow-after', 'off'];
     const cluster = newCluster(temporaryDirectory(), options);
     await cluster.start(3);
     await cluster.settled(3);
-    const client = await clientOf(cluster);
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
     load = new Writers(client, RECORDS, 512);
     await load.fill();
     await cluster.waitForStatus('all to be counted', 20_000, ({ records }) => records === RECORDS);

@@ -1,7 +1,7 @@
 // A cluster with the placement policy `shards`, as its operator sees it.
 import { expect, jest, test } from '@jest/globals';
 
-import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(180_000);
 
@@ -19,8 +19,8 @@ test('six servers in three shards, then two, and never four', async () => {
   const cluster = newCluster(temporaryDirectory(), options);
   await cluster.start(6);
   await cluster.settled(6);
-  const client = await clientOf(cluster);
-  for (const key of keys) await client.set(key, `value of ${key}`);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  await Promise.all(keys.map((key) => client.set(key, `value of ${key}`)));
   const told = async <T>(...args: string[]): Promise<T[]> => {
     const { code, stdout, stderr } = await cluster.client([...args, '-o', 'json']);
     expect({ args, code, stderr }).toEqual({ args, code: 0, stderr: '' });

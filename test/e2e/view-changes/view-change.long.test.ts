@@ -2,7 +2,7 @@
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
 import { Writers } from '../writers.js';
-import { clientOf, newCluster, temporaryDirectory } from '../support.js';
+import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -17,10 +17,11 @@ afterEach(async () => {
 describe('kvs-client view change', () => {
   test('previews, moves, counts and goes back, under load, asked of a server', async () => {
     const directory = temporaryDirectory();
-    const cluster = newCluster(directory, ['--replicas', '2']);
+    // The moves must equal their preview, which cannot include the return of a slow server.
+    const cluster = newCluster(directory, ['--replicas', '2', '--slow-after', 'off']);
     await cluster.start(4);
     await cluster.settled(4);
-    load = new Writers(await clientOf(cluster), RECORDS, 512);
+    load = new Writers(await clientOf(cluster, THROUGH_FAULTS_MS), RECORDS, 512);
     await load.fill();
     await cluster.waitForStatus('all to be counted', 20_000, ({ records }) => records === RECORDS);
     load.start(16);

@@ -6,9 +6,9 @@ import { expect, jest, test } from '@jest/globals';
 import { Writers } from '../writers.js';
 import { connect } from '../../../src/client/index.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
-import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { inTime } from '../../viewstore/contract.js';
-import { afterTest, PATIENT, temporaryDirectory } from '../support.js';
+import { afterTest, OwnCluster, temporaryDirectory } from '../support.js';
 import { describeWith, open } from './shared.js';
 
 jest.setTimeout(280_000);
@@ -20,8 +20,8 @@ describeWith('etcd')('the view of a cluster under load', () => {
     const directory = temporaryDirectory();
     const etcd = await EtcdCluster.start({ directory: join(directory, 'etcd'), members: 1 });
     afterTest(() => etcd.stop());
-    const leaderOptions = [...PATIENT, '--buckets', '4', '--down-after', '10s'];
-    const cluster = new LocalCluster({ directory, leaders: 2, leaderOptions });
+    const leaderOptions = ['--buckets', '4', '--down-after', '10s'];
+    const cluster = new OwnCluster({ directory, leaders: 2, leaderOptions });
     afterTest(() => cluster.killAll());
     const [first, second] = cluster.leaders as [Daemon, Daemon];
     const start = async (leader: Daemon, ...options: string[]): Promise<void> => {

@@ -11,7 +11,7 @@ import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { type Daemon, LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { freePorts, output } from '../../../src/tools/harness/spawned.js';
 import { isLive } from '../../../src/transport/discovery/liveness.js';
-import { afterTest, PATIENT, temporaryDirectory } from '../support.js';
+import { afterTest, temporaryDirectory } from '../support.js';
 import { describeWith } from './shared.js';
 
 jest.setTimeout(240_000);
@@ -70,8 +70,9 @@ describeWith('etcd')('standby view leaders', () => {
       directory,
       certsDir,
       leaders: 3,
-      leaderOptions: [...PATIENT, '--view-store', etcd.url(), '--buckets', '16', ...SLOW_TAKEOVER],
+      leaderOptions: ['--view-store', etcd.url(), '--buckets', '16', ...SLOW_TAKEOVER],
       serverNodeOptions: [NAMES],
+      // Commands must outlast a takeover, and run as processes to resolve the names.
       clientEnvironment: { KVS_TIMEOUT: '30s', NODE_OPTIONS: NAMES },
     });
     afterTest(() => cluster.killAll());

@@ -5,7 +5,7 @@ import { internals } from '../../../src/client/internal.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { KubeApiServer } from '../../../src/tools/harness/kube-api-server.js';
 import { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
-import { afterTest, clientOf, PATIENT, temporaryDirectory } from '../support.js';
+import { afterTest, clientOf, temporaryDirectory } from '../support.js';
 import { describeWith } from './shared.js';
 
 jest.setTimeout(240_000);
@@ -20,7 +20,7 @@ async function startEtcd(): Promise<EtcdCluster> {
 }
 
 async function expectTakeover(...storeOptions: string[]): Promise<void> {
-  const leaderOptions = [...PATIENT, ...SLOW_TAKEOVER, '--replicas', '1', ...storeOptions];
+  const leaderOptions = [...SLOW_TAKEOVER, '--replicas', '1', ...storeOptions];
   const cluster = new LocalCluster({ directory: temporaryDirectory(), leaders: 2, leaderOptions });
   afterTest(() => cluster.killAll());
   await cluster.start(1);

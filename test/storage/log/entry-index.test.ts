@@ -3,7 +3,15 @@ import { describe, expect, test } from '@jest/globals';
 import { EntryIndex } from '../../../src/storage/log/entry-index.js';
 import type { RecordHead } from '../../../src/storage/codec/record-codec.js';
 import { sweep } from '../../support/suite.js';
-import { array, assert, constantFrom, integer, nat, property, record } from '../../support/properties.js';
+import {
+  array,
+  assert,
+  constantFrom,
+  integer,
+  nat,
+  property,
+  record,
+} from '../../support/properties.js';
 
 const LOGS = 3;
 /** Records that end what is known of entries, or some of it. */

@@ -11,7 +11,14 @@ import { type Serve, ServerConnection } from '../../../src/transport/http2/serve
 import { undo, until } from '../support.js';
 import { headers, played } from './played.js';
 import { sweep } from '../../support/suite.js';
-import { array, assert, constantFrom, integer, property, uint8Array } from '../../support/properties.js';
+import {
+  array,
+  assert,
+  constantFrom,
+  integer,
+  property,
+  uint8Array,
+} from '../../support/properties.js';
 
 const OK = encodeFields([['grpc-status', '0']]);
 

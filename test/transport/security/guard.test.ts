@@ -53,7 +53,6 @@ import { LeaderServiceService } from '../../../src/wire/gen/kvs/v1/leader.js';
 import { temporaryDirectory } from '../../e2e/support.js';
 import { hashOf, userOf } from './support.js';
 import { exchange as serving, get, resultOf, undo, until } from '../support.js';
-import { longTest } from '../../support/suite.js';
 
 const all = mkdtempSync(join(tmpdir(), 'kvs-certs-'));
 const [certs, foreign, expired] = ['own', 'foreign', 'expired'].map((name) => join(all, name)) as [
@@ -207,7 +206,7 @@ describe('every method serves exactly the identities of its rule', () => {
       'server',
     ],
   ];
-  longTest.each(identities)('%s', async (_, credentials, column) => {
+  test.each(identities)('%s', async (_, credentials, column) => {
     const address = await listener();
     const identity = credentials();
     for (const path of Object.keys(REQUESTS)) {

@@ -1,16 +1,12 @@
-// A causal namespace as its users see it: sessions, a replica that is alone, and what is healed.
-import { randomUUID } from 'node:crypto';
-import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+// A causal namespace with a replica that is alone, or dead.
 
 import { describe, expect, jest, test } from '@jest/globals';
 
-import { type LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
-import { type CausalSession, connect } from '../../src/client/index.js';
-import { MemberState } from '../../src/core/view/view.js';
+import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { type CausalSession, connect } from '../../../src/client/index.js';
+import { MemberState } from '../../../src/core/view/view.js';
 
-import { clientOf, isRefused, startCluster, temporaryDirectory } from './support.js';
-import { longTest } from '../support/suite.js';
+import { clientOf, isRefused, startCluster, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -21,49 +17,15 @@ const text = (value: Uint8Array | undefined): string => Buffer.from(value ?? [])
  * until it learns that nobody is there, and is told that the outcome is unknown.
  */
 async function newcomer(cluster: LocalCluster, token?: string): Promise<CausalSession> {
-  return (await clientOf(cluster)).namespace('carts', { kind: 'causal' }).session(token);
+  return (await clientOf(cluster, THROUGH_FAULTS_MS))
+    .namespace('carts', { kind: 'causal' })
+    .session(token);
 }
 
 describe('a causal namespace', () => {
-  test('carries a session from command to command', async () => {
+  test('takes writes on one replica that is alone, and all have them afterwards', async () => {
     const cluster = await startCluster(3);
-    const run = async (...args: string[]): Promise<{ code: number | null; out: string }> => {
-      const { code, stdout, stderr } = await cluster.client(args);
-      return { code, out: stdout.toString().trim() + stderr.trim() };
-    };
-    const session = ['--session', join(temporaryDirectory(), 'anna')];
-    const carts = ['--namespace', 'carts'];
-    const made = await run('namespace', 'create', 'carts', '--kind', 'causal');
-    expect(made).toEqual({ code: 0, out: 'carts: causal' });
-    expect((await run('namespace', 'list')).out).toMatch(/carts +causal/);
-    expect(await run(...carts, 'set', 'anna', 'apples', ...session)).toMatchObject({ code: 0 });
-    expect(await run(...carts, 'get', 'anna', ...session)).toEqual({ code: 0, out: 'apples' });
-    const token = readFileSync(session[1] ?? '', 'utf8').trim();
-    const foreign = join(temporaryDirectory(), 'foreign');
-    for (const [bad, code, why] of [
-      [`${randomUUID()}${token.slice(36)}`, 1, 'WRONG_CLUSTER'],
-      [token.slice(37), 2, 'cannot be read'],
-    ] as const) {
-      writeFileSync(foreign, bad);
-      const refusal = await run(...carts, 'set', 'anna', 'pears', '--session', foreign);
-      expect(refusal).toMatchObject({ code, out: expect.stringContaining(why) });
-    }
-    expect(await run('get', 'anna')).toMatchObject({ code: 3 });
-    expect(await run(...carts, 'del', 'anna', ...session)).toMatchObject({ code: 0 });
-    expect(await run(...carts, 'get', 'anna', ...session)).toMatchObject({ code: 3 });
-    for (const refused of [
-      [...carts, 'set', 'a', 'b', '--if-absent'],
-      [...carts, 'setr', 'a', 'b'],
-      ['--namespace', 'nowhere', 'get', 'a'],
-      ['get', 'a', ...session],
-    ]) {
-      expect(await run(...refused)).toMatchObject({ code: 2 });
-    }
-  });
-
-  longTest('takes writes on one replica that is alone, and all have them afterwards', async () => {
-    const cluster = await startCluster(3);
-    const client = await clientOf(cluster);
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
     await client.admin.namespaces.create('carts', { kind: 'causal' });
     const before = client.namespace('carts', { kind: 'causal' }).session();
     for (let key = 0; key < 50; key += 1) await before.set(`key ${key}`, 'before');
@@ -104,9 +66,9 @@ describe('a causal namespace', () => {
     }
   });
 
-  longTest('waits for what only a dead server had, until that is given up', async () => {
+  test('waits for what only a dead server had, until that is given up', async () => {
     const cluster = await startCluster(3);
-    const client = await clientOf(cluster);
+    const client = await clientOf(cluster, THROUGH_FAULTS_MS);
     await client.admin.namespaces.create('carts', { kind: 'causal' });
     const before = client.namespace('carts', { kind: 'causal' }).session();
     await before.set('anna', 'apples');

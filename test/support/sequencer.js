@@ -1,0 +1,19 @@
+import { readFileSync } from 'node:fs';
+
+/**
+ * Runs the files that share clusters together, so that those start once and are not idle. Short
+ * files come last, so that all workers finish together.
+ */
+export default class Sequencer {
+  sort(tests) {
+    const ranked = tests.map((test) => {
+      const text = readFileSync(test.path, 'utf8');
+      const isSlow = /\/e2e\/|\.long\./.test(test.path);
+      return { test, rank: text.includes('sharedCluster(') ? 0 : isSlow ? 1 : 2, size: text.length };
+    });
+    return ranked.toSorted((a, b) => a.rank - b.rank || b.size - a.size).map(({ test }) => test);
+  }
+
+  /** The order does not depend on earlier runs. */
+  cacheResults() {}
+}
