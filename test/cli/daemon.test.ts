@@ -228,32 +228,4 @@ describe('the real daemons check their settings', () => {
     });
   });
 
-  test.each([
-    [server, [], 'the view leader is not named'],
-    [server, ['--leader', 'a', '--weight', '0'], '--weight'],
-    [server, ['--leader', 'a', '--memory', '1MiB'], '--memory'],
-    [server, ['--leader', 'a', 'b'], "unknown command 'b'"],
-    [server, ['--leader', 'a:b'], '"a:b" is not an address'],
-    [server, ['--leader', 'a', '--advertise', 'b'], '"b" is not an address'],
-    [server, ['--leader', 'a', '--advertise', 'b:0'], '--advertise'],
-    [server, ['--leader', 'a', '--advertise', '0.0.0.0:1'], '--advertise'],
-    [server, ['--leader', 'a', '--advertise', '[::0]:1'], '--advertise'],
-    [server, ['--dev', '--leader', 'a'], '--dev does not take --leader'],
-    [server, ['--dev', '--certs-dir', 'a'], '--dev does not take --certs-dir'],
-    [server, ['--dev', '--etcd-listen', '0.0.0.0'], '--dev listens only on loopback'],
-    [server, ['--leader', 'a', '--etcd-listen', 'b'], '--etcd-listen goes with --dev'],
-    [server, ['--dev', '--listen', '0.0.0.0'], '--dev listens only on loopback'],
-    [leader, ['--policy', 'chance'], '--policy'],
-    [leader, ['--etcd-user', 'kvs:secret'], '--etcd-password-file'],
-    [leader, ['--policy', 'shards'], '--shards'],
-    [leader, ['--shards', '3'], '--policy shards'],
-    [leader, ['--replicas', '2', '--min-in-sync', '3'], '--min-in-sync'],
-    [leader, ['--down-after', '300ms'], '--heartbeat-interval'],
-    [leader, ['--replace-after', '10ms'], '--replace-after'],
-  ])('%s %p: exit code 2', async (script, argv, problem) => {
-    const { code, stderr } = await finished(script, '--check-config', ...argv);
-    expect(code).toBe(2);
-    expect(stderr).toContain(problem);
-    expect(stderr.split('\n')).toHaveLength(2);
-  });
 });

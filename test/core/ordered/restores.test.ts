@@ -21,6 +21,7 @@ import {
   transaction,
 } from './namespace.js';
 import * as fc from '../../support/properties.js';
+import { sweep } from '../../support/suite.js';
 
 const KEY = { key: 'a', value: Uint8Array.of(1), created: 2, modified: 3, writes: 2, lease: 0 };
 
@@ -164,5 +165,5 @@ test('invented histories leave a namespace that works, and no key of an unknown 
     expect(versions.filter(({ lease }) => lease !== 0)).toEqual([]);
     expect(cluster.node(1).alarms).toEqual([]);
   });
-  fc.assert(property, { numRuns: 20 });
+  fc.assert(property, { numRuns: sweep(20) });
 });

@@ -28,6 +28,7 @@ import {
   WatchResponse,
 } from '../../../src/wire/gen/etcd/rpc.js';
 import * as fc from '../../support/properties.js';
+import { sweep } from '../../support/suite.js';
 
 const MIB = 1024 * 1024;
 const LARGE = Buffer.alloc(MIB);
@@ -544,5 +545,5 @@ test('in every schedule, watchers get all their events once, and no progress ove
       expect(client.memory.used).toBe(0);
     }
   });
-  await fc.assert(property, { numRuns: 200 });
+  await fc.assert(property, { numRuns: sweep(200) });
 });

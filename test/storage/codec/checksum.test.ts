@@ -5,12 +5,13 @@ import { expect, test } from '@jest/globals';
 
 import { checksum } from '../../../src/storage/codec/checksum.js';
 import * as fc from '../../support/properties.js';
+import { sweep } from '../../support/suite.js';
 
 test('a checksum is the CRC-32 of the runtime, however many bytes and whatever went before', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 120 }), fc.nat(2 ** 32 - 1), (bytes, seed) => {
       expect(checksum(bytes, seed)).toBe(crc32(bytes, seed));
     }),
-    { numRuns: 1000 },
+    { numRuns: sweep(1000) },
   );
 });

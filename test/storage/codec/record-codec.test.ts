@@ -16,6 +16,7 @@ import {
 import { delta, view } from '../../wire/support.js';
 import { logged } from '../support.js';
 import * as fc from '../../support/properties.js';
+import { sweep } from '../../support/suite.js';
 
 const count = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 const EMPTY = new Uint8Array(0);
@@ -206,7 +207,7 @@ describe('the record codec', () => {
         expect(readRecord(payload)).toEqual(each);
         expect(readHead(payload)).toEqual(headOf(each));
       }),
-      { numRuns: 300 },
+      { numRuns: sweep(300) },
     );
   });
 

@@ -225,7 +225,7 @@ describe('the engine', () => {
 
   test('kill -9: the counts equal the contents', async () => {
     const directory = await temporaryDirectory();
-    for (let round = 1; round <= 4; round++) {
+    for (let round = 1; round <= sweep(4); round++) {
       const child = new Child('engine', directory, String(round));
       await child.printed(80 * round);
       await child.kill();

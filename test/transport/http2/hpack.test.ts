@@ -5,6 +5,7 @@ import { describe, expect, test } from '@jest/globals';
 import { HpackError } from '../../../src/transport/http2/hpack-error.js';
 import { encodeFields, HpackDecoder } from '../../../src/transport/http2/hpack.js';
 import { array, assert, property, string, tuple, uint8Array } from '../../support/properties.js';
+import { sweep } from '../../support/suite.js';
 
 describe('header fields', () => {
   test('are those of the examples in the standard (RFC 7541, C.4)', () => {
@@ -44,7 +45,7 @@ describe('header fields', () => {
           expect(error).toBeInstanceOf(HpackError);
         }
       }),
-      { numRuns: 2000 },
+      { numRuns: sweep(2000) },
     );
   });
 
