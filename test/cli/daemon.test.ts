@@ -227,5 +227,4 @@ describe('the real daemons check their settings', () => {
       etcd: { jsonCalls: 0, progressMs: 600_000, requestBytes: 1.5 * 2 ** 20 },
     });
   });
-
 });

@@ -146,6 +146,7 @@ test('large values survive kill -9, lost files, a move and a restore, and their 
   const content = Array.from(written.values()).toSorted();
   expect(await contentOf(client)).toEqual(content);
 
+  await cluster.settled(3);
   // Only the scrub reads the files of a secondary.
   const { primary } = await client.admin.locate('2048');
   const hurt = cluster.servers.find(({ listen }) => listen !== primary)!;

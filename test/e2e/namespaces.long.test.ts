@@ -111,7 +111,9 @@ test('a namespace has as many replicas as it asks for, and moves with its server
     return found.map((list) => list.map(({ replicas }) => new Set(replicas).size));
   };
   const each = (size: number): number[] => Array.from({ length: 40 }, () => size);
-  expect(await holders()).toEqual([each(4), each(2)]);
+  await waitFor('four and two copies', 60_000, async () => {
+    return String(await holders()) === String([each(4), each(2)]);
+  });
   expect(await run('status')).toMatch(/64 of namespaces, 4 replicas each/);
   expect(await run('namespace', 'list')).toMatch(/two +causal +- +2 +- +40/);
   const gone = (await internals(client).view()).members.get(2)!;

@@ -10,7 +10,7 @@ import { makeCertificates } from '../../dist/tools/harness/certificates.js';
 import { waitFor } from '../../dist/tools/harness/local-cluster.js';
 import { exitOnInterrupt, withClusters } from '../../dist/tools/harness/temporary-clusters.js';
 
-const IDLE_MS = 30_000;
+const IDLE_MS = 15_000;
 const SERVERS = 3;
 const [path, kind] = process.argv.slice(2);
 

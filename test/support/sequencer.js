@@ -9,7 +9,11 @@ export default class Sequencer {
     const ranked = tests.map((test) => {
       const text = readFileSync(test.path, 'utf8');
       const isSlow = /\/e2e\/|\.long\./.test(test.path);
-      return { test, rank: text.includes('sharedCluster(') ? 0 : isSlow ? 1 : 2, size: text.length };
+      return {
+        test,
+        rank: text.includes('sharedCluster(') ? 0 : isSlow ? 1 : 2,
+        size: text.length,
+      };
     });
     return ranked.toSorted((a, b) => a.rank - b.rank || b.size - a.size).map(({ test }) => test);
   }

@@ -128,12 +128,16 @@ export class LocalCluster extends ProcessCluster {
     return seen.status;
   }
 
-  /** Waits until `servers` servers are up, each has buckets, and nothing is left to move. */
+  /** Waits until `servers` servers are up, have buckets and are not slow, and nothing moves. */
   settled(servers: number, deadlineMs = SETTLE_MS): Promise<GetStatusResponse> {
     return this.waitForStatus(`${servers} settled servers`, deadlineMs, (status) => {
       const up = status.members.filter(({ member }) => member?.state === MemberState.Up);
       const idle = status.viewChange?.phase === 'idle';
-      return up.length === servers && idle && up.every(({ buckets }) => buckets > 0);
+      return (
+        up.length === servers &&
+        idle &&
+        up.every(({ buckets, member }) => buckets > 0 && member?.slowness?.endedAtMs !== 0)
+      );
     });
   }
 

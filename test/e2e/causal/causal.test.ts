@@ -5,24 +5,23 @@ import { join } from 'node:path';
 
 import { describe, expect, jest, test } from '@jest/globals';
 
-import { temporaryDirectory } from '../support.js';
-import { sharedCluster, unique } from '../../support/shared-cluster.js';
+import { startCluster, temporaryDirectory } from '../support.js';
 
 jest.setTimeout(120_000);
 
 describe('a causal namespace', () => {
   test('carries a session from command to command', async () => {
-    const cluster = await sharedCluster();
+    // `namespace list` counts the keys of all namespaces, so no other test may delete one.
+    const cluster = await startCluster(3);
     const run = async (...args: string[]): Promise<{ code: number | null; out: string }> => {
       const { code, stdout, stderr } = await cluster.client(args);
       return { code, out: stdout.toString().trim() + stderr.trim() };
     };
     const session = ['--session', join(temporaryDirectory(), 'anna')];
-    const name = unique('carts');
-    const carts = ['--namespace', name];
-    const made = await run('namespace', 'create', name, '--kind', 'causal');
-    expect(made).toEqual({ code: 0, out: `${name}: causal` });
-    expect((await run('namespace', 'list')).out).toMatch(new RegExp(`${name} +causal`));
+    const carts = ['--namespace', 'carts'];
+    const made = await run('namespace', 'create', 'carts', '--kind', 'causal');
+    expect(made).toEqual({ code: 0, out: 'carts: causal' });
+    expect((await run('namespace', 'list')).out).toMatch(/carts +causal/);
     expect(await run(...carts, 'set', 'anna', 'apples', ...session)).toMatchObject({ code: 0 });
     expect(await run(...carts, 'get', 'anna', ...session)).toEqual({ code: 0, out: 'apples' });
     const token = readFileSync(session[1] ?? '', 'utf8').trim();

@@ -41,7 +41,12 @@ async function withRows<T>(directory: string, use: (rows: Rows) => Promise<T>): 
 }
 
 test('damaged and lost rows are copied again from another replica; other differences alarm', async () => {
-  const cluster = newCluster(temporaryDirectory(), [], ['--scrub-interval', '50ms']);
+  // The copy that a slow server gets at its return would replace the rows before the scrub does.
+  const cluster = newCluster(
+    temporaryDirectory(),
+    ['--slow-after', 'off'],
+    ['--scrub-interval', '50ms'],
+  );
   await cluster.start(3);
   await cluster.settled(3);
   const client = await clientOf(cluster, THROUGH_FAULTS_MS);

@@ -35,7 +35,7 @@ testIfPossible(
 
     disk.fill(80 * MiB);
     const told = await cluster.waitForStatus('three warnings', 20_000, ({ warnings }) => {
-      return warnings.length === 3;
+      return warnings.length === 3 && warnings.every((one) => one.startsWith('the disk'));
     });
     expect(told.warnings[0]).toMatch(
       /^the disk of server .* is nearly full: its 64 buckets take only/,

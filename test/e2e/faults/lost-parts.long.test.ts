@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 
 import type { Daemon, LocalCluster } from '../../../src/tools/harness/local-cluster.js';
-import { clientOf, isRefused, startCluster, THROUGH_FAULTS_MS } from '../support.js';
+import { clientOf, isRefused, newCluster, startCluster, THROUGH_FAULTS_MS } from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -18,7 +18,10 @@ function partOf(server: Daemon, name: string): string {
 /** On a slow machine one server may come later, and get its copies by snapshots. */
 async function foundedTogether(): Promise<LocalCluster> {
   for (;;) {
-    const cluster = await startCluster(3);
+    // So may a server that counts as slow.
+    const cluster = newCluster(undefined, ['--slow-after', 'off']);
+    await cluster.start(3);
+    await cluster.settled(3);
     if (cluster.daemons.some((one) => one.logTail().includes('founded with 3 servers'))) {
       return cluster;
     }
@@ -70,6 +73,7 @@ test('a server with a log that is older than its state engine does not start', a
   cpSync(partOf(victim, 'log'), old, { recursive: true });
   await startAgain([victim]);
   for (const key of keys) await client.set(key, `value of ${key}`);
+  await cluster.settled(3);
   expect(await victim.stop()).toBe(0);
 
   rmSync(partOf(victim, 'log'), { recursive: true });

@@ -12,7 +12,6 @@ import { promtool } from './promtool.js';
 
 jest.setTimeout(600_000);
 
-
 interface Rule {
   readonly alert: string;
   readonly annotations: { readonly runbook_url: string };
@@ -43,12 +42,6 @@ const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   KvsBackupOld: { kvs_backup_age_seconds: '93000+60x60' },
 };
 
-
-
-
-
-
-
 test('each alert links to its own section, and uses metrics that exist', () => {
   const { groups } = parse(shipped('alerts.yml')) as { groups: { rules: Rule[] }[] };
   const rules = groups.flatMap((group) => group.rules);
@@ -64,9 +57,7 @@ test('each alert links to its own section, and uses metrics that exist', () => {
   }
 });
 
-describeWith(
-  'promtool',
-)('with Prometheus', () => {
+describeWith('promtool')('with Prometheus', () => {
   test('promtool accepts the files, and recorded series fire their alerts', () => {
     const [config, rules] = [join(SHIPPED, 'prometheus.yml'), join(SHIPPED, 'alerts.yml')];
     expect(promtool(['check', 'config', '--syntax-only', config])).toBe('');
@@ -98,8 +89,4 @@ describeWith(
     writeFileSync(file, stringify({ rule_files: [rules], tests }));
     expect(promtool(['test', 'rules', file])).toBe('');
   });
-
-  
-
-  
 });

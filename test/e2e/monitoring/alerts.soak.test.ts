@@ -27,9 +27,6 @@ const LAG_MS = 35_000;
 /** The cluster has a disk of its own, so that the state of this machine's disk fires no alert. */
 const testWithDisk = SmallDisk.isPossible() ? test : test.skip;
 
-
-
-
 async function start(): Promise<{ cluster: LocalCluster; client: KvsClient; disk: SmallDisk }> {
   const certsDir = temporaryDirectory();
   await createCa(certsDir);
@@ -92,15 +89,11 @@ function instanceOf({ lastPorts }: Daemon): { instance: string } {
   return { instance: lastPorts!.http };
 }
 
-
-
 describeWith(
   'prometheus',
   'promtool',
   'strace',
 )('with Prometheus', () => {
-  
-
   testWithDisk('load and a rolling restart fire nothing, and the dashboard has data', async () => {
     const { cluster, client } = await start();
     const [carts, config] = [client.namespace('carts'), client.namespace('config')];

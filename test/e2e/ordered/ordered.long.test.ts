@@ -10,7 +10,7 @@ import { expect, jest, test } from '@jest/globals';
 import { createClient } from '../../../src/cli/files/certs-directory.js';
 import { connect, type KvsClient } from '../../../src/client/index.js';
 import { type DetailedEntry } from '../../../src/client/internal.js';
-import type { LocalCluster} from '../../../src/tools/harness/local-cluster.js';
+import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import {
   afterTest,

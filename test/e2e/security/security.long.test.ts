@@ -15,7 +15,7 @@ import { connect, type KvsClient } from '../../../src/client/index.js';
 import { channelCredentials, channelOptions } from '../../../src/tools/harness/grpc-js.js';
 import { credentialsOf } from '../../../src/transport/security/credentials.js';
 import { KeyValueServiceClient } from '../../../src/wire/gen/kvs/v1/kv.js';
-import type { LocalCluster} from '../../../src/tools/harness/local-cluster.js';
+import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { afterTest, OwnCluster, temporaryDirectory } from '../support.js';
 import { clientAt, outcome } from './support.js';

@@ -12,7 +12,7 @@ import type { KvsClient, Namespace } from '../../../src/client/index.js';
 import { BUILD } from '../../../src/core/common/build.js';
 import { environment } from '../../../src/embedded/daemon.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
-import type { LocalCluster} from '../../../src/tools/harness/local-cluster.js';
+import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
 import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { output } from '../../../src/tools/harness/spawned.js';
 import { bytes, EtcdClient } from '../etcd/support.js';

@@ -21,6 +21,7 @@ async function fill(cluster: LocalCluster): Promise<void> {
   const client = await clientOf(cluster);
   const keys = Array.from({ length: RECORDS }, (_, index) => index);
   await Promise.all(keys.map((index) => client.set(`key-${index}`, `value-${index}`)));
+  await cluster.settled(cluster.servers.length);
 }
 
 /** How many of the records are there, and right. */
