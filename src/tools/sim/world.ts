@@ -4,6 +4,7 @@ import type { BucketId, LogId, Ordinal } from '../../core/common/ids.js';
 import type { LeaderSettings } from '../../core/view-leader/view-leader.js';
 import type { RegisterAnswer } from '../../core/view-leader/registration.js';
 import type { Operation, Result } from '../../core/common/operation.js';
+import { STEPS } from '../../core/common/session-context.js';
 import type { Tenure } from '../../core/election/tenure.js';
 import type { PermissionChecker } from '../checkers/permissions.js';
 import type { LeaderMessage } from '../../core/protocol/messages.js';
@@ -30,6 +31,8 @@ const CLOSE_MS = 0.5;
 const START_MS = 1_700_000_000_000;
 /** Error of wall clocks without a fault. */
 const WALL_ERROR_MS = 1000;
+/** A server whose clock is behind may rightly refuse a session this far ahead: docs/limits.md. */
+const FAR_AHEAD_MS = 12 * 3_600_000;
 
 /** Gives requests their users, and checks the permissions of those. */
 export interface Users {
@@ -340,13 +343,18 @@ export class World implements ServerWorld, LeaderWorld {
     const arriving = codec.operation(users?.sentBy(from, operation) ?? operation);
     network.sendOnce(from, host.node, 'operation', () => {
       host.process?.submit(arriving, (result) => {
-        // Servers forward the operations of clients, and send the steps of snapshots themselves.
-        const isCounted = from >= CLIENTS ? from !== FORGER_NODE : operation.snapshot !== null;
-        if (isCounted) countAnswer(this.coverage, operation, result);
+        if (this.isCounted(from, operation)) countAnswer(this.coverage, operation, result);
         const answer = codec.result(users?.seenBy(from, arriving, result) ?? result);
         network.sendOnce(host.node, from, 'answer', () => onAnswer(answer));
       });
     });
+  }
+
+  /** True for an operation that is well-formed, and not counted already at another server. */
+  private isCounted(from: Node, { snapshot, context }: Operation): boolean {
+    // Servers forward the operations of clients, and send the steps of snapshots themselves.
+    if (from < CLIENTS) return snapshot !== null;
+    return from !== FORGER_NODE && (context?.clock ?? 0) < (this.wallMs + FAR_AHEAD_MS) * STEPS;
   }
 
   /** Reports an alarm as a violation, because nothing in the simulation makes replicas differ. */
