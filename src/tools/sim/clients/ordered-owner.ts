@@ -27,7 +27,8 @@ export class OrderedOwner extends Owner {
     const { view, leader, clock } = this.world;
     if (view.namespaces.has(NAMESPACE)) return super.begin();
     if (view.namespaces.has(FIRST_ORDERED)) {
-      leader.createNamespace('restored', Mode.Strong, 0, 0, { ms: 2000, bytes: 2000 });
+      // A retry gets its results from the history, so all of that is kept.
+      leader.createNamespace('restored', Mode.Strong, 0, 0, { ms: LONG_MS, bytes: 1e12 });
     }
     clock.after(100, () => this.begin());
     return this;
