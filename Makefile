@@ -4,7 +4,7 @@ SHELL := /bin/bash
 BIN := node_modules/.bin
 INSTALLED := node_modules/.install-stamp
 JEST = NODE_OPTIONS='--experimental-vm-modules --disable-warning=ExperimentalWarning' \
-  $(if $(STALLS),node scripts/stall.mjs) $(BIN)/jest --maxWorkers=2
+  $(if $(STALLS),node scripts/stall.mjs) $(BIN)/jest --maxWorkers=$(or $(WORKERS),2)
 SIM_FLAGS = $(strip $(if $(SEEDS),--seeds $(SEEDS)) $(if $(SEED_FROM),--seed-from $(SEED_FROM)) \
   $(if $(SEED),--seed $(SEED)) $(if $(CAUSAL),--causal $(CAUSAL)) \
   $(if $(ORDERED),--ordered $(ORDERED)) $(if $(WATCHERS),--watchers $(WATCHERS)) \
@@ -32,7 +32,7 @@ release: node-version ## Build and test the packages of the last commit, with ch
 	node scripts/release/main.mjs
 
 .PHONY: test
-test: build ## Unit tests, and each feature once with real processes (ALL=1: also *.long.test.ts; SOAK=1: only *.soak.test.ts; TEST=pattern: the matching files; STALLS=1: pause processes at random)
+test: build ## Unit tests, and each feature once with real processes (ALL=1: also *.long.test.ts; SOAK=1: only *.soak.test.ts; TEST=pattern: the matching files; WORKERS=n: files at once; STALLS=1: pause processes at random)
 	SUITE=$(if $(SOAK),soak,$(if $(ALL)$(TEST),all,short)) $(JEST) $(if $(TEST),'$(TEST)')
 
 .PHONY: test-quick

@@ -204,6 +204,11 @@ describe('imports', () => {
     expect(Array.from(targets.keys())).toEqual([]);
   });
 
+  test('property tests get fast-check with its fixed seed', () => {
+    const direct = tests.filter(({ text }) => importsOf(text).includes('fast-check'));
+    expect(direct.map(({ path }) => path)).toEqual(['test/support/properties.ts']);
+  });
+
   test('relative ones name the compiled file', () => {
     const odd = [...src, ...tests].flatMap(({ path, text }) =>
       importsOf(text)

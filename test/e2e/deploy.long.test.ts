@@ -109,6 +109,7 @@ testIfPossible('the services of compose.yaml survive the loss of a machine', asy
   const [server] = await Promise.all([1, 2, 3].map((island) => start(island, services.server)));
   const client = (...args: string[]): string => {
     const argv = [join(ROOT, 'bin', 'kvs-client.js'), '--certs-dir', certs, ...args];
+    // The commands wait for the cluster to form.
     const env = { ...process.env, KVS_LEADER: `${leader},${hosts[1]}:7411`, KVS_TIMEOUT: '30s' };
     return spawnSync(process.execPath, argv, { env, encoding: 'utf8' }).stdout;
   };

@@ -6,7 +6,8 @@ import { fileURLToPath } from 'node:url';
 
 import { expect, jest, test } from '@jest/globals';
 
-import { startCluster, temporaryDirectory } from './support.js';
+import { temporaryDirectory } from './support.js';
+import { sharedCluster } from '../support/shared-cluster.js';
 
 jest.setTimeout(120_000);
 
@@ -33,7 +34,8 @@ const installed =
         join(root, 'proto', 'kvs', 'v1', `${name}.proto`),
       ),
     ]);
-    const cluster = await startCluster(3);
+    // No other test uses its keys of `default`.
+    const cluster = await sharedCluster();
     const script = join(root, 'test', 'e2e', 'client.py');
     for (const server of cluster.servers) {
       const { status, stdout, stderr } = spawnSync(PYTHON, [script, generated, server.listen], {

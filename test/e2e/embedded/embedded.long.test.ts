@@ -73,6 +73,7 @@ test('a directory goes from open to --dev and back, and grows by the documented 
     const KVS_LEADER = daemons[0]?.listen ?? '';
     const [name = '', ...args] = line.replace(' &', '').replace('127.0.0.1', KVS_LEADER).split(' ');
     if (name !== 'kvs-server' && name !== 'kvs-viewleader') {
+      // The commands must outlast the moves of data.
       const ran = await start(program(name, ...args), { KVS_LEADER, KVS_TIMEOUT: '30s' }).ended;
       expect(ran.code).toBe(0);
       continue;

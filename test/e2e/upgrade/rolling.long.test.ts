@@ -98,6 +98,7 @@ class Installation {
 
   /** Runs the `kvs-client` of any build. Returns its exit code and what it has printed. */
   runAs(build: string, ...args: string[]): string {
+    // The command must outlast a restart.
     const env = environment({ KVS_LEADER: this.cluster.leaderAddress, KVS_TIMEOUT: '30s' });
     const program = join(builds, build, 'bin/kvs-client.js');
     const { status, stdout, stderr } = spawnSync(process.execPath, [program, ...args], { env });
