@@ -411,7 +411,7 @@ export class Faults {
   beginLast(keys: readonly Key[], chosen?: LastingKind): LastingFault | null {
     const { world, random, only, early } = this;
     const own = random.fork('lasting');
-    const happens = chosen !== undefined || own.chance(0.3);
+    const happens = chosen !== undefined || own.chance(0.6);
     if (early || !happens || only?.has(LASTING) === false) return null;
     const fault = beginLastingFault(world, own, keys, chosen);
     if (fault === null) return null;

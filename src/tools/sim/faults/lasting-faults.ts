@@ -11,7 +11,7 @@ const LOOK_MS = 20;
 export const LASTING = 0;
 
 /** The kinds of lasting faults, with their cumulative probabilities. */
-const KINDS = { removed: 0.2, dead: 0.3, deaf: 0.6, cut: 1 } as const;
+const KINDS = { removed: 0.25, dead: 0.5, deaf: 0.75, cut: 1 } as const;
 export const LASTING_KINDS = Object.keys(KINDS);
 /** `learner` is never drawn; a sabotage chooses it. */
 export type LastingKind = keyof typeof KINDS | 'learner';
