@@ -101,11 +101,8 @@ groups:
           runbook_url: docs/operating.md#kvsunderreplicated
 
       - alert: KvsMoveStuck
-        expr: |
-          kvs_move_active == 1 and kvs_move_paused == 0
-          and changes(kvs_move_remaining_bytes[15m]) == 0
-          and changes(kvs_move_remaining_replicas[15m]) == 0
-        for: 15m
+        expr: kvs_move_stalled_seconds > 600
+        for: 1m
         labels:
           severity: warning
         annotations:

@@ -34,7 +34,11 @@ export function changeFields(change: ViewChangeStatus): Record<string, unknown> 
 export function changeLine(change: ViewChangeStatus): string {
   if (change.phase === 'idle') return change.paused ? 'none; rebalancing is paused' : 'none';
   const { replicasPlanned, replicasMoved, recordsPlanned, recordsMoved } = change;
-  const share = replicasMoved / Math.max(1, replicasPlanned);
+  // Replicas are handed over at the end, so the records show the progress until then.
+  const share = Math.max(
+    replicasMoved / Math.max(1, replicasPlanned),
+    recordsMoved / Math.max(1, recordsPlanned),
+  );
   const { phase, cancelled, secondsLeft, waitsFor } = change;
   const replicas = `${count(replicasMoved)} of ${plural(replicasPlanned, 'replica')}`;
   return [

@@ -186,6 +186,11 @@ function addMove(page: MetricsPage, status: LeaderStatus | null): void {
   page.gauge('kvs_move_active', '1 while replicas are to be copied', move && Number(isActive));
   page.gauge('kvs_move_paused', '1 while rebalancing is paused', move && Number(move.paused));
   page.gauge(
+    'kvs_move_stalled_seconds',
+    'Time since the present move last made progress',
+    move && move.stalledMs / 1000,
+  );
+  page.gauge(
     'kvs_move_remaining_replicas',
     'Replicas of buckets that the present move has yet to copy',
     move && left(move.replicasPlanned, move.replicasMoved),

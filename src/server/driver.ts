@@ -10,7 +10,7 @@ import {
   type KeptPageRequest,
   type KeptWrite,
   type PageRequest,
-  type RecordsByBucket,
+  type ScanPage,
 } from '../core/protocol/outbox.js';
 import type { Alarm, Completion, LogRecord, Outbox, SelfMessage } from '../core/protocol/outbox.js';
 import { WindowMap } from '../core/common/window-map.js';
@@ -18,7 +18,6 @@ import type { Recovered } from '../core/server/log-replay.js';
 import { type ProcessIdentity, StorageServer } from '../core/server/storage-server.js';
 import { isOrdered } from '../core/view/namespace.js';
 import { ChangePhase, type View } from '../core/view/view.js';
-import type { ScanPage } from '../storage/engine/scan.js';
 import type { Storage } from '../storage/storage.js';
 import type { Answers } from '../transport/streams/operation-sink.js';
 import type { RoomLevel } from '../runtime/disk-watch.js';
@@ -365,12 +364,8 @@ export class Driver implements Outbox {
   }
 
   writeBack(token: number): void {
-    this.completes(token, this.storage.store.settled(false), () => ({ type: 'ingested', token }));
-  }
-
-  ingest(token: number, parts: RecordsByBucket, first: boolean): void {
-    this.completes(token, this.storage.store.ingest(parts, first), () => ({
-      type: 'ingested',
+    this.completes(token, this.storage.store.settled(false), () => ({
+      type: 'writtenBack',
       token,
     }));
   }

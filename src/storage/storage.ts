@@ -211,6 +211,7 @@ export class Storage {
       if (parameters !== null) this.directory.useProtocol(protocolOf({ parameters }));
     }
     this.log.append(record);
+    if (record.type === 'installed') this.log.whenDurable(() => this.store.pinLogEnd());
   }
 
   /** See `Log.whenDurable`. Calls back at once if nothing is pending. */
@@ -245,7 +246,8 @@ export class Storage {
     // These bytes are in the log, too.
     const large = 2 * (this.store.layeredLargeBytes - this.checkpointedLarge);
     if (bytesSinceCheckpoint + rows - (1 - LARGE_SHARE) * large < CHECKPOINT_BYTES) return false;
-    return bytesSinceCheckpoint > this.lastCheckpointBytes * CHECKPOINT_SHARE;
+    // The rows of a backfill are in no log, and only a checkpoint stores its progress.
+    return Math.max(bytesSinceCheckpoint, rows) > this.lastCheckpointBytes * CHECKPOINT_SHARE;
   }
 
   /**

@@ -1,3 +1,5 @@
+import { Buffer } from 'node:buffer';
+
 import { Code } from '../core/common/codes.js';
 import {
   type PeerMessage,
@@ -5,7 +7,7 @@ import {
   PrepareAck,
   type RefusedBecause,
 } from '../core/protocol/messages.js';
-import { fromBinary, required, toBinary, WireError } from './binary.js';
+import { fromBinary, required, toBinary } from './binary.js';
 import * as causal from './convert-causal.js';
 import { entryFromWire, entryToWire, metaFromWire, metaToWire, runOf } from './convert-entry.js';
 import {
@@ -78,16 +80,39 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
   learnProbe: plain('learnProbe'),
   learnState: plain('learnState'),
   snapshotChunk: {
-    toWire: ({ records, meta, ...rest }) => ({
-      ...rest,
-      records: records.map(recordToWire),
-      ...(meta !== null && { meta: metaToWire(meta) }),
-    }),
+    toWire: (message) => ({ ...message, meta: metaToWire(message.meta) }),
     fromWire: (value) => {
-      const meta = value.meta === undefined ? null : metaFromWire(value.meta);
-      checkState(value.index, meta !== null);
-      return { type: 'snapshotChunk', ...value, records: value.records.map(recordFromWire), meta };
+      return { type: 'snapshotChunk', ...value, meta: metaFromWire(required(value.meta, 'state')) };
     },
+  },
+  copyProgress: plain('copyProgress'),
+  copyRequest: {
+    toWire: (message) => ({
+      ...message,
+      positions: [...message.positions],
+      start: fromBinary(message.start),
+      end: fromBinary(message.end),
+      hashes: [...message.hashes],
+    }),
+    fromWire: ({ start, end, ...rest }) => {
+      return { type: 'copyRequest', ...rest, start: toBinary(start), end: toBinary(end) };
+    },
+  },
+  copyPage: {
+    toWire: ({ records, end, ...rest }) => {
+      return {
+        ...rest,
+        end: fromBinary(end),
+        matches: Buffer.from(rest.matches),
+        records: records.map(recordToWire),
+      };
+    },
+    fromWire: ({ records, end, ...rest }) => ({
+      type: 'copyPage',
+      ...rest,
+      end: toBinary(end),
+      records: records.map(recordFromWire),
+    }),
   },
   snapshotAck: plain('snapshotAck'),
   digestReport: plain('digestReport'),
@@ -148,10 +173,4 @@ export function peerMessageFromWire({ message }: wire.PeerMessage): PeerMessage 
   const { $case, value } = required(message, 'kind that this server knows');
   const converter: Converter<Kind> = CONVERTERS[$case];
   return converter.fromWire(value);
-}
-
-/** Throws WireError if the first chunk of a snapshot lacks the state of its log. */
-export function checkState(index: number, hasState: boolean): void {
-  if (index > 0 || hasState) return;
-  throw new WireError('the first chunk of a snapshot has no state');
 }

@@ -1,18 +1,12 @@
 import { Buffer } from 'node:buffer';
 
 import type { EntryRun } from '../core/protocol/entry-run.js';
-import {
-  type ReplicaMeta,
-  type PeerMessage,
-  Prepare,
-  PrepareAck,
-  type SnapshotChunk,
-} from '../core/protocol/messages.js';
+import { type PeerMessage, Prepare, PrepareAck, type CopyPage } from '../core/protocol/messages.js';
 import type { StoredRecord } from '../core/common/operation.js';
 import { decoded, WireError } from './binary.js';
 import { checkNext, checkRanges } from './check.js';
-import { decodeReplicaMeta, encodeReplicaMeta, runOf } from './convert-entry.js';
-import { checkState, peerMessageFromWire, peerMessageToWire } from './convert-peer.js';
+import { runOf } from './convert-entry.js';
+import { peerMessageFromWire, peerMessageToWire } from './convert-peer.js';
 import { encodedRun, ENTRIES, readEntries, readRun } from './entry-codec.js';
 import * as wire from './gen/kvs/v1/peer.js';
 import { ProtobufReader } from './protobuf-reader.js';
@@ -30,15 +24,14 @@ const Tag = {
   messages: 34,
   prepare: 10,
   prepareAck: 18,
-  snapshotChunk: 66,
+  copyPage: 66,
   records: 50,
-  meta: 58,
 } as const;
 /** Upper limit for all fields except key and value. */
 const OVERHEAD_BYTES = 160;
 const ACK_BYTES = 26;
 const PREPARE_BYTES = 28;
-const CHUNK_BYTES = 32;
+const PAGE_BYTES = 32;
 const RECORD_BYTES = 12;
 const EMPTY_VALUE = new Uint8Array(0);
 const NO_ENTRIES = new Uint8Array(0);
@@ -47,7 +40,7 @@ const NO_ENTRIES = new Uint8Array(0);
 export function writePeerMessage(out: ProtobufWriter, message: PeerMessage): void {
   if (message.type === 'prepare') writePrepare(out, message);
   else if (message.type === 'prepareAck') writeAck(out, message);
-  else if (message.type === 'snapshotChunk') writeChunk(out, message);
+  else if (message.type === 'copyPage') writePage(out, message);
   else {
     const bytes = wire.PeerMessage.encode(peerMessageToWire(message)).finish();
     out.reserve(bytes.length + OVERHEAD_BYTES);
@@ -84,26 +77,19 @@ function writePrepare(out: ProtobufWriter, message: Prepare): void {
   out.end(outer, guess);
 }
 
-function writeChunk(out: ProtobufWriter, message: SnapshotChunk): void {
-  const { records } = message;
-  const metaBytes = message.meta === null ? null : encodeReplicaMeta(message.meta);
-  let guess = CHUNK_BYTES + (metaBytes?.length ?? 0);
+function writePage(out: ProtobufWriter, message: CopyPage): void {
+  const { records, end, matches } = message;
+  let guess = PAGE_BYTES + end.length + matches.length;
+  out.reserve(OVERHEAD_BYTES + guess);
   for (const { key, value } of records) guess += RECORD_BYTES + key.length + value.length;
-  out.reserve(OVERHEAD_BYTES);
   const outer = out.begin(Tag.messages, guess);
-  const inner = out.begin(Tag.snapshotChunk, guess);
-  out.number(8, message.log);
-  out.number(16, message.ballot);
-  out.number(24, message.transfer);
-  out.number(32, message.index);
-  out.boolean(40, message.last);
+  const inner = out.begin(Tag.copyPage, guess);
+  out.number(8, message.id);
+  out.boolean(16, message.isRefused);
+  out.binary(26, end);
+  out.bytes(34, matches);
+  out.number(40, message.total);
   for (const record of records) writeRecord(out, record);
-  if (metaBytes !== null) {
-    out.reserve(OVERHEAD_BYTES + metaBytes.length);
-    out.message(Tag.meta, metaBytes);
-  }
-  out.reserve(OVERHEAD_BYTES);
-  out.number(64, message.total);
   out.end(inner, guess);
   out.end(outer, guess);
 }
@@ -121,8 +107,9 @@ function writeRecord(out: ProtobufWriter, { key, value, version }: StoredRecord)
 const MOST = {
   log: RANGES.PrepareAck.log.most,
   messages: RANGES.SendRequest.messages.most,
-  index: RANGES.SnapshotChunk.index.most,
-  records: RANGES.SnapshotChunk.records.most,
+  bound: RANGES.CopyPage.end.most,
+  matches: RANGES.CopyPage.matches.most,
+  records: RANGES.CopyPage.records.most,
   key: RANGES.Record.key.most,
   value: RANGES.Record.value.most,
 } as const;
@@ -159,7 +146,7 @@ export function readPeerRequest(bytes: Buffer): {
 function readMessage(input: ProtobufReader): PeerMessage {
   const { at, end } = input;
   const tag = input.varint();
-  if (tag === Tag.prepare || tag === Tag.prepareAck || tag === Tag.snapshotChunk) {
+  if (tag === Tag.prepare || tag === Tag.prepareAck || tag === Tag.copyPage) {
     // If a message has several kinds, the last one counts. This is left to the generated code.
     const message = input.lengthEnd() === end ? readHot(tag, input) : null;
     if (message !== null) return message;
@@ -173,7 +160,7 @@ function readMessage(input: ProtobufReader): PeerMessage {
 /** Returns null if the generated code must decode the message. */
 function readHot(tag: number, input: ProtobufReader): PeerMessage | null {
   if (tag === Tag.prepare) return readPrepare(input);
-  return tag === Tag.prepareAck ? readAck(input) : readChunk(input);
+  return tag === Tag.prepareAck ? readAck(input) : readPage(input);
 }
 
 function readAck(input: ProtobufReader): PrepareAck | null {
@@ -254,32 +241,30 @@ function readPrepare(input: ProtobufReader): Prepare | null {
   return new Prepare(log, ballot, previousSequence, previousBallot, commitPoint, settle, run);
 }
 
-function readChunk(input: ProtobufReader): SnapshotChunk | null {
+function readPage(input: ProtobufReader): CopyPage | null {
   const { end } = input;
-  let log = 0;
-  let ballot = 0;
-  let transfer = 0;
-  let index = 0;
-  let last = false;
+  let id = 0;
+  let isRefused = false;
+  let bound = '';
+  let matches: Uint8Array = EMPTY_VALUE;
   let total = 0;
-  let meta: ReplicaMeta | null = null;
   const records: StoredRecord[] = [];
   while (input.at < end) {
     switch (input.varint()) {
       case 8:
-        log = input.varint();
+        id = input.varint();
         break;
       case 16:
-        ballot = input.varint();
+        isRefused = input.varint() !== 0;
         break;
-      case 24:
-        transfer = input.varint();
+      case 26:
+        bound = input.binary();
         break;
-      case 32:
-        index = input.varint();
+      case 34:
+        matches = input.bytes();
         break;
       case 40:
-        last = input.varint() !== 0;
+        total = input.varint();
         break;
       case Tag.records: {
         input.end = input.lengthEnd();
@@ -289,26 +274,12 @@ function readChunk(input: ProtobufReader): SnapshotChunk | null {
         records.push(record);
         break;
       }
-      case Tag.meta: {
-        // The fields of repeated metas are merged, which is left to the generated code.
-        if (meta !== null) return null;
-        const metaEnd = input.lengthEnd();
-        const bytes = input.buffer.subarray(input.at, metaEnd);
-        checkRanges('ReplicaMeta', bytes);
-        meta = decodeReplicaMeta(bytes);
-        input.at = metaEnd;
-        break;
-      }
-      case 64:
-        total = input.varint();
-        break;
       default:
         return null;
     }
   }
-  if (log > MOST.log || index > MOST.index) return null;
-  checkState(index, meta !== null);
-  return { type: 'snapshotChunk', log, ballot, transfer, index, last, records, meta, total };
+  if (bound.length > MOST.bound || matches.length > MOST.matches) return null;
+  return { type: 'copyPage', id, isRefused, end: bound, records, matches, total };
 }
 
 function readRecord(input: ProtobufReader): StoredRecord | null {

@@ -122,6 +122,7 @@ const LOGS = many(MOST_BUCKETS, LOG);
 /** Logs and the causal records of each bucket, which count as buckets of their own. */
 const HALVES = many(2 * MOST_BUCKETS, whole(0, causalHalf(MOST_BUCKETS)));
 const EACH_BUCKET = many(MOST_BUCKETS);
+const ROW_BOUND = size(0, ROW_NAME.most + 1);
 const RECORDS = many(65_536);
 const WRITES = many(LIMITS.setrWrites, null, Code.TooLarge);
 const STEPS = many(LIMITS.setrWrites, null, Code.TooManySteps);
@@ -381,7 +382,7 @@ const LEADER = {
     records: SUM,
     bytes: SUM,
     primaryRecords: SUM,
-    transfers: MEMBERS,
+    transfers: many(2 ** 20),
     unheard: SERVERS,
     damaged: HALVES,
     differences: EACH_BUCKET,
@@ -401,6 +402,8 @@ const LEADER = {
   LogSize: { log: LOG, namespace: whole(0, MOST_NAMESPACES), records: SUM, bytes: SUM },
   Difference: { bucket: BUCKET, sequence: NUMBER, server: SERVER },
   TransferCount: {
+    log: LOG,
+    pages: NUMBER,
     to: SERVER,
     recordsPlanned: SUM,
     recordsSent: SUM,
@@ -543,7 +546,6 @@ const PEERS = {
     commitPoint: NUMBER,
     commitBallot: NUMBER,
     transfer: NUMBER,
-    taken: NUMBER,
   },
   DedupEntry: { client: CLIENT, floor: NUMBER, atMs: NUMBER, results: many(2 ** 20) },
   DedupResult: {
@@ -565,8 +567,26 @@ const PEERS = {
   },
   Origin: { log: LOG, first: NUMBER, last: NUMBER, buckets: many(MOST_BUCKETS, BUCKET) },
   Record: { key: ROW_NAME, value: ROW, version: NUMBER, ttlMs: TTL },
-  SnapshotChunk: { ...ROLE, transfer: NUMBER, index: SMALL, records: RECORDS, total: NUMBER },
-  SnapshotAck: { ...ROLE, transfer: NUMBER, index: SMALL, taken: NUMBER, delayMs: SMALL },
+  SnapshotChunk: { ...ROLE, transfer: NUMBER, index: SMALL },
+  SnapshotAck: { ...ROLE, transfer: NUMBER, index: SMALL },
+  CopyProgress: { ...ROLE, transfer: NUMBER, pages: NUMBER, records: NUMBER, bytes: NUMBER },
+  CopyPosition: { ...ROLE, founded: NUMBER, sequence: NUMBER },
+  CopyRequest: {
+    id: NUMBER,
+    positions: many(MOST_BUCKETS),
+    start: ROW_BOUND,
+    end: ROW_BOUND,
+    bytes: whole(0, 2 ** 22),
+    seed: NUMBER,
+    hashes: many(RECORDS.most, NUMBER),
+  },
+  CopyPage: {
+    id: NUMBER,
+    end: ROW_BOUND,
+    matches: size(0, RECORDS.most),
+    total: NUMBER,
+    records: RECORDS,
+  },
   VoteRequest: {
     ...TRANSACTION,
     resolvedBelow: NUMBER,

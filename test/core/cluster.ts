@@ -32,7 +32,6 @@ import type {
   KeptPageRequest,
   KeptWrite,
   PageRequest,
-  RecordsByBucket,
 } from '../../src/core/protocol/outbox.js';
 import type { ResourceBounds } from '../../src/core/common/shares.js';
 import { DamagedBucket } from '../../src/core/protocol/outbox.js';
@@ -231,17 +230,7 @@ export class Node implements Outbox {
   }
 
   writeBack(token: number): void {
-    this.completes(() => ({ type: 'ingested', token }));
-  }
-
-  ingest(token: number, parts: RecordsByBucket, first: boolean): void {
-    this.completes(() => {
-      for (const [bucket, records] of parts) {
-        if (first) this.store.clear(bucket);
-        for (const record of records) this.store.put(bucket, record);
-      }
-      return { type: 'ingested', token };
-    });
+    this.completes(() => ({ type: 'writtenBack', token }));
   }
 
   readLog(token: number, log: LogId, from: Sequence): void {

@@ -41,10 +41,7 @@ async function appendToLog() {
   appendGroup();
 }
 
-/** Puts, removes, clears and ingests without end; prints a line for each hundred rounds. */
-/** No other writes go to this bucket. */
-const COPIED = 4;
-
+/** Puts, removes and clears without end; prints a line for each hundred rounds. */
 async function changeEngine() {
   const { DEFAULT_ENGINE_SETTINGS, Engine } = await import(new URL('engine/engine.js', built));
   const settings = { ...DEFAULT_ENGINE_SETTINGS, valueFileBytes: 256 * 1024 };
@@ -77,7 +74,6 @@ async function changeEngine() {
     else if (action < 410) engine.put(bucket, block(round));
     else if (action < 415) engine.remove(bucket, block(round).key);
     else engine.put(bucket, record(round));
-    if (action === 1) void engine.ingest(new Map([[COPIED, [record(round)]]]), true);
     if (random(50) === 0) await engine.settled();
     if (round % 100 === 0) process.stdout.write(`${round}\n`);
   }

@@ -24,7 +24,7 @@ import { FIRST_LOG } from '../../src/core/view/log-layout.js';
 import { MemberState, tableOf, type View } from '../../src/core/view/view.js';
 import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
 import { openStorage, type Storage } from '../../src/storage/storage.js';
-import { pageAfter, bytes, meta, noFatal, temporaryDirectory, view } from './support.js';
+import { pageAfter, bytes, meta, noFatal, refill, temporaryDirectory, view } from './support.js';
 import { sweep } from '../support/suite.js';
 
 const SETTINGS = {
@@ -259,10 +259,7 @@ test('what a snapshot replaced does not come back', async () => {
   storage.store.put(2, { key: 'key', value: bytes('old'), version: 1 });
   await storage.checkpoint(new Map([[log, { ...meta(1), buckets }]]), view(1));
   storage.append({ type: 'dropped', log, buckets });
-  await storage.store.ingest(
-    new Map([[2, [{ key: 'key', value: bytes('new'), version: 2 }]]]),
-    true,
-  );
+  await refill(storage.store, 2, [{ key: 'key', value: bytes('new'), version: 2 }]);
   storage.append({ type: 'installed', log, meta: { ...meta(2), buckets, life: 5 } });
   await new Promise<void>((resolve) => storage.whenDurable(resolve));
   const copy = join(await temporaryDirectory(), 'copy');

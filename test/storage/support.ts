@@ -8,6 +8,8 @@ import { fileURLToPath } from 'node:url';
 
 import { afterEach } from '@jest/globals';
 
+import type { StoredRecord } from '../../src/core/common/operation.js';
+import type { Engine } from '../../src/storage/engine/engine.js';
 import { EntryRun } from '../../src/core/protocol/entry-run.js';
 import { compareContents } from '../support/equality.js';
 import { Entry, EntryKind } from '../../src/core/protocol/entry.js';
@@ -178,4 +180,15 @@ export function keptAfter(
 ): KeptPageRequest {
   const range = { start: `${after}\0`, end: '', keys: [] };
   return { snapshot, bucket, skipped: [], ...range, records, bytes: 1e9 };
+}
+
+/** Replaces the records of a bucket, durably. */
+export function refill(
+  engine: Engine,
+  bucket: number,
+  records: readonly StoredRecord[],
+): Promise<void> {
+  engine.clear(bucket);
+  for (const record of records) engine.put(bucket, record);
+  return engine.settled();
 }

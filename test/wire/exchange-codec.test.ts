@@ -128,7 +128,7 @@ const response: Kind = {
 const anyMessage = fc.oneof(
   messages.prepare,
   messages.prepareAck,
-  messages.snapshotChunk,
+  messages.copyPage,
   ...Object.values(messages),
 );
 const head = fc.record({

@@ -40,6 +40,8 @@ describe('to the view leader', () => {
   test('heartbeats and proposals arrive as they were sent', () => {
     const transfer = fc.record({
       to: small,
+      log: small,
+      pages: whole,
       recordsPlanned: whole,
       recordsSent: whole,
       bytesPlanned: whole,

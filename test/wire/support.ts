@@ -282,7 +282,6 @@ const role = { log: small, ballot: whole };
 const round = { bucket: small, round: whole };
 const range = { ...round, after: binary, end: binary };
 const transaction = { client, clientSequence: whole, coordinatorBucket: small, bucket: small };
-const chunk = { ...role, transfer: whole, last: flag, records: some(stored), total: whole };
 
 /** One of each kind; a kind that is missing here is a type error. */
 export const messages: Record<Kind, fc.Arbitrary<Made>> = {
@@ -369,7 +368,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     run: some(entry).map((list) => runAfter(4, list)),
     clockMs: whole,
   }),
-  beacon: of('beacon', { epoch, sentMs }),
+  beacon: of('beacon', { epoch, sentMs, isLate: flag }),
   beaconAnswer: of('beaconAnswer', { epoch, sentMs, isFull: flag }),
   pulse: of('pulse', { sentMs }),
   pulseAnswer: of('pulseAnswer', { sentMs, isWorking: flag }),
@@ -382,19 +381,34 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     commitPoint: whole,
     commitBallot: whole,
     transfer: whole,
-    taken: whole,
     last: whole,
   }),
-  snapshotChunk: fc.oneof(
-    of('snapshotChunk', { ...chunk, index: fc.constant(0), meta }),
-    of('snapshotChunk', { ...chunk, index: fc.constantFrom(1, 2), meta: fc.constant(null) }),
-  ),
-  snapshotAck: of('snapshotAck', {
+  snapshotChunk: of('snapshotChunk', { ...role, transfer: whole, index: small, last: flag, meta }),
+  snapshotAck: of('snapshotAck', { ...role, transfer: whole, index: small }),
+  copyProgress: of('copyProgress', {
     ...role,
     transfer: whole,
-    index: small,
-    taken: whole,
-    delayMs: small,
+    isPartial: flag,
+    pages: whole,
+    records: whole,
+    bytes: whole,
+  }),
+  copyRequest: of('copyRequest', {
+    id: whole,
+    positions: some(fc.record({ ...role, founded: whole, sequence: whole })),
+    start: binary,
+    end: binary,
+    bytes: few,
+    seed: whole,
+    hashes: some(whole),
+  }),
+  copyPage: of('copyPage', {
+    id: whole,
+    isRefused: flag,
+    end: binary,
+    records: some(stored),
+    matches: bytes,
+    total: whole,
   }),
   voteRequest: of('voteRequest', {
     ...transaction,

@@ -80,7 +80,7 @@ function addSteeringCommands(program: Command, session: Session): void {
     .action(() => steer(session, { cancel: true }));
   rebalance
     .command('rate')
-    .description('limit what each server sends per second; 0: as fast as clients allow')
+    .description('limit what each server fetches per second; 0: as fast as clients allow')
     .argument('<size>', 'such as 16MiB', parseSize)
     .addHelpText('after', '\nExample:\n  $ kvs-client rebalance rate 16MiB')
     .action((rateBytes: number) => steer(session, { rateBytes }));

@@ -269,7 +269,7 @@ export interface RebalanceAdmin {
 export interface Steering {
   /** True pauses the move, and false resumes it. */
   readonly paused?: boolean | undefined;
-  /** Bytes per second that one server may send; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch; 0: as fast as clients allow. */
   readonly rateBytes?: number | undefined;
   /** Returns to the placement before the running change. Moved data moves back. */
   readonly cancel?: boolean | undefined;
@@ -279,7 +279,7 @@ export interface Steering {
 export interface Steered extends Applied {
   /** True if moves are paused now. */
   readonly paused: boolean;
-  /** Bytes per second that one server may send; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch; 0: as fast as clients allow. */
   readonly rateBytes: number;
 }
 
@@ -332,7 +332,7 @@ export interface Settings {
   readonly replicas: number;
   /** Writes are refused while fewer copies are in sync. */
   readonly minInSync: number;
-  /** Bytes per second that one server may send during a move; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch during a move; 0: as fast as clients allow. */
   readonly rebalanceRateBytes: number;
   /** Least delay in ms at which a replica counts as slow; 0: never. */
   readonly slowAfterMs: number;

@@ -4,9 +4,9 @@
  */
 export const FORMATS = {
   /** In `identity.json`. It also covers the rows of the state engine. */
-  'data directory': 14,
+  'data directory': 15,
   /** In the header of each segment. It also covers the records, entries and views in the log. */
-  log: 3,
+  log: 4,
   /** In the first line of the stored value. */
   'view store': 2,
   /** In the first block of the file: see `backup.proto`. */

@@ -1,3 +1,5 @@
+import type { StoredRecord } from './operation.js';
+
 /** A key of 64 bits, as two unsigned 32-bit words. */
 export type HashKey = readonly [number, number];
 
@@ -8,18 +10,42 @@ const state = new Int32Array(4);
  * words. Returns the first 52 bits. Without the key, the hash of a new message cannot be predicted.
  */
 export function keyedHash([low, high]: HashKey, words: readonly number[]): number {
+  begin(low, high);
+  for (const word of words) absorb(word);
+  return end(words.length);
+}
+
+/** Like `keyedHash`, of the key, version and value of a record. `seed` has up to 53 bits. */
+export function recordHash(seed: number, { key, version, value }: StoredRecord): number {
+  begin(seed, seed / 2 ** 32);
+  absorb(version);
+  absorb(version / 2 ** 32);
+  absorb(key.length);
+  absorb(value.length);
+  for (let at = 0; at < key.length; at += 1) absorb(key.charCodeAt(at));
+  let at = 0;
+  for (; at + 4 <= value.length; at += 4) {
+    absorb(value[at]! | (value[at + 1]! << 8) | (value[at + 2]! << 16) | (value[at + 3]! << 24));
+  }
+  for (; at < value.length; at += 1) absorb(value[at]!);
+  return end(0);
+}
+
+function begin(low: number, high: number): void {
   state[0] = low;
   state[1] = high ^ 0xee;
   state[2] = low ^ 0x6c796765;
   state[3] = high ^ 0x74656462;
-  for (const word of words) absorb(word);
-  absorb((words.length * 4) << 24);
-  state[2] ^= 0xee;
+}
+
+function end(words: number): number {
+  absorb((words * 4) << 24);
+  state[2]! ^= 0xee;
   mix(4);
-  const first = (state[1] ^ state[3]) >>> 0;
-  state[1] ^= 0xdd;
+  const first = (state[1]! ^ state[3]!) >>> 0;
+  state[1]! ^= 0xdd;
   mix(4);
-  return first + ((state[1] ^ state[3]) & 0xfffff) * 2 ** 32;
+  return first + ((state[1]! ^ state[3]!) & 0xfffff) * 2 ** 32;
 }
 
 function absorb(word: number): void {

@@ -26,10 +26,14 @@ export function messageBytes(message: PeerMessage): number {
     const named = 50 * (stamps.length + wanted.length + gone.length);
     return records.reduce((sum, record) => sum + bytesOf(record), 100 + named);
   }
-  if (message.type === 'snapshotChunk') {
-    const { meta, records } = message;
-    const head = 50 + (meta === null ? 0 : pieceBytes(meta));
-    return records.reduce((sum, { value }) => sum + 100 + value.length, head);
+  if (message.type === 'snapshotChunk') return 50 + pieceBytes(message.meta);
+  if (message.type === 'copyRequest') {
+    const { positions, hashes, start, end } = message;
+    return 100 + 40 * positions.length + 8 * hashes.length + start.length + end.length;
+  }
+  if (message.type === 'copyPage') {
+    const { records, matches, end } = message;
+    return 100 + 20 * records.length + sizeOf(records) + matches.length + end.length;
   }
   return 100;
 }

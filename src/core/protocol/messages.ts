@@ -7,6 +7,7 @@ import type {
   BucketId,
   ClientId,
   Epoch,
+  Key,
   LogId,
   Ordinal,
   Sequence,
@@ -103,6 +104,8 @@ export interface Beacon {
   readonly epoch: Epoch;
   /** Sender's monotonic clock, ms. */
   readonly sentMs: number;
+  /** See `CommitLatency.isLate`. */
+  readonly isLate: boolean;
 }
 
 export interface BeaconAnswer {
@@ -143,8 +146,6 @@ export interface LearnState {
   readonly commitBallot: Ballot;
   /** Number under which the learner will take one snapshot, should it need one. */
   readonly transfer: number;
-  /** Records that it received by snapshots in the running view change. */
-  readonly taken: number;
   /** Its last entry, committed or not. */
   readonly last: Sequence;
 }
@@ -208,6 +209,11 @@ export interface ReplicaMeta {
   readonly clockMs: number;
   /** The transfer by which the replica was copied; 0: it began empty. Not sent. */
   readonly life: number;
+  /** See `ReplicaState`. Absent once the replica is in sync. Not sent. */
+  readonly backfill?: {
+    readonly cursor: Key | null;
+    readonly received: { readonly records: number; readonly bytes: number };
+  };
   readonly dedup: readonly DedupRow[];
   readonly intents: readonly Entry[];
   readonly decisions: readonly Entry[];
@@ -225,11 +231,8 @@ export interface SnapshotChunk {
   readonly transfer: number;
   readonly index: number;
   readonly last: boolean;
-  readonly records: readonly StoredRecord[];
-  /** A piece of the state beside the records; null after the last one. See `piecesOf`. */
-  readonly meta: ReplicaMeta | null;
-  /** Records in this chunk and all earlier ones, which the learner must hold then (V4). */
-  readonly total: number;
+  /** A piece of the state beside the records. See `piecesOf`. */
+  readonly meta: ReplicaMeta;
 }
 
 export interface SnapshotAck {
@@ -238,10 +241,59 @@ export interface SnapshotAck {
   readonly ballot: Ballot;
   readonly transfer: number;
   readonly index: number;
-  /** Records that the learner holds after the last chunk. If all arrived, they are installed. */
-  readonly taken: number;
-  /** Delay of the learner's event loop, in whole ms. The sender yields to its clients. */
-  readonly delayMs: number;
+}
+
+/** Learner to primary, at intervals. */
+export interface CopyProgress {
+  readonly type: 'copyProgress';
+  readonly log: LogId;
+  readonly ballot: Ballot;
+  /** Every snapshot up to this transfer number was installed before, or never will be. */
+  readonly transfer: number;
+  /** See `ReplicaState.isPartial`. */
+  readonly isPartial: boolean;
+  /** Pages that were applied, and the records and bytes that they have brought. */
+  readonly pages: number;
+  readonly records: number;
+  readonly bytes: number;
+}
+
+/** The last entry that a learner has applied of a log, and `LogRow.founded` in its view. */
+export interface CopyPosition {
+  readonly log: LogId;
+  readonly founded: Epoch;
+  readonly sequence: Sequence;
+  readonly ballot: Ballot;
+}
+
+/** Learner to an in-sync replica: requests the first page of a range, see `backfill.ts`. */
+export interface CopyRequest {
+  readonly type: 'copyRequest';
+  readonly id: number;
+  readonly positions: readonly CopyPosition[];
+  readonly start: Key;
+  /** Not included; '' is after all keys. */
+  readonly end: Key;
+  /** See `PageRequest.bytes`. */
+  readonly bytes: number;
+  /** `recordHash` of each record that the learner has in the range. */
+  readonly seed: number;
+  readonly hashes: readonly number[];
+}
+
+export interface CopyPage {
+  readonly type: 'copyPage';
+  readonly id: number;
+  /** True if the sender cannot serve the request now. */
+  readonly isRefused: boolean;
+  /** End of the part of the range that the page covers. */
+  readonly end: Key;
+  /** The records in that part that the learner lacks. */
+  readonly records: readonly StoredRecord[];
+  /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
+  readonly matches: Uint8Array;
+  /** Number of the sender's records in the part (V4). */
+  readonly total: number;
 }
 
 /** Replica to primary: digest of the sender's records at that entry. */
@@ -351,6 +403,9 @@ export type PeerMessage =
   | LearnState
   | SnapshotChunk
   | SnapshotAck
+  | CopyProgress
+  | CopyRequest
+  | CopyPage
   | VoteRequest
   | Vote
   | Decide
@@ -361,12 +416,12 @@ export type PeerMessage =
   | CausalMessage
   | ViewUpdate;
 
-/**
- * One element of the message vector: what this server has to send to another one in all, and what
- * it has sent, for the buckets that are not handed over yet.
- */
+/** One element of the message vector: what a learner of this primary needs, and has received. */
 export interface TransferCount {
+  readonly log: LogId;
   readonly to: Ordinal;
+  /** See `CopyProgress`. */
+  readonly pages: number;
   readonly recordsPlanned: number;
   readonly recordsSent: number;
   readonly bytesPlanned: number;

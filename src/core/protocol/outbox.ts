@@ -11,8 +11,9 @@ import type { View, ViewDelta } from '../view/view.js';
  * One record of a server's log. Everything durable goes through this one log, in this order:
  * - entries: entries of a replicated log; they replace any logged tail from the first one on
  * - cut: entries of the replicated log after `sequence` are void
- * - installed: the records of the log's buckets in the state store are those of a snapshot with
- *   `meta`; earlier records of the log are void
+ * - installed: the log continues from the snapshot `meta`, as a partial copy; its earlier entries
+ *   are void
+ * - copied: the partial copy is complete, and its records are durable in the state store
  * - dropped: the log is not held here any more, and the records of these buckets are deleted
  * - regrouped: the ended logs go on in new ones, which have all of their buckets
  * - causal: a change of the bucket's causal half
@@ -28,6 +29,7 @@ export type LogRecord =
     }
   | { readonly type: 'cut'; readonly log: LogId; readonly sequence: Sequence }
   | { readonly type: 'installed'; readonly log: LogId; readonly meta: ReplicaMeta }
+  | { readonly type: 'copied'; readonly log: LogId }
   | { readonly type: 'dropped'; readonly log: LogId; readonly buckets: readonly BucketId[] }
   | {
       readonly type: 'regrouped';
@@ -98,6 +100,23 @@ export interface PageRequest extends KeyRange {
   readonly records: number;
   /** The page ends with the record that reaches this size of keys and values, at the latest. */
   readonly bytes: number;
+  /** A forward page may end, even without a record, after passing this number of stored rows. */
+  readonly rows?: number;
+}
+
+/** Records in the order of a scan. `more`: there may be records after the last one. */
+export interface ScanPage {
+  readonly records: readonly StoredRecord[];
+  readonly more: boolean;
+  /** Set if `PageRequest.rows` ended the page: it has all records before this key. */
+  readonly passed?: Key;
+}
+
+/** Returns the end of the part of `range` that a forward page covers. */
+export function endOfPage({ records, more, passed = '' }: ScanPage, range: KeyRange): Key {
+  if (!more) return range.end;
+  const last = records.at(-1)?.key;
+  return last === undefined || last < passed ? passed : `${last}\0`;
 }
 
 /** Selects a page of the part of a kept snapshot that has `bucket`, with all its buckets. */
@@ -118,21 +137,14 @@ export interface KeptWrite {
   readonly record: StoredRecord | null;
 }
 
-export type RecordsByBucket = ReadonlyMap<BucketId, readonly StoredRecord[]>;
-
 /** Completion of asynchronous work that the server machine requested. */
 export type Completion =
-  /** Answer to `scan`: records in the order of the scan, at least one if there may be `more`. */
-  | {
-      readonly type: 'scanned';
-      readonly token: number;
-      readonly records: readonly StoredRecord[];
-      readonly more: boolean;
-    }
+  /** Answer to `scan`. It has a record or `passed` if there may be `more`. */
+  | ({ readonly type: 'scanned'; readonly token: number } & ScanPage)
   /** Answer to `scan`: the snapshot is not kept any more. */
   | { readonly type: 'released'; readonly token: number }
-  /** Answer to `ingest` and `writeBack`: the state store is durable up to these records. */
-  | { readonly type: 'ingested'; readonly token: number }
+  /** Answer to `writeBack`. */
+  | { readonly type: 'writtenBack'; readonly token: number }
   /** Answer to `readLog`: durable entries from `from` on; null if they are not kept any more. */
   | {
       readonly type: 'logRead';
@@ -180,13 +192,8 @@ export interface Outbox {
    */
   keep(snapshot: string, buckets: readonly BucketId[], writes: readonly KeptWrite[]): void;
   release(snapshot: string): void;
-  /** Moves the writes that the state store has in memory to its disk, so that `keep` copies few. */
+  /** Makes all earlier writes to the state store durable. */
   writeBack(token: number): void;
-  /**
-   * Writes snapshot records durably, and with them all earlier writes to the state store. `first`
-   * empties all buckets of `parts` before.
-   */
-  ingest(token: number, parts: RecordsByBucket, first: boolean): void;
   /**
    * Reads entries of a log that is held here, or, if `isFormer`, committed entries of one that was
    * held before.
@@ -205,6 +212,7 @@ export interface Outbox {
 export type SelfMessage =
   | { readonly type: 'adopt'; readonly view: View }
   | { readonly type: 'gaveUp'; readonly log: LogId }
+  | { readonly type: 'installed'; readonly log: LogId; readonly transfer: number }
   | { readonly type: 'beat' }
   | { readonly type: 'causalDurable'; readonly number: number }
   | { readonly type: 'causalDropped'; readonly bucket: BucketId }

@@ -25,9 +25,9 @@ export interface ServerSettings {
    * primary gives it its whole time to live, because a failover uses up much of a short lease.
    */
   readonly leaseCheckpointMs: number;
-  /** Snapshots that one server sends at a time. */
+  /** Learners that a server catches up at a time, and pages that it fetches at a time. */
   readonly transfersAtOnce: number;
-  /** Bytes of records in one snapshot chunk. For data that is only moved, the rate sets it. */
+  /** Bytes of a snapshot chunk. Pages of records have a multiple: see `TransferThrottle`. */
   readonly chunkBytes: number;
   /** Interval at which one bucket is compared between its replicas. */
   readonly digestEveryMs: number;

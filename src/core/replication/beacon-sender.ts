@@ -46,8 +46,9 @@ export class BeaconSender {
     if (hasCausal(view)) for (const ordinal of view.members.keys()) peers.add(ordinal);
     peers.add(this.neighbour());
     peers.delete(self);
+    const { isLate } = this.host.throttle.commits;
     for (const ordinal of peers)
-      outbox.send(ordinal, { type: 'beacon', epoch: view.epoch, sentMs: now });
+      outbox.send(ordinal, { type: 'beacon', epoch: view.epoch, sentMs: now, isLate });
   }
 
   /** The next server that is up, in a ring. Views spread along it to servers of other logs (V3). */

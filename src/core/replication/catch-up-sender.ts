@@ -6,24 +6,23 @@ import type { ReplicationContext } from './replication-context.js';
 import { type Ballot, type Epoch, type Ordinal } from '../common/ids.js';
 import type { ReplicaState } from './replica-state.js';
 import {
+  type CopyProgress,
   type LearnState,
   type SnapshotAck,
   type SnapshotChunk,
   reconfigure,
 } from '../protocol/messages.js';
-import { pieceBytes, piecesOf } from '../protocol/meta-pieces.js';
-import { sizeOf, type StoredRecord } from '../common/operation.js';
+import { piecesOf } from '../protocol/meta-pieces.js';
 import type { LogOperations } from './log-operations.js';
 import { rowOf } from '../view/log-layout.js';
 import { isHeldBack } from '../view/slow-members.js';
-import { ChangePhase, isUp, onlyMoves } from '../view/view.js';
+import { isUp, moveWaits } from '../view/view.js';
 
 /** A learner this close to the end of the log begins to count for commits. */
 const NEAR_ENTRIES = 256;
 const LOG_READ_BYTES = 512 * 1024;
 /** The log is read for a learner only while fewer bytes than this are unacknowledged. */
 const LOG_AHEAD_BYTES = LOG_READ_BYTES / 2;
-const CHUNK_RECORDS = 2048;
 const CHUNK_ATTEMPTS = 5;
 /**
  * A chunk is resent after this multiple of `resendMs`. A busy server needs time for a chunk, and
@@ -31,6 +30,8 @@ const CHUNK_ATTEMPTS = 5;
  */
 const CHUNK_PATIENCE = 4;
 const PROBE_DOUBLINGS = 4;
+/** A learner is probed again after this multiple of `resendMs` without a report of progress. */
+const PROGRESS_PATIENCE = 16;
 
 /** The primary, as far as its catch-up uses it. */
 interface FollowerSender {
@@ -50,9 +51,8 @@ interface FollowerSender {
 
 /**
  * The sending end of a catch-up. The primary probes what a learner holds. Then it sends log entries
- * if the log still has them, else a snapshot and the log from the snapshot's base on. The snapshot
- * is fuzzy: records may be newer than its base, and replaying the log from the base makes them
- * right because entries state effects.
+ * if the log still has them, else a snapshot of the state beside the records, and the log from
+ * there on. After a snapshot the learner fetches the records by itself (`backfill.ts`).
  *
  * A learner counts for commits from *before* it is proposed to the view leader, so that no entry
  * can be committed without a replica that the view leader may already rely on.
@@ -70,12 +70,12 @@ export class CatchUpSender {
     this.stop(follower);
     follower.mode = 'probe';
     follower.match = 0;
+    follower.isComplete = false;
     follower.sentMs = -Infinity;
     // A learner that is down would keep a permit from other transfers.
-    if (!isUp(host.view, follower.ordinal) || this.held(follower)) return;
-    if (this.lacksRoom(follower)) return;
+    if (!isUp(host.view, follower.ordinal) || this.snapshotWaits(follower)) return;
     follower.permit = host.throttle.begin();
-    // Commits wait for a counted learner, and paused transfers may hold all permits.
+    // Commits wait for a counted learner, and other catch-ups may hold all permits.
     if (!follower.permit && !follower.counted) return;
     follower.needsSnapshot = false;
     follower.probes += 1;
@@ -100,10 +100,12 @@ export class CatchUpSender {
     const { commitPoint, last } = this.primary.state;
     // It may have a later commit point than a restarted primary, but our log has all of that.
     if (message.commitPoint > last) return;
-    follower.isNew ||= message.commitPoint === 0 || message.taken > 0;
+    follower.isNew ||= message.commitPoint === 0;
+    follower.copyMs = this.host.now;
     // A proposed learner has every committed entry. Commits must not wait for any other one,
     // because its snapshot would wait for the view leader (V3).
-    if (message.last < commitPoint && follower.mayBeProposed && follower.proposedMs === -Infinity) {
+    const isBehind = message.last < commitPoint || message.last === 0;
+    if (isBehind && follower.mayBeProposed && follower.proposedMs === -Infinity) {
       follower.mayBeProposed = false;
       follower.counted = false;
       this.primary.tryCommit();
@@ -116,10 +118,6 @@ export class CatchUpSender {
     follower.begin(message.commitPoint + 1);
     follower.previousBallot = message.commitBallot;
     follower.mode = 'log';
-    follower.resetCounts();
-    // Records that the learner has were checked when it installed them, and are not resent.
-    follower.recordsSent = message.taken;
-    follower.recordsTaken = message.taken;
     follower.snapshotUnder = message.transfer;
     this.advance(follower);
   }
@@ -150,36 +148,35 @@ export class CatchUpSender {
     if (follower.unacknowledged < Math.min(LOG_AHEAD_BYTES, windowBytes)) this.readLog(follower);
   }
 
+  onProgress(from: Ordinal, message: CopyProgress): void {
+    const follower = this.primary.followers.get(from);
+    if (follower?.learner !== true || message.ballot !== this.primary.ballot) return;
+    if (message.transfer < follower.lastTransfer) return;
+    follower.copy = message;
+    follower.copyMs = this.host.now;
+    follower.isComplete = !message.isPartial;
+    follower.isNew ||= message.records > 0;
+    this.propose();
+  }
+
   onChunkAck(from: Ordinal, message: SnapshotAck): void {
     const follower = this.primary.followers.get(from);
     const transfer = follower?.transfer;
-    if (follower === undefined || transfer === null || transfer === undefined) return;
-    if (message.transfer !== transfer.transfer) return;
-    this.host.throttle.heard(message.delayMs);
+    if (follower === undefined || !transfer || message.transfer !== follower.lastTransfer) return;
     // The learner accepts chunks in order, so the earlier ones have arrived, too.
     const place = transfer.sent.findIndex(({ index }) => index === message.index);
-    const chunk = transfer.sent[place];
+    const chunk = transfer.sent.splice(0, place + 1).at(-1);
     if (chunk === undefined) return;
-    for (const { records } of transfer.sent.splice(0, place + 1)) {
-      follower.recordsSent += records.length;
-      follower.bytesSent += sizeOf(records);
-    }
     transfer.attempts = 0;
     follower.probes = 0;
     if (!chunk.last) {
-      this.readChunk(follower, transfer);
+      this.sendChunks(follower, transfer);
       return;
     }
-    if (message.taken !== chunk.total) {
-      // Records were lost on the way. The learner's copy is void, and a new transfer begins.
-      this.probe(follower);
-      return;
-    }
-    follower.recordsTaken = message.taken;
     follower.transfer = null;
-    follower.match = transfer.base;
-    follower.begin(transfer.base + 1);
-    follower.previousBallot = transfer.baseBallot;
+    follower.match = chunk.meta.sequence;
+    follower.begin(chunk.meta.sequence + 1);
+    follower.previousBallot = chunk.meta.ballot;
     follower.mode = 'log';
     this.advance(follower);
   }
@@ -190,11 +187,12 @@ export class CatchUpSender {
     const { state } = primary;
     if (!primary.ready) return;
     for (const follower of primary.followers.values()) {
-      if (!follower.learner || follower.mode !== 'replicate') continue;
+      if (!follower.learner || follower.mode !== 'replicate' || !follower.isComplete) continue;
       // Only one that is up in this view: a restarted primary finds the view and counts it again.
       if (!isUp(host.view, follower.ordinal)) continue;
       if (!follower.counted) {
-        if (this.wouldEndWrites(follower) || this.isOnProbation(follower)) continue;
+        if (this.wouldEndWrites(follower) || this.isOnProbation(follower) || this.moveWaits)
+          continue;
         // A learner with a long round trip is never near a busy log, but it has no backlog either.
         const hasBacklog = follower.match < follower.liveFrom;
         if (hasBacklog && state.last - follower.match > NEAR_ENTRIES) continue;
@@ -206,19 +204,18 @@ export class CatchUpSender {
       if (!this.hasCausalHalves(follower) || !this.mayPropose()) continue;
       assert(state.proposedIn === primary.epoch, 'a proposal follows a committed Propose entry');
       follower.proposedMs = host.now;
-      const { ordinal, causalSent } = follower;
-      const recordsSent = follower.recordsSent + causalSent.records;
-      const recordsTaken = follower.recordsTaken + causalSent.records;
-      const bytesSent = follower.bytesSent + causalSent.bytes;
+      const { ordinal, causalSent, copy } = follower;
+      // The learner has compared its count with the donor's for each page.
+      const records = copy!.records + causalSent.records;
       const { epoch } = primary;
       host.outbox.toLeader(
         reconfigure({
           log: state.id,
           bucketEpoch: epoch,
           admit: ordinal,
-          recordsSent,
-          recordsTaken,
-          bytesSent,
+          recordsSent: records,
+          recordsTaken: records,
+          bytesSent: copy!.bytes + causalSent.bytes,
         }),
       );
     }
@@ -249,6 +246,7 @@ export class CatchUpSender {
       if (follower.mode === 'probe' && quiet) this.probeAgain(follower);
       else if (follower.mode === 'snapshot') this.tickSnapshot(follower, now);
       else if (follower.mode === 'log' && quiet && !follower.reading) this.retryLog(follower);
+      else if (follower.mode === 'replicate' && follower.learner) this.watchCopy(follower);
     }
     this.propose();
   }
@@ -268,26 +266,27 @@ export class CatchUpSender {
     return row !== undefined && isHeldBack(view, row, ordinal);
   }
 
-  /** True when the learner has no room for the snapshot that it needs. */
-  private lacksRoom({ needsSnapshot, ordinal }: FollowerProgress): boolean {
-    return needsSnapshot && this.host.room.isFull(ordinal);
-  }
-
   /**
-   * True while a bucket that is only moved must wait: the view change has not started, or is
-   * paused. A counted learner never waits, because commits wait for it.
+   * Probes a learner that may have dropped its copy. Stops the log for a partial copy on a full
+   * disk, which it would only fill further.
    */
-  private held(follower: FollowerProgress): boolean {
-    const { parameters, change } = this.host.view;
-    if (follower.counted) return false;
-    if (!parameters.rebalancePaused && change.phase !== ChangePhase.Prime) return false;
-    return this.moves;
+  private watchCopy(follower: FollowerProgress): void {
+    const { now, settings, room } = this.host;
+    const { copy, copyMs, counted, ordinal } = follower;
+    const lacksRoom = copy?.isPartial === true && !counted && room.isFull(ordinal);
+    if (!lacksRoom && now - copyMs < PROGRESS_PATIENCE * settings.resendMs) return;
+    follower.needsSnapshot = lacksRoom;
+    this.probe(follower);
   }
 
-  /** True when no replica is missing. Only moves are rate-limited; lost replicas are not (D2). */
-  private get moves(): boolean {
+  /** True when the learner needs a snapshot, and could not fetch the records now. */
+  private snapshotWaits({ needsSnapshot, counted, ordinal }: FollowerProgress): boolean {
+    return needsSnapshot && !counted && (this.host.room.isFull(ordinal) || this.moveWaits);
+  }
+
+  private get moveWaits(): boolean {
     const row = rowOf(this.host.view, this.primary.state.id);
-    return row !== undefined && onlyMoves(row);
+    return row !== undefined && moveWaits(this.host.view, row);
   }
 
   /**
@@ -343,37 +342,32 @@ export class CatchUpSender {
   }
 
   private beginSnapshot(follower: FollowerProgress, transfer: number): void {
-    const { state } = this.primary;
+    const { state, ballot } = this.primary;
     if (mayBeAdmitted(follower)) {
       this.renew(follower);
       return;
     }
+    assert(follower.learner, 'only a learner gets a snapshot');
     follower.needsSnapshot = true;
-    if (this.lacksRoom(follower)) {
+    follower.isComplete = false;
+    follower.counted = false;
+    this.primary.tryCommit();
+    if (this.snapshotWaits(follower)) {
       this.probe(follower);
       return;
     }
-    assert(follower.learner, 'only a learner gets a snapshot');
+    follower.needsSnapshot = false;
     follower.mode = 'snapshot';
     follower.snapshotUnder = 0;
+    follower.lastTransfer = Math.max(follower.lastTransfer, transfer);
     follower.match = 0;
-    follower.resetCounts();
-    follower.transfer = {
-      transfer,
-      base: state.commitPoint,
-      baseBallot: state.commitBallot,
-      pieces: piecesOf(state.meta(), this.host.settings.chunkBytes),
-      sent: [],
-      reading: false,
-      index: 0,
-      total: 0,
-      start: '',
-      isRead: false,
-      isWhole: false,
-      attempts: 0,
-      waiting: false,
-    };
-    this.readChunk(follower, follower.transfer);
+    const pieces = piecesOf(state.meta(), this.host.settings.chunkBytes);
+    const unsent = pieces.map((meta, index): SnapshotChunk => {
+      const last = index === pieces.length - 1;
+      return { type: 'snapshotChunk', log: state.id, ballot, transfer, index, last, meta };
+    });
+    follower.transfer = { sent: [], unsent, attempts: 0 };
+    this.sendChunks(follower, follower.transfer);
   }
 
   /**
@@ -389,111 +383,20 @@ export class CatchUpSender {
     host.outbox.toLeader(reconfigure({ log: state.id, bucketEpoch: epoch }));
   }
 
-  /** Reads and sends the next chunk, unless `roomOf` chunks are under way. */
-  private readChunk(follower: FollowerProgress, transfer: Transfer): void {
-    const { host, moves } = this;
-    if (transfer.reading || transfer.isWhole || transfer.sent.length >= this.roomOf(transfer))
-      return;
-    if (this.lacksRoom(follower)) {
-      this.probe(follower);
-      return;
-    }
-    if ((moves && host.throttle.left < 0) || this.held(follower)) {
-      transfer.waiting = true;
-      return;
-    }
-    transfer.waiting = false;
-    if (transfer.isRead) {
-      this.sendChunk(follower, transfer, [], false);
-      return;
-    }
-    transfer.reading = true;
-    const chunkBytes = moves
-      ? host.throttle.chunkBytes(host.view.parameters)
-      : host.settings.chunkBytes;
-    // Charge before reading, because many transfers read at the same time from one budget.
-    const charge = (bytes: number): void => {
-      if (moves) host.throttle.charge(bytes);
-    };
-    charge(chunkBytes);
-    const token = host.expect((completion) => {
-      charge((completion.type === 'scanned' ? sizeOf(completion.records) : 0) - chunkBytes);
-      if (follower.transfer !== transfer) return;
-      transfer.reading = false;
-      if (completion.type === 'damaged') {
-        // Another replica becomes the primary. If there is none, the transfer is tried again.
-        this.stop(follower);
-        follower.mode = 'probe';
-        follower.sentMs = host.now;
-      }
-      if (completion.type !== 'scanned') return;
-      const { records, more } = completion;
-      this.sendChunk(follower, transfer, records, more);
-    });
-    const { buckets } = this.primary.state;
-    const { start } = transfer;
-    host.outbox.scan(token, { buckets, start, end: '', records: CHUNK_RECORDS, bytes: chunkBytes });
-  }
-
-  /** Sends the records as a chunk, and reads the next one. */
-  private sendChunk(
-    follower: FollowerProgress,
-    transfer: Transfer,
-    records: readonly StoredRecord[],
-    more: boolean,
-  ): void {
+  private sendChunks(follower: FollowerProgress, { sent, unsent }: Transfer): void {
     const { host } = this;
-    const chunk = this.nextChunk(transfer, records, more);
-    if (chunk.meta !== null && this.moves) host.throttle.charge(pieceBytes(chunk.meta));
-    transfer.sent.push(chunk);
-    follower.sentMs = host.now;
-    host.send(follower.ordinal, chunk);
-    this.readChunk(follower, transfer);
-  }
-
-  /**
-   * Number of chunks that may be under way. The first one travels alone, because the learner may
-   * have to void its copy before it accepts the second.
-   */
-  private roomOf({ index, sent }: Transfer): number {
-    const isFirst = index === 0 || sent[0]?.index === 0;
-    return isFirst ? 1 : this.host.settings.transfersAtOnce;
-  }
-
-  /** Makes a chunk and advances the transfer. `more`: the log has more records. */
-  private nextChunk(
-    transfer: Transfer,
-    records: readonly StoredRecord[],
-    more: boolean,
-  ): SnapshotChunk {
-    const { state, ballot } = this.primary;
-    const { index, transfer: number } = transfer;
-    const meta = transfer.pieces.shift() ?? null;
-    transfer.isRead ||= !more;
-    transfer.isWhole = transfer.isRead && transfer.pieces.length === 0;
-    if (more) transfer.start = `${records.at(-1)!.key}\0`;
-    transfer.index += 1;
-    transfer.total += records.length;
-    const { isWhole, total } = transfer;
-    return {
-      type: 'snapshotChunk',
-      log: state.id,
-      ballot,
-      transfer: number,
-      index,
-      last: isWhole,
-      records,
-      meta,
-      total,
-    };
+    for (const chunk of unsent.splice(0, host.settings.transfersAtOnce - sent.length)) {
+      sent.push(chunk);
+      follower.sentMs = host.now;
+      host.send(follower.ordinal, chunk);
+    }
   }
 
   private tickSnapshot(follower: FollowerProgress, now: number): void {
     const { transfer } = follower;
     if (transfer === null) return;
-    if (transfer.waiting) this.readChunk(follower, transfer);
     const pauseMs = follower.resendMs * CHUNK_PATIENCE;
-    if (transfer.sent.length === 0 || now - follower.sentMs < pauseMs) return;
+    if (now - follower.sentMs < pauseMs) return;
     transfer.attempts += 1;
     if (transfer.attempts > CHUNK_ATTEMPTS) {
       this.probe(follower);

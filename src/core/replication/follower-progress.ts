@@ -1,7 +1,7 @@
 import { causalHalf } from '../protocol/causal-record.js';
 import type { RecordCounts, StateStore } from '../protocol/outbox.js';
 import type { Ballot, BucketId, Ordinal, Sequence } from '../common/ids.js';
-import type { ReplicaMeta, SnapshotChunk } from '../protocol/messages.js';
+import type { CopyProgress, SnapshotChunk } from '../protocol/messages.js';
 
 /**
  * The primary's record of one other replica, like Raft's progress (etcd-io raft, tracker). Entries
@@ -50,14 +50,17 @@ export class FollowerProgress {
   /** Transfer number under which the learner accepts a snapshot, or 0. */
   snapshotUnder = 0;
   transfer: Transfer | null = null;
-  /** Records of this catch-up as counted by the primary and by the learner, and bytes (V4). */
+  /** Transfer number of the last snapshot that was sent. It outdates earlier reports of progress. */
+  lastTransfer = 0;
+  /** The learner's last report, and the time of that or of the last probe. */
+  copy: CopyProgress | null = null;
+  copyMs = -Infinity;
+  /** True when a report since the last probe and snapshot shows that it has all records. */
+  isComplete = false;
   /** True if the learner had nothing of the log, so that all causal records move to it, too. */
   isNew = false;
   /** Causal records of the buckets that a new learner has received. */
   causalSent: RecordCounts = { records: 0, bytes: 0 };
-  recordsSent = 0;
-  recordsTaken = 0;
-  bytesSent = 0;
 
   /** Records that a run was sent. */
   sent(last: Sequence, bytes: number): void {
@@ -99,13 +102,6 @@ export class FollowerProgress {
     this.resendMs = resendMs;
   }
 
-  /** Call when a catch-up begins anew. */
-  resetCounts(): void {
-    this.recordsSent = 0;
-    this.recordsTaken = 0;
-    this.bytesSent = 0;
-  }
-
   constructor(
     readonly ordinal: Ordinal,
     readonly learner: boolean,
@@ -120,29 +116,12 @@ export class FollowerProgress {
   }
 }
 
-/** A snapshot that is being sent: the unacknowledged chunks, and the position of the next one. */
+/** A snapshot that is being sent. */
 export interface Transfer {
-  readonly transfer: number;
-  /** Log entries after this one complete the snapshot. */
-  readonly base: Sequence;
-  readonly baseBallot: Ballot;
-  /** Pieces of the state at the base that no chunk has carried yet. See `piecesOf`. */
-  readonly pieces: ReplicaMeta[];
+  /** Unacknowledged chunks, and those that are not sent yet. */
   readonly sent: SnapshotChunk[];
-  /** True while a chunk is being read. */
-  reading: boolean;
-  /** Index of the next chunk, and number of records in the chunks before it. */
-  index: number;
-  total: number;
-  /** The next read begins with this key. */
-  start: string;
-  /** True when all records are read. Pieces may be left. */
-  isRead: boolean;
-  /** The last chunk was sent. */
-  isWhole: boolean;
+  readonly unsent: SnapshotChunk[];
   attempts: number;
-  /** True while the rate limit holds the transfer back. */
-  waiting: boolean;
 }
 
 /** Counts the causal records of the buckets, including tombstones. */

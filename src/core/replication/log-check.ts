@@ -11,6 +11,7 @@ import {
 } from '../common/ids.js';
 import { type Tail, type TailRequest, reconfigure } from '../protocol/messages.js';
 import { logRun } from './secondary.js';
+import { ABSENT_MS } from '../view/replica-set-changes.js';
 import { type LogRow, learnersOf, MemberState } from '../view/view.js';
 
 /** Bytes of log entries in one answer. */
@@ -143,12 +144,23 @@ export class LogCheck {
     if (this.isAlone) {
       // The learners were replicas when this server died. Each may have all acknowledged writes.
       // One that is removed or replaced may stay in the target until the next plan.
+      const awaitsAll = this.hasBeenAway && !this.hasWitness;
       return learnersOf(row).filter((learner) => {
         const state = host.view.members.get(learner)?.state;
-        return state === MemberState.Up || (this.hasBeenAway && state === MemberState.Down);
+        return state === MemberState.Up || (awaitsAll && state === MemberState.Down);
       });
     }
     return row.replicas.filter((replica) => replica !== host.self);
+  }
+
+  /**
+   * True when a learner that has followed the last primary has answered, and servers that are down
+   * had their time. Only a disk that lost entries which that learner lacks, too, then loses a write.
+   */
+  private get hasWitness(): boolean {
+    const { host, state, tails } = this;
+    if (state.empty || host.now - this.startedMs < ABSENT_MS) return false;
+    return Array.from(tails.values()).some(({ lastBallot }) => lastBallot >= state.newestBallot);
   }
 
   /** True while the most complete log is unknown, because an answer is missing. */

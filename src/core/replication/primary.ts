@@ -46,7 +46,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   ballot: Ballot;
   readonly followers = new Map<Ordinal, FollowerProgress>();
   readonly serving: Operations;
-  private readonly catchUp: CatchUpSender;
+  readonly catchUp: CatchUpSender;
   /** Last entry that is durable on this server. */
   private durable: Sequence;
   /** Operations are served only after this entry is committed. */
@@ -62,6 +62,9 @@ export class Primary<Operations extends LogOperations = LogOperations> {
   private logged: Sequence;
   /** Bucket epoch in which a former incarnation may have proposed learners, or 0. */
   private readonly resumedEpoch: Epoch;
+  /** The entry whose commit is being timed, or 0, and when it was logged. */
+  private timed: Sequence = 0;
+  private timedMs = 0;
   private begun = false;
   private isOver = false;
   /** True while the role gets ticks. `Replicas` sets it. */
@@ -268,6 +271,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       if (follower.mode === 'replicate') this.sendPrepared(follower);
     }
     if (this.fresh.length > 0) this.host.pace.onSent();
+    if (this.fresh.length > 0 && this.timed === 0) {
+      this.timed = this.persisted;
+      this.timedMs = this.host.now;
+    }
     this.fresh = [];
     this.confirmDurable();
     this.beginWhenReady();
@@ -373,6 +380,10 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       return;
     }
     assert(!this.isOver, 'a former primary commits nothing');
+    if (this.timed > 0 && all >= this.timed) {
+      this.host.throttle.commits.note(this.host.now - this.timedMs);
+      this.timed = 0;
+    }
     state.commitUpTo(all, this.host.store, (entry) => this.serving.onCommitted(entry));
     this.host.markDirty(this);
     this.catchUp.propose();
@@ -407,10 +418,6 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     }
     return rest;
   }
-
-  onLearnState: CatchUpSender['onState'] = (from, message) => this.catchUp.onState(from, message);
-  onSnapshotAck: CatchUpSender['onChunkAck'] = (from, message) =>
-    this.catchUp.onChunkAck(from, message);
 
   /** Sends the entries that the follower has not been sent, as far as its window allows. */
   sendPrepared(follower: FollowerProgress): void {

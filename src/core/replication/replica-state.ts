@@ -103,10 +103,16 @@ export class ReplicaState {
   /** See `ReplicaMeta`. */
   origins: readonly Origin[] = [];
   /**
-   * True when the records are exactly those that the log produces. A snapshot may bring newer ones,
-   * so this is false from its installation until the replica is in sync.
+   * True when the records are exactly those that the log produces. A backfill may bring newer ones,
+   * so this is false from its start until the replica is in sync.
    */
   exact = true;
+  /** The records from this key on may be missing or outdated; null if the copy is complete. */
+  cursor: Key | null = null;
+  /** What donors have sent since the replica was last in sync, repeats included. */
+  received = { records: 0, bytes: 0 };
+  /** True while no entry is applied, because a requested page could overwrite its effects. */
+  awaitsPage = false;
   /** Changed since the last checkpoint. */
   dirty = false;
   /** A damaged record to which an entry could not be applied, until it is reported. */
@@ -115,7 +121,7 @@ export class ReplicaState {
   /** Version that the last applied set replaced. */
   private replaced: Version = 0;
   /** First bucket of the pool. */
-  private readonly pool: BucketId;
+  readonly pool: BucketId;
 
   constructor(
     readonly id: LogId,
@@ -132,6 +138,11 @@ export class ReplicaState {
     const { buckets } = this;
     // Entries without a key belong to the whole log.
     if (buckets.length === 1 || key === '') return buckets[0]!;
+    return this.bucketInPool(key);
+  }
+
+  /** Returns the bucket of a key that belongs to any log of this pool. */
+  bucketInPool(key: Key): BucketId {
     return this.pool + bucketInPool(placedPart(key), this.keySpace);
   }
 
@@ -223,6 +234,16 @@ export class ReplicaState {
   /** True when this replica never held anything. */
   get empty(): boolean {
     return this.last === 0;
+  }
+
+  /** True until the backfill has ended. The replica follows the log, but counts as no copy. */
+  get isPartial(): boolean {
+    return this.cursor !== null;
+  }
+
+  completeCopy(): void {
+    this.cursor = null;
+    this.dirty = true;
   }
 
   /** Ballot of the entry at `sequence`, or undefined if it is not in memory. */
@@ -431,6 +452,7 @@ export class ReplicaState {
       version: this.version,
       clockMs: this.committedMs,
       life: this.life,
+      ...(!this.exact && { backfill: { cursor: this.cursor, received: { ...this.received } } }),
       ...(this.expiresInDefault && { expiresInDefault: true }),
       dedup: this.dedup.rows(),
       intents: Array.from(this.intents.values()),
@@ -453,6 +475,8 @@ export class ReplicaState {
     this.life = meta?.life ?? 0;
     this.expiresInDefault = meta?.expiresInDefault ?? false;
     this.exact = this.life === 0;
+    this.cursor = meta?.backfill?.cursor ?? null;
+    this.received = { records: 0, bytes: 0, ...meta?.backfill?.received };
     this.origins = meta?.origins ?? [];
     this.intents.clear();
     this.decisions.clear();

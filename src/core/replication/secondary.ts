@@ -70,11 +70,11 @@ export function applyCommitted(
   host: ReplicationContext,
   most = Infinity,
 ): number {
+  if (state.awaitsPage) return 0;
   const before = state.commitPoint;
   const end = Math.min(state.committed, state.matched, before + most);
   state.commitUpTo(end, host.store, (entry) => {
     if (entry.kind === EntryKind.Digest) host.onDigestEntry(state, entry);
-    else if (entry.client !== '') host.throttle.delay.hasClients = true;
   });
   return state.commitPoint - before;
 }

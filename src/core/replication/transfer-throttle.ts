@@ -1,5 +1,5 @@
-import { LoopDelay } from '../common/loop-delay.js';
-import type { ViewParameters } from '../view/view.js';
+import { ChangePhase, type View, type ViewParameters } from '../view/view.js';
+import { CommitLatency } from './commit-latency.js';
 
 /** A burst, and a chunk, may have the bytes that the rate allows in this time, s. */
 const BURST_S = 0.02;
@@ -11,20 +11,18 @@ const CHUNK = { least: 0.25, most: 4 } as const;
  */
 const RATE = { least: 3 * 2 ** 20, most: 2 ** 30 } as const;
 /** The rate is judged at this interval, ms. */
-const JUDGE_MS = 100;
-/** Delays of event loops, ms: above `high` moves yield, below `low` they may go faster. */
-const DELAY = { low: 3, high: 6 } as const;
-/** Growth of the rate at one interval, with clients and without. */
-const FASTER = { busy: 1.05, quiet: 1.15 } as const;
-const SLOWER = 0.5;
+const JUDGE_MS = 200;
+/** Factors by which the rate changes at one interval. */
+const FASTER = 1.25;
+const SLOWER = 0.6;
 
 /**
- * Limits concurrent transfers and what is moved per second, so that copying does not slow clients.
+ * Limits concurrent catch-ups, and what this server fetches per second, so that copying does not
+ * slow clients.
  *
- * Without a fixed limit the rate follows the event loops of this server and of those that it sends
- * to: it grows while they are on time, and is halved when they are late. So a move is as fast as
- * the machines allow, and yields to clients. (Additive increase and multiplicative decrease by
- * delay, as in LEDBAT, RFC 6817; the increase is a factor, since rates differ by a thousand.)
+ * Without a fixed limit the rate follows the commits of this server and of the primaries that it
+ * follows: it grows while they are on time, and falls when they are late (congestion control by
+ * delay, as in LEDBAT, RFC 6817; the increase is a factor, since rates differ by a thousand).
  */
 export class TransferThrottle {
   private transfers = 0;
@@ -32,12 +30,11 @@ export class TransferThrottle {
   private rate: number = RATE.least;
   private tickMs: number;
   private judgedMs: number;
-  /** Longest delay that a receiver has reported since the rate was last judged. */
-  private theirs = 0;
+  /** True when a primary has reported late commits since the rate was last judged. */
+  private isLate = false;
   /** True when the budget was used up since then. */
   private isBinding = false;
-  /** Delay of this server's event loop. */
-  readonly delay = new LoopDelay();
+  readonly commits = new CommitLatency();
 
   constructor(
     private readonly settings: { readonly transfersAtOnce: number; readonly chunkBytes: number },
@@ -63,7 +60,7 @@ export class TransferThrottle {
     this.transfers -= 1;
   }
 
-  /** Bytes that may go to learners now; negative when the rate is used up. */
+  /** Bytes that may be fetched now; negative when the rate is used up. */
   get left(): number {
     if (this.budget < 0) this.isBinding = true;
     return this.budget;
@@ -73,21 +70,25 @@ export class TransferThrottle {
   chunkBytes(parameters: ViewParameters): number {
     const { chunkBytes } = this.settings;
     const least = Math.ceil(chunkBytes * CHUNK.least);
-    const most = chunkBytes * CHUNK.most;
+    const most = this.mostChunkBytes;
     return Math.round(Math.min(most, Math.max(least, this.rateOf(parameters) * BURST_S)));
+  }
+
+  get mostChunkBytes(): number {
+    return this.settings.chunkBytes * CHUNK.most;
   }
 
   charge(bytes: number): void {
     this.budget -= bytes;
   }
 
-  /** Takes the delay of a receiver's event loop. */
-  heard(delayMs: number): void {
-    this.theirs = Math.max(this.theirs, delayMs);
+  /** Call when a beacon reports late commits. */
+  onLate(): void {
+    this.isLate = true;
   }
 
-  tick(now: number, parameters: ViewParameters): void {
-    this.delay.tick(now);
+  tick(now: number, { parameters, change }: View): void {
+    this.commits.tick(now, change.phase === ChangePhase.Move);
     if (now - this.judgedMs >= JUDGE_MS) this.judge(now);
     const rate = this.rateOf(parameters);
     const burst = Math.max(rate * BURST_S, this.settings.chunkBytes * CHUNK.least);
@@ -100,14 +101,10 @@ export class TransferThrottle {
   }
 
   private judge(now: number): void {
-    const delayMs = Math.max(this.delay.ms, this.theirs);
-    if (delayMs > DELAY.high) this.rate = Math.max(RATE.least, this.rate * SLOWER);
-    else if (delayMs < DELAY.low && this.isBinding) {
-      const faster = this.delay.isQuiet ? FASTER.quiet : FASTER.busy;
-      this.rate = Math.min(RATE.most, this.rate * faster);
-    }
+    if (this.isLate || this.commits.isLate) this.rate = Math.max(RATE.least, this.rate * SLOWER);
+    else if (this.isBinding) this.rate = Math.min(RATE.most, this.rate * FASTER);
     this.judgedMs = now;
-    this.theirs = 0;
+    this.isLate = false;
     this.isBinding = false;
   }
 }

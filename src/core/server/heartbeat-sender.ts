@@ -227,25 +227,27 @@ export class HeartbeatSender {
 
   /** Counts what learners still lack. Most buckets have no learner, and cost nothing here. */
   private vector(primaries: ReadonlySet<ServedPrimary>): TransferCount[] {
-    const counts = new Map<Ordinal, { -readonly [Field in keyof TransferCount]: number }>();
+    const { store } = this.host;
+    const counts: TransferCount[] = [];
     for (const { state, followers } of primaries) {
-      for (const follower of followers.values()) {
-        const { learner, mode, ordinal: to, recordsSent, bytesSent, isNew, causalSent } = follower;
+      for (const { learner, ordinal, copy, isNew, causalSent } of followers.values()) {
         if (!learner) continue;
-        const fresh = { to, recordsPlanned: 0, recordsSent: 0, bytesPlanned: 0, bytesSent: 0 };
-        const count = counts.get(to) ?? fresh;
-        counts.set(to, count);
+        const { records = 0, bytes = 0, pages = 0, isPartial = true } = copy ?? {};
         // Entries that are sent from the log are not counted as records.
-        const isWhole = mode === 'probe' || mode === 'snapshot';
-        const { records, bytes } = isWhole ? state.counts(this.host.store) : NOTHING;
-        const causal = isWhole || isNew ? causalCounts(this.host.store, state.buckets) : NOTHING;
-        count.recordsPlanned +=
-          Math.max(records, recordsSent) + Math.max(causal.records, causalSent.records);
-        count.recordsSent += recordsSent + causalSent.records;
-        count.bytesPlanned += Math.max(bytes, bytesSent) + Math.max(causal.bytes, causalSent.bytes);
-        count.bytesSent += bytesSent + causalSent.bytes;
+        const strong = isPartial ? state.counts(store) : NOTHING;
+        const causal = isPartial || isNew ? causalCounts(store, state.buckets) : NOTHING;
+        counts.push({
+          log: state.id,
+          to: ordinal,
+          pages,
+          recordsPlanned:
+            Math.max(strong.records, records) + Math.max(causal.records, causalSent.records),
+          recordsSent: records + causalSent.records,
+          bytesPlanned: Math.max(strong.bytes, bytes) + Math.max(causal.bytes, causalSent.bytes),
+          bytesSent: bytes + causalSent.bytes,
+        });
       }
     }
-    return Array.from(counts.values());
+    return counts;
   }
 }

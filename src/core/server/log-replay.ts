@@ -162,6 +162,9 @@ export class LogReplay {
         if (meta.life !== state.life) state.load(meta);
         break;
       }
+      case 'copied':
+        this.logs.get(record.log)?.completeCopy();
+        break;
       case 'dropped':
         this.logs.get(record.log)?.load(null);
         for (const bucket of record.buckets) this.guarded.clear(bucket);

@@ -40,7 +40,6 @@ export class OperationRouter {
   /** Throws DamagedBucket. */
   route(request: number, operation: Operation): void {
     const { host } = this;
-    host.throttle.delay.hasClients = true;
     const { causal, multiReads, history, snapshots, primaryOf } = this.parts;
     const problem = objection(operation, host.view);
     if (problem !== null) {

@@ -48,6 +48,10 @@ export interface Replica {
 /** The replicas of one server, and the roles that the view gives them. */
 export class Replicas {
   readonly primaries = new Set<ServedPrimary>();
+  /** Replicas that the view wants here, and does not have as in sync. */
+  readonly learning = new Set<Replica>();
+  /** `ReplicaState.received` of former logs. The next learner continues the count. */
+  private carried = { records: 0, bytes: 0 };
   /** See `runningLogs`. It is the view itself unless former logs have yet to end. */
   running: LogTable = NO_VIEW;
   /** Former logs of the view that are known to have ended, as `firstEnding` names them. */
@@ -101,14 +105,14 @@ export class Replicas {
 
   /**
    * Copies held here that are not in sync, or were not compared with other replicas since the
-   * start. An incomplete snapshot is not a copy.
+   * start. A partial copy does not count.
    */
   copies(): HeldCopy[] {
     const { self, store } = this.host;
     const copies: HeldCopy[] = [];
-    for (const [id, { state, learner }] of this.byLog) {
+    for (const [id, { state }] of this.byLog) {
       const isReplica = rowOf(this.running, id)?.replicas.includes(self) ?? true;
-      if (state.empty || learner.busy || (isReplica && state.verified)) continue;
+      if (state.empty || state.isPartial || (isReplica && state.verified)) continue;
       const { newestBallot: ballot, last, commitPoint, exact } = state;
       const { records } = state.counts(store);
       copies.push({ log: id, ballot, last, commitPoint, records, exact });
@@ -129,6 +133,11 @@ export class Replicas {
     for (const { state } of this.byLog.values()) {
       if (state.damage !== null) this.host.noteDamage(state.damage);
       state.damage = null;
+    }
+    for (const { state, learner } of this.learning) {
+      learner.tick(this.host);
+      const row = rowOf(this.running, state.id)!;
+      if (state.isPartial && this.scrub.damaged.length > 0) this.discard(row);
     }
     for (const id of this.checking) {
       const replica = this.byLog.get(id);
@@ -178,6 +187,7 @@ export class Replicas {
     for (const [log, row] of this.running.logs) {
       if (row !== before.logs.get(log)) wait = this.takeRole(row, skipped, wait);
     }
+    this.carried = { records: 0, bytes: 0 };
   }
 
   /**
@@ -224,8 +234,9 @@ export class Replicas {
   }
 
   /**
-   * Goes on with the logs that got the buckets of held ones. A server in the replica set of such a
-   * log was in sync when the former logs ended, and has all of them. Other copies are void.
+   * Continues with the logs that got the buckets of held ones. A server in the replica set of such
+   * a log was in sync when the former logs ended, and has all of them. Any other server keeps only
+   * the records, which a backfill compares.
    */
   private regroup(skipped: boolean): void {
     const { view, self, store, outbox, now } = this.host;
@@ -241,10 +252,11 @@ export class Replicas {
     const led = new Set(former.filter((one) => one.primary?.ready).map(({ state }) => state));
     for (const replica of former) {
       this.forget(replica);
+      this.carried.records += replica.state.received.records;
+      this.carried.bytes += replica.state.received.bytes;
       if (replica.state.ended) replica.state.commitAll(store);
     }
     const successors: LogRow[] = [];
-    const voided: LogRow[] = [];
     for (const row of rows) {
       const parts = former
         .map(({ state }) => state)
@@ -253,9 +265,8 @@ export class Replicas {
       // is never void here, even if its buckets went on from it after an accepted loss (D6).
       const isWhole =
         row.buckets.every((one) => parts.some(({ buckets }) => buckets.includes(one))) &&
-        parts.every((part) => part.ended && !part.empty);
-      if (!isWhole || !row.replicas.includes(self)) voided.push(row);
-      else {
+        parts.every((part) => part.ended && !part.isPartial);
+      if (isWhole && row.replicas.includes(self)) {
         const haveEnded = parts.every((part) => part.hasEnded);
         assert(haveEnded, 'a new log begins only when the ends of the former ones are committed');
         successors.push(row);
@@ -268,7 +279,6 @@ export class Replicas {
     const ids = former.map(({ state }) => state.id);
     const own = successors.map(({ log, buckets }) => ({ log, buckets }));
     outbox.persist({ type: 'regrouped', former: ids, successors: own });
-    for (const { log, buckets } of voided) this.drop(log, buckets);
   }
 
   /**
@@ -312,7 +322,10 @@ export class Replicas {
     }
     if (replica.learner.busy || from === host.self) return;
     const { state, check } = replica;
-    if (state.verified || check?.mayFollow === true) onPrepare(state, from, message, host);
+    // A log that is followed from its first entry must not find records of an earlier one.
+    if (state.empty && this.hasRecords(state.buckets)) {
+      refuse(from, message, 0, RefusedBecause.Gap, host);
+    } else if (state.verified || check?.mayFollow === true) onPrepare(state, from, message, host);
     else check?.hurry();
   }
 
@@ -329,7 +342,7 @@ export class Replicas {
     const replica = this.byLog.get(log);
     if (row.replicas[0] === host.self) replica?.primary?.onTailRequest(from, message);
     else if (row.replicas[0] !== from) return;
-    else if (replica === undefined)
+    else if (replica === undefined || replica.state.isPartial)
       host.send(from, {
         type: 'tail',
         log,
@@ -357,10 +370,13 @@ export class Replicas {
    */
   get unverified(): LogId[] {
     const { self, view } = this.host;
-    const logs = Array.from(this.checking).flatMap((id) => {
-      const row = this.byLog.get(id)?.check?.row;
-      if (row?.replicas.includes(self) !== true) return [];
-      return row.ending === null ? id : groupOf(row, view.logs.values()).map(({ log }) => log);
+    // The check of a log whose records are being deleted has yet to begin.
+    const rows = Array.from(this.running.logs.values()).filter(({ log }) => {
+      return this.checking.has(log) || !this.byLog.has(log);
+    });
+    const logs = rows.flatMap((row) => {
+      if (!row.replicas.includes(self)) return [];
+      return row.ending === null ? row.log : groupOf(row, view.logs.values()).map(({ log }) => log);
     });
     return Array.from(new Set(logs));
   }
@@ -458,27 +474,22 @@ export class Replicas {
   private takeRole(row: LogRow, skipped: boolean, wait: TakeoverWait | null): TakeoverWait | null {
     const { log: id } = row;
     const { self } = this.host;
-    // If the old copy is still being given up, `onGaveUp` takes the role later.
+    if (!this.isGivingUp(row)) this.discard(row);
+    // `onGaveUp` takes the role later.
     if (this.isGivingUp(row)) return wait;
     const replica = this.byLog.get(id);
-    if (!row.replicas.includes(self) && !row.target.includes(self)) {
-      if (replica !== undefined) this.giveUp(replica);
-      return wait;
-    }
     const isReplica = row.replicas.includes(self);
-    // A damaged copy is fetched again, once other replicas are in sync without it (D7).
-    const isStale =
-      replica !== undefined &&
-      (row.buckets.every((one) => this.scrub.isDamaged(one)) || isVoid(replica.state, row));
-    if (isStale && !isReplica) {
-      this.giveUp(replica);
+    if (!isReplica && !row.target.includes(self)) {
+      if (replica !== undefined) this.setAside(replica);
       return wait;
     }
     const held = replica ?? this.add(this.emptyState(row));
     if (isReplica) {
+      assert(!held.state.isPartial, 'a partial copy is never in sync');
       held.state.exact = true;
-      if (held.state.empty) held.learner.discard(this.host);
-    }
+      held.state.received = { records: 0, bytes: 0 };
+      this.endLearning(held);
+    } else this.learning.add(held);
     // A new learner has not acknowledged anything yet, unless the view is an older one.
     if (replica === undefined && !isReplica && this.host.isKnown) held.state.verified = true;
     if (!held.state.verified) {
@@ -524,6 +535,8 @@ export class Replicas {
     const clocks = Array.from(this.byLog.values(), ({ state }) => state.clock.at(now));
     const state = new ReplicaState(log, buckets, view.parameters);
     state.clock.set(Math.max(0, ...clocks), now);
+    state.received = this.carried;
+    this.carried = { records: 0, bytes: 0 };
     return state;
   }
 
@@ -557,30 +570,77 @@ export class Replicas {
     this.queued.delete(primary);
   }
 
-  /** Gives up the replica, because the view has in-sync replicas elsewhere. */
-  private giveUp(replica: Replica): void {
-    const { state } = replica;
-    this.forget(replica);
-    keepCommitted(state, state.knownCommitted, this.host.outbox);
-    this.drop(state.id, state.buckets);
+  /**
+   * Returns the buckets of a log whose records are to be deleted here. This is the only rule by
+   * which a server deletes a copy of strong records (M2).
+   */
+  private deletable(row: LogRow, state: ReplicaState | undefined): readonly BucketId[] {
+    const { self } = this.host;
+    const { buckets, replicas, target, ending } = row;
+    const isCopy = state !== undefined && !state.empty && !state.isPartial;
+    if (replicas.includes(self)) {
+      // The disk is an old one, or an operator has accepted that the log begins empty (D6).
+      return !isCopy && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
+    }
+    if (ending === null && target.every((server) => replicas.includes(server))) {
+      return state !== undefined || this.hasRecords(buckets) ? buckets : [];
+    }
+    // A damaged bucket is fetched again (D7). In a complete copy it first gets a log of its own.
+    const damaged = buckets.filter((one) => this.scrub.isDamaged(one));
+    return isCopy && damaged.length < buckets.length ? [] : damaged;
   }
 
-  /** Ends all roles of a replica. */
+  /** Gives up the state of a log if it is void, or if records of it are to be deleted. */
+  private discard(row: LogRow): void {
+    const { outbox, self } = this.host;
+    const { log } = row;
+    const replica = this.byLog.get(log);
+    const buckets = this.deletable(row, replica?.state);
+    const isStale = replica && !row.replicas.includes(self) && isVoid(replica.state, row);
+    if (buckets.length === 0 && !isStale) return;
+    if (replica !== undefined) {
+      this.forget(replica);
+      keepCommitted(replica.state, replica.state.knownCommitted, outbox);
+    }
+    this.gaveUp.add(log);
+    outbox.persist({ type: 'dropped', log, buckets });
+    if (buckets.length === 0) return;
+    this.givingUp.set(log, buckets);
+    outbox.sendAfter(self, { type: 'gaveUp', log });
+  }
+
+  private hasRecords(buckets: readonly BucketId[]): boolean {
+    return buckets.some((bucket) => this.host.store.counts(bucket).records > 0);
+  }
+
+  /**
+   * Keeps a copy that the view no longer wants here, until its successors are in sync. It keeps no
+   * prepared entries, because the server's log could not be truncated beyond them.
+   */
+  private setAside(replica: Replica): void {
+    const { state } = replica;
+    const { store, outbox } = this.host;
+    this.endRoles(replica);
+    state.commitUpTo(state.knownCommitted, store, () => undefined);
+    keepCommitted(state, state.commitPoint, outbox);
+    state.cutAfter(state.commitPoint);
+  }
+
   private forget(replica: Replica): void {
-    const { id } = replica.state;
+    this.endRoles(replica);
+    this.byLog.delete(replica.state.id);
+    this.gaveUp.add(replica.state.id);
+  }
+
+  private endRoles(replica: Replica): void {
     this.endPrimary(replica);
     this.endCheck(replica);
-    replica.learner.end();
-    this.byLog.delete(id);
-    this.gaveUp.add(id);
+    this.endLearning(replica);
   }
 
-  private drop(log: LogId, buckets: readonly BucketId[]): void {
-    const { outbox, self } = this.host;
-    this.gaveUp.add(log);
-    this.givingUp.set(log, buckets);
-    outbox.persist({ type: 'dropped', log, buckets });
-    outbox.sendAfter(self, { type: 'gaveUp', log });
+  private endLearning(replica: Replica): void {
+    this.learning.delete(replica);
+    replica.learner.end();
   }
 }
 

@@ -156,7 +156,7 @@ export class Scrub {
   /** Digests the records after a digest entry was applied, before later entries change them. */
   onEntry(state: ReplicaState, { sequence, previous }: Entry): void {
     const { host } = this;
-    if (sequence <= state.blurredUpTo) return;
+    if (sequence <= state.blurredUpTo || state.isPartial) return;
     const bucket: number = previous;
     // Known damage would end the check of the other buckets.
     const group = this.groupOf(bucket, state).filter((one) => !this.isDamaged(one));

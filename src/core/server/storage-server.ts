@@ -1,3 +1,5 @@
+import { Backfill } from '../replication/backfill.js';
+import { Donor } from '../replication/donor.js';
 import { BeaconSender } from '../replication/beacon-sender.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { CausalServer } from '../causal/causal-server.js';
@@ -21,7 +23,6 @@ import {
   PrepareAck,
   type DiskUse,
   RefusedBecause,
-  type SnapshotChunk,
 } from '../protocol/messages.js';
 import {
   afterDoubt,
@@ -104,6 +105,8 @@ export class StorageServer implements ReplicationContext {
   private readonly incarnation: number;
   private registeredEpoch: Epoch = Infinity;
   private readonly replicas: Replicas;
+  private readonly backfill: Backfill;
+  private readonly donor = new Donor(this, (log) => this.replicas.get(log)?.state);
   readonly parking: ParkedOperations;
   private readonly open: OpenOperations;
   private readonly reporter: HeartbeatSender;
@@ -157,6 +160,7 @@ export class StorageServer implements ReplicationContext {
       this.primaryOf(logOf(one, this.running)),
     );
     this.replicas = new Replicas(this, this.incarnation, recovered, this.scrub);
+    this.backfill = new Backfill(this, this.replicas.learning, identity.secret);
     this.reporter = new HeartbeatSender(this, this.incarnation, this.scrub, () => [
       ...this.open.nearlyFull(),
       ...this.outerUsages(),
@@ -212,7 +216,9 @@ export class StorageServer implements ReplicationContext {
     else if (message.type === 'causalDurable') this.causal.onDurable(message.number);
     else if (message.type === 'causalDropped') this.causal.onDropped(message.bucket);
     else if (message.type === 'gaveUp') this.replicas.onGaveUp(message.log);
-    else if (message.type === 'logged') {
+    else if (message.type === 'installed') {
+      this.replicas.get(message.log)?.learner.onInstalled(message.transfer);
+    } else if (message.type === 'logged') {
       this.primaryOf(message.log)?.onLogged(message.ballot, message.upTo);
     } else this.dispatch(this.self, message);
     this.leave();
@@ -251,12 +257,13 @@ export class StorageServer implements ReplicationContext {
   /** Call every 10–50 ms. */
   tick(now: number, outbox: Outbox): void {
     this.enter(now, outbox);
-    this.throttle.tick(now, this.view.parameters);
+    this.throttle.tick(now, this.view);
     this.beacons.tick(this.replicas.primaries);
     const tellCommit = now - this.toldMs >= TELL_COMMIT_MS;
     if (tellCommit) this.toldMs = now;
     if (tellCommit) this.replicas.sweep();
     this.replicas.tick(tellCommit, tellCommit || this.throttle.free);
+    this.backfill.tick();
     for (const { request, at, code, why } of this.parking.expired(now)) {
       this.refuse(request, at, code, why);
     }
@@ -510,6 +517,7 @@ export class StorageServer implements ReplicationContext {
         break;
       case 'beacon':
         this.lease.beacon(from, message.epoch, this.now);
+        if (message.isLate) this.throttle.onLate();
         this.send(from, this.beacons.answerTo(message));
         this.views.onEpoch(from, message.epoch);
         break;
@@ -530,13 +538,22 @@ export class StorageServer implements ReplicationContext {
         this.learnerFor(from, message)?.onProbe(from, message, this.transferNumber(), this);
         break;
       case 'learnState':
-        this.primaryOf(message.log)?.onLearnState(from, message);
+        this.primaryOf(message.log)?.catchUp.onState(from, message);
         break;
       case 'snapshotChunk':
-        this.onChunk(from, message);
+        this.learnerFor(from, message)?.onChunk(message, this);
         break;
       case 'snapshotAck':
-        this.primaryOf(message.log)?.onSnapshotAck(from, message);
+        this.primaryOf(message.log)?.catchUp.onChunkAck(from, message);
+        break;
+      case 'copyProgress':
+        this.primaryOf(message.log)?.catchUp.onProgress(from, message);
+        break;
+      case 'copyRequest':
+        this.donor.onRequest(from, message);
+        break;
+      case 'copyPage':
+        this.backfill.onPage(from, message);
         break;
       case 'voteRequest':
       case 'vote':
@@ -585,17 +602,9 @@ export class StorageServer implements ReplicationContext {
     const row = rowOf(this.view, message.log);
     const replica = this.replicas.get(message.log);
     if (row === undefined || row.replicas[0] !== from) return undefined;
-    // An in-sync replica never accepts a snapshot.
-    if (row.replicas.includes(this.self) || ballotEpoch(message.ballot) < row.epoch) {
-      return undefined;
-    }
+    if (ballotEpoch(message.ballot) < row.epoch) return undefined;
     if (replica === undefined || message.ballot < replica.state.promised) return undefined;
-    return replica.learner;
-  }
-
-  private onChunk(from: Ordinal, message: SnapshotChunk): void {
-    if (from === this.self) this.replicas.get(message.log)?.learner.onVoided(message, this);
-    else this.learnerFor(from, message)?.onChunk(message, this);
+    return this.replicas.learning.has(replica) ? replica.learner : undefined;
   }
 
   /** Unique across incarnations. A restart forgets earlier offers. */

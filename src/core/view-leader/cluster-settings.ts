@@ -7,7 +7,7 @@ import type { View, ViewParameters } from '../view/view.js';
 export interface SettingsChange {
   readonly replicas?: number | undefined;
   readonly minInSync?: number | undefined;
-  /** Bytes per second that one server may send to learners; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
   readonly rebalanceRateBytes?: number | undefined;
   /** Least wait for a replica after which it counts as slow; 0: no server ever does. */
   readonly slowAfterMs?: number | undefined;
@@ -133,7 +133,7 @@ function effectsOf(changed: ViewParameters, { parameters: before, rows }: View):
   if (rebalanceRateBytes !== before.rebalanceRateBytes) {
     const limit =
       rebalanceRateBytes === 0 ? 'as fast as clients allow' : `at ${rebalanceRateBytes} bytes/s`;
-    effects.push(`a server sends others what is to be moved ${limit}`);
+    effects.push(`a server fetches what is to be moved ${limit}`);
   }
   if (changed.slowAfterMs !== before.slowAfterMs) {
     effects.push(

@@ -65,10 +65,16 @@ export class NextView {
   /** Servers by whether they have no processor time left. */
   private readonly busy = new Map<Ordinal, boolean>();
 
+  /** By bucket: the replicas, and the learners that have been replicas and so keep their copy. */
+  private readonly keepers: (readonly Ordinal[])[];
+
   private readonly lookup = { get: (ordinal: Ordinal) => this.member(ordinal) };
 
   constructor(private base: View) {
     this.firstEpoch = base.epoch;
+    this.keepers = base.rows.map(({ replicas, target, before }) => {
+      return [...replicas, ...(before.length > 0 ? before : target)];
+    });
     this.logs = new Map(base.logs);
     this.lastLog = Math.max(0, ...base.logs.keys());
   }
@@ -144,6 +150,11 @@ export class NextView {
       for (const server of target) holders.add(server);
     }
     return holders;
+  }
+
+  /** Number of the row's buckets that are new to a learner. In the others it only catches up. */
+  newBuckets({ buckets }: LogRow, learner: Ordinal): number {
+    return buckets.filter((bucket) => this.keepers[bucket]?.includes(learner) !== true).length;
   }
 
   member(ordinal: Ordinal): Member | undefined {
@@ -369,6 +380,7 @@ export class NextView {
     const next = applyDelta(this.base, delta) ?? violated('every bucket has a log');
     assert(bucketsIn(this.logs.values()) === next.rows.length, 'no bucket has two logs');
     for (const row of delta.rows) assertRow(row, this.base.logs.get(row.log), next);
+    for (const row of delta.rows) this.noteKeepers(row);
     this.base = next;
     for (const log of this.changedLogs) this.rowEpochs.set(log, toEpoch);
     this.changedMembers.clear();
@@ -381,6 +393,14 @@ export class NextView {
     this.newUsers = null;
     this.reasons = [];
     return delta;
+  }
+
+  private noteKeepers(row: LogRow): void {
+    const learners = learnersOf(row);
+    for (const bucket of row.buckets) {
+      const behind = learners.filter((one) => this.keepers[bucket]?.includes(one));
+      this.keepers[bucket] = [...row.replicas, ...behind];
+    }
   }
 }
 

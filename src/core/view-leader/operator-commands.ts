@@ -19,7 +19,7 @@ export type Steered = { readonly ok: true } | OperatorRefusal;
 /** What an operator may change in a running rebalance; what is absent stays. */
 export interface Steering {
   readonly paused?: boolean;
-  /** Bytes per second one server may send to learners; 0: as fast as clients allow. */
+  /** Bytes per second one server may fetch for a move; 0: as fast as clients allow. */
   readonly rateBytes?: number;
   /** Returns to the table before the running view change. */
   readonly cancel?: boolean;

@@ -1,6 +1,7 @@
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Heartbeat, Reconfigure, TransferCount } from '../protocol/messages.js';
+import { learns } from '../view/replica-set-changes.js';
 import { awaitedLearners } from '../view/slow-members.js';
 import { ChangePhase, learnersOf, NO_CHANGE, onlyMoves, type ViewChange } from '../view/view.js';
 
@@ -21,6 +22,10 @@ export interface HandedOver {
  */
 export class RebalanceProgress {
   private readonly handedOver = new Map<Ordinal, HandedOver>();
+  /** The last `TransferCount.pages` of each log and learner. */
+  private readonly pages = new Map<string, number>();
+  private hasAdvanced = true;
+  private advancedMs = 0;
 
   constructor(private readonly draft: NextView) {}
 
@@ -28,6 +33,37 @@ export class RebalanceProgress {
     const { phase } = this.draft.change;
     return phase === ChangePhase.Prime || phase === ChangePhase.Move;
   }
+
+  /** The change with the hand-overs that are not published yet, which `vectors` leaves out. */
+  get counts(): ViewChange {
+    return this.draft.change;
+  }
+
+  onTransfers(transfers: readonly TransferCount[]): void {
+    for (const { log, to, pages } of transfers.filter(this.isOpen)) {
+      if (pages === 0 || pages === this.pages.get(`${log} ${to}`)) continue;
+      this.pages.set(`${log} ${to}`, pages);
+      this.hasAdvanced = true;
+    }
+  }
+
+  tick(now: number): void {
+    const isDue = this.runs && !this.draft.parameters.rebalancePaused;
+    if (this.hasAdvanced || !isDue) this.advancedMs = now;
+    if (!this.runs) this.pages.clear();
+    this.hasAdvanced = false;
+  }
+
+  /** Time for which the running change has neither copied a page nor admitted a learner. */
+  stalledMs(now: number): number {
+    return this.runs && !this.hasAdvanced ? Math.round(now - this.advancedMs) : 0;
+  }
+
+  /** False once the learner is admitted, because the view has its counts then. */
+  private readonly isOpen = ({ log, to }: TransferCount): boolean => {
+    const row = this.draft.row(log);
+    return row !== undefined && learns(row, to);
+  };
 
   /** Records that `server` has sent and taken in this change, as far as this process saw it. */
   of(server: Ordinal): HandedOver {
@@ -56,7 +92,10 @@ export class RebalanceProgress {
   /** Counts missing replicas that no plan moves: servers that come back catch up. */
   repair(): void {
     if (!this.runs) this.extend(ChangePhase.Move, false);
-    else if (this.missing() > this.draft.change.replicasPlanned - this.draft.change.replicasMoved) {
+    else if (
+      this.moves().planned >
+      this.draft.change.replicasPlanned - this.draft.change.replicasMoved
+    ) {
       this.extend(this.draft.change.phase, this.draft.change.cancelled);
     }
   }
@@ -81,7 +120,9 @@ export class RebalanceProgress {
    */
   vectors(reports: ReadonlyMap<Ordinal, Heartbeat>): Map<Ordinal, readonly TransferCount[]> {
     const current = Array.from(reports).filter(([server]) => this.draft.isUp(server));
-    return new Map(current.map(([server, { transfers }]) => [server, transfers]));
+    return new Map(
+      current.map(([server, { transfers }]) => [server, transfers.filter(this.isOpen)]),
+    );
   }
 
   /** Servers whose count is missing. */
@@ -99,7 +140,7 @@ export class RebalanceProgress {
     return missing;
   }
 
-  /** Counts a learner's admission to `buckets` buckets. Both ends have counted the same (V4). */
+  /** Counts a learner's admission with `buckets` new buckets (V4). */
   moved(donor: Ordinal, request: Reconfigure, buckets: number, dueMs: number): void {
     const { draft } = this;
     if (!this.runs) this.extend(ChangePhase.Move, false);
@@ -115,6 +156,7 @@ export class RebalanceProgress {
       },
       dueMs,
     );
+    this.hasAdvanced = true;
     this.of(donor).recordsSent += recordsSent;
     this.of(donor).bytesSent += bytesSent;
     this.of(admit).recordsTaken += recordsTaken;
@@ -145,8 +187,9 @@ export class RebalanceProgress {
 
   private extend(phase: ChangePhase, cancelled: boolean): void {
     const { draft, runs } = this;
-    const missing = this.missing();
-    if (missing === 0) return;
+    if (this.missing() === 0) return;
+    const { planned, least } = this.moves();
+    this.hasAdvanced ||= phase === ChangePhase.Prime;
     if (!runs) this.handedOver.clear();
     const before: ViewChange = runs ? draft.change : { ...NO_CHANGE, number: draft.nextEpoch };
     draft.setChange({
@@ -154,21 +197,31 @@ export class RebalanceProgress {
       planned: phase === ChangePhase.Prime ? draft.nextEpoch : before.planned,
       phase,
       cancelled,
-      replicasPlanned: before.replicasMoved + missing,
-      replicasLeast: before.replicasMoved + this.leastMoves(),
+      replicasPlanned: before.replicasMoved + planned,
+      replicasLeast: before.replicasMoved + least,
     });
   }
 
-  /** The fewest replicas that any plan with these counts per server has to move. */
-  private leastMoves(): number {
+  /**
+   * Returns the new copies of buckets that are still to be made, and the fewest that any plan with
+   * these counts per server needs. A server that only catches up makes none.
+   */
+  private moves(): { planned: number; least: number } {
     const lacking = new Map<Ordinal, number>();
-    const count = (ordinals: readonly Ordinal[], by: number): void => {
-      for (const ordinal of ordinals) lacking.set(ordinal, (lacking.get(ordinal) ?? 0) + by);
+    const count = (server: Ordinal, by: number): void => {
+      lacking.set(server, (lacking.get(server) ?? 0) + by);
     };
-    for (const { target, replicas, buckets } of this.draft.rows()) {
-      count(target, buckets.length);
-      count(replicas, -buckets.length);
+    let planned = 0;
+    for (const row of this.draft.rows()) {
+      for (const one of row.replicas)
+        if (!row.target.includes(one)) count(one, -row.buckets.length);
+      for (const learner of learnersOf(row)) {
+        const buckets = this.draft.newBuckets(row, learner);
+        count(learner, buckets);
+        planned += buckets;
+      }
     }
-    return Array.from(lacking.values()).reduce((sum, lack) => sum + Math.max(0, lack), 0);
+    const least = Array.from(lacking.values()).reduce((sum, lack) => sum + Math.max(0, lack), 0);
+    return { planned, least };
   }
 }

@@ -33,6 +33,8 @@ import {
 const NAMED = 5;
 /** Part of its quota from which a namespace has a warning. */
 const NEARLY_FULL = 0.8;
+/** A move without progress for this time has a warning, ms. */
+const STALLED_MS = 60_000;
 const UNFOUNDED =
   'no server has registered, so there is no place for data: start servers, each with ' +
   '--leader and the address of this view leader';
@@ -71,12 +73,14 @@ export interface ViewChangeStatus {
   readonly bytesMoved: number;
   readonly replicasLeast: number;
   readonly elapsedMs: number;
+  /** See `RebalanceProgress.stalledMs`. */
+  readonly stalledMs: number;
   /** Estimate at the present rate and speed; 0 when nothing is left, -1 when unknown. */
   readonly secondsLeft: number;
   /** Reason why nothing moves although something should; '' when there is none. */
   readonly waitsFor: string;
   readonly paused: boolean;
-  /** Bytes per second one server may send; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch; 0: as fast as clients allow. */
   readonly rateBytes: number;
 }
 
@@ -163,6 +167,7 @@ export function statusOf(view: View, inputs: StatusInputs): LeaderStatus {
     short.length > 0 ? tooFewServers(short.length, view) : '',
     ...inputs.unreachable,
     ...slowServers(view),
+    stalledMove(view, inputs),
     ...fullDisks(view, inputs),
     ...fullNamespaces(view, inputs),
     ...fullShares(view, inputs),
@@ -258,6 +263,19 @@ function slowServers({ members, rows }: View): string[] {
       'kvs-client settings set slow-after=off';
     return [`${describeSlow(member, slowness)}; ${effect}; ${end}; ${hint}`];
   });
+}
+
+/** Warns of a move that makes no progress, whatever the cause (M1). */
+function stalledMove(view: View, inputs: StatusInputs): string {
+  const stalledMs = inputs.change.stalledMs(inputs.now);
+  if (stalledMs < STALLED_MS) return '';
+  const rows = Array.from(view.logs.values());
+  const learners = Array.from(new Set(rows.flatMap((row) => awaitedLearners(view, row))));
+  // Servers that are down have a warning of their own.
+  const named = learners.filter(inputs.isLive).slice(0, NAMED).join(', ');
+  if (named === '') return '';
+  const what = `the copy to server ${named} has made no progress for ${Math.round(stalledMs / 1000)} s`;
+  return `${what}: ${obstacle(view, inputs) || 'check its log, disk and network'}`;
 }
 
 /** Warns of fewer servers than wanted replicas, because waiting does not help. */
@@ -472,23 +490,25 @@ function obstacle(view: View, { brake, waiting, change, reports }: StatusInputs)
 function viewChange(view: View, inputs: StatusInputs): ViewChangeStatus {
   const { reports, waiting, wallMs } = inputs;
   const { change, parameters } = view;
+  const { counts } = inputs.change;
   const missing = view.rows.some((row) => awaitedLearners(view, row).length > 0);
   const vectors = Array.from(inputs.change.vectors(reports).values()).flat();
   const sum = (of: (count: TransferCount) => number): number =>
     missing ? vectors.reduce((all, count) => all + of(count), 0) : 0;
-  const bytesMoved = change.bytesSent + sum(({ bytesSent }) => bytesSent);
+  const bytesMoved = counts.bytesSent + sum(({ bytesSent }) => bytesSent);
   const elapsedMs = Math.max(0, (change.endedAtMs || wallMs) - change.beganAtMs);
   const status = {
     number: change.number,
     cancelled: change.cancelled,
     replicasPlanned: change.replicasPlanned,
     replicasMoved: change.replicasMoved,
-    recordsPlanned: change.recordsSent + sum(({ recordsPlanned }) => recordsPlanned),
-    recordsMoved: change.recordsSent + sum(({ recordsSent }) => recordsSent),
-    bytesPlanned: change.bytesSent + sum(({ bytesPlanned }) => bytesPlanned),
+    recordsPlanned: counts.recordsSent + sum(({ recordsPlanned }) => recordsPlanned),
+    recordsMoved: counts.recordsSent + sum(({ recordsSent }) => recordsSent),
+    bytesPlanned: counts.bytesSent + sum(({ bytesPlanned }) => bytesPlanned),
     bytesMoved,
     replicasLeast: change.replicasLeast,
     elapsedMs: change.number === 0 ? 0 : Math.round(elapsedMs),
+    stalledMs: inputs.change.stalledMs(inputs.now),
     waitsFor: obstacle(view, inputs),
     paused: parameters.rebalancePaused,
     rateBytes: parameters.rebalanceRateBytes,

@@ -2,7 +2,7 @@ import { ClusterSettings, type SettingsChange, withSettings } from './cluster-se
 import type { Usage } from '../common/shares.js';
 import { RebalanceProgress } from './rebalance-progress.js';
 import { NextView } from './next-view.js';
-import { type BucketId, type Epoch, NOBODY, type Ordinal } from '../common/ids.js';
+import { type BucketId, type Epoch, type LogId, NOBODY, type Ordinal } from '../common/ids.js';
 import { Deaths } from './deaths.js';
 import { type DetectorSettings, FailureDetector } from './failure-detector.js';
 import type { FailureDomains } from '../view/failure-domains.js';
@@ -33,6 +33,7 @@ import { ShardCommands } from './shard-commands.js';
 import { afterRestart, type Finding, SlowServers } from './slow-servers.js';
 import { type LeaderStatus, statusOf } from './status.js';
 import {
+  learnersOf,
   type LogRow,
   type Member,
   MemberState,
@@ -53,6 +54,7 @@ import {
 import { UserCommands } from './user-commands.js';
 import { WriteFloors } from './write-floors.js';
 import {
+  ABSENT_MS,
   isReplaceable,
   learns,
   type RowChange,
@@ -325,6 +327,7 @@ export class ViewLeader {
     const isDue = this.planner.isDue(now) && this.brake === '';
     if (isDue && !this.reachability.isUndecided(now)) this.planner.act(now);
     this.settle();
+    this.change.tick(now);
     if (this.brake === '') this.floors.settle(now);
     else this.floors.restart();
   }
@@ -411,6 +414,7 @@ export class ViewLeader {
     for (const count of beat.census) this.census.set(count.bucket, count);
     this.sizes.onReport(from, beat.sizes, this.draft.view);
     this.reachability.heard(from, beat.unheard, now);
+    this.change.onTransfers(beat.transfers);
     this.takeDamaged(from, beat);
     if (this.draft.noteRoom(from, beat.isFull)) this.planSoon(now);
     if (this.draft.noteBusy(from, beat.isBusy)) this.planner.loadsChanged = true;
@@ -419,6 +423,7 @@ export class ViewLeader {
     // Replicas that are down may have stayed only until this one was verified.
     const isNews = before?.epoch !== beat.epoch;
     if (isNews || before.unverified.length !== beat.unverified.length) this.takeOutDown();
+    for (const log of beat.unverified) this.recoverWithLearner(log, from, now);
     if (this.remaining.delete(from) && this.brake === '') this.settleLinks(now, from);
     for (const log of beat.begun) this.draft.begin(log);
     if (beat.leaving) this.leaving.add(from);
@@ -476,7 +481,7 @@ export class ViewLeader {
       : withAdmitted(row, admit, minInSync, isFit, locate);
     const reason = isVoid ? 'proposals voided' : `moved buckets to server ${admit}`;
     this.draft.setRow(row, change, reason, dueMs);
-    if (!isVoid) this.change.moved(from, request, row.buckets.length, dueMs);
+    if (!isVoid) this.change.moved(from, request, this.draft.newBuckets(row, admit), dueMs);
     if (change.replicas.every(isFit)) return;
     this.slow.settleRows();
     this.change.finish();
@@ -503,6 +508,28 @@ export class ViewLeader {
     return withVerified(row, change, (ordinal) => {
       return draft.isUp(ordinal) && reports.get(ordinal)?.hasCompared(log, epoch) === true;
     });
+  }
+
+  /**
+   * Leaves a set to a restarted server whose other replicas stay away, if it can compare its log
+   * with a learner that has followed the same primary: see `LogCheck`.
+   */
+  private recoverWithLearner(log: LogId, server: Ordinal, now: number): void {
+    const { draft, reports, detector } = this;
+    const row = draft.row(log);
+    if (row === undefined || row.replicas.length < 2 || !this.isLive(server)) return;
+    const isAway = (one: Ordinal): boolean =>
+      !draft.isUp(one) &&
+      Math.min(detector.silentMs(one, now), this.reachability.silentMs(one, now)) >= ABSENT_MS;
+    if (row.replicas.filter((one) => !isAway(one)).join() !== String(server)) return;
+    const ballotAt = (one: Ordinal): number | undefined =>
+      reports.get(one)?.copies.find((copy) => copy.log === log)?.ballot;
+    const isWitness = (one: Ordinal): boolean =>
+      this.isLive(one) && (ballotAt(one) ?? 0) >= (ballotAt(server) ?? Infinity);
+    if (!learnersOf(row).some(isWitness)) return;
+    const reason = `server ${server} compares its log with a learner, as the other replicas are down`;
+    draft.setRow(row, { ...row, replicas: [server], sets: true }, reason);
+    draft.markFault();
   }
 
   private detect(now: number): void {

@@ -140,7 +140,7 @@ export interface ViewParameters {
   /** See `replication/primary-lease.ts`. `graceMs` exceeds `leaseMs` by the clock drift bound. */
   readonly leaseMs: number;
   readonly graceMs: number;
-  /** Bytes per second one server may send to learners; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
   readonly rebalanceRateBytes: number;
   /** Buckets are not moved between servers; lost replicas are still rebuilt. */
   readonly rebalancePaused: boolean;
@@ -299,6 +299,11 @@ export function isUp(view: View, server: Ordinal): boolean {
 /** True when the log has all its replicas, and is only to be moved. */
 export function onlyMoves(row: LogRow): boolean {
   return row.replicas.length >= row.target.length;
+}
+
+/** True while a log that is only moved must wait: the view change has not started, or is paused. */
+export function moveWaits({ parameters, change }: View, row: LogRow): boolean {
+  return (parameters.rebalancePaused || change.phase === ChangePhase.Prime) && onlyMoves(row);
 }
 
 /** Learners of a row: targets that are not replicas yet. */

@@ -30,6 +30,7 @@ const TYPES = [
   'viewDelta',
   'causal',
   'regrouped',
+  'copied',
 ] as const satisfies readonly (LogRecord['type'] | undefined)[];
 
 /** Fields of a record for the log's index; cheap to read. Fields that do not apply are 0. */
@@ -86,6 +87,7 @@ export function writeRecord(out: ByteWriter, record: LogRecord): void {
       });
       break;
     case 'cut':
+    case 'copied':
       break;
   }
 }
@@ -115,7 +117,8 @@ export function headOf(record: LogRecord): RecordHead {
     case 'installed':
       return headWith('installed', record.log, record.meta.sequence);
     case 'dropped':
-      return headWith('dropped', record.log, 0);
+    case 'copied':
+      return headWith(record.type, record.log, 0);
     case 'regrouped':
       return headWith('regrouped', 0, 0, record.former);
     case 'causal':
@@ -168,6 +171,8 @@ export function readRecord(payload: Buffer): LogRecord {
       }
       case 'cut':
         return { type, log, sequence };
+      case 'copied':
+        return { type, log };
       case 'installed':
         return { type, log, meta: readMeta(input) };
       case 'dropped':
@@ -239,6 +244,13 @@ function writeMeta(out: ByteWriter, meta: ReplicaMeta): void {
   out.list(meta.dedup, (row) => writeDedupRow(out, row));
   out.boolean(meta.causal !== null);
   if (meta.causal !== null) writeCausalMeta(out, meta.causal);
+  out.boolean(meta.backfill !== undefined);
+  if (meta.backfill === undefined) return;
+  const { cursor, received } = meta.backfill;
+  out.boolean(cursor !== null);
+  if (cursor !== null) out.binary(cursor);
+  out.number(received.records);
+  out.number(received.bytes);
 }
 
 function readMeta(input: ByteReader): ReplicaMeta {
@@ -248,6 +260,12 @@ function readMeta(input: ByteReader): ReplicaMeta {
     life: input.number(),
     dedup: input.list(() => readDedupRow(input)),
     causal: input.boolean() ? readCausalMeta(input) : null,
+    ...(input.boolean() && {
+      backfill: {
+        cursor: input.boolean() ? input.binary() : null,
+        received: { records: input.number(), bytes: input.number() },
+      },
+    }),
   };
 }
 

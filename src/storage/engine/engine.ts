@@ -10,7 +10,7 @@ import type {
   KeptWrite,
   PageRequest,
   RecordCounts,
-  RecordsByBucket,
+  ScanPage,
   StateStore,
 } from '../../core/protocol/outbox.js';
 import type { PlaceId } from '../../core/protocol/server-context.js';
@@ -25,7 +25,7 @@ import {
   tableBytesOf,
 } from './open.js';
 import { BUCKETS, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
-import { digestsOf, Merge, pageOf, type ScanPage } from './scan.js';
+import { digestsOf, Merge, pageOf } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
@@ -135,8 +135,6 @@ export class Engine implements StateStore {
   );
   private readonly stored: StoredRows;
   private readonly snapshots: Snapshots;
-  /** Resolves when the last bucket that a copy replaces is empty. */
-  private emptied: Promise<void> = Promise.resolve();
   private failure: StorageError | null = null;
 
   /** What the last checkpoint has beside the records. */
@@ -303,45 +301,12 @@ export class Engine implements StateStore {
     return (this.current[bucket] ??= new BucketCounts());
   }
 
-  /**
-   * Writes records durably. `first` empties the buckets before; after that each key may come once.
-   * Until the last records are here, a bucket may only be cleared, which also ends this.
-   */
-  async ingest(parts: RecordsByBucket, first: boolean): Promise<void> {
-    const { memory, stored } = this;
-    const used = first ? [...parts.keys()].filter((bucket) => this.current[bucket]) : [];
-    for (const bucket of used) this.clear(bucket);
-    const counted = new Map<BucketId, BucketCounts>();
-    for (const [bucket, records] of parts) {
-      if (records.length === 0) continue;
-      const counts = this.countsOf(bucket);
-      counted.set(bucket, counts);
-      // Counted before they are here, so that a copy which is given up is cleared.
-      for (const record of records) counts.change(record.key, null, sizeOf([record]));
-    }
-    const isWanted = (bucket: BucketId): boolean => this.current[bucket] === counted.get(bucket);
-    if (used.length > 0) this.emptied = this.settled();
-    // The next records may come before the first ones are written.
-    await this.emptied;
-    if (this.failure !== null) throw this.failure;
-    try {
-      await stored.load(parts, isWanted);
-    } catch (error) {
-      throw this.fail(toError(error));
-    }
-    for (const bucket of [...counted.keys()].filter(isWanted)) {
-      // It may have noted that keys are absent.
-      memory.clear(bucket);
-      memory.lacks(bucket);
-    }
-  }
-
   /** See `Outbox.scan`. Rejects with DamagedBucket. */
   async scan(request: PageRequest): Promise<ScanPage> {
     // Deletes beyond the page would make its cost depend on the size of the layers.
     for (let deletes = DELETES_PER_RECORD * (request.records + 1); ; deletes *= 8) {
       const page = await pageOf(this.merge(request, deletes), request);
-      if (page.records.length > 0 || !page.more) return page;
+      if (page.records.length > 0 || !page.more || page.passed !== undefined) return page;
     }
   }
 
@@ -422,6 +387,11 @@ export class Engine implements StateStore {
   /** Sets the function that returns how far the log is durable. */
   follow(end: () => number): void {
     this.stored.logEnd = end;
+  }
+
+  /** Makes later rows depend on the log as it is now: see `StoredRows.needsLogEnd`. */
+  pinLogEnd(): void {
+    this.stored.needsLogEnd = true;
   }
 
   /** Total bytes of all records. */

@@ -1,20 +1,14 @@
 import { Buffer } from 'node:buffer';
 import { createHash } from 'node:crypto';
 
-import type { BucketId } from '../../core/common/ids.js';
+import type { BucketId, Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
-import { DamagedBucket, type PageRequest } from '../../core/protocol/outbox.js';
+import { DamagedBucket, type PageRequest, type ScanPage } from '../../core/protocol/outbox.js';
 import type { ValueFiles } from './value-files.js';
 import type { NewerRecords } from './layer.js';
 import type { Database } from './open.js';
 import { Pace } from './pace.js';
 import { bucketOf, editionOf, keyOf, rowRange } from './rows.js';
-
-/** A page of records. `more`: there may be records after the last one. */
-export interface ScanPage {
-  readonly records: readonly StoredRecord[];
-  readonly more: boolean;
-}
 
 /** The records of some buckets at one instant: rows of the engine, and newer writes. */
 export interface Source {
@@ -44,8 +38,10 @@ export class Merge {
   private nextRow = 0;
   private nextWrite = 0;
   /** Number of rows that were read, and of those that belong to the source; both plus 1. */
-  private seen = 1;
+  seen = 1;
   private own = 1;
+  /** Key of the last row that a forward merge has read. */
+  passed: Key = '';
   private readonly isReverse: boolean;
   private readonly isHead: boolean;
 
@@ -75,8 +71,8 @@ export class Merge {
   next(): StoredRecord | null {
     while (!this.isCut) {
       const row = this.rows[this.nextRow];
-      if (row === undefined && !this.isRead) break;
       const write = this.source.newer.writes[this.nextWrite];
+      if (row === undefined && !this.isRead && !(write && write.key < this.passed)) break;
       if (row !== undefined) {
         const key = write === undefined ? '' : keyOf(row[0]);
         const isReplaced = key === write?.key;
@@ -104,6 +100,7 @@ export class Merge {
     this.rows = rows.filter(([key]) => editions.get(bucketOf(key)) === editionOf(key));
     this.nextRow = 0;
     this.isRead = rows.length === 0;
+    if (rows.length > 0 && !this.isReverse) this.passed = keyOf(rows.at(-1)![0]);
     this.seen += rows.length;
     this.own += this.rows.length;
     return true;
@@ -115,10 +112,10 @@ export class Merge {
   }
 }
 
-/** Reads a page, and closes the merge. The page is only empty with `more` if the merge was cut. */
+/** Reads a page, and closes the merge. A page of a merge that was cut may be empty with `more`. */
 export async function pageOf(
   merge: Merge,
-  limits: Pick<PageRequest, 'records' | 'bytes'>,
+  limits: Pick<PageRequest, 'records' | 'bytes' | 'rows'>,
 ): Promise<ScanPage> {
   const records: StoredRecord[] = [];
   let bytes = 0;
@@ -130,6 +127,9 @@ export async function pageOf(
         }
         records.push(record);
         bytes += record.key.length + record.value.length;
+      }
+      if (merge.seen > (limits.rows ?? Infinity) && !merge.isCut) {
+        return { records, more: true, passed: merge.passed };
       }
       // One more record tells if there are more.
     } while (await merge.read(limits.records + 1 - records.length));

@@ -1,10 +1,10 @@
 import type { BucketId, Key } from '../../core/common/ids.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
-import type { KeptPageRequest, KeptWrite } from '../../core/protocol/outbox.js';
+import type { KeptPageRequest, KeptWrite, ScanPage } from '../../core/protocol/outbox.js';
 import { beyond } from './layer.js';
 import type { Database } from './open.js';
 import { recordKey } from './rows.js';
-import { Merge, pageOf, type ScanPage, type Source } from './scan.js';
+import { Merge, pageOf, type Source } from './scan.js';
 import type { ValueFiles } from './value-files.js';
 
 /** Most snapshots at once, because each may hold the newest writes in memory a second time. */

@@ -1,19 +1,10 @@
 import type { BucketId } from '../../core/common/ids.js';
-import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
-import type { RecordCounts, RecordsByBucket } from '../../core/protocol/outbox.js';
+import type { RecordCounts } from '../../core/protocol/outbox.js';
 import { SPACE_BYTES } from '../../core/view/namespace.js';
 import type { Database, StoredCounts } from './open.js';
 import { BucketCounts, Counts } from './bucket-counts.js';
 import { ByteWriter } from '../codec/bytes.js';
-import {
-  countsRow,
-  encodeBytes,
-  EDITIONS,
-  LOG_END_KEY,
-  recordKey,
-  recordKeyOf,
-  voidKey,
-} from './rows.js';
+import { countsRow, encodeBytes, EDITIONS, LOG_END_KEY, recordKeyOf, voidKey } from './rows.js';
 import { LARGE_BYTES } from './value-entries.js';
 import type { ValueFiles } from './value-files.js';
 import { RowBatch } from './row-batch.js';
@@ -35,8 +26,8 @@ export class StoredRows {
   logEnd: () => number = () => 0;
   /** Rows of buckets that were cleared. */
   private readonly voided: ClearedBuckets;
-  /** End of the last load. */
-  private lastLoad: Promise<void> = Promise.resolve();
+  /** True if the next rows belong to a partial copy, which an older log would take as complete. */
+  needsLogEnd = false;
 
   constructor(
     private readonly database: Database,
@@ -79,7 +70,6 @@ export class StoredRows {
 
   /** Stops deleting void rows. */
   async stop(): Promise<void> {
-    await this.lastLoad;
     await this.voided.stop();
   }
 
@@ -105,36 +95,6 @@ export class StoredRows {
         changed.clear();
         await batch.write();
         batch = new RowBatch(this.database, this.values);
-      }
-      this.putCounts(batch, bucket, changed);
-    }
-    await batch.write();
-  }
-
-  /**
-   * Writes records durably, past the memory for rows: buckets that are copied here would displace
-   * all others there. The engine must not have these keys. `isWanted`: false once the bucket was
-   * cleared. One call at a time is carried out, because each write that waits for the engine takes
-   * a thread that the log may need.
-   */
-  load(parts: RecordsByBucket, isWanted: (bucket: BucketId) => boolean): Promise<void> {
-    const load = this.lastLoad.then(() =>
-      this.write([...parts].filter(([bucket, { length }]) => length > 0 && isWanted(bucket))),
-    );
-    this.lastLoad = load.catch(() => undefined);
-    return load;
-  }
-
-  private async write(parts: readonly [BucketId, readonly StoredRecord[]][]): Promise<void> {
-    if (parts.length === 0) return;
-    const batch = new RowBatch(this.database, this.values);
-    for (const [bucket, records] of parts) {
-      const counts = this.countsOf(bucket);
-      const changed = new Set<number>();
-      for (const record of records) {
-        const { key, value, version } = record;
-        batch.put(recordKey(bucket, counts.edition, key), value, version, 0);
-        changed.add(counts.change(key, null, sizeOf([record])));
       }
       this.putCounts(batch, bucket, changed);
     }
@@ -185,14 +145,13 @@ export class StoredRows {
 
   /** Marks the rows of cleared buckets as void, durably, so that a later start ignores them. */
   private async voidRows({ buckets }: Layer): Promise<void> {
-    // A bucket may be cleared because its copy was given up.
-    await this.lastLoad;
     const cleared = [...buckets]
       .filter(([bucket, part]) => part.cleared && this.has(bucket))
       .map(
         ([bucket]) => [bucket, new BucketCounts((this.edition(bucket) + 1) % EDITIONS)] as const,
       );
-    if (cleared.length === 0) return;
+    if (cleared.length === 0 && !this.needsLogEnd) return;
+    this.needsLogEnd = false;
     const marks = cleared.flatMap(([bucket, counts]) => {
       const key = voidKey(bucket, this.edition(bucket));
       return [countsRow(bucket, counts), { type: 'put', key, value: key } as const];

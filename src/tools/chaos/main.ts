@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import process from 'node:process';
 
-import { Command } from 'commander';
+import { Command, Option } from 'commander';
 
 import type { LocalCluster, LocalClusterOptions } from '../harness/local-cluster.js';
 import { makeCertificates } from '../harness/certificates.js';
@@ -13,6 +13,7 @@ import { cutInTwo } from './cut.js';
 import { etcdHistory, type HistoryOptions, SERVER_OPTIONS } from './etcd/history.js';
 import { fuzz, type FuzzOptions, MemoryCells } from './fuzz.js';
 import { mostGone, SERVERS } from './gone.js';
+import { grow, type GrowthOptions, STEPS } from './growth.js';
 import { Islands } from './islands.js';
 import { killMovers, MOVE_OPTIONS } from './moves.js';
 import { oldDisks } from './old-disks.js';
@@ -137,6 +138,15 @@ program
   .option('--times <n>', 'how often each', Number, 10)
   .action(({ times }: { times: number }) =>
     run((cluster) => killMovers(cluster, times, say), MOVE_OPTIONS),
+  );
+program
+  .command('growth')
+  .description('servers join, leave, die and restart below much data and constant writes')
+  .option('--records <n>', 'how many', Number, 5_000_000)
+  .option('--value-bytes <n>', 'size of each value', Number, 128)
+  .addOption(new Option('--steps <names...>', 'what happens').choices(STEPS).default(STEPS))
+  .action((options: GrowthOptions) =>
+    withClusters((create) => grow(create(), options, say), sayKept),
   );
 program
   .command('backup')

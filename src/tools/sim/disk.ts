@@ -30,10 +30,9 @@ export class Disk {
   readonly store: SimulatedStore;
   /** 0 until the view leader has assigned one. */
   ordinal: Ordinal = 0;
-  /**
-   * Keeps the log complete, as a real one is for a long time. Otherwise a slow move of a bucket
-   * that is being written to might restart forever.
-   */
+  /** Records that the log keeps beyond those that a replay needs. */
+  keptRecords = 0;
+  /** Keeps the log complete, as a real one is for a long time. */
   retains = false;
   /** True if there is no room for more data. */
   isFull = false;
@@ -89,7 +88,7 @@ export class Disk {
         this.checkpointing = false;
         this.store.flush(writes);
         this.saved = { metas, view: adopted, replayFrom, logEnd };
-        if (!this.retains) this.log.truncateBefore(replayFrom);
+        if (!this.retains) this.log.truncateBefore(replayFrom - this.keptRecords);
       });
     });
   }

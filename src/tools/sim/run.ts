@@ -63,6 +63,7 @@ import {
   Values,
   work,
 } from './clients/workload.js';
+import { LongMove } from './long-move.js';
 import { World } from './world.js';
 
 /** Clients continue for this time after the last fault, ms. */
@@ -84,6 +85,8 @@ const WITH_PIPELINES = 0.3;
 const WITH_RANGE_OWNER = 0.4;
 /** Share of the runs in which a client takes backups. */
 const WITH_BACKUPS = 0.3;
+/** Share of the runs that end with a long move in a second cluster. */
+const WITH_LONG_MOVE = 0.1;
 /** An ordered namespace has many records in one bucket, which must be copied in time. */
 const LARGE_PAGE = 1000;
 
@@ -201,6 +204,7 @@ class Run {
     try {
       failed.during(() => this.live(faults));
       this.judge();
+      this.moveLong();
     } catch (error) {
       const what = error instanceof Error ? (error.stack ?? error.message) : String(error);
       this.violations.push({ promise: 'bug', what, keys: [] });
@@ -365,6 +369,13 @@ class Run {
     const isDrawn = sabotage === HONEST && limits.early !== true && random.chance(WITH_BACKUPS);
     if (isDrawn || sabotage.backups)
       this.backups = new BackupClient(world, history, random, play.over);
+  }
+
+  private moveLong(): void {
+    const { sabotage, violations } = this;
+    const random = this.random.fork('long move');
+    const isDrawn = sabotage === HONEST && random.chance(WITH_LONG_MOVE);
+    if (isDrawn || sabotage.longMove) violations.push(...new LongMove(random, sabotage).run());
   }
 
   private addClient(random: Prng, script: Script): void {

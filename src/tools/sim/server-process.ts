@@ -15,7 +15,6 @@ import type {
   Outbox,
   SelfMessage,
   PageRequest,
-  RecordsByBucket,
 } from '../../core/protocol/outbox.js';
 import { StorageServer } from '../../core/server/storage-server.js';
 import type { Clock, ProcessClock } from './clock.js';
@@ -214,7 +213,7 @@ export class ServerProcess implements Outbox {
   /** Removes a record from some chunks between two servers. The counts must reveal it (V4). */
   private shortened(message: PeerMessage): PeerMessage {
     const { shortChunks } = this.world;
-    if (shortChunks === 0 || message.type !== 'snapshotChunk') return message;
+    if (shortChunks === 0 || message.type !== 'copyPage') return message;
     const { records } = message;
     if (records.length === 0 || !this.random.chance(shortChunks)) return message;
     const short = records.slice(0, -1);
@@ -286,7 +285,12 @@ export class ServerProcess implements Outbox {
   }
 
   writeBack(token: number): void {
-    this.completes(token, () => ({ type: 'ingested', token }));
+    const { store } = this.disk;
+    const { writes } = store;
+    this.completes(token, () => {
+      store.flush(writes);
+      return { type: 'writtenBack', token };
+    });
   }
 
   private keptPart(snapshot: string, bucket: BucketId): KeptPart | undefined {
@@ -305,16 +309,6 @@ export class ServerProcess implements Outbox {
       return { type: 'scanned', token, ...part.store.scan({ ...request, buckets, records }) };
     });
     this.completes(token, () => completion);
-  }
-
-  ingest(token: number, parts: RecordsByBucket, first: boolean): void {
-    const { store } = this.disk;
-    store.ingest(parts, first);
-    const { writes } = store;
-    this.completes(token, () => {
-      store.flush(writes);
-      return { type: 'ingested', token };
-    });
   }
 
   readLog(token: number, log: LogId, from: Sequence, _limitBytes: number, isFormer = false): void {

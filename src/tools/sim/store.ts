@@ -8,7 +8,6 @@ import {
   type KeptWrite,
   type PageRequest,
   type RecordCounts,
-  type RecordsByBucket,
   type StateStore,
 } from '../../core/protocol/outbox.js';
 import { headOfValue } from '../../core/records/value-head.js';
@@ -202,11 +201,6 @@ export class SimulatedStore implements StateStore {
   records(bucket: BucketId): StoredRecord[] {
     const held = this.live.get(bucket);
     return this.keysOf(bucket).map((key) => held!.get(key)!);
-  }
-
-  ingest(parts: RecordsByBucket, first: boolean): void {
-    if (first) for (const bucket of parts.keys()) this.clear(bucket);
-    for (const [bucket, records] of parts) for (const record of records) this.put(bucket, record);
   }
 
   /** Returns a copy of the disk. */

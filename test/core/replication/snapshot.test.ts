@@ -61,7 +61,7 @@ test('a bucket that many clients wrote to is copied in messages of a limited siz
   expect(cluster.run(2, setBy(7))).toMatchObject({ code: Code.Ok, version: 8 });
 });
 
-test('a server that gives up a bucket does not get it back from a chunk that is being written', () => {
+test('a server that gives up a bucket does not get it back from a page that is being written', () => {
   const cluster = new Cluster([1, 2]);
   cluster.adopt(viewOf(1, rowOf(1, [1]), [1, 2]));
   cluster.pass(1000);
@@ -70,13 +70,8 @@ test('a server that gives up a bucket does not get it back from a chunk that is 
   const { machine } = learner;
   const complete = machine.complete.bind(machine);
   const held: Completion[] = [];
-  let isLast = false;
-  cluster.lost = ({ message }) => {
-    if (message.type === 'snapshotChunk') isLast = message.last;
-    return false;
-  };
   machine.complete = (completion, now, outbox) => {
-    if (isLast && completion.type === 'ingested') held.push(completion);
+    if (completion.type === 'writtenBack') held.push(completion);
     else complete(completion, now, outbox);
   };
   cluster.adopt(viewOf(2, rowOf(1, [1], [1, 2]), [1, 2]));
@@ -85,7 +80,7 @@ test('a server that gives up a bucket does not get it back from a chunk that is 
   cluster.deliver(viewOf(3, rowOf(3, [1]), [1, 2]), 2);
   for (const completion of held) complete(completion, cluster.now, learner);
   cluster.settle();
-  expect(learner.log.map(({ type }) => type)).not.toContain('installed');
+  expect(learner.log.map(({ type }) => type)).not.toContain('copied');
 });
 
 test('pieces of the state beside the records make the same whole', () => {

@@ -26,7 +26,38 @@ function admitOne(harness: LeaderHarness): number {
   return row.buckets.length;
 }
 
+/** A transfer to server 5 that has not begun. */
+function transferIn(harness: LeaderHarness) {
+  const { log } = harness.logs().find((row) => learnersOf(row).includes(5))!;
+  return { log, to: 5, pages: 0, recordsSent: 0, bytesSent: 0, recordsPlanned: 0, bytesPlanned: 0 };
+}
+
 describe('a counted view change (V4)', () => {
+  test('counts a finished copy once, although the last heartbeat still lists it', () => {
+    const harness = planned();
+    start(harness);
+    const transfer = { ...transferIn(harness), recordsSent: 10 };
+    harness.vectors.set(1, [transfer]);
+    harness.admit(harness.view.logs.get(transfer.log)!);
+    harness.pass(500);
+    const { viewChange } = harness.leader.status(harness.now);
+    expect(viewChange).toMatchObject({
+      phase: 'moving',
+      recordsMoved: harness.view.change.recordsSent,
+    });
+  });
+
+  test('has a warning after a minute without a page', () => {
+    const harness = planned();
+    start(harness);
+    const warnings = (): string => harness.leader.status(harness.now).warnings.join();
+    harness.pass(61_000);
+    expect(warnings()).toMatch(/the copy to server .*5.* has made no progress for 6\d s/);
+    harness.vectors.set(1, [{ ...transferIn(harness), pages: 1 }]);
+    harness.pass(500);
+    expect(warnings()).not.toMatch(/no progress/);
+  });
+
   test('starts when every server with something to send has counted under the plan', () => {
     const harness = planned();
     const learning = harness.logs().filter((row) => learnersOf(row).length > 0);
@@ -36,7 +67,7 @@ describe('a counted view change (V4)', () => {
     const { viewChange } = harness.leader.status(harness.now);
     expect(viewChange.phase).toBe('counting');
     expect(viewChange.waitsFor).toMatch(/waits until servers have counted what to send: [1234, ]+/);
-    const count = { to: 5, recordsSent: 0, bytesSent: 0 };
+    const count = transferIn(harness);
     harness.vectors.set(1, [{ ...count, recordsPlanned: 100, bytesPlanned: 1000 }]);
     harness.vectors.set(2, [{ ...count, recordsPlanned: 50, bytesPlanned: 500 }]);
     for (const server of others) harness.behind.delete(server);
@@ -61,7 +92,7 @@ describe('a counted view change (V4)', () => {
 
   test('leaves out what a server counted before it went down, as its successors count it', () => {
     const harness = planned();
-    const count = { to: 5, recordsSent: 0, bytesSent: 0 };
+    const count = transferIn(harness);
     harness.vectors.set(1, [{ ...count, recordsPlanned: 100, bytesPlanned: 1000 }]);
     harness.vectors.set(3, [{ ...count, recordsPlanned: 50, bytesPlanned: 500 }]);
     harness.pass(500);

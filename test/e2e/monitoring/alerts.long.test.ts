@@ -30,12 +30,7 @@ const RECORDED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   KvsProcessRestarting: { process_start_time_seconds: '0+60x60' },
   KvsNotReady: { kvs_ready: '0x60' },
   KvsSlowServer: { kvs_server_slow: '1x60' },
-  KvsMoveStuck: {
-    kvs_move_active: '1x60',
-    kvs_move_paused: '0x60',
-    kvs_move_remaining_bytes: '9x60',
-    kvs_move_remaining_replicas: '9x60',
-  },
+  KvsMoveStuck: { kvs_move_stalled_seconds: '0+60x60' },
   KvsResourceNearLimit: { kvs_resource_usage_ratio: '0.9x60' },
   KvsFileDescriptorsLow: { process_open_fds: '900x60', process_max_fds: '1024x60' },
   KvsDataDamaged: { kvs_damages_total: '0x30 1x30' },

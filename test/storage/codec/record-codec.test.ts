@@ -172,6 +172,14 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
   fc.record({ type: fc.constant('entries' as const), log: small, run, commitPoint: count }),
   fc.record({ type: fc.constant('cut' as const), log: small, sequence: count }),
   fc.record({ type: fc.constant('installed' as const), log: small, meta }),
+  fc.record({
+    type: fc.constant('installed' as const),
+    log: small,
+    meta: fc.tuple(meta, fc.option(binary), count).map(([rest, cursor, records]) => {
+      return { ...rest, backfill: { cursor, received: { records, bytes: 7 } } };
+    }),
+  }),
+  fc.record({ type: fc.constant('copied' as const), log: small }),
   fc.record({ type: fc.constant('dropped' as const), log: small, buckets }),
   fc.record({
     type: fc.constant('regrouped' as const),

@@ -22,15 +22,7 @@ const step = fc.oneof(
   { weight: 6, arbitrary: fc.record({ do: fc.constant('put' as const), bucket, key }) },
   { weight: 3, arbitrary: fc.record({ do: fc.constant('remove' as const), bucket, key }) },
   { weight: 1, arbitrary: fc.record({ do: fc.constant('clear' as const), bucket }) },
-  {
-    weight: 2,
-    arbitrary: fc.record({
-      do: fc.constant('ingest' as const),
-      bucket,
-      pages: fc.tuple(fc.uniqueArray(key), fc.uniqueArray(key)),
-    }),
-  },
-  // Neither this nor an ingest is waited for: what comes next finds it under way.
+  // Not waited for, so the next step finds it under way.
   { weight: 3, arbitrary: fc.record({ do: fc.constant('drain' as const), bucket }) },
   {
     weight: 6,
@@ -62,28 +54,7 @@ describe('the engine, while drains run', () => {
             draining += 1;
             pending.push(drain.finally(() => (draining -= 1)));
           };
-          /** The last copy to each bucket that has not ended. */
-          const copies = new Map<number, object>();
-          const copy = async (
-            id: number,
-            [some, others]: readonly [string[], string[]],
-            made: (name: string) => StoredRecord,
-          ): Promise<void> => {
-            const own = {};
-            copies.set(id, own);
-            const rest = others.filter((name) => !some.includes(name));
-            // A server does not wait for the first records before it sends the next ones.
-            await Promise.all([
-              engine.ingest(new Map([[id, some.map(made)]]), true),
-              engine.ingest(new Map([[id, rest.map(made)]]), false),
-            ]);
-            // The copy was given up.
-            if (copies.get(id) !== own) return;
-            copies.delete(id);
-            model.set(id, new Map([...some, ...rest].map((name) => [name, made(name)])));
-          };
           const check = (id: number): void => {
-            if (copies.has(id)) return;
             if (draining > 0) underWay += 1;
             for (const name of KEYS) {
               expect(plain(engine.get(id, name))).toBe(plain(model.get(id)?.get(name)));
@@ -95,7 +66,6 @@ describe('the engine, while drains run', () => {
             const made = (name: string): StoredRecord => {
               return { key: name, value: bytes(`value ${version}`), version };
             };
-            if ((each.do === 'put' || each.do === 'remove') && copies.has(each.bucket)) continue;
             if (each.do === 'put') {
               engine.put(each.bucket, made(each.key));
               held.set(each.key, made(each.key));
@@ -106,9 +76,7 @@ describe('the engine, while drains run', () => {
               // As a server gives up a copy: it looks if there is anything to remove.
               if (engine.counts(each.bucket).records > 0) engine.clear(each.bucket);
               held.clear();
-              copies.delete(each.bucket);
-            } else if (each.do === 'ingest') begin(copy(each.bucket, each.pages, made));
-            else if (each.do === 'drain') begin(engine.settled());
+            } else if (each.do === 'drain') begin(engine.settled());
             else if (each.do === 'settle') await engine.settled();
             else {
               for (let turn = 0; turn < each.turns; turn += 1) {
@@ -172,20 +140,4 @@ test('the rows of one bucket are encoded in several turns of the event loop', as
   // At the end the counts of the bucket and of its namespace, and their witness.
   expect(written).toEqual([...keys, '', '', '']);
   expect(Math.max(...inTurn)).toBeLessThan(300);
-});
-
-test('an empty copy that was given up does not remove later writes', async () => {
-  const ports = { onFatal: noFatal };
-  const engine = await Engine.open(await temporaryDirectory(), DEFAULT_ENGINE_SETTINGS, ports);
-  const record = { key: 'a', value: bytes('value'), version: 1 };
-  engine.put(0, record);
-  await engine.settled();
-  const copy = engine.ingest(new Map([[0, []]]), true);
-  await new Promise(setImmediate);
-  // The bucket has no records, so a server gives up the copy without clearing it.
-  engine.put(0, record);
-  await copy;
-  const found = engine.get(0, 'a');
-  await engine.close();
-  expect(plain(found)).toBe(plain(record));
 });

@@ -12,7 +12,16 @@ import { countsIn } from '../../../src/tools/sim/store.js';
 import { BucketCounts } from '../../../src/storage/engine/bucket-counts.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 
-import { pageAfter, Child, bytes, meta, noFatal, temporaryDirectory, view } from '../support.js';
+import {
+  pageAfter,
+  Child,
+  bytes,
+  meta,
+  noFatal,
+  refill,
+  temporaryDirectory,
+  view,
+} from '../support.js';
 import { sweep } from '../../support/suite.js';
 import * as fc from '../../support/properties.js';
 
@@ -165,7 +174,7 @@ async function take(engine: Engine, model: Model, each: Step, version: number): 
       break;
     case 'ingest': {
       const made = each.keys.map((name) => record(name, `ingested ${version}`, version));
-      await engine.ingest(new Map([[each.bucket, made]]), true);
+      await refill(engine, each.bucket, made);
       held.clear();
       for (const one of made) held.set(one.key, one);
       break;
@@ -257,7 +266,7 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
     const many = Array.from({ length: 1300 }, (_, index) => record(`key-${index}`, 'value'));
-    for (const each of [0, 1, 2]) await engine.ingest(new Map([[each, many]]), true);
+    for (const each of [0, 1, 2]) await refill(engine, each, many);
     engine.clear(1);
     engine.put(1, record('later', 'kept'));
     await engine.settled();
@@ -275,7 +284,7 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     const many = Array.from({ length: 1300 }, (_, index) => record(`key-${index}`, 'value'));
     const engine = await open(directory);
-    for (const each of [0, 1, 2]) await engine.ingest(new Map([[each, many]]), true);
+    for (const each of [0, 1, 2]) await refill(engine, each, many);
     engine.clear(0);
     engine.clear(1);
     await engine.settled();
@@ -293,7 +302,8 @@ describe('the engine', () => {
     for (const place of [directory, copy]) {
       const again = await open(place);
       await check(again);
-      await again.ingest(new Map([[1, [record('new', 'one')]]]), false);
+      again.put(1, record('new', 'one'));
+      await again.settled();
       expect((await everything(again, 1)).map((each) => each.key)).toEqual(['new']);
       expect(again.counts(1)).toEqual({ records: 1, bytes: 6 });
       await again.close();
@@ -303,7 +313,7 @@ describe('the engine', () => {
   test('does not take a bucket for empty whose counts have vanished', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
-    await engine.ingest(new Map([[1, [record('a', 'one')]]]), true);
+    await refill(engine, 1, [record('a', 'one')]);
     await engine.close();
     await raw(directory, (rows) => rows.del(countsKey(1)));
     await expect(open(directory)).rejects.toMatchObject({ code: 'DAMAGED' });
@@ -312,7 +322,7 @@ describe('the engine', () => {
   test('what is void does not count when the machine went down', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
-    await engine.ingest(new Map([[1, [record('a', 'one'), record('b', 'two')]]]), true);
+    await refill(engine, 1, [record('a', 'one'), record('b', 'two')]);
     await engine.close();
     await raw(directory, async (rows) => {
       await rows.put(OPEN_KEY, Buffer.from('another boot'));
@@ -329,7 +339,7 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
     const records = ['a', 'b', ...NAMED].map((name) => record(name, 'one'));
-    await engine.ingest(new Map([[1, records]]), true);
+    await refill(engine, 1, records);
     await engine.close();
     await raw(directory, async (rows) => {
       await rows.put(OPEN_KEY, Buffer.from('another boot'));
@@ -380,7 +390,7 @@ describe('the engine', () => {
   test('reports damaged rows and never serves them', async () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
-    await engine.ingest(new Map([[1, [record('good', 'value'), record('hurt', 'value')]]]), true);
+    await refill(engine, 1, [record('good', 'value'), record('hurt', 'value')]);
     await engine.close();
     await raw(directory, async (rows) => {
       const hurt = (await rows.get(recordKey(1, 0, 'hurt'))) ?? Buffer.alloc(0);
@@ -407,7 +417,7 @@ describe('the engine', () => {
     const directory = await temporaryDirectory();
     const engine = await open(directory);
     const records = Array.from({ length: 1000 }, (_, at) => record(`key${at}`, `value${at}`, at));
-    await engine.ingest(new Map([[1, records]]), true);
+    await refill(engine, 1, records);
     for (const one of records.toReversed()) engine.put(2, one);
     expect(await engine.digest([2])).toEqual(await engine.digest([1]));
     const before = engine.digest([2]);

@@ -3,10 +3,9 @@ import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
 import type { StoredRecord } from '../../../src/core/common/operation.js';
-import type { PageRequest } from '../../../src/core/protocol/outbox.js';
+import { endOfPage, type PageRequest, type ScanPage } from '../../../src/core/protocol/outbox.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 import { bucketOf, editionOf, keyOf, recordKey } from '../../../src/storage/engine/rows.js';
-import type { ScanPage } from '../../../src/storage/engine/scan.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { SimulatedStore } from '../../../src/tools/sim/store.js';
 import { sweep } from '../../support/suite.js';
@@ -49,7 +48,7 @@ const page = fc.record({
   bytes: fc.constant(1e9),
 });
 const step = fc.record({
-  action: fc.constantFrom('put', 'put', 'put', 'remove', 'clear', 'ingest', 'settle', 'reopen'),
+  action: fc.constantFrom('put', 'put', 'put', 'remove', 'clear', 'settle', 'reopen'),
   keys: fc.uniqueArray(key, { maxLength: 20 }),
   buckets,
   pages: fc.array(page, { minLength: 2, maxLength: 4 }),
@@ -75,14 +74,10 @@ test('the engine and the simulated store return the same pages', async () => {
       const store = new SimulatedStore(new Prng(1));
       for (const [version, { action, keys, buckets: some, pages }] of steps.entries()) {
         const records = keys.map((name) => record(name, version + 1));
-        const parts = new Map(
-          some.map((bucket) => [bucket, records.filter((one) => bucketFor(one.key) === bucket)]),
-        );
         for (const each of [engine, store]) {
           if (action === 'put') for (const one of records) each.put(bucketFor(one.key), one);
           if (action === 'remove') for (const name of keys) each.remove(bucketFor(name), name);
           if (action === 'clear') each.clear(some[0]!);
-          if (action === 'ingest') await each.ingest(parts, true);
         }
         if (action === 'settle') await engine.settled();
         if (action === 'reopen') engine = await engine.close().then(() => open(directory));
@@ -150,4 +145,23 @@ test('a snapshot can be read past a damaged bucket', async () => {
   const others = MANY.filter((name) => bucketFor(name) !== bucket);
   expect(rest?.records.map((one) => one.key)).toEqual(others.slice(0, 10));
   await engine.close();
+});
+
+test('pages that pass a limited number of rows have each record once, with the newest writes', async () => {
+  const engine = await filled(await temporaryDirectory());
+  const own = MANY.filter((_, at) => at % 1500 === 11).map((name) => `${name}!`);
+  engine.put(9, record(own[1]!));
+  await engine.settled();
+  for (const name of own) if (name !== own[1]) engine.put(9, record(name));
+  const pages: string[][] = [];
+  let start = '';
+  do {
+    const request = { ...ALL, buckets: [9], start, rows: 100 };
+    const found = await engine.scan(request);
+    pages.push(found.records.map((one) => one.key));
+    start = endOfPage(found, request);
+  } while (start !== '');
+  await engine.close();
+  expect(pages.flat()).toEqual(own);
+  expect(pages).toContainEqual([]);
 });

@@ -23,7 +23,7 @@ import { LARGE_BYTES } from '../../../src/storage/engine/value-entries.js';
 import { Prng } from '../../../src/tools/checkers/prng.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { sweep } from '../../support/suite.js';
-import { keptAfter, noFatal, pageAfter, temporaryDirectory } from '../support.js';
+import { keptAfter, noFatal, refill, pageAfter, temporaryDirectory } from '../support.js';
 import * as fc from '../../support/properties.js';
 
 const BUCKET = 3;
@@ -111,7 +111,7 @@ describe('values in files', () => {
     const engine = await open(directory);
     expect(await all(engine)).toEqual(plain(records));
     for (const record of records) engine.put(4, record);
-    await engine.ingest(new Map([[5, records]]), true);
+    await refill(engine, 5, records);
     const digests = await Promise.all([BUCKET, 4, 5].map((bucket) => engine.digest([bucket])));
     expect(new Set(digests.flat()).size).toBe(1);
     // A replay appends what the block has already.
@@ -445,7 +445,7 @@ test('any sequence of steps leaves the records of a model, and exact counts of t
           await engine.close();
           [engine, kept] = [await open(directory), null];
         } else if (does === 'copy') {
-          await engine.ingest(new Map([[BUCKET, Array.from(model.values())]]), true);
+          await refill(engine, BUCKET, Array.from(model.values()));
         } else expect(await all(engine)).toEqual(plain(model.values()));
         const found = engine.get(BUCKET, key);
         expect(found && textOf(found)).toBe(model.has(key) ? textOf(model.get(key)!) : undefined);

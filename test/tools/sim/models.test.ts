@@ -178,7 +178,7 @@ describe('the store', () => {
     for (let seed = 0; seed < 50; seed++) {
       const store = new SimulatedStore(new Prng(seed));
       store.put(1, record('old'));
-      store.ingest(new Map([[3, [record('ingested')]]]), true);
+      store.put(3, record('other'));
       store.clear(1);
       store.put(1, record('flushed'));
       store.flush(store.writes);

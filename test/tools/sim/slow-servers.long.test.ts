@@ -351,3 +351,42 @@ test('a plan is kept while the division of a log waits for the end of a probatio
   weather.pass(15_000);
   expect(world.view.rows.filter(({ target }) => target.includes(server))).toEqual([]);
 });
+
+test('two of three servers recover after a power cut, although one of them was on probation', () => {
+  const weather = new Weather();
+  weather.writeEveryMs = weather.readEveryMs = 100;
+  weather.pass(1000);
+  const [gone = 0, other = 0, paused = 0] = weather.row.replicas;
+  weather.host(paused).process?.pause(400);
+  weather.pass(1200);
+  expect(weather.row.replicas).toEqual([gone, other]);
+  const { world } = weather;
+  world.leader.crash();
+  for (const host of world.hosts) host.crash();
+  world.restartLeader();
+  for (const server of [other, paused]) weather.host(server).start();
+  weather.pass(35_000);
+  expect(weather.row.replicas).toEqual([other, paused]);
+  expect(weather.pass(1000).longest).toBeLessThan(CALM_MS);
+});
+
+test('a server on probation keeps its records when its log is split, and counts as no move', () => {
+  const weather = new Weather({ bucketCount: 16 }, 4);
+  const { world } = weather;
+  weather.writeEveryMs = weather.readEveryMs = 50;
+  const { id } = weather.host(4).disk;
+  world.leader.drain(id, false);
+  weather.pass(4000);
+  const slow = weather.host(weather.row.replicas[2]!);
+  slow.process?.pause(300);
+  weather.pass(600);
+  expect(weather.slow).toHaveLength(1);
+  const dropped: number[] = [];
+  slow.process!.onPersist = (record) => {
+    if (record.type === 'dropped') dropped.push(...record.buckets);
+  };
+  world.leader.drain(id, true);
+  weather.pass(8000);
+  expect(dropped).toHaveLength(4);
+  expect(world.view.change).toMatchObject({ replicasMoved: 12, replicasLeast: 12 });
+});

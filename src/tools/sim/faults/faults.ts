@@ -89,7 +89,7 @@ const crashLeaderAtEpoch: Injector = (world, random, defer) => {
 const crashAtRecord: Injector = (world, random, defer) => {
   const onHappened = defer();
   const host = random.pick(world.hosts);
-  const type = random.pick(['dropped', 'installed', 'cut', 'viewDelta'] as const);
+  const type = random.pick(['dropped', 'installed', 'copied', 'cut', 'viewDelta'] as const);
   const { process } = host;
   if (process === null) return null;
   process.onPersist = (record) => {

@@ -1,10 +1,11 @@
 import { CatchUpSender } from '../../../core/replication/catch-up-sender.js';
-import { CatchUpReceiver } from '../../../core/replication/catch-up-receiver.js';
+import { Backfill } from '../../../core/replication/backfill.js';
+import { Donor } from '../../../core/replication/donor.js';
 import { Replicas } from '../../../core/server/replicas.js';
 import { type LogRow, NO_CHANGE, tableOf } from '../../../core/view/view.js';
 import { LeaderProcess } from '../leader-process.js';
 import { changeView, crashLeader, crashOne } from '../faults/faults.js';
-import { wrap } from './patch.js';
+import { together, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 
 function aimless(row: LogRow): LogRow {
@@ -15,10 +16,44 @@ function aimless(row: LogRow): LogRow {
 export const CHANGES: readonly Sabotage[] = [
   {
     name: 'count-ignored',
-    breaks: 'V4: a receiver keeps a snapshot that does not have all its records',
+    breaks: 'V4: a receiver accepts a page that does not have all its records',
     settings: stormy(() => ({ shortChunks: 0.3 })),
     faults: [changeView],
-    install: () => wrap(CatchUpReceiver.prototype, 'isWhole', () => true),
+    install: () => wrap(Backfill.prototype, 'isWhole', () => true),
+  },
+  {
+    name: 'copy-starts-over',
+    breaks: 'M1: a learner receives the records again that it already has',
+    longMove: true,
+    install: () =>
+      wrap(Donor.prototype, 'onRequest', (original, _, [from, request]) => {
+        return original(from, { ...request, hashes: [] });
+      }),
+  },
+  {
+    name: 'lagging-copy-deleted',
+    breaks: 'M2: a server deletes a copy because it is not in sync',
+    longMove: true,
+    install: () =>
+      wrap(Replicas.prototype, 'deletable', (original, self, [row, state]) => {
+        const isBehind = state?.exact && !state.empty && !row.replicas.includes(self['host'].self);
+        return isBehind ? row.buckets : original(row, state);
+      }),
+  },
+  {
+    name: 'page-overwrites-entries',
+    breaks: 'D2: a learner applies entries while an older page is under way',
+    settings: stormy(({ weather }) => ({ weather: { ...weather, tail: 0.02 } })),
+    faults: [changeView],
+    install: () =>
+      together(
+        wrap(Backfill.prototype, 'isTimely', () => true),
+        wrap(Backfill.prototype, 'request', (original, _, [pass]) => {
+          const isSent = original(pass);
+          for (const { state } of pass.parts) state.awaitsPage = false;
+          return isSent;
+        }),
+      ),
   },
   {
     name: 'donor-deletes-early',

@@ -33,6 +33,8 @@ export interface Sabotage extends ProcessSabotage {
   readonly rangeOwner?: boolean;
   /** True if a client must take backups. Other sabotages run without it. */
   readonly backups?: boolean;
+  /** True if a `LongMove` is needed. Other sabotages run without it. */
+  readonly longMove?: boolean;
   /** Replaces methods for one run. The returned function restores them. */
   install?(): () => void;
 }

@@ -32,7 +32,12 @@ export const STORAGE: readonly Sabotage[] = [
     faults: [changeView],
     install: () =>
       wrap(CatchUpReceiver.prototype, 'onChunk', (original, _, [message, host]) => {
-        return original(message.index === 0 ? message : { ...message, meta: null }, host);
+        return original(
+          message.index === 0
+            ? message
+            : { ...message, meta: { ...message.meta, dedup: [], intents: [], decisions: [] } },
+          host,
+        );
       }),
   },
   {

@@ -174,7 +174,7 @@ export interface SteerRebalanceRequest {
   paused?:
     | boolean
     | undefined;
-  /** Bytes per second that one server may send to learners; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
   rateBytes?:
     | number
     | undefined;
@@ -194,7 +194,7 @@ export interface ChangeSettingsRequest {
   minInSync?:
     | number
     | undefined;
-  /** Bytes per second that one server may send to learners; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
   rebalanceRateBytes?:
     | number
     | undefined;
@@ -546,6 +546,9 @@ export interface TransferCount {
   recordsSent: number;
   bytesSent: number;
   bytesPlanned: number;
+  log: number;
+  /** Pages that the learner has applied. They show progress even if no record differs. */
+  pages: number;
 }
 
 /** Reports that a server lags behind the other replicas, or that one on probation keeps up. */
@@ -737,7 +740,7 @@ export interface ViewChangeStatus {
   /** Reason why the change is stalled; empty if it is not. */
   waitsFor: string;
   paused: boolean;
-  /** Bytes per second that one server may send; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch; 0: as fast as clients allow. */
   rateBytes: number;
   bytesPlanned: number;
   /** The change is returning to the previous placement. */
@@ -5792,7 +5795,7 @@ export const Difference: MessageFns<Difference> = {
 };
 
 function createBaseTransferCount(): TransferCount {
-  return { to: 0, recordsPlanned: 0, recordsSent: 0, bytesSent: 0, bytesPlanned: 0 };
+  return { to: 0, recordsPlanned: 0, recordsSent: 0, bytesSent: 0, bytesPlanned: 0, log: 0, pages: 0 };
 }
 
 export const TransferCount: MessageFns<TransferCount> = {
@@ -5811,6 +5814,12 @@ export const TransferCount: MessageFns<TransferCount> = {
     }
     if (message.bytesPlanned !== 0) {
       writer.uint32(40).uint64(message.bytesPlanned);
+    }
+    if (message.log !== 0) {
+      writer.uint32(48).uint32(message.log);
+    }
+    if (message.pages !== 0) {
+      writer.uint32(56).uint64(message.pages);
     }
     return writer;
   },
@@ -5868,6 +5877,22 @@ export const TransferCount: MessageFns<TransferCount> = {
             message.bytesPlanned = longToNumber(reader.uint64());
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.log = reader.uint32();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.pages = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -5890,6 +5915,8 @@ export const TransferCount: MessageFns<TransferCount> = {
     message.recordsSent = object.recordsSent ?? 0;
     message.bytesSent = object.bytesSent ?? 0;
     message.bytesPlanned = object.bytesPlanned ?? 0;
+    message.log = object.log ?? 0;
+    message.pages = object.pages ?? 0;
     return message;
   },
 };

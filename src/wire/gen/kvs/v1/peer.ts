@@ -84,7 +84,7 @@ export interface PeerMessage {
     | { $case: "beaconAnswer"; value: BeaconAnswer }
     | { $case: "learnProbe"; value: LearnProbe }
     | { $case: "learnState"; value: LearnState }
-    | { $case: "snapshotChunk"; value: SnapshotChunk }
+    | { $case: "copyPage"; value: CopyPage }
     | { $case: "snapshotAck"; value: SnapshotAck }
     | { $case: "voteRequest"; value: VoteRequest }
     | { $case: "vote"; value: Vote }
@@ -106,6 +106,9 @@ export interface PeerMessage {
     | { $case: "pulse"; value: Pulse }
     | { $case: "pulseAnswer"; value: PulseAnswer }
     | { $case: "sizeReport"; value: SizeReport }
+    | { $case: "copyProgress"; value: CopyProgress }
+    | { $case: "copyRequest"; value: CopyRequest }
+    | { $case: "snapshotChunk"; value: SnapshotChunk }
     | undefined;
 }
 
@@ -217,6 +220,8 @@ export interface Beacon {
   epoch: number;
   /** Sender's monotonic clock, returned as it is. */
   sentMs: number;
+  /** True if data moves, and the sender's commits take longer than before. Learners slow down. */
+  isLate: boolean;
 }
 
 export interface BeaconAnswer {
@@ -252,8 +257,6 @@ export interface LearnState {
   commitBallot: number;
   /** Id under which the learner accepts one snapshot, if it needs one. */
   transfer: number;
-  /** Number of records that the learner received by snapshot in the running view change. */
-  taken: number;
   /** Last entry held, committed or not. */
   last: number;
 }
@@ -308,16 +311,8 @@ export interface SnapshotChunk {
   transfer: number;
   index: number;
   last: boolean;
-  records: Record[];
-  /**
-   * The state at the snapshot's base, in pieces: the first chunk has one, later ones may. Each has
-   * the numbers and some of the rows.
-   */
-  meta?:
-    | ReplicaMeta
-    | undefined;
-  /** Number of records in this chunk and all earlier ones, which the learner must then hold. */
-  total: number;
+  /** A piece of the state beside the records: the numbers, and some of the rows. */
+  meta: ReplicaMeta | undefined;
 }
 
 export interface SnapshotAck {
@@ -325,13 +320,59 @@ export interface SnapshotAck {
   ballot: number;
   transfer: number;
   index: number;
-  /**
-   * Number of records that the learner holds after the last chunk. It installs only a complete
-   * snapshot.
-   */
-  taken: number;
-  /** Delay of the learner's event loop, in milliseconds. The sender yields to its clients. */
-  delayMs: number;
+}
+
+/** From a learner to its primary, at intervals. */
+export interface CopyProgress {
+  log: number;
+  ballot: number;
+  /** Every snapshot up to this id was installed before, or never will be. */
+  transfer: number;
+  /** True while the learner still has to fetch records. */
+  isPartial: boolean;
+  /** Pages that were applied, and the records and bytes that they have brought. */
+  pages: number;
+  records: number;
+  bytes: number;
+}
+
+/** The last entry that a learner has applied of a log. */
+export interface CopyPosition {
+  log: number;
+  /** The field of the log's row in the learner's view. */
+  founded: number;
+  sequence: number;
+  ballot: number;
+}
+
+/** From a learner to an in-sync replica: requests the first page of a key range of some logs. */
+export interface CopyRequest {
+  id: number;
+  /** The page must not be older than these positions. */
+  positions: CopyPosition[];
+  start: Buffer;
+  /** Not included. Empty: after all keys. */
+  end: Buffer;
+  /** The page ends with the record that reaches this size, at the latest. */
+  bytes: number;
+  /** Key of the hash function, and the hash of each record that the learner has in the range. */
+  seed: number;
+  hashes: number[];
+}
+
+export interface CopyPage {
+  /** Id of the request. */
+  id: number;
+  /** True if the sender cannot serve the request now. */
+  isRefused: boolean;
+  /** End of the part of the range that the page covers. */
+  end: Buffer;
+  /** For each hash of the request: 1 if the sender has that record in the part, else 0. */
+  matches: Buffer;
+  /** Number of the sender's records in the part. */
+  total: number;
+  /** The records in the part that the learner lacks. */
+  records: Record[];
 }
 
 export interface VoteRequest {
@@ -840,8 +881,8 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "learnState":
         LearnState.encode(message.message.value, writer.uint32(58).fork()).join();
         break;
-      case "snapshotChunk":
-        SnapshotChunk.encode(message.message.value, writer.uint32(66).fork()).join();
+      case "copyPage":
+        CopyPage.encode(message.message.value, writer.uint32(66).fork()).join();
         break;
       case "snapshotAck":
         SnapshotAck.encode(message.message.value, writer.uint32(74).fork()).join();
@@ -905,6 +946,15 @@ export const PeerMessage: MessageFns<PeerMessage> = {
         break;
       case "sizeReport":
         SizeReport.encode(message.message.value, writer.uint32(274).fork()).join();
+        break;
+      case "copyProgress":
+        CopyProgress.encode(message.message.value, writer.uint32(282).fork()).join();
+        break;
+      case "copyRequest":
+        CopyRequest.encode(message.message.value, writer.uint32(290).fork()).join();
+        break;
+      case "snapshotChunk":
+        SnapshotChunk.encode(message.message.value, writer.uint32(298).fork()).join();
         break;
     }
     return writer;
@@ -984,7 +1034,7 @@ export const PeerMessage: MessageFns<PeerMessage> = {
               break;
             }
 
-            message.message = { $case: "snapshotChunk", value: SnapshotChunk.decode(reader, reader.uint32()) };
+            message.message = { $case: "copyPage", value: CopyPage.decode(reader, reader.uint32()) };
             continue;
           }
           case 9: {
@@ -1155,6 +1205,30 @@ export const PeerMessage: MessageFns<PeerMessage> = {
             message.message = { $case: "sizeReport", value: SizeReport.decode(reader, reader.uint32()) };
             continue;
           }
+          case 35: {
+            if (tag !== 282) {
+              break;
+            }
+
+            message.message = { $case: "copyProgress", value: CopyProgress.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 36: {
+            if (tag !== 290) {
+              break;
+            }
+
+            message.message = { $case: "copyRequest", value: CopyRequest.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 37: {
+            if (tag !== 298) {
+              break;
+            }
+
+            message.message = { $case: "snapshotChunk", value: SnapshotChunk.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1215,9 +1289,9 @@ export const PeerMessage: MessageFns<PeerMessage> = {
         }
         break;
       }
-      case "snapshotChunk": {
+      case "copyPage": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
-          message.message = { $case: "snapshotChunk", value: SnapshotChunk.fromPartial(object.message.value) };
+          message.message = { $case: "copyPage", value: CopyPage.fromPartial(object.message.value) };
         }
         break;
       }
@@ -1344,6 +1418,24 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "sizeReport": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
           message.message = { $case: "sizeReport", value: SizeReport.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "copyProgress": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "copyProgress", value: CopyProgress.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "copyRequest": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "copyRequest", value: CopyRequest.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "snapshotChunk": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "snapshotChunk", value: SnapshotChunk.fromPartial(object.message.value) };
         }
         break;
       }
@@ -2394,7 +2486,7 @@ export const Tail: MessageFns<Tail> = {
 };
 
 function createBaseBeacon(): Beacon {
-  return { epoch: 0, sentMs: 0 };
+  return { epoch: 0, sentMs: 0, isLate: false };
 }
 
 export const Beacon: MessageFns<Beacon> = {
@@ -2404,6 +2496,9 @@ export const Beacon: MessageFns<Beacon> = {
     }
     if (message.sentMs !== 0) {
       writer.uint32(17).double(message.sentMs);
+    }
+    if (message.isLate !== false) {
+      writer.uint32(24).bool(message.isLate);
     }
     return writer;
   },
@@ -2437,6 +2532,14 @@ export const Beacon: MessageFns<Beacon> = {
             message.sentMs = reader.double();
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.isLate = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2456,6 +2559,7 @@ export const Beacon: MessageFns<Beacon> = {
     const message = createBaseBeacon();
     message.epoch = object.epoch ?? 0;
     message.sentMs = object.sentMs ?? 0;
+    message.isLate = object.isLate ?? false;
     return message;
   },
 };
@@ -2729,7 +2833,7 @@ export const LearnProbe: MessageFns<LearnProbe> = {
 };
 
 function createBaseLearnState(): LearnState {
-  return { log: 0, ballot: 0, commitPoint: 0, commitBallot: 0, transfer: 0, taken: 0, last: 0 };
+  return { log: 0, ballot: 0, commitPoint: 0, commitBallot: 0, transfer: 0, last: 0 };
 }
 
 export const LearnState: MessageFns<LearnState> = {
@@ -2748,9 +2852,6 @@ export const LearnState: MessageFns<LearnState> = {
     }
     if (message.transfer !== 0) {
       writer.uint32(40).uint64(message.transfer);
-    }
-    if (message.taken !== 0) {
-      writer.uint32(48).uint64(message.taken);
     }
     if (message.last !== 0) {
       writer.uint32(56).uint64(message.last);
@@ -2811,14 +2912,6 @@ export const LearnState: MessageFns<LearnState> = {
             message.transfer = longToNumber(reader.uint64());
             continue;
           }
-          case 6: {
-            if (tag !== 48) {
-              break;
-            }
-
-            message.taken = longToNumber(reader.uint64());
-            continue;
-          }
           case 7: {
             if (tag !== 56) {
               break;
@@ -2849,7 +2942,6 @@ export const LearnState: MessageFns<LearnState> = {
     message.commitPoint = object.commitPoint ?? 0;
     message.commitBallot = object.commitBallot ?? 0;
     message.transfer = object.transfer ?? 0;
-    message.taken = object.taken ?? 0;
     message.last = object.last ?? 0;
     return message;
   },
@@ -3340,7 +3432,7 @@ export const ReplicaMeta: MessageFns<ReplicaMeta> = {
 };
 
 function createBaseSnapshotChunk(): SnapshotChunk {
-  return { log: 0, ballot: 0, transfer: 0, index: 0, last: false, records: [], meta: undefined, total: 0 };
+  return { log: 0, ballot: 0, transfer: 0, index: 0, last: false, meta: undefined };
 }
 
 export const SnapshotChunk: MessageFns<SnapshotChunk> = {
@@ -3360,14 +3452,8 @@ export const SnapshotChunk: MessageFns<SnapshotChunk> = {
     if (message.last !== false) {
       writer.uint32(40).bool(message.last);
     }
-    for (const v of message.records) {
-      Record.encode(v!, writer.uint32(50).fork()).join();
-    }
     if (message.meta !== undefined) {
       ReplicaMeta.encode(message.meta, writer.uint32(58).fork()).join();
-    }
-    if (message.total !== 0) {
-      writer.uint32(64).uint64(message.total);
     }
     return writer;
   },
@@ -3425,28 +3511,12 @@ export const SnapshotChunk: MessageFns<SnapshotChunk> = {
             message.last = reader.bool();
             continue;
           }
-          case 6: {
-            if (tag !== 50) {
-              break;
-            }
-
-            message.records.push(Record.decode(reader, reader.uint32()));
-            continue;
-          }
           case 7: {
             if (tag !== 58) {
               break;
             }
 
             message.meta = ReplicaMeta.decode(reader, reader.uint32());
-            continue;
-          }
-          case 8: {
-            if (tag !== 64) {
-              break;
-            }
-
-            message.total = longToNumber(reader.uint64());
             continue;
           }
         }
@@ -3471,17 +3541,15 @@ export const SnapshotChunk: MessageFns<SnapshotChunk> = {
     message.transfer = object.transfer ?? 0;
     message.index = object.index ?? 0;
     message.last = object.last ?? false;
-    message.records = object.records?.map((e) => Record.fromPartial(e)) || [];
     message.meta = (object.meta !== undefined && object.meta !== null)
       ? ReplicaMeta.fromPartial(object.meta)
       : undefined;
-    message.total = object.total ?? 0;
     return message;
   },
 };
 
 function createBaseSnapshotAck(): SnapshotAck {
-  return { log: 0, ballot: 0, transfer: 0, index: 0, taken: 0, delayMs: 0 };
+  return { log: 0, ballot: 0, transfer: 0, index: 0 };
 }
 
 export const SnapshotAck: MessageFns<SnapshotAck> = {
@@ -3497,12 +3565,6 @@ export const SnapshotAck: MessageFns<SnapshotAck> = {
     }
     if (message.index !== 0) {
       writer.uint32(32).uint32(message.index);
-    }
-    if (message.taken !== 0) {
-      writer.uint32(40).uint64(message.taken);
-    }
-    if (message.delayMs !== 0) {
-      writer.uint32(48).uint32(message.delayMs);
     }
     return writer;
   },
@@ -3552,22 +3614,6 @@ export const SnapshotAck: MessageFns<SnapshotAck> = {
             message.index = reader.uint32();
             continue;
           }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.taken = longToNumber(reader.uint64());
-            continue;
-          }
-          case 6: {
-            if (tag !== 48) {
-              break;
-            }
-
-            message.delayMs = reader.uint32();
-            continue;
-          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3589,8 +3635,480 @@ export const SnapshotAck: MessageFns<SnapshotAck> = {
     message.ballot = object.ballot ?? 0;
     message.transfer = object.transfer ?? 0;
     message.index = object.index ?? 0;
-    message.taken = object.taken ?? 0;
-    message.delayMs = object.delayMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseCopyProgress(): CopyProgress {
+  return { log: 0, ballot: 0, transfer: 0, isPartial: false, pages: 0, records: 0, bytes: 0 };
+}
+
+export const CopyProgress: MessageFns<CopyProgress> = {
+  encode(message: CopyProgress, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.log !== 0) {
+      writer.uint32(8).uint32(message.log);
+    }
+    if (message.ballot !== 0) {
+      writer.uint32(16).uint64(message.ballot);
+    }
+    if (message.transfer !== 0) {
+      writer.uint32(24).uint64(message.transfer);
+    }
+    if (message.isPartial !== false) {
+      writer.uint32(32).bool(message.isPartial);
+    }
+    if (message.pages !== 0) {
+      writer.uint32(40).uint64(message.pages);
+    }
+    if (message.records !== 0) {
+      writer.uint32(48).uint64(message.records);
+    }
+    if (message.bytes !== 0) {
+      writer.uint32(56).uint64(message.bytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CopyProgress {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCopyProgress();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.log = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.ballot = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.transfer = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isPartial = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.pages = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.records = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.bytes = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CopyProgress>): CopyProgress {
+    return CopyProgress.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CopyProgress>): CopyProgress {
+    const message = createBaseCopyProgress();
+    message.log = object.log ?? 0;
+    message.ballot = object.ballot ?? 0;
+    message.transfer = object.transfer ?? 0;
+    message.isPartial = object.isPartial ?? false;
+    message.pages = object.pages ?? 0;
+    message.records = object.records ?? 0;
+    message.bytes = object.bytes ?? 0;
+    return message;
+  },
+};
+
+function createBaseCopyPosition(): CopyPosition {
+  return { log: 0, founded: 0, sequence: 0, ballot: 0 };
+}
+
+export const CopyPosition: MessageFns<CopyPosition> = {
+  encode(message: CopyPosition, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.log !== 0) {
+      writer.uint32(8).uint32(message.log);
+    }
+    if (message.founded !== 0) {
+      writer.uint32(16).uint64(message.founded);
+    }
+    if (message.sequence !== 0) {
+      writer.uint32(24).uint64(message.sequence);
+    }
+    if (message.ballot !== 0) {
+      writer.uint32(32).uint64(message.ballot);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CopyPosition {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCopyPosition();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.log = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.founded = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.sequence = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.ballot = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CopyPosition>): CopyPosition {
+    return CopyPosition.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CopyPosition>): CopyPosition {
+    const message = createBaseCopyPosition();
+    message.log = object.log ?? 0;
+    message.founded = object.founded ?? 0;
+    message.sequence = object.sequence ?? 0;
+    message.ballot = object.ballot ?? 0;
+    return message;
+  },
+};
+
+function createBaseCopyRequest(): CopyRequest {
+  return { id: 0, positions: [], start: Buffer.alloc(0), end: Buffer.alloc(0), bytes: 0, seed: 0, hashes: [] };
+}
+
+export const CopyRequest: MessageFns<CopyRequest> = {
+  encode(message: CopyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== 0) {
+      writer.uint32(8).uint64(message.id);
+    }
+    for (const v of message.positions) {
+      CopyPosition.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.start.length !== 0) {
+      writer.uint32(26).bytes(message.start);
+    }
+    if (message.end.length !== 0) {
+      writer.uint32(34).bytes(message.end);
+    }
+    if (message.bytes !== 0) {
+      writer.uint32(40).uint32(message.bytes);
+    }
+    if (message.seed !== 0) {
+      writer.uint32(48).uint64(message.seed);
+    }
+    if (message.hashes.length !== 0) {
+      writer.uint32(58).fork();
+      for (const v of message.hashes) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CopyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCopyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.id = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.positions.push(CopyPosition.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.start = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.end = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.bytes = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.seed = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag === 56) {
+              message.hashes.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 58) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.hashes.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CopyRequest>): CopyRequest {
+    return CopyRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CopyRequest>): CopyRequest {
+    const message = createBaseCopyRequest();
+    message.id = object.id ?? 0;
+    message.positions = object.positions?.map((e) => CopyPosition.fromPartial(e)) || [];
+    message.start = object.start ?? Buffer.alloc(0);
+    message.end = object.end ?? Buffer.alloc(0);
+    message.bytes = object.bytes ?? 0;
+    message.seed = object.seed ?? 0;
+    message.hashes = object.hashes?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseCopyPage(): CopyPage {
+  return { id: 0, isRefused: false, end: Buffer.alloc(0), matches: Buffer.alloc(0), total: 0, records: [] };
+}
+
+export const CopyPage: MessageFns<CopyPage> = {
+  encode(message: CopyPage, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== 0) {
+      writer.uint32(8).uint64(message.id);
+    }
+    if (message.isRefused !== false) {
+      writer.uint32(16).bool(message.isRefused);
+    }
+    if (message.end.length !== 0) {
+      writer.uint32(26).bytes(message.end);
+    }
+    if (message.matches.length !== 0) {
+      writer.uint32(34).bytes(message.matches);
+    }
+    if (message.total !== 0) {
+      writer.uint32(40).uint64(message.total);
+    }
+    for (const v of message.records) {
+      Record.encode(v!, writer.uint32(50).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CopyPage {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCopyPage();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.id = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isRefused = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.end = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.matches = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.total = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.records.push(Record.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CopyPage>): CopyPage {
+    return CopyPage.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CopyPage>): CopyPage {
+    const message = createBaseCopyPage();
+    message.id = object.id ?? 0;
+    message.isRefused = object.isRefused ?? false;
+    message.end = object.end ?? Buffer.alloc(0);
+    message.matches = object.matches ?? Buffer.alloc(0);
+    message.total = object.total ?? 0;
+    message.records = object.records?.map((e) => Record.fromPartial(e)) || [];
     return message;
   },
 };

@@ -174,7 +174,7 @@ export interface ViewParameters {
    * by the clock drift bound.
    */
   graceMs: number;
-  /** Bytes per second that one server may send to learners; 0: as fast as clients allow. */
+  /** Bytes per second that one server may fetch for a move; 0: as fast as clients allow. */
   rebalanceRateBytes: number;
   /** Rebalancing is paused. Lost replicas are still rebuilt. */
   rebalancePaused: boolean;

@@ -1,0 +1,348 @@
+import { NOBODY, type BucketId, type Key, type Ordinal } from '../common/ids.js';
+import { type HashKey, keyedHash, recordHash } from '../common/keyed-hash.js';
+import type { CopyPage, CopyPosition } from '../protocol/messages.js';
+import { endOfPage } from '../protocol/outbox.js';
+import { rowOf } from '../view/log-layout.js';
+import { isUp, type LogRow, moveWaits, onlyMoves } from '../view/view.js';
+import type { CatchUpReceiver } from './catch-up-receiver.js';
+import { PAGE_RECORDS } from './donor.js';
+import type { ReplicaState } from './replica-state.js';
+import type { ReplicationContext } from './replication-context.js';
+import { APPLIED_AT_ONCE, applyCommitted } from './secondary.js';
+
+/** Pages that one donor sends before the next one has its turn. */
+const PAGES_IN_TURN = 32;
+/** After this number of failed requests in a row, each log of a pass continues by itself. */
+const MOST_FAILURES = 6;
+/** Longest wait for a page, ms. Committed entries wait in memory meanwhile. */
+const MOST_PATIENCE_MS = 10_000;
+/** Received bytes that are written back together. At twice as many, the passes wait for the disk. */
+const WRITE_BACK_BYTES = 4 * 1024 * 1024;
+/** Memory that a record takes until it is written back, beside its key and value. */
+const RECORD_BYTES = 32;
+
+/** A replica that is not in sync, and should be. */
+export interface Learning {
+  readonly state: ReplicaState;
+  readonly learner: CatchUpReceiver;
+}
+
+/** A request for a page that is not answered yet. */
+interface Pending {
+  readonly id: number;
+  readonly donor: Ordinal;
+  readonly sentMs: number;
+  readonly positions: readonly CopyPosition[];
+}
+
+/** One walk in key order over logs of one pool with the same replicas and the same cursor. */
+class Pass {
+  /** `ReplicaState.life` of each part. A later snapshot ends the pass. */
+  readonly lives: readonly number[];
+  readonly byBucket = new Map<BucketId, ReplicaState>();
+  /**
+   * The records that were here from the cursor up to `end`; null until they are read. Entries may
+   * have changed them since, which at worst makes a donor send a record that is here already.
+   */
+  own: { keys: Key[]; hashes: number[]; readonly end: Key } | null = null;
+  pending: Pending | null = null;
+  waitsForDisk = false;
+  /** Selects the donor. */
+  turn = 0;
+  pages = 0;
+  failures = 0;
+  /** No request is sent before this time, monotonic ms. */
+  retryMs = -Infinity;
+  /** Time to wait for a page, if it exceeds the usual one. */
+  patienceMs = 0;
+
+  constructor(
+    readonly parts: readonly Learning[],
+    readonly seed: number,
+  ) {
+    if (parts.every(({ learner }) => learner.beganEmpty))
+      this.own = { keys: [], hashes: [], end: '' };
+    this.lives = parts.map(({ state }) => state.life);
+    for (const { state } of parts) for (const one of state.buckets) this.byBucket.set(one, state);
+  }
+
+  get first(): ReplicaState {
+    return this.parts[0]!.state;
+  }
+}
+
+/**
+ * Brings the records of this server's partial copies up to date, for a join and a return alike
+ * (M1; docs/decisions/0039). The learner follows the live log, and meanwhile fetches pages in key
+ * order from any in-sync replica. It sends the hashes of its own records, and gets the difference.
+ *
+ * Invariant: each record before `ReplicaState.cursor` is as the log had it at the learner's commit
+ * point or later. A page keeps that, because the donor has applied at least as much as the learner,
+ * which applies nothing while it waits. An entry keeps it, because it states effects. So the copy
+ * is exact once the cursor is at the end and the learner has caught up with the log.
+ */
+export class Backfill {
+  private readonly passes = new Set<Pass>();
+  private numbers = 0;
+  /** Since when partial copies wait for others to share a pass with, monotonic ms. */
+  private gatheredMs = Infinity;
+  private unwrittenBytes = 0;
+  private isWriting = false;
+
+  constructor(
+    private readonly host: ReplicationContext,
+    private readonly learning: ReadonlySet<Learning>,
+    private readonly secret: HashKey,
+  ) {}
+
+  tick(): void {
+    if (this.learning.size === 0 && this.passes.size === 0) return;
+    const { now, settings } = this.host;
+    for (const pass of this.passes) {
+      if (!this.isCurrent(pass)) this.end(pass);
+      if (pass.pending === null) continue;
+      const { sentMs, donor } = pass.pending;
+      const patienceMs = Math.min(MOST_PATIENCE_MS, Math.max(settings.resendMs, pass.patienceMs));
+      if (now - sentMs < patienceMs && this.donorsOf(pass).includes(donor)) continue;
+      pass.patienceMs = 2 * patienceMs;
+      this.fail(pass);
+    }
+    this.gather();
+    this.advanceAll();
+  }
+
+  onPage(from: Ordinal, page: CopyPage): void {
+    const pass = Array.from(this.passes).find(({ pending }) => pending?.id === page.id);
+    if (pass?.pending?.donor !== from || !this.isCurrent(pass)) return;
+    pass.patienceMs = 4 * (this.host.now - pass.pending.sentMs);
+    if (page.isRefused || !this.isTimely(pass) || !this.isWhole(pass, page)) this.fail(pass);
+    else {
+      this.apply(pass, page);
+      this.release(pass);
+      if (page.end === '') this.finish(pass);
+    }
+    this.advanceAll();
+  }
+
+  /** Begins passes for the partial copies that have none. */
+  private gather(): void {
+    const { now, settings } = this.host;
+    const taken = new Set(Array.from(this.passes).flatMap(({ parts }) => parts));
+    const free = Array.from(this.learning).filter((one) => !taken.has(one));
+    const due = free.filter(({ state, learner }) => state.isPartial && !learner.busy);
+    this.gatheredMs = due.length === 0 ? Infinity : Math.min(this.gatheredMs, now);
+    if (due.length < free.length && now - this.gatheredMs < settings.resendMs) return;
+    const groups = new Map<string, Learning[]>();
+    for (const one of due) {
+      const name = `${this.sourceOf(one.state)}/${one.state.cursor}`;
+      groups.set(name, [...(groups.get(name) ?? []), one]);
+    }
+    for (const parts of groups.values()) this.passes.add(new Pass(parts, this.draw()));
+  }
+
+  /** Equal for logs that a donor can read together. */
+  private sourceOf(state: ReplicaState): string {
+    const row = this.rowOf(state);
+    return `${state.pool}/${onlyMoves(row)}/${row.replicas.toSorted((a, b) => a - b).join()}`;
+  }
+
+  private isCurrent(pass: Pass): boolean {
+    if (!this.passes.has(pass)) return false;
+    return pass.parts.every((part, at) => {
+      if (!this.learning.has(part) || part.state.life !== pass.lives[at]) return false;
+      return at === 0 || this.sourceOf(part.state) === this.sourceOf(pass.first);
+    });
+  }
+
+  private advanceAll(): void {
+    const { now, view, room, self, settings, throttle } = this.host;
+    if (room.isFull(self) || this.unwrittenBytes >= 2 * WRITE_BACK_BYTES) return;
+    const idle = Array.from(this.passes).filter((one) => !one.pending && !one.waitsForDisk);
+    let running = this.passes.size - idle.length;
+    for (const pass of idle) {
+      if (running >= settings.transfersAtOnce) return;
+      if (now < pass.retryMs || !this.isCurrent(pass)) continue;
+      const row = this.rowOf(pass.first);
+      if (moveWaits(view, row) || (onlyMoves(row) && throttle.left < 0)) continue;
+      if (pass.own === null) this.readOwn(pass);
+      else if (!this.request(pass)) continue;
+      running += 1;
+      // Passes take turns, so that one that keeps failing does not hold up the others.
+      this.passes.delete(pass);
+      this.passes.add(pass);
+    }
+  }
+
+  private readOwn(pass: Pass): void {
+    const { host } = this;
+    const range = { start: pass.first.cursor!, end: '' };
+    pass.waitsForDisk = true;
+    const token = host.expect((completion) => {
+      pass.waitsForDisk = false;
+      // `Replicas` drops a damaged bucket.
+      if (completion.type !== 'scanned') return;
+      const keys = completion.records.map(({ key }) => key);
+      const hashes = completion.records.map((record) => recordHash(pass.seed, record));
+      pass.own = { keys, hashes, end: endOfPage(completion, range) };
+      this.advanceAll();
+    });
+    const limits = { records: PAGE_RECORDS, bytes: host.throttle.mostChunkBytes };
+    host.outbox.scan(token, { buckets: Array.from(pass.byBucket.keys()), ...range, ...limits });
+  }
+
+  /** Requests the next page. Returns false if there is no donor, or if entries must go first. */
+  private request(pass: Pass): boolean {
+    const { host } = this;
+    const states = pass.parts.map(({ state }) => state);
+    const donors = this.donorsOf(pass);
+    const donor = donors[pass.turn % donors.length] ?? NOBODY;
+    for (const state of states) applyCommitted(state, host, APPLIED_AT_ONCE);
+    if (donor === NOBODY || states.some((one) => one.commitPoint < one.knownCommitted))
+      return false;
+    const positions = states.map((state) => {
+      const { id: log, commitPoint: sequence, commitBallot: ballot } = state;
+      state.awaitsPage = true;
+      return { log, founded: this.rowOf(state).founded, sequence, ballot };
+    });
+    const id = this.draw();
+    pass.pending = { id, donor, sentMs: host.now, positions };
+    const { throttle, view } = host;
+    const { first, seed } = pass;
+    const { hashes, end } = pass.own!;
+    const isMove = onlyMoves(this.rowOf(first));
+    const bytes = isMove ? throttle.chunkBytes(view.parameters) : throttle.mostChunkBytes;
+    const start = first.cursor!;
+    host.send(donor, { type: 'copyRequest', id, positions, start, end, bytes, seed, hashes });
+    return true;
+  }
+
+  /** The in-sync replicas that are up. The primary comes last, because it has the most work. */
+  private donorsOf(pass: Pass): Ordinal[] {
+    return this.rowOf(pass.first)
+      .replicas.filter((server) => isUp(this.host.view, server))
+      .toReversed();
+  }
+
+  /** True if no entry was applied since the request, so the page overwrites no newer record. */
+  private isTimely({ parts, pending }: Pass): boolean {
+    return parts.every(({ state }, at) => state.commitPoint === pending!.positions[at]!.sequence);
+  }
+
+  /** True if the page fits the request, and leaves as many records as the donor counted (V4). */
+  private isWhole({ own, first, byBucket }: Pass, page: CopyPage): boolean {
+    const { end, records, matches, total } = page;
+    const start = first.cursor!;
+    if (end !== own!.end && !(start < end && isBefore(end, own!.end))) return false;
+    const kept = own!.keys.filter((key, at) => matches[at] === 1 && isBefore(key, end));
+    const isWanted = (key: Key): boolean =>
+      key >= start && isBefore(key, end) && byBucket.has(first.bucketInPool(key));
+    return kept.length + records.length === total && records.every(({ key }) => isWanted(key));
+  }
+
+  private apply(pass: Pass, { end, records, matches }: CopyPage): void {
+    const { store, throttle } = this.host;
+    const { first, byBucket } = pass;
+    const own = pass.own!;
+    const covered = own.keys.filter((key) => isBefore(key, end));
+    const gone = new Set(covered.filter((_, at) => matches[at] !== 1));
+    let bytes = 0;
+    for (const record of records) {
+      const bucket = first.bucketInPool(record.key);
+      const { received } = byBucket.get(bucket)!;
+      const size = record.key.length + record.value.length;
+      store.put(bucket, record);
+      if (gone.size > 0) gone.delete(record.key);
+      received.records += 1;
+      received.bytes += size;
+      bytes += size;
+    }
+    for (const key of gone) store.remove(first.bucketInPool(key), key);
+    own.keys = own.keys.slice(covered.length);
+    own.hashes = own.hashes.slice(covered.length);
+    if (end === own.end) pass.own = null;
+    for (const { state, learner } of pass.parts) {
+      // The next checkpoint stores the cursor after the records.
+      if (end !== '') state.cursor = end;
+      state.dirty = true;
+      learner.pages += 1;
+    }
+    pass.failures = 0;
+    pass.pages += 1;
+    if (pass.pages % PAGES_IN_TURN === 0) {
+      pass.turn = (pass.pages / PAGES_IN_TURN) % Math.max(1, this.donorsOf(pass).length - 1);
+    }
+    if (onlyMoves(this.rowOf(first))) throttle.charge(bytes);
+    this.unwrittenBytes += bytes + RECORD_BYTES * (records.length + gone.size);
+    this.writeBack();
+  }
+
+  private writeBack(): void {
+    const { host, unwrittenBytes } = this;
+    if (this.isWriting || unwrittenBytes < WRITE_BACK_BYTES) return;
+    this.isWriting = true;
+    const token = host.expect(() => {
+      this.isWriting = false;
+      this.unwrittenBytes -= unwrittenBytes;
+      this.writeBack();
+      this.advanceAll();
+    });
+    host.outbox.writeBack(token);
+  }
+
+  /** Declares the copies complete when their records are durable, because no log has these. */
+  private finish(pass: Pass): void {
+    const { host } = this;
+    pass.waitsForDisk = true;
+    const token = host.expect(() => {
+      if (!this.isCurrent(pass)) return;
+      this.end(pass);
+      for (const { state, learner } of pass.parts) {
+        state.completeCopy();
+        host.outbox.persist({ type: 'copied', log: state.id });
+        learner.report(host);
+      }
+    });
+    host.outbox.writeBack(token);
+  }
+
+  /** Turns to the next donor, and pauses when all have failed. */
+  private fail(pass: Pass): void {
+    const { now, settings } = this.host;
+    this.release(pass);
+    pass.turn += 1;
+    pass.failures += 1;
+    if (pass.failures > this.donorsOf(pass).length) pass.retryMs = now + settings.resendMs;
+    if (pass.failures < MOST_FAILURES || pass.parts.length === 1) return;
+    this.end(pass);
+    for (const part of pass.parts) this.passes.add(new Pass([part], this.draw()));
+  }
+
+  private end(pass: Pass): void {
+    this.release(pass);
+    this.passes.delete(pass);
+  }
+
+  /** Ends the wait for a page. */
+  private release(pass: Pass): void {
+    pass.pending = null;
+    for (const { state } of pass.parts) {
+      state.awaitsPage = false;
+      if (state.commitPoint < state.committed) this.host.applyLater(state);
+    }
+  }
+
+  private rowOf({ id }: ReplicaState): LogRow {
+    return rowOf(this.host.running, id)!;
+  }
+
+  /** Returns a number that no client can predict, and that no other start of this server draws. */
+  private draw(): number {
+    this.numbers += 1;
+    return keyedHash(this.secret, [this.numbers]);
+  }
+}
+
+/** `end`: '' is after all keys. */
+function isBefore(key: Key, end: Key): boolean {
+  return end === '' || key < end;
+}

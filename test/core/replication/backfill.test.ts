@@ -1,0 +1,125 @@
+// A copy keeps its progress (M1), and no copy is deleted before its successors are in sync (M2).
+import { describe, expect, test } from '@jest/globals';
+
+import type { CopyPage } from '../../../src/core/protocol/messages.js';
+import type { LogRow } from '../../../src/core/view/view.js';
+import { type Cluster, Node, threeServers } from '../cluster.js';
+import { rowOf, viewOf } from '../views.js';
+
+/** Three pages. */
+const RECORDS = 5000;
+const TARGET = [1, 2, 4];
+
+/** Three servers with records and logs that keep nothing, and an empty fourth one. */
+class Move {
+  readonly cluster: Cluster = threeServers();
+  /** The pages that have arrived. Those beyond `mostPages` are lost. */
+  readonly pages: (CopyPage & { from: number })[] = [];
+  mostPages = Infinity;
+  cutOff = 0;
+
+  constructor() {
+    const { cluster } = this;
+    for (let at = 0; at < RECORDS; at += 1) cluster.submit(1, cluster.set(`k${at}`, 'v'));
+    cluster.pass(500);
+    cluster.nodes.set(4, new Node(cluster, 4, 1));
+    for (const node of cluster.nodes.values()) node.forgets = true;
+    cluster.lost = ({ from, to, message }) => {
+      if (to === this.cutOff) return true;
+      if (message.type !== 'copyPage' || message.isRefused) return false;
+      if (this.pages.length >= this.mostPages) return true;
+      this.pages.push({ ...message, from });
+      return false;
+    };
+  }
+
+  adopt(row: LogRow): void {
+    this.cluster.adopt(viewOf(row.epoch, row, [1, 2, 3, 4]));
+    this.cluster.pass(1500);
+  }
+
+  get sent(): string[] {
+    return this.pages.flatMap(({ records }) => records.map(({ key }) => key));
+  }
+
+  recordsOn(server: number): string[] {
+    const { records } = this.cluster.node(server).store.page(0, '', Infinity);
+    return records.map(({ key, value, version }) => `${key}=${value.join()}@${version}`);
+  }
+
+  isProposed(learner: number): boolean {
+    const all = Array.from(this.cluster.nodes.values()).flatMap((one) => one.toLeaderMessages);
+    return all.some((message) => message.type === 'reconfigure' && message.admit === learner);
+  }
+}
+
+function halfway(): Move {
+  const move = new Move();
+  move.mostPages = 1;
+  move.adopt(rowOf(2, [1, 2, 3], TARGET));
+  return move;
+}
+
+describe('a copy that has begun', () => {
+  test.each<[string, (move: Move) => void]>([
+    ['a new epoch', (move) => move.adopt(rowOf(3, [1, 2], TARGET))],
+    ['a new primary', (move) => move.adopt(rowOf(3, [2, 1, 3], TARGET))],
+    ['a restart of the primary', ({ cluster }) => cluster.restart(1, 2)],
+    ['the loss of both secondaries', (move) => move.adopt(rowOf(3, [1], TARGET))],
+    [
+      'writes that no log keeps',
+      (move) => {
+        move.cutOff = 4;
+        for (const key of ['k0', 'k999']) move.cluster.run(1, move.cluster.delete(key));
+        move.cutOff = 0;
+      },
+    ],
+  ])('receives no record twice after %s', (_, disturb) => {
+    const move = halfway();
+    disturb(move);
+    expect([move.pages.length, move.isProposed(4)]).toEqual([1, false]);
+    move.mostPages = Infinity;
+    move.cluster.pass(10_000);
+    expect(move.isProposed(4)).toBe(true);
+    expect(move.recordsOn(4)).toEqual(move.recordsOn(1));
+    expect(move.sent).toHaveLength(new Set(move.sent).size);
+  });
+
+  test('takes writes on both sides of its cursor', () => {
+    const move = halfway();
+    const { cluster } = move;
+    for (const key of ['a', 'k1', 'k998', 'z']) cluster.run(1, cluster.set(key, 'new'));
+    for (const key of ['k0', 'k999']) cluster.run(1, cluster.delete(key));
+    move.mostPages = Infinity;
+    cluster.pass(10_000);
+    expect(move.recordsOn(4)).toEqual(move.recordsOn(1));
+    expect(new Set(move.pages.map(({ from }) => from)).size).toBeGreaterThan(1);
+  });
+
+  test('is not reported as a copy from which a log could continue (D6)', () => {
+    const { toLeaderMessages } = halfway().cluster.node(4);
+    const last = toLeaderMessages.findLast(({ type }) => type === 'heartbeat');
+    expect(last).toMatchObject({ copies: [], records: 2048 });
+  });
+});
+
+test('a server that was away for longer than the log reaches receives only what it missed', () => {
+  const move = new Move();
+  const { cluster } = move;
+  move.cutOff = 3;
+  move.adopt(rowOf(2, [1, 2], [1, 2, 3]));
+  for (const key of ['a', 'k4000']) cluster.run(1, cluster.set(key, 'new'));
+  cluster.run(1, cluster.delete('k7'));
+  move.cutOff = 0;
+  cluster.pass(5000);
+  expect([move.sent, move.isProposed(3)]).toEqual([['a', 'k4000'], true]);
+  expect(move.recordsOn(3)).toEqual(move.recordsOn(1));
+});
+
+test('a server that has left the set and the target keeps its copy until all targets are in sync', () => {
+  const move = new Move();
+  move.adopt(rowOf(2, [1, 2], TARGET));
+  expect(move.recordsOn(3)).toHaveLength(RECORDS);
+  move.adopt(rowOf(3, TARGET));
+  expect(move.recordsOn(3)).toEqual([]);
+});
