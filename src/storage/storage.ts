@@ -171,6 +171,7 @@ export class Storage {
     const found: Replacement[] = [];
     for (const position of log.index.milestonesFrom(replayFrom)) {
       const record = await log.recordAt(position);
+      if (record.type === 'installed') store.pinLogEnd();
       found.push(...replacementsIn(position, record, store.saved.end));
     }
     return found;

@@ -3,7 +3,11 @@ import { keepCommitted } from './lineage.js';
 import type { ReplicationContext } from './replication-context.js';
 import type { Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, LearnProbe, SnapshotChunk } from '../protocol/messages.js';
+import { messageBytes } from '../protocol/message-size.js';
 import { wholeOf } from '../protocol/meta-pieces.js';
+
+/** Further chunks are ignored. The bounded tables of a log are far smaller. */
+const MOST_SNAPSHOT_BYTES = 512 * 2 ** 20;
 
 /**
  * The receiving end of a catch-up. A replica that is not in sync reports what it holds, and then
@@ -28,6 +32,9 @@ export class CatchUpReceiver {
   private reportedMs = -Infinity;
   /** Received pieces of the snapshot. See `piecesOf`. */
   private pieces: ReplicaMeta[] = [];
+  /** Chunks that have overtaken an earlier one, by index. */
+  private readonly ahead = new Map<number, SnapshotChunk>();
+  private pieceBytes = 0;
 
   constructor(private readonly state: ReplicaState) {}
 
@@ -41,6 +48,8 @@ export class CatchUpReceiver {
     this.offered = transfer;
     this.closed = transfer - 1;
     this.primary = from;
+    this.ahead.clear();
+    this.pieceBytes = 0;
     this.pieces = [];
     host.outbox.sendAfter(from, {
       type: 'learnState',
@@ -55,12 +64,22 @@ export class CatchUpReceiver {
   }
 
   onChunk(message: SnapshotChunk, host: ReplicationContext): void {
-    const { log, ballot, transfer, index } = message;
+    const { log, ballot, transfer } = message;
+    const { pieces, ahead } = this;
+    let { index } = message;
     if (transfer !== this.offered || transfer === 0) return;
     if (transfer > this.closed) {
-      if (index > this.pieces.length) return;
-      this.pieces[index] = message.meta;
-      if (message.last && !this.install(transfer, host)) return;
+      this.pieceBytes += messageBytes(message);
+      if (this.pieceBytes > MOST_SNAPSHOT_BYTES) return;
+      if (index >= pieces.length) ahead.set(index, message);
+      let isWhole = false;
+      while (!isWhole && ahead.has(pieces.length)) {
+        const { meta, last } = ahead.get(pieces.length)!;
+        ahead.delete(pieces.push(meta) - 1);
+        isWhole = last;
+      }
+      index = pieces.length - 1;
+      if (index < 0 || (isWhole && !this.install(transfer, host))) return;
     }
     host.outbox.sendAfter(this.primary, { type: 'snapshotAck', log, ballot, transfer, index });
   }
@@ -94,6 +113,7 @@ export class CatchUpReceiver {
   /** Call when the replica is no learner any more. */
   end(): void {
     this.offered = 0;
+    this.ahead.clear();
     this.pieces = [];
   }
 

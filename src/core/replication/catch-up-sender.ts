@@ -97,9 +97,8 @@ export class CatchUpSender {
   onState(from: Ordinal, message: LearnState): void {
     const follower = this.primary.followers.get(from);
     if (follower?.mode !== 'probe' || message.ballot !== this.primary.ballot) return;
-    const { commitPoint, last } = this.primary.state;
-    // It may have a later commit point than a restarted primary, but our log has all of that.
-    if (message.commitPoint > last) return;
+    const { state } = this.primary;
+    const { commitPoint } = state;
     follower.isNew ||= message.commitPoint === 0;
     follower.copyMs = this.host.now;
     // A proposed learner has every committed entry. Commits must not wait for any other one,
@@ -110,13 +109,18 @@ export class CatchUpSender {
       follower.counted = false;
       this.primary.tryCommit();
     }
-    if (message.commitPoint === 0 && message.last < commitPoint) {
+    // After a recovery from an old disk, the learner may have committed entries that were lost.
+    const differs =
+      message.commitPoint >= commitPoint &&
+      state.ballotAt(message.commitPoint) !== message.commitBallot;
+    if (differs || (message.commitPoint === 0 && message.last < commitPoint)) {
       this.beginSnapshot(follower, message.transfer);
       return;
     }
     follower.match = message.commitPoint;
     follower.begin(message.commitPoint + 1);
     follower.previousBallot = message.commitBallot;
+    follower.isUnchecked = message.commitPoint > 0 && message.commitPoint < commitPoint;
     follower.mode = 'log';
     follower.snapshotUnder = message.transfer;
     this.advance(follower);
@@ -266,17 +270,10 @@ export class CatchUpSender {
     return row !== undefined && isHeldBack(view, row, ordinal);
   }
 
-  /**
-   * Probes a learner that may have dropped its copy. Stops the log for a partial copy on a full
-   * disk, which it would only fill further.
-   */
+  /** Probes a learner that may have dropped its copy, which an idle log would not notice. */
   private watchCopy(follower: FollowerProgress): void {
-    const { now, settings, room } = this.host;
-    const { copy, copyMs, counted, ordinal } = follower;
-    const lacksRoom = copy?.isPartial === true && !counted && room.isFull(ordinal);
-    if (!lacksRoom && now - copyMs < PROGRESS_PATIENCE * settings.resendMs) return;
-    follower.needsSnapshot = lacksRoom;
-    this.probe(follower);
+    const { now, settings } = this.host;
+    if (now - follower.copyMs >= PROGRESS_PATIENCE * settings.resendMs) this.probe(follower);
   }
 
   /** True when the learner needs a snapshot, and could not fetch the records now. */
@@ -318,14 +315,20 @@ export class CatchUpSender {
     const { host, primary } = this;
     const { ballot } = primary;
     follower.reading = true;
-    const { next } = follower;
+    const { next, isUnchecked } = follower;
     const token = host.expect((completion) => {
       if (completion.type !== 'logRead') return;
       if (primary.ballot !== ballot || primary.followers.get(follower.ordinal) !== follower) return;
       // The catch-up may have restarted meanwhile, from another entry.
       if (follower.mode !== 'log' || !follower.reading || follower.next !== next) return;
       follower.reading = false;
-      if (completion.entries === null) {
+      follower.isUnchecked = false;
+      const { entries } = completion;
+      if (isUnchecked && (entries?.[0]?.ballot ?? follower.previousBallot) === follower.previousBallot) {
+        this.advance(follower);
+        return;
+      }
+      if (isUnchecked || entries === null) {
         const { snapshotUnder } = follower;
         // Each transfer number serves once, so a new one is needed.
         if (snapshotUnder === 0) this.probe(follower);
@@ -333,12 +336,13 @@ export class CatchUpSender {
         return;
       }
       const { commitPoint } = primary.state;
-      const committed = completion.entries.filter((entry) => entry.sequence <= commitPoint);
+      const committed = entries.filter((entry) => entry.sequence <= commitPoint);
       if (committed.length === 0) return;
       primary.sendEntries(follower, EntryRun.of(committed), false);
       this.advance(follower);
     });
-    host.outbox.readLog(token, primary.state.id, next, LOG_READ_BYTES);
+    if (isUnchecked) host.outbox.readLog(token, primary.state.id, next - 1, 1);
+    else host.outbox.readLog(token, primary.state.id, next, LOG_READ_BYTES);
   }
 
   private beginSnapshot(follower: FollowerProgress, transfer: number): void {

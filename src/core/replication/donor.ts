@@ -1,4 +1,4 @@
-import type { LogId, Ordinal } from '../common/ids.js';
+import type { BucketId, LogId, Ordinal } from '../common/ids.js';
 import { recordHash } from '../common/keyed-hash.js';
 import type { CopyPage, CopyPosition, CopyRequest } from '../protocol/messages.js';
 import { endOfPage, type ScanPage } from '../protocol/outbox.js';
@@ -27,6 +27,7 @@ export class Donor {
     private readonly host: ReplicationContext,
     /** Returns the log if it is held here. */
     private readonly heldLog: (log: LogId) => ReplicaState | undefined,
+    private readonly isDamaged: (bucket: BucketId) => boolean,
   ) {}
 
   onRequest(from: Ordinal, request: CopyRequest): void {
@@ -54,6 +55,8 @@ export class Donor {
     const state = this.heldLog(log);
     if (row?.founded !== founded || !row.replicas.includes(host.self)) return undefined;
     if (state?.verified !== true) return undefined;
+    // A scan does not notice lost rows, and the learner would delete its own.
+    if (row.replicas.length > 1 && state.buckets.some(this.isDamaged)) return undefined;
     // The learner may have received the commit point before this secondary.
     if (row.replicas[0] !== host.self && state.ballotAt(sequence) === ballot) {
       state.committed = Math.max(state.committed, Math.min(sequence, state.matched));

@@ -22,6 +22,8 @@ export class FollowerProgress {
   sentUpTo: Sequence;
   /** Ballot of entry `next - 1` where that is committed and no longer in memory. */
   previousBallot: Ballot = 0;
+  /** True until the log has confirmed the `previousBallot` that a learner has reported. */
+  isUnchecked = false;
   /** True when commits wait for it: a secondary, or a learner shortly before its proposal. */
   counted: boolean;
   /** End of the log when the learner began to count. It is in sync once `match` reaches this. */

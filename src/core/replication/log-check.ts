@@ -160,7 +160,7 @@ export class LogCheck {
   private get hasWitness(): boolean {
     const { host, state, tails } = this;
     if (state.empty || host.now - this.startedMs < ABSENT_MS) return false;
-    return Array.from(tails.values()).some(({ lastBallot }) => lastBallot >= state.newestBallot);
+    return Array.from(tails.values()).some(({ lastBallot }) => lastBallot === state.newestBallot);
   }
 
   /** True while the most complete log is unknown, because an answer is missing. */

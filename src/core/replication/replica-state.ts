@@ -313,7 +313,7 @@ export class ReplicaState {
           this.replaced = entry.previous;
         } else {
           const before = this.put(store, bucket, { key, value: value ?? EMPTY, version });
-          this.replaced = before < version ? before : 0;
+          this.replaced = before < version && this.cursor === null ? before : 0;
         }
         this.recordResult(entry, bucket, true, 0);
         break;

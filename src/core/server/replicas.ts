@@ -134,10 +134,11 @@ export class Replicas {
       if (state.damage !== null) this.host.noteDamage(state.damage);
       state.damage = null;
     }
-    for (const { state, learner } of this.learning) {
+    for (const { state, learner } of Array.from(this.learning)) {
       learner.tick(this.host);
       const row = rowOf(this.running, state.id)!;
-      if (state.isPartial && this.scrub.damaged.length > 0) this.discard(row);
+      if (state.isPartial) this.discard(row);
+      if (!this.byLog.has(state.id)) this.takeRole(row, true, null);
     }
     for (const id of this.checking) {
       const replica = this.byLog.get(id);
@@ -597,7 +598,9 @@ export class Replicas {
     const replica = this.byLog.get(log);
     const buckets = this.deletable(row, replica?.state);
     const isStale = replica && !row.replicas.includes(self) && isVoid(replica.state, row);
-    if (buckets.length === 0 && !isStale) return;
+    // Following the log would fill the disk further.
+    const lacksRoom = replica?.state.isPartial === true && this.host.room.isFull(self);
+    if (buckets.length === 0 && !isStale && !lacksRoom) return;
     if (replica !== undefined) {
       this.forget(replica);
       keepCommitted(replica.state, replica.state.knownCommitted, outbox);

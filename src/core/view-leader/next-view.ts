@@ -65,7 +65,7 @@ export class NextView {
   /** Servers by whether they have no processor time left. */
   private readonly busy = new Map<Ordinal, boolean>();
 
-  /** By bucket: the replicas, and the learners that have been replicas and so keep their copy. */
+  /** By bucket: the replicas, and former replicas that still keep their copy (M2). */
   private readonly keepers: (readonly Ordinal[])[];
 
   private readonly lookup = { get: (ordinal: Ordinal) => this.member(ordinal) };
@@ -396,10 +396,10 @@ export class NextView {
   }
 
   private noteKeepers(row: LogRow): void {
-    const learners = learnersOf(row);
+    const isComplete = learnersOf(row).length === 0;
     for (const bucket of row.buckets) {
-      const behind = learners.filter((one) => this.keepers[bucket]?.includes(one));
-      this.keepers[bucket] = [...row.replicas, ...behind];
+      const former = isComplete ? [] : (this.keepers[bucket] ?? []);
+      this.keepers[bucket] = Array.from(new Set([...row.replicas, ...former]));
     }
   }
 }

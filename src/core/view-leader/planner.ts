@@ -74,6 +74,7 @@ export class Planner {
     const servers = draft.candidates().length;
     if (servers === 0 || this.lacks !== '') return;
     const founding = !draft.isFounded;
+    this.regrouping.standIns.restore();
     const table = this.place();
     this.regrouping.plan(table);
     this.found(table);

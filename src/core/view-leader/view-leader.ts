@@ -525,7 +525,7 @@ export class ViewLeader {
     const ballotAt = (one: Ordinal): number | undefined =>
       reports.get(one)?.copies.find((copy) => copy.log === log)?.ballot;
     const isWitness = (one: Ordinal): boolean =>
-      this.isLive(one) && (ballotAt(one) ?? 0) >= (ballotAt(server) ?? Infinity);
+      this.isLive(one) && ballotAt(one) === (ballotAt(server) ?? Infinity);
     if (!learnersOf(row).some(isWitness)) return;
     const reason = `server ${server} compares its log with a learner, as the other replicas are down`;
     draft.setRow(row, { ...row, replicas: [server], sets: true }, reason);

@@ -2,6 +2,8 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { ChangePhase } from '../../../src/core/view/view.js';
+import { Donor } from '../../../src/core/replication/donor.js';
+import { during, wrap } from '../../../src/tools/sim/sabotage/patch.js';
 import { Weather } from './weather.js';
 
 type Fault = (weather: Weather, server: number) => void;
@@ -387,6 +389,30 @@ test('a server on probation keeps its records when its log is split, and counts 
   };
   world.leader.drain(id, true);
   weather.pass(8000);
-  expect(dropped).toHaveLength(4);
+  const isHeld = (bucket: number): boolean => world.view.rows[bucket]!.replicas.includes(slow.disk.ordinal);
+  expect(dropped.filter(isHeld)).toEqual([]);
   expect(world.view.change).toMatchObject({ replicasMoved: 12, replicasLeast: 12 });
+});
+
+test('a replica that is to leave returns to its set after a restart, until the move ends', () => {
+  const weather = new Weather({}, 4);
+  const { world } = weather;
+  weather.writeEveryMs = weather.readEveryMs = 50;
+  const { replicas } = weather.row;
+  const leaving = replicas[2]!;
+  weather.pass(1000);
+  world.leader.drain(weather.host(leaving).disk.id, false);
+  // The new copy cannot be completed meanwhile.
+  during(wrap(Donor.prototype, 'onRequest', () => undefined), () => {
+    weather.pass(2000);
+    KILL(weather, leaving);
+    weather.pass(2000);
+    expect(weather.row.replicas).toHaveLength(2);
+    weather.heal();
+    weather.pass(4000);
+    expect(weather.row.replicas.toSorted()).toEqual(replicas.toSorted());
+  });
+  weather.pass(15_000);
+  expect([...weather.row.replicas, ...weather.row.target]).not.toContain(leaving);
+  expect(world.view.change).toMatchObject({ replicasMoved: 1, replicasLeast: 1 });
 });
