@@ -7,6 +7,7 @@ import { connect, type KvsClient } from '../../client/index.js';
 import { MemberState } from '../../core/view/view.js';
 import type { GetStatusResponse } from '../../wire/gen/kvs/v1/leader.js';
 import { type Daemon, type LocalCluster, waitFor } from '../harness/local-cluster.js';
+import { coverage } from './coverage.js';
 
 const REPLICAS = 3;
 const STEP_MS = 30 * 60_000;
@@ -53,6 +54,8 @@ export async function grow(
       // A server that returns needs at most what was written meanwhile.
       const needed = change.planned || records.writes - writesBefore;
       say(`${step}: ${load}; copied ${change.copied} of ${needed} records; ${change.marks}`);
+      coverage.count(`fault ${step}`);
+      coverage.count(`set during ${step}`, records.writes - writesBefore);
       if (change.copied > MOST_COPIED * needed) throw new Error(`M1: ${step} copied too much`);
       await cluster.waitForStatus('three copies of each record', STEP_MS, ({ members }) => {
         return members.reduce((sum, one) => sum + one.records, 0) === REPLICAS * options.records;
@@ -137,14 +140,16 @@ class Change {
 
   private async untilWhole(servers: number, isRough = false): Promise<void> {
     let faults = 0;
+    if (isRough) coverage.expect('fault kill or pause');
     const beganMs = performance.now();
     await this.cluster.waitForStatus(`${servers} servers in sync`, STEP_MS, async (status) => {
       this.note(status);
       const { members, viewChange, underReplicated } = status;
       const holders = members.filter(({ buckets }) => buckets > 0).length;
       if (holders === servers && underReplicated === 0 && viewChange?.phase === 'idle') return true;
-      if (isRough && performance.now() - beganMs > (faults + 1) * FAULT_EVERY_MS) {
+      if (isRough && performance.now() - beganMs > (faults + 0.25) * FAULT_EVERY_MS) {
         faults += 1;
+        coverage.count('fault kill or pause');
         await disturb(this.live.at(-(faults % servers))!, faults % 3 > 0);
       }
       await pause(250);
