@@ -53,7 +53,7 @@ groups:
           runbook_url: docs/operating.md#kvsviewstoredown
 
       - alert: KvsServerDown
-        # A server has no series once its copies are made elsewhere, by default after 30 s.
+        # A server has no series once its copies are made elsewhere, by default after 5 min.
         expr: |
           kvs_server_up == 0
           or (last_over_time(kvs_server_up[1h]) == 0 unless on (job, id) kvs_server_up)

@@ -124,9 +124,17 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       duration(
         '--replace-after',
-        'time after which the copies of a server that is down are rebuilt elsewhere',
-        '30s',
+        'time after which the copies of a server that is down are rebuilt elsewhere; at most ' +
+          '30s if writes wait for them',
+        '5m',
       ),
+    )
+    .addOption(
+      setting(
+        '--degrade-after <duration>',
+        'time after which writes continue with fewer copies than --min-in-sync, if no server can ' +
+          'make another; by default 30s, or --replace-after if that is less',
+      ).argParser(parseDuration),
     )
     .addOption(
       duration(
@@ -251,6 +259,7 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
     heartbeatIntervalMs: heartbeatInterval,
     downAfterMs: downAfter,
     replaceAfterMs: replaceAfter,
+    degradeAfterMs: options['degradeAfter'],
     slowAfterMs: options['slowAfter'],
     leaseMs: options['lease'],
     maxDriftPercent: options['maxDrift'],

@@ -30,7 +30,7 @@ const LEADER_OPTIONS = {
   slowAfterMs: 100,
   heartbeatIntervalMs: 250,
   downAfterMs: 1000,
-  replaceAfterMs: 30_000,
+  replaceAfterMs: 300_000,
   given: [],
   recover: false,
   recoverWithout: [],

@@ -45,6 +45,7 @@ export interface ViewLeaderOptions
   readonly heartbeatIntervalMs: number;
   readonly downAfterMs: number;
   readonly replaceAfterMs: number;
+  readonly degradeAfterMs?: number | undefined;
   /** Rebuilds the view from the servers' copies, because the view leader has lost its own. */
   readonly recover: boolean;
   /** Ids of servers that are permanently lost, so that the recovery does not wait for them. */
@@ -137,6 +138,7 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
       parameters: parametersOf(options),
       downAfterMs: options.downAfterMs,
       replaceAfterMs: options.replaceAfterMs,
+      degradeAfterMs: options.degradeAfterMs,
       startupGraceMs: Math.max(STARTUP_GRACE_MS, 2 * options.downAfterMs),
       joinWindowMs: standalone === undefined ? JOIN_WINDOW_MS : 0,
       handoverWindowMs: HANDOVER_WINDOW_MS,

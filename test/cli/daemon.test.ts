@@ -206,7 +206,7 @@ describe('the real daemons check their settings', () => {
       downAfterMs: 2000,
       recover: false,
       recoverWithout: [],
-      replaceAfterMs: 30_000,
+      replaceAfterMs: 300_000,
       leaseMs: 700,
       maxDriftPercent: 15,
       rebalanceRateBytes: 1_048_576,

@@ -80,9 +80,10 @@ export class LeaderHarness implements LeaderOutbox {
     recovered: View | null = null,
     /** Instead of those in `LEADER_SETTINGS`. */
     more: Partial<ViewParameters> = {},
+    times: Partial<LeaderSettings> = {},
   ) {
     const parameters = { ...LEADER_SETTINGS.parameters, ...more };
-    const settings = { ...LEADER_SETTINGS, parameters };
+    const settings = { ...LEADER_SETTINGS, ...times, parameters };
     this.leader = new ViewLeader(settings, recovered, 'cluster', this.now);
   }
 

@@ -64,9 +64,7 @@ viewLeaders:
   # One is active, and the others stand by.
   replicas: 3
   # Options of kvs-viewleader. Some, such as `replicas` and `buckets`, apply only to a new cluster.
-  options:
-    # A pod that moves to another node with its volume is often away for minutes.
-    replace-after: 5m
+  options: {}
   resources:
     requests: { cpu: 100m, memory: 192Mi }
     limits: { memory: 1Gi }

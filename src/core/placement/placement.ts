@@ -75,3 +75,11 @@ function spread(
     over -= 1;
   }
 }
+
+/** True if the tables differ at most in their primaries, so that no data has to move. */
+export function holdsSame(table: PlacementTable, other: PlacementTable): boolean {
+  return table.every((set, bucket) => {
+    const before = other[bucket] ?? [];
+    return set.length === before.length && set.every((server) => before.includes(server));
+  });
+}

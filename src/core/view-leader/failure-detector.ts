@@ -168,6 +168,11 @@ export class FailureDetector {
     return up.some(isNext) && up.every((server) => this.countedMs(server, now) < downAfterMs * 1.5);
   }
 
+  /** Time since the server was marked as down; 0 if it is not. */
+  downForMs(server: Ordinal, now: number): number {
+    return now - (this.downMs.get(server) ?? now);
+  }
+
   /** `up` and `down`: servers in these states. */
   look(
     up: readonly Ordinal[],
@@ -191,12 +196,11 @@ export class FailureDetector {
       !leaving.has(server) && ((!waits && this.silent.has(server)) || lost.has(server));
     const gone = up.filter(isGone);
     const away = up.filter((server) => isGone(server) || leaving.has(server));
-    const downForMs = (server: Ordinal): number => now - (this.downMs.get(server) ?? now);
-    const replaced = down.filter((server) => downForMs(server) >= replaceAfterMs);
+    const replaced = down.filter((server) => this.downForMs(server, now) >= replaceAfterMs);
     // A server that says goodbye is heard, so the view leader is not cut off from it.
     if (gone.length === 0) return { down: away, replaced, brake: '' };
     const windowMs = Math.max(LEAST_WINDOW_MS, 2 * downAfterMs);
-    const lately = down.filter((server) => downForMs(server) < windowMs);
+    const lately = down.filter((server) => this.downForMs(server, now) < windowMs);
     const holding = holders();
     const hasData = (server: Ordinal): boolean => holding?.has(server) ?? true;
     const count = (servers: readonly Ordinal[]): number => servers.filter(hasData).length;

@@ -2,8 +2,9 @@ import type { FoundingGuard } from './founding-guard.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import { groupsIn } from '../placement/groups.js';
-import { placePools } from '../placement/place-pools.js';
-import type { PlacementTable } from '../placement/placement.js';
+import { HomeTables } from './home-tables.js';
+import { replacePredecessors } from './predecessors.js';
+import { holdsSame, type PlacementTable } from '../placement/placement.js';
 import type { Heartbeat } from '../protocol/messages.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import { Regrouping } from './regrouping.js';
@@ -25,15 +26,17 @@ export class Planner {
   private shareDueMs = -Infinity;
   /** When the next plan is due, monotonic ms. */
   private dueMs = Infinity;
+  private readonly homes: HomeTables;
 
   constructor(
     private readonly draft: NextView,
     private readonly change: RebalanceProgress,
     private readonly shards: () => ShardCommands,
-    reports: ReadonlyMap<Ordinal, Heartbeat>,
+    private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
     private readonly guard: Pick<FoundingGuard, 'objection'>,
   ) {
     this.regrouping = new Regrouping(draft, reports);
+    this.homes = new HomeTables(draft);
   }
 
   /** True while a plan is to come, or waits until logs are divided. */
@@ -52,8 +55,8 @@ export class Planner {
 
   /** Does what is due. */
   act(now: number): void {
-    if (now >= this.dueMs) this.plan();
-    else this.shareLoad(now);
+    if (now < this.dueMs) this.shareLoad(now);
+    else if (replacePredecessors(this.draft, this.reports)) this.adopt();
   }
 
   /** Leaves all data where it is. Returns true if a plan was to come. */
@@ -61,11 +64,18 @@ export class Planner {
     const { isWaiting } = this;
     this.dueMs = Infinity;
     this.regrouping.forgetPlan();
+    this.homes.forget();
     return isWaiting;
   }
 
-  /** Gets a target from the placement policy, and takes it over. */
+  /** Plans for a command of an operator: the policy places all copies, also those of stand-ins. */
   readonly plan = (): void => {
+    this.homes.forget();
+    this.adopt();
+  };
+
+  /** Makes the table for the present servers the target. */
+  private adopt(): void {
     this.dueMs = Infinity;
     this.loadsChanged = false;
     const { draft } = this;
@@ -75,7 +85,7 @@ export class Planner {
     if (servers === 0 || this.lacks !== '') return;
     const founding = !draft.isFounded;
     this.regrouping.standIns.restore();
-    const table = this.place();
+    const table = this.homes.place(0);
     this.regrouping.plan(table);
     this.found(table);
     if (draft.changesRows) {
@@ -84,7 +94,7 @@ export class Planner {
       if (founding) draft.because(choiceOfTwo(table, draft.parameters));
     }
     if (!founding) this.change.plan();
-  };
+  }
 
   /**
    * Gives buckets other primaries, according to the loads, but only if that moves no data. Waits
@@ -99,13 +109,9 @@ export class Planner {
     this.shareDueMs = now + SHARE_EVERY_MS;
     if (draft.candidates().length === 0 || this.lacks !== '') return;
     const present = targetsIn(draft.rows());
-    const table = this.place();
-    const holdsSame = table.every((set, bucket) => {
-      const before = present[bucket] ?? [];
-      return set.length === before.length && set.every((server) => before.includes(server));
-    });
+    const table = this.homes.place(Infinity);
     const isOther = table.some((set, bucket) => set[0] !== present[bucket]?.[0]);
-    if (holdsSame && isOther) this.plan();
+    if (isOther && holdsSame(table, present)) this.adopt();
   }
 
   /** Founds a new pool: its buckets are empty, and on the present servers. */
@@ -113,17 +119,8 @@ export class Planner {
     const { draft, change } = this;
     // The next plan does it.
     if (!draft.isFounded || draft.candidates().length === 0) return;
-    this.found(this.place());
+    this.found(this.homes.place(draft.buckets));
     if (change.missing() > 0) change.repair();
-  }
-
-  /** Returns the servers that each bucket should have. */
-  private place(): Ordinal[][] {
-    const { draft } = this;
-    const servers = draft.candidates().map((server) => {
-      return { ...server, isBusy: draft.isBusy(server.ordinal) };
-    });
-    return placePools(servers, draft, targetsIn(draft.rows()));
   }
 
   /** Makes logs for the buckets of the table that have none: one for those with equal targets. */

@@ -215,7 +215,7 @@ function floorWarnings({ rows, parameters, members }: View): string[] {
     closed.length === 0
       ? ''
       : `${closed.length} buckets take no writes: too few in-sync replicas; ${missing(closed)}; ` +
-        'after --replace-after without it, or when it is removed, the others continue alone',
+        'after --degrade-after without it, or when it is removed, the others continue alone',
     lowered.length === 0
       ? ''
       : `${lowered.length} buckets take writes with fewer in-sync replicas than --min-in-sync: ` +

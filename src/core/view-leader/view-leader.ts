@@ -34,6 +34,7 @@ import { afterRestart, type Finding, SlowServers } from './slow-servers.js';
 import { type LeaderStatus, statusOf } from './status.js';
 import {
   learnersOf,
+  isSuccessor,
   type LogRow,
   type Member,
   MemberState,
@@ -52,7 +53,7 @@ import {
   type UpgradeStatus,
 } from './upgrade.js';
 import { UserCommands } from './user-commands.js';
-import { WriteFloors } from './write-floors.js';
+import { type FloorSettings, WriteFloors } from './write-floors.js';
 import {
   ABSENT_MS,
   isReplaceable,
@@ -68,7 +69,7 @@ import {
 export type { LeaderNotice, LeaderOutbox, LeaderRefusal, LeaderReply } from './outbox.js';
 export type { LeaderStatus } from './status.js';
 
-export interface LeaderSettings extends DetectorSettings {
+export interface LeaderSettings extends DetectorSettings, FloorSettings {
   /** The settings of a new cluster; an existing one has them in its view, see `ClusterSettings`. */
   readonly parameters: ViewParameters;
   /** Joins within this time are one change, ms (V6). */
@@ -142,7 +143,7 @@ export class ViewLeader {
     this.change = new RebalanceProgress(this.draft);
     this.reachability = new Reachability(this.draft, settings, this.detector.strain);
     this.deaths = new Deaths(this.draft, this.reports);
-    this.floors = new WriteFloors(this.draft, this.reachability, settings.replaceAfterMs);
+    this.floors = new WriteFloors(this.draft, this.reachability, settings);
     this.slow = new SlowServers(this.draft, {
       isLive: this.isLive,
       connectSoon: (server) => this.reachability.hasten(server),
@@ -232,10 +233,8 @@ export class ViewLeader {
       this.reports.delete(ordinal);
       this.draft.voidProposals((learner) => learner === ordinal);
     }
-    if (known === undefined) {
-      this.draft.setMember(member, `server ${ordinal} joined`);
-      this.planSoon(now);
-    } else if (!isSame(known, member)) {
+    if (known === undefined) this.welcome(member, now);
+    else if (!isSame(known, member)) {
       const isMoved = known.machine !== machine && !this.renameMachine(known, machine);
       if (known.state !== MemberState.Up) this.welcomeBack({ ...member, state: known.state }, now);
       else if (hasCrashed) {
@@ -566,8 +565,10 @@ export class ViewLeader {
       this.setState(ordinal, MemberState.Down, `server ${ordinal} ${what}`);
     }
     if (down.length > 0) this.settleRows();
-    if (brake === '') this.settleLinks(now);
-    this.replace(replaced, now);
+    if (brake !== '') return;
+    this.settleLinks(now);
+    const overdue = this.floors.overdue((server) => this.detector.downForMs(server, now));
+    this.replace(new Set([...replaced, ...overdue]), now);
   }
 
   /** Says how a server has failed. `isDead`: its port refuses connections. */
@@ -588,8 +589,8 @@ export class ViewLeader {
   readonly isLive = (server: Ordinal): boolean =>
     this.draft.isUp(server) && !this.detector.isSilent(server);
 
-  private replace(servers: readonly Ordinal[], now: number): void {
-    if (servers.length === 0) return;
+  private replace(servers: ReadonlySet<Ordinal>, now: number): void {
+    if (servers.size === 0) return;
     const { draft } = this;
     const all = draft.candidates();
     const hasShards = draft.parameters.policy === 'shards';
@@ -650,6 +651,15 @@ export class ViewLeader {
     const renamed = renamedWith(known, machine, this.draft.members(), isPresent);
     for (const member of renamed) this.draft.setMember({ ...member, machine }, '');
     return renamed.length > 0;
+  }
+
+  private welcome(member: Member, now: number): void {
+    // A process that had this address has ended, unless it reports again.
+    for (const former of this.draft.members()) {
+      if (isSuccessor(member, former)) this.reports.delete(former.ordinal);
+    }
+    this.draft.setMember(member, `server ${member.ordinal} joined`);
+    this.planSoon(now);
   }
 
   /** Marks a server as up that was down or replaced. It catches up where it is wanted. */

@@ -4,11 +4,20 @@ import type { LogId, Ordinal } from '../common/ids.js';
 import type { Reachability } from './reachability.js';
 import { type LogRow, learnersOf, MemberState } from '../view/view.js';
 
+/** Time for which writes wait for a server that is down, unless an option shortens it. */
+const WRITES_WAIT_MS = 30_000;
+
+export interface FloorSettings {
+  readonly replaceAfterMs: number;
+  /** Time after which a floor falls. Default: 30 s, or `replaceAfterMs` if that is less. */
+  readonly degradeAfterMs?: number | undefined;
+}
+
 /**
  * Lowers the number of in-sync replicas that writes need, where servers are gone for good (D2).
  *
  * A log that has fewer in-sync replicas than its floor takes no writes. That lasts while another
- * copy can be expected: a learner is up and has a link to the primary, or `--replace-after` is not
+ * copy can be expected: a learner is up and has a link to the primary, or `--degrade-after` is not
  * over. If neither holds, no other server can take the place of the one that is missing, and the
  * floor falls to the replicas that are left. It rises again with the next learner that is admitted.
  * The waiting for a server ends at once when the operator removes it, or lowers `min-in-sync`.
@@ -19,12 +28,28 @@ export class WriteFloors {
   /** Logs with fewer in-sync replicas than their floor, as of a revision of the draft. */
   private short: LogId[] = [];
   private revision = -1;
+  private readonly degradeAfterMs: number;
 
   constructor(
     private readonly draft: NextView,
     private readonly reachability: Reachability,
-    private readonly replaceAfterMs: number,
-  ) {}
+    { replaceAfterMs, degradeAfterMs }: FloorSettings,
+  ) {
+    this.degradeAfterMs = degradeAfterMs ?? Math.min(WRITES_WAIT_MS, replaceAfterMs);
+  }
+
+  /**
+   * Returns the servers for which writes have waited long enough. They are replaced before
+   * `--replace-after` is over, so that no floor falls while another server can make a copy.
+   */
+  overdue(downForMs: (server: Ordinal) => number): Ordinal[] {
+    const { draft } = this;
+    if (this.revision !== draft.revision) this.look();
+    const waitMs = Math.min(WRITES_WAIT_MS, this.degradeAfterMs);
+    return this.short
+      .flatMap((log) => learnersOf(draft.row(log)!))
+      .filter((one) => draft.member(one)?.state === MemberState.Down && downForMs(one) >= waitMs);
+  }
 
   /** Starts the waiting anew, because it is not clear now if servers are gone. */
   restart(): void {
@@ -51,7 +76,7 @@ export class WriteFloors {
       const isExpected = learnersOf(row).some((learner) => {
         return draft.member(learner)?.state !== MemberState.Replaced;
       });
-      if (!isEnough && isExpected && now - sinceMs < this.replaceAfterMs) continue;
+      if (!isEnough && isExpected && now - sinceMs < this.degradeAfterMs) continue;
       const floor = row.replicas.length;
       const what = `buckets take writes with ${floor} in-sync replica${floor > 1 ? 's' : ''}`;
       draft.setRow(row, { ...row, floor, sets: false }, what);

@@ -296,6 +296,11 @@ export function isUp(view: View, server: Ordinal): boolean {
   return view.members.get(server)?.state === MemberState.Up;
 }
 
+/** True if `server` has joined later than `former`, and has its address. */
+export function isSuccessor(server: Member, former: Member): boolean {
+  return server.address === former.address && server.ordinal > former.ordinal;
+}
+
 /** True when the log has all its replicas, and is only to be moved. */
 export function onlyMoves(row: LogRow): boolean {
   return row.replicas.length >= row.target.length;

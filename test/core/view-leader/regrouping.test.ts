@@ -306,5 +306,5 @@ test('joins, removals and failures in any order end with the fewest logs', () =>
     checkTable(harness);
     expect(harness.view.rows.every((row) => row.replicas.join() === row.target.join())).toBe(true);
   }
-  expect(sets(harness)).toEqual(['3,6']);
+  expect(sets(harness)).toEqual(['6,3']);
 });

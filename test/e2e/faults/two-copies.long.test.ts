@@ -13,7 +13,7 @@ const THROUGH_FAULT = ['--timeout', `${THROUGH_FAULTS_MS}ms`];
 
 /** Starts one shard of two servers, and kills one. The floor does not fall during the test. */
 async function withOneLeft(...options: string[]): Promise<LocalCluster> {
-  const shard = ['--policy', 'shards', '--shards', '1', '--replace-after', '1h'];
+  const shard = ['--policy', 'shards', '--shards', '1', '--degrade-after', '1h'];
   const cluster = newCluster(undefined, [...shard, ...options]);
   await cluster.start(2);
   await cluster.settled(2);

@@ -28,6 +28,8 @@ async function start(): Promise<{ cluster: LocalCluster; servers: [Daemon, Daemo
     'off',
     '--down-after',
     '10m',
+    '--degrade-after',
+    '1h',
     '--replace-after',
     '1h',
   ]);

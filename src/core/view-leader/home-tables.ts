@@ -1,0 +1,90 @@
+import type { NextView } from './next-view.js';
+import type { BucketId, Ordinal } from '../common/ids.js';
+import { place } from '../placement/place.js';
+import { holdsSame, type PlacementTable } from '../placement/placement.js';
+import { isRoughlyEven, withStandIns } from '../placement/stand-ins.js';
+import { type Pool, poolsOf } from '../view/key-location.js';
+import { isSuccessor, type Member, MemberState, targetsIn } from '../view/view.js';
+
+/** The table that the policy has made for a pool, and the servers that it was made for. */
+interface Home {
+  readonly table: PlacementTable;
+  readonly servers: readonly Member[];
+}
+
+/**
+ * Places the buckets so that a failure moves only the missing copies (V5). The policy `ring` would
+ * form new teams without a replaced server, and again when it returns. So its last table stays the
+ * home of each copy, and stand-ins hold those of replaced servers.
+ *
+ * The homes are not stored. Without them the policy decides, which only moves more.
+ */
+export class HomeTables {
+  /** By the first bucket of the pool. */
+  private readonly homes = new Map<BucketId, Home>();
+
+  constructor(private readonly draft: NextView) {
+    // A new view leader leaves the stand-ins of the former one in place.
+    if (!draft.members().some(({ state }) => state === MemberState.Replaced)) return;
+    const servers = draft.candidates();
+    for (const pool of poolsOf(draft)) {
+      const table = this.targetsOf(pool);
+      if (servers.length === 0 || !isRoughlyEven(servers, table, pool.replicaCount)) continue;
+      this.homes.set(pool.first, { table, servers });
+    }
+  }
+
+  /** Lets the policy decide the next table. */
+  forget(): void {
+    this.homes.clear();
+  }
+
+  /** Returns the servers of each bucket. The caller adopts those from bucket `adoptedFrom` on. */
+  place(adoptedFrom: BucketId): Ordinal[][] {
+    const { draft } = this;
+    const servers = draft.candidates().map((server) => {
+      return { ...server, isBusy: draft.isBusy(server.ordinal), isUp: draft.isUp(server.ordinal) };
+    });
+    return poolsOf(draft).flatMap((pool) => {
+      const parameters = { ...draft.parameters, replicaCount: pool.replicaCount };
+      const present = this.targetsOf(pool);
+      const home = this.homeOf(pool, servers);
+      let table = place(servers, parameters, home ?? (present.length > 0 ? present : null));
+      if (home !== null && !holdsSame(table, home)) {
+        const repaired = withStandIns(servers, home, present);
+        if (repaired !== null) return repaired;
+        table = place(servers, parameters, present);
+      }
+      if (pool.first >= adoptedFrom) this.homes.set(pool.first, { table, servers });
+      return table;
+    });
+  }
+
+  /**
+   * Returns the home table, with successors in the places of replaced servers. Returns null if the
+   * servers have changed in any other way than by being replaced.
+   */
+  private homeOf({ first }: Pool, servers: readonly Member[]): PlacementTable | null {
+    const home = this.homes.get(first);
+    if (home === undefined || this.draft.parameters.policy !== 'ring') return null;
+    const unplaced = new Map(servers.map((server) => [server.ordinal, server]));
+    const successors = new Map<Ordinal, Ordinal>();
+    for (const { ordinal, weight, zone } of home.servers) {
+      const member = this.draft.member(ordinal)!;
+      const isReplaced = member.state === MemberState.Replaced;
+      const server = isReplaced
+        ? Array.from(unplaced.values()).find((one) => isSuccessor(one, member))
+        : unplaced.get(ordinal);
+      if (isReplaced && server === undefined) continue;
+      if (server?.weight !== weight || server.zone !== zone) return null;
+      unplaced.delete(server.ordinal);
+      successors.set(ordinal, server.ordinal);
+    }
+    if (unplaced.size > 0) return null;
+    return home.table.map((set) => set.map((one) => successors.get(one) ?? one));
+  }
+
+  private targetsOf({ first }: Pool): PlacementTable {
+    return targetsIn(this.draft.rows()).slice(first, first + this.draft.parameters.bucketCount);
+  }
+}
