@@ -1,4 +1,4 @@
-import { bucketsBehind, exclusionOf, serviceOf, silenceOf } from '../core/server/readiness.js';
+import { exclusionOf, serviceOf, silenceOf, StartGate } from '../core/server/readiness.js';
 import type { BucketId } from '../core/common/ids.js';
 import type { Readiness } from '../transport/http-listener.js';
 import { type Logger, shownWith } from '../runtime/logger.js';
@@ -17,8 +17,7 @@ const GRACE_MS = 10_000;
  * load balancer would then remove all servers at once.
  */
 export class ServerReadiness {
-  /** True if the copies that this server had to catch up with after its start are complete. */
-  private hasCaughtUp = false;
+  private readonly gate = new StartGate();
   /** Buckets whose damaged copy was dropped, until the new one is in sync. */
   readonly repairing = new Set<BucketId>();
   private readonly problems: ProblemList;
@@ -58,15 +57,13 @@ export class ServerReadiness {
   /** Returns why this server is not ready, with the level and the delay of the log line. */
   private obstacles(): Symptom[] {
     const { machine, stuckMs } = this.driver;
-    const behind = this.hasCaughtUp ? 0 : bucketsBehind(machine);
-    if (machine.view.rows.length > 0 && behind === 0) this.hasCaughtUp = true;
     const seconds = Math.round(stuckMs / 1000);
     const mostMs = STUCK_MS + machine.settings.heartbeatIntervalMs;
     const all: Symptom[] = [
       ['error', stuckMs < mostMs ? '' : `its disk has not finished a write for ${seconds} s`],
       // A server that stopped cleanly is down in the view with which it starts again.
       ['warn', exclusionOf(machine), GRACE_MS],
-      ['info', behind === 0 ? '' : `it started, and still has to catch up with ${behind} buckets`],
+      ['info', this.gate.obstacle(machine)],
     ];
     return all.filter(([, why]) => why !== '');
   }

@@ -1,7 +1,9 @@
 import { type Command, Option } from 'commander';
 
-import type { Removed } from '../../client/index.js';
-import { MemberState } from '../../core/view/view.js';
+import type { KvsClient, Removed } from '../../client/index.js';
+import { internals } from '../../client/internal.js';
+import { isOkToStop, runningIn } from '../../core/view/ok-to-stop.js';
+import { MemberState, type View } from '../../core/view/view.js';
 import { showPreview } from './rebalance.js';
 import { CommandError, Exit } from '../exit-code.js';
 import { count, plural } from '../output.js';
@@ -23,6 +25,16 @@ interface RemoveOptions {
 /** Adds `server`, which removes servers. */
 export function addServerCommands(program: Command, session: Session): void {
   const server = program.command('server').description('take servers out of the cluster');
+  server
+    .command('ok-to-stop')
+    .description('check that all keys stay readable and writable without these servers')
+    .argument('<servers...>', 'numbers, ids or addresses, as `members` shows them')
+    .addHelpText(
+      'after',
+      '\nExits with 0 if they may stop together, and with 4 if not.\n\n' +
+        'Example:\n  $ kvs-client server ok-to-stop 3',
+    )
+    .action((names: string[]) => okToStop(session, names));
   server
     .command('drain')
     .description('move the data of a server to other servers, so that it can be stopped')
@@ -55,6 +67,39 @@ export function addServerCommands(program: Command, session: Session): void {
     )
     .addHelpText('after', '\nExample:\n  $ kvs-client server remove 3 --dry-run')
     .action((id: string, options: RemoveOptions) => remove(session, id, options));
+}
+
+async function okToStop(session: Session, names: readonly string[]): Promise<void> {
+  const ids = await serverIds(session, names);
+  // This fails without a view leader, which would have to hand over the roles of the servers.
+  const { members, epoch } = await session.surroundings.status(session.target);
+  const stopped = ids.map((id) => {
+    const known = members.find(({ member }) => member?.id === id)?.member;
+    if (known !== undefined) return known.ordinal;
+    const hint = '`kvs-client members` lists them';
+    throw new CommandError('UNKNOWN_SERVER', `there is no server ${id}`, hint, Exit.Refused);
+  });
+  await session.withClient(async (client) => {
+    const view = await viewFrom(client, epoch);
+    const running = runningIn(view);
+    for (const { member, isSilent } of members) if (isSilent) running.delete(member?.ordinal ?? 0);
+    const buckets = view.rows.filter((row) => !isOkToStop(row, running, stopped)).length;
+    const who = `server ${stopped.join(', ')}`;
+    if (buckets > 0) session.exitCode = Exit.NotMet;
+    await session.output.result(
+      { ok_to_stop: buckets === 0, servers: ids, buckets, epoch: view.epoch },
+      buckets === 0
+        ? `${who} may stop`
+        : `${who} must not stop: ${plural(buckets, 'bucket')} would have too few in-sync ` +
+            'replicas for writes; `kvs-client status` shows whether copies are missing',
+    );
+  });
+}
+
+/** Returns a view of this epoch or a later one. The first view of a client may be a server's. */
+async function viewFrom(client: KvsClient, epoch: number): Promise<View> {
+  const view = await internals(client).view();
+  return view.epoch >= epoch ? view : internals(client).wholeView(epoch);
 }
 
 async function drain(session: Session, name: string, options: DrainOptions): Promise<void> {

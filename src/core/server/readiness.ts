@@ -1,7 +1,10 @@
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { StorageServer } from './storage-server.js';
 import { logOf } from '../view/log-layout.js';
-import { type LogRow, isUp, MemberState, onlyMoves } from '../view/view.js';
+import { replicasWanted } from '../view/key-location.js';
+import { isOkToStop, runningIn } from '../view/ok-to-stop.js';
+import { isSlow } from '../view/slow-members.js';
+import { bucketsIn, candidates, type LogRow, isUp, MemberState, onlyMoves } from '../view/view.js';
 
 /** A peer that is silent for this time counts as cut off, ms. */
 const CUT_OFF_MS = 3000;
@@ -91,6 +94,54 @@ export function silenceOf(server: ServerFacts, now: number): string {
   const isSilent = peers.every((peer) => now - server.lease.heardMs(peer) >= CUT_OFF_MS);
   if (peers.length === 0 || !isSilent) return '';
   return `this server hears neither the view leader nor server ${list(new Set(peers))}`;
+}
+
+/**
+ * Holds back a server that has started, or was down or slow, until the next one may stop (M3).
+ * Later failures of others do not count, because a load balancer would then remove all servers.
+ */
+export class StartGate {
+  private isOpen = false;
+
+  /** Returns what the server waits for, or ''. */
+  obstacle(server: ServerFacts): string {
+    const { view, self } = server;
+    if (!isUp(view, self) || isSlow(view, self)) this.isOpen = false;
+    if (this.isOpen) return '';
+    const cause = isSlow(view, self) ? 'it is slow' : 'it started';
+    const behind = bucketsBehind(server);
+    if (behind > 0) return `${cause}, and still has to catch up with ${behind} buckets`;
+    const short = bucketsShort(server);
+    if (short > 0) return `${cause}, and ${short} buckets need a copy before a server may stop`;
+    this.isOpen = isUp(view, self) && view.rows.some(({ replicas }) => replicas.includes(self));
+    return '';
+  }
+}
+
+/**
+ * Number of buckets that cannot do without another server, and for whose missing copy there are
+ * enough servers. A server counts those that it had before the running view change. The newest
+ * server counts all, because it may be the replacement of any other.
+ */
+function bucketsShort({ view, self }: ServerFacts): number {
+  const running = runningIn(view);
+  const members = candidates(Array.from(view.members.values()));
+  const isNewest = members.every(({ ordinal }) => ordinal <= self);
+  const usable = members.filter(({ ordinal }) => running.has(ordinal));
+  const wanted = replicasWanted(view);
+  return bucketsIn(
+    Array.from(view.logs.values()).filter((row) => {
+      const { replicas, target, before, buckets } = row;
+      if (!isNewest && !before.includes(self)) return false;
+      const copies = replicas.filter((one) => running.has(one));
+      if (copies.every((one) => isOkToStop(row, running, [one]))) return false;
+      // A server with one of the last copies stays in service.
+      if (copies.includes(self)) return false;
+      const own = view.members.get(target[0] ?? 0)?.shard;
+      const servers = usable.filter(({ shard }) => shard === 0 || shard === own);
+      return copies.length < wanted(buckets[0] ?? 0, servers.length);
+    }),
+  );
 }
 
 /** Number of buckets that lack this server's copy, and that it can fetch or compare now. */

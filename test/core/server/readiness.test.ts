@@ -6,6 +6,7 @@ import {
   exclusionOf,
   serviceOf,
   silenceOf,
+  StartGate,
 } from '../../../src/core/server/readiness.js';
 import { MemberState, type View } from '../../../src/core/view/view.js';
 import { Cluster } from '../cluster.js';
@@ -93,6 +94,44 @@ describe('a server is ready', () => {
     cluster.node(1).machine.room.note(1, true);
     expect(limits(cluster)[0]).toMatch(/take only deletes: the disk of server 1 is nearly full/);
     expect(unserved(cluster)[0]).toEqual({ ...NONE, disk_full: 1 });
+  });
+});
+
+describe('the next server may stop when all are ready (M3):', () => {
+  const FOUR = [1, 2, 3, 4];
+  const whole = viewOf(1, rowOf(1, ALL, ALL, 2), ALL);
+  const lacking = viewOf(2, rowOf(2, [1, 2], ALL, 2), ALL);
+
+  /** Returns the obstacle of a server with compared logs, after it has had these views. */
+  function obstacleAfter(self: number, ...views: View[]): string | undefined {
+    const { machine } = begin().node(1);
+    const { running, lease, room } = machine;
+    const facts = { self, running, lease, room, held: () => machine.held() };
+    const gate = new StartGate();
+    return views.map((view) => gate.obstacle({ ...facts, view })).at(-1);
+  }
+
+  test('a new server waits for the copies of a dead one, and the others stay ready', () => {
+    const view = withState(viewOf(1, rowOf(1, [1, 2], ALL, 2), FOUR), 3, MemberState.Down);
+    expect([1, 2, 4].map((server) => obstacleAfter(server, view))).toEqual([
+      '',
+      '',
+      'it started, and 1 buckets need a copy before a server may stop',
+    ]);
+  });
+
+  test('a server that restarts during a move waits for the copy that replaces its own', () => {
+    const view = viewOf(1, { ...rowOf(1, [1, 2], [1, 2, 4], 2), before: ALL }, FOUR);
+    expect(obstacleAfter(3, view)).toMatch(/need a copy/);
+  });
+
+  test('a running server waits for its copies again only if it was down or slow', () => {
+    expect(obstacleAfter(3, whole, lacking)).toBe('');
+    const down = withState(lacking, 3, MemberState.Down);
+    expect(obstacleAfter(3, whole, down, lacking)).toMatch(/catch up/);
+    const slowness = { epoch: 2, reporter: 1, lagMs: 200, othersMs: 1, strikes: 1, endedAtMs: 0 };
+    const members = new Map(lacking.members).set(3, { ...lacking.members.get(3)!, slowness });
+    expect(obstacleAfter(3, whole, { ...lacking, members })).toMatch(/^it is slow/);
   });
 });
 

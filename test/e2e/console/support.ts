@@ -23,7 +23,7 @@ export class SecureCluster {
   constructor(leaderOptions: readonly string[], leaders = 1) {
     const { directory, certsDir } = this;
     // A browser that starts must not make a server count as down, and a killed one must stay listed.
-    const patient = ['--down-after', '5s', '--replace-after', '1h'];
+    const patient = ['--down-after', '5s', '--degrade-after', '1h', '--replace-after', '1h'];
     const audit = leaders === 1 ? ['--audit-log', join(directory, 'leader.audit')] : [];
     const options = [...patient, ...audit, ...leaderOptions];
     this.cluster = new LocalCluster({ directory, certsDir, leaders, leaderOptions: options });

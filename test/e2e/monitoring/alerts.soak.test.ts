@@ -40,7 +40,16 @@ async function start(): Promise<{ cluster: LocalCluster; client: KvsClient; disk
     directory: disk.path,
     certsDir,
     // The alerts about slow disks and stalls need their servers to stay in the write path.
-    leaderOptions: ['--slow-after', 'off', '--down-after', '20s', '--replace-after', '1h'],
+    leaderOptions: [
+      '--slow-after',
+      'off',
+      '--down-after',
+      '20s',
+      '--degrade-after',
+      '1h',
+      '--replace-after',
+      '1h',
+    ],
     serverOptions: ['--min-free', '100MiB'],
   });
   afterTest(() => cluster.killAll());

@@ -10,7 +10,7 @@ import { HONEST } from '../../../src/tools/sim/sabotage/sabotage.js';
 import type { Settings } from '../../../src/tools/sim/settings.js';
 import { type Host, World } from '../../../src/tools/sim/world.js';
 
-const SETTINGS: Settings = {
+export const SETTINGS: Settings = {
   servers: 3,
   locations: [{ zone: '', machine: '' }],
   joinsLater: 0,
