@@ -5,7 +5,7 @@ import { type Command, Option } from 'commander';
 import { memberStateOf, stateInView } from '../../client/health.js';
 import type { Bytes } from '../../client/index.js';
 import { internals } from '../../client/internal.js';
-import { keyIn, placedPart } from '../../core/view/namespace.js';
+import { isOrdered, keyIn } from '../../core/view/namespace.js';
 import type { Ordinal } from '../../core/common/ids.js';
 import { murmur3 } from '../../core/common/hash.js';
 import { poolsOf } from '../../core/view/key-location.js';
@@ -226,19 +226,21 @@ async function showLocation(session: Session, key: Bytes): Promise<void> {
   await session.withKeys(async ({ client, space }) => {
     const located = await client.admin.locate(key, { namespace: space.name });
     const { bucket, epoch, primary, replicas } = located;
-    const hashed = placedPart(keyIn(space.number, Buffer.from(key).toString('latin1')));
+    const hashed = keyIn(space.number, Buffer.from(key).toString('latin1'));
     const { bucketCount, policy } = (await internals(client).view()).parameters;
     const hash = policy === 'modulo' ? hexadecimal(sha1(hashed)) : murmur3(hashed);
     const first = bucket - (bucket % bucketCount);
     const pool = first > 0 ? `${first} + ` : '';
     const hashName = policy === 'modulo' ? 'SHA-1' : 'murmur3';
     const others = replicas.slice(1);
+    const isHashed = !isOrdered(hashed);
+    const rule = isHashed ? `${pool}hash mod ${bucketCount}` : 'that of its namespace';
     await session.output.result(
-      { ...bytesField('key', key), hash, bucket, epoch, primary, replicas },
+      { ...bytesField('key', key), ...(isHashed && { hash }), bucket, epoch, primary, replicas },
       [
         `key      ${session.keyText(key)}`,
-        `hash     ${hash} (${hashName})`,
-        `bucket   ${bucket} (${pool}hash mod ${bucketCount}), unchanged since epoch ${epoch}`,
+        ...(isHashed ? [`hash     ${hash} (${hashName})`] : []),
+        `bucket   ${bucket} (${rule}), unchanged since epoch ${epoch}`,
         `primary  ${primary}`,
         `others   ${others.length === 0 ? 'none' : others.join(', ')}`,
       ].join('\n'),

@@ -36,11 +36,11 @@ import {
 } from '../protocol/outbox.js';
 import { bare, expiryOf } from '../records/stored-value.js';
 import { PreparedEntries } from './prepared-entries.js';
-import { bucketInPool } from '../common/hash.js';
-import { isNamed, placedPart } from '../view/namespace.js';
+import { placeInPool } from '../view/key-location.js';
+import { isNamed } from '../view/namespace.js';
 
 /** How keys are spread over the buckets of a pool. */
-export type KeySpace = Parameters<typeof bucketInPool>[1];
+export type KeySpace = Parameters<typeof placeInPool>[1];
 
 /** A transaction's identity as a map key. */
 export function transactionKey(client: ClientId, clientSequence: number): string {
@@ -143,7 +143,7 @@ export class ReplicaState {
 
   /** Returns the bucket of a key that belongs to any log of this pool. */
   bucketInPool(key: Key): BucketId {
-    return this.pool + bucketInPool(placedPart(key), this.keySpace);
+    return this.pool + placeInPool(key, this.keySpace);
   }
 
   recordOf(key: Key, store: StateStore): StoredRecord | undefined {

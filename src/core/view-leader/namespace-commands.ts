@@ -4,6 +4,7 @@ import type { NextView } from './next-view.js';
 import {
   FIRST_ORDERED,
   type HistoryLimits,
+  keyIn,
   Mode,
   MOST_NAMESPACES,
   type Namespace,
@@ -11,7 +12,7 @@ import {
 } from '../view/namespace.js';
 import { type OperatorRefusal, unchanged } from './operator-refusal.js';
 import { withoutNamespace } from './user-commands.js';
-import { firstOf } from '../view/key-location.js';
+import { firstOf, orderedBuckets, placeInPool } from '../view/key-location.js';
 
 export type NamespaceAnswer =
   { readonly ok: true; readonly namespace: Namespace } | OperatorRefusal;
@@ -80,7 +81,8 @@ export class NamespaceCommands {
     const [first, last] =
       history === null ? [1, FIRST_ORDERED - 1] : [FIRST_ORDERED, MOST_NAMESPACES];
     const numbers = all.map((one) => one.number).filter((one) => one >= first && one <= last);
-    const number = Math.max(first - 1, ...numbers) + 1;
+    const unused = Math.max(first - 1, ...numbers) + 1;
+    const number = history === null ? unused : this.withOwnBucket(unused);
     if (number > last) {
       return unchanged('TOO_MANY', `a cluster has at most ${last - first + 1} such namespaces`);
     }
@@ -142,6 +144,20 @@ export class NamespaceCommands {
     // Its buckets now get as many replicas as those of the cluster.
     if (present.pool > 0 && !this.isUsed(present.pool)) this.plan();
     return { ok: true, namespace };
+  }
+
+  /**
+   * Returns the next number whose bucket has no ordered namespace. Numbers are never used again, so
+   * none is skipped once more than half of the buckets are taken.
+   */
+  private withOwnBucket(unused: number): number {
+    const { parameters } = this.draft;
+    const taken = new Set(orderedBuckets(this.draft).map((one) => one % parameters.bucketCount));
+    if (2 * taken.size > parameters.bucketCount) return unused;
+    for (let number = unused; number <= MOST_NAMESPACES; number += 1) {
+      if (!taken.has(placeInPool(keyIn(number, ''), parameters))) return number;
+    }
+    return unused;
   }
 
   private isUsed(pool: number): boolean {

@@ -1,19 +1,23 @@
 import type { FoundingGuard } from './founding-guard.js';
 import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
+import { evenBytes } from '../placement/even-bytes.js';
 import { groupsIn } from '../placement/groups.js';
 import { HomeTables } from './home-tables.js';
 import { replacePredecessors } from './predecessors.js';
 import { holdsSame, type PlacementTable } from '../placement/placement.js';
 import type { Heartbeat } from '../protocol/messages.js';
+import type { Census } from './preview.js';
 import type { RebalanceProgress } from './rebalance-progress.js';
 import { Regrouping } from './regrouping.js';
 import type { ShardCommands } from './shard-commands.js';
+import { orderedBuckets } from '../view/key-location.js';
 import { slownessOf } from '../view/slow-members.js';
 import { MemberState, targetsIn, type ViewParameters } from '../view/view.js';
 
 /** In a large cluster, loads change often, and each look at them takes time. */
 const SHARE_EVERY_MS = 10_000;
+const WEIGH_EVERY_MS = 60_000;
 
 /** Asks the placement policy where data should be, and founds and regroups logs for that. */
 export class Planner {
@@ -24,6 +28,8 @@ export class Planner {
   loadsChanged = false;
   /** When the loads may be looked at again, monotonic ms. */
   private shareDueMs = -Infinity;
+  /** When the sizes of ordered namespaces are compared again, monotonic ms. */
+  private weighDueMs = -Infinity;
   /** When the next plan is due, monotonic ms. */
   private dueMs = Infinity;
   private readonly homes: HomeTables;
@@ -112,6 +118,30 @@ export class Planner {
     const table = this.homes.place(Infinity);
     const isOther = table.some((set, bucket) => set[0] !== present[bucket]?.[0]);
     if (isOther && holdsSame(table, present)) this.adopt();
+  }
+
+  /** Moves large ordered namespaces to emptier servers, if the cluster is healthy and at rest. */
+  weigh(now: number, census: Census): void {
+    if (now < this.weighDueMs) return;
+    this.weighDueMs = now + WEIGH_EVERY_MS;
+    const { draft } = this;
+    const { policy, bucketCount, rebalancePaused } = draft.parameters;
+    if (policy !== 'ring' || rebalancePaused || draft.change.cancelled) return;
+    if (this.change.runs || this.isWaiting || census.size < draft.buckets) return;
+    const isHealthy = (one: Ordinal): boolean =>
+      draft.isUp(one) && slownessOf(draft.member(one)!) === undefined;
+    if (!Array.from(draft.holders()).every(isHealthy)) return;
+    // Both sides of an exchange receive data.
+    if (Array.from(draft.holders()).some((one) => this.reports.get(one)?.isFull)) return;
+    const table = evenBytes(targetsIn(draft.rows()), {
+      bucketCount,
+      ordered: orderedBuckets(draft),
+      bytesOf: (bucket) => census.get(bucket)?.bytes ?? 0,
+    });
+    if (table === null) return;
+    this.regrouping.plan(table);
+    draft.because('ordered namespaces move to emptier servers');
+    this.change.plan();
   }
 
   /** Founds a new pool: its buckets are empty, and on the present servers. */

@@ -325,6 +325,7 @@ export class ViewLeader {
     this.slow.tick(wallMs);
     const isDue = this.planner.isDue(now) && this.brake === '';
     if (isDue && !this.reachability.isUndecided(now)) this.planner.act(now);
+    if (this.brake === '') this.planner.weigh(now, this.census);
     this.settle();
     this.change.tick(now);
     if (this.brake === '') this.floors.settle(now);

@@ -1,6 +1,6 @@
 import { bucketInPool } from '../common/hash.js';
 import type { BucketId, Key } from '../common/ids.js';
-import { isNamed, namespaceOf, placedPart } from './namespace.js';
+import { FIRST_ORDERED, isNamed, keyIn, liveNamespaces, namespaceOf } from './namespace.js';
 import type { View } from './view.js';
 
 /**
@@ -14,9 +14,29 @@ export interface Pool {
 
 export type Spaces = Pick<View, 'parameters' | 'namespaces'>;
 
+/** A prime above any number of buckets, so its multiples visit all buckets before one repeats. */
+const STRIDE = 2_654_435_761;
+
+/**
+ * Returns the bucket of a stored key within its pool. Ordered namespaces take the buckets in turn,
+ * by their numbers. So a replica can apply an entry before its view has the namespace.
+ */
+export function placeInPool(key: Key, parameters: Parameters<typeof bucketInPool>[1]): BucketId {
+  const turn = namespaceOf(key) - FIRST_ORDERED;
+  if (turn < 0) return bucketInPool(key, parameters);
+  return (turn * STRIDE) % Math.max(1, parameters.bucketCount);
+}
+
+/** Returns the bucket of each ordered namespace that is not deleted. */
+export function orderedBuckets(spaces: Spaces): BucketId[] {
+  return liveNamespaces(spaces)
+    .filter(({ history }) => history !== undefined)
+    .map(({ number }) => bucketOf(keyIn(number, ''), spaces));
+}
+
 /** The bucket of a key as it is stored. */
 export function bucketOf(key: Key, { parameters, namespaces }: Spaces): BucketId {
-  const bucket = bucketInPool(placedPart(key), parameters);
+  const bucket = placeInPool(key, parameters);
   if (!isNamed(key)) return bucket;
   return bucket + firstOf(namespaces.get(namespaceOf(key))?.pool ?? 0, parameters.bucketCount);
 }
