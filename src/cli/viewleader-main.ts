@@ -1,6 +1,6 @@
 import type { Option, OptionValues } from 'commander';
 
-import { LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
+import { DEFAULT_BUCKETS, LIMITS, MOST_BUCKETS } from '../core/common/limits.js';
 import { POLICIES } from '../core/placement/place.js';
 import { SPREADS } from '../core/view-leader/shard-commands.js';
 import type { ViewLeaderOptions } from '../leader/leader-process.js';
@@ -15,8 +15,6 @@ import { parseDuration, parseSize, parseSlowAfter, setting, wholeNumber } from '
 type Settings = Omit<ViewLeaderOptions, 'log'>;
 
 const MOST_SHARDS = 1024;
-/** Enough to spread copies evenly over 12 servers: docs/decisions/0004. */
-const RING_BUCKETS = 64;
 /** A multiple of most small numbers of servers, so that hash mod buckets mod N is hash mod N. */
 const MODULO_BUCKETS = 5040;
 
@@ -250,7 +248,7 @@ function settings(options: OptionValues): Omit<Settings, 'given'> {
     http: options['http'],
     ...placeOptions(options),
     ...credentialOptions(options),
-    buckets: options['buckets'] ?? (policy === 'modulo' ? MODULO_BUCKETS : RING_BUCKETS),
+    buckets: options['buckets'] ?? (policy === 'modulo' ? MODULO_BUCKETS : DEFAULT_BUCKETS),
     replicas,
     policy,
     shards: shards ?? 0,

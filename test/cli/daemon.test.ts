@@ -16,6 +16,7 @@ import { fileURLToPath } from 'node:url';
 
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../src/core/common/limits.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 
 const here = fileURLToPath(new URL('.', import.meta.url));
@@ -195,7 +196,7 @@ describe('the real daemons check their settings', () => {
       kubernetes: {},
       zone: '',
       machine: expect.stringMatching(/./),
-      buckets: 64,
+      buckets: DEFAULT_BUCKETS,
       replicas: 1,
       policy: 'ring',
       shards: 0,

@@ -19,7 +19,7 @@ test('one watch of keys that are in many logs', async () => {
   const ask: AskHashed = (_kind, _key, _value, { bucket = 0, ordered, signal }) => {
     signals.add(signal!);
     if (ordered?.type === 'follow' && ordered.waitMs > 0) return never();
-    return Promise.resolve({ epoch: 1, ordered: answerAt(1, { buckets: [bucket] }) });
+    return Promise.resolve({ epoch: 1, ordered: answerAt(1, { buckets: [bucket, bucket + 1] }) });
   };
   const watch = await hashedWith(ask, offline(view)).watch();
   const next = watch.next();

@@ -11,7 +11,7 @@ import { grouped } from './scanning.js';
 const ENDED = 50;
 
 test('a watch that has ended is forgotten', async () => {
-  const result = { epoch: 1, version: 1, ordered: answerAt(1, { buckets: [0] }) };
+  const result = { epoch: 1, version: 1, ordered: answerAt(1, { buckets: [0, 1] }) };
   const kvs = hashedWith(() => Promise.resolve(result), offline(grouped(1, [0])));
   let freed = 0;
   const registry = new FinalizationRegistry(() => (freed += 1));

@@ -1,6 +1,8 @@
 // Named key spaces of both kinds: their rules, their times to live, and their end.
 import { describe, expect, jest, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../src/core/common/limits.js';
+import { count } from '../../src/runtime/units.js';
 import { waitFor } from '../../src/tools/harness/local-cluster.js';
 import { internals } from '../../src/client/internal.js';
 import { clientOf, startCluster, THROUGH_FAULTS_MS } from './support.js';
@@ -114,7 +116,7 @@ test('a namespace has as many replicas as it asks for, and moves with its server
   await waitFor('four and two copies', 60_000, async () => {
     return String(await holders()) === String([each(4), each(2)]);
   });
-  expect(await run('status')).toMatch(/64 of namespaces, 4 replicas each/);
+  expect(await run('status')).toMatch(`${count(DEFAULT_BUCKETS)} of namespaces, 4 replicas each`);
   expect(await run('namespace', 'list')).toMatch(/two +causal +- +2 +- +40/);
   const gone = (await internals(client).view()).members.get(2)!;
   await client.admin.servers.drain(gone.id);

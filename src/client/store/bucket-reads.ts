@@ -6,7 +6,7 @@ import { bucketOf } from '../../core/view/key-location.js';
 import type { KeyRange, OrderedRequest } from '../../core/common/ordered.js';
 import type { SnapshotRequest } from '../../core/common/snapshot.js';
 import { justAfter } from '../../core/records/scan-pages.js';
-import { logOf } from '../../core/view/log-layout.js';
+import { logsInPool, NO_LOG } from '../../core/view/log-layout.js';
 import type { View } from '../../core/view/view.js';
 import { clock, sleep } from '../../runtime/clock.js';
 import { KvsError } from '../../runtime/kvs-error.js';
@@ -117,9 +117,11 @@ export class BucketReads {
 
   /** Returns the logs that may have keys of the namespace, each with one of its buckets. */
   logs(): Map<LogId, BucketId> {
-    const buckets = this.buckets();
     const view = this.view();
-    return new Map(buckets.map((bucket) => [logOf(bucket, view), bucket]));
+    const any = bucketOf(keyIn(this.namespace, ''), view);
+    // The request for a pool that is not founded yet waits, or fails.
+    if (view.rows[any] === undefined) return new Map([[NO_LOG, any]]);
+    return new Map(logsInPool(any, view).map(({ log, buckets }) => [log, buckets.at(-1)!]));
   }
 
   /** Returns the buckets that may have keys of the namespace. */

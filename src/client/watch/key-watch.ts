@@ -1,3 +1,4 @@
+import { isInSpans } from '../../core/view/bucket-spans.js';
 import type { BucketId, Key, LogId, Sequence } from '../../core/common/ids.js';
 import { OperationKind, type Result } from '../../core/common/operation.js';
 import {
@@ -10,6 +11,7 @@ import {
 } from '../../core/common/ordered.js';
 import { commonStart } from '../../core/view/access.js';
 import { bucketOf } from '../../core/view/key-location.js';
+import { logsInPool } from '../../core/view/log-layout.js';
 import { LogPositions, SnapshotFilter } from '../../core/view/log-positions.js';
 import { keyIn, plainKey } from '../../core/view/namespace.js';
 import type { LogRow, View } from '../../core/view/view.js';
@@ -114,7 +116,9 @@ export class KeyWatch {
 
   /** The logs that may have the keys. */
   private get logs(): LogRow[] {
-    return Array.from(new Set(this.buckets.flatMap((bucket) => this.view.rows[bucket] ?? [])));
+    const { view, range, namespace } = this;
+    if (onlyKeyOf(range) === null) return logsInPool(bucketOf(keyIn(namespace, ''), view), view);
+    return this.buckets.flatMap((bucket) => view.rows[bucket] ?? []);
   }
 
   /** Returns the present positions, and enters them into the filter. */
@@ -127,7 +131,7 @@ export class KeyWatch {
       const answer = result.ordered ?? answerAt(0);
       for (const _ of positions.take({ after: 0, epoch: result.epoch, answer }, () => bucket));
       filter?.begin(answer.buckets, result.version);
-      for (const one of answer.buckets) left.delete(one);
+      for (const one of left) if (isInSpans(one, answer.buckets)) left.delete(one);
     }
     return positions;
   }
@@ -173,9 +177,10 @@ export class KeyWatch {
     const isBehind = (bucket: BucketId): boolean => {
       return this.positions.sequenceOf(bucket) < end.sequenceOf(bucket);
     };
-    if (this.buckets.some(isBehind)) {
+    const { buckets } = this;
+    if (buckets.some(isBehind)) {
       for await (const batch of this.changes(filter, true)) {
-        const isWhole = !this.buckets.some(isBehind);
+        const isWhole = !buckets.some(isBehind);
         if (batch.versions.length > 0) yield isWhole ? batch : { ...batch, token: '' };
         if (isWhole) break;
       }

@@ -1,13 +1,13 @@
 import { useMemo } from 'preact/hooks';
 
-import { ringPositionOf } from '../../core/placement/hash-ring.js';
+import { ringPositionOf, stretchOf } from '../../core/placement/hash-ring.js';
 import { count, plural } from '../../runtime/units.js';
 import type { BucketSet, ClusterReport } from '../protocol.js';
 import { colorOf } from './format.js';
 
 /** Radii in a picture of 200 by 200. Learners have the band outside the replicas. */
 const RADIUS = { learners: 99, replicas: 91, hole: 48 } as const;
-/** More buckets would be thinner than a pixel, so those of a log are drawn as one slice. */
+/** More slices would be thinner than a pixel, so each log is drawn as one slice. */
 const MOST_SLICES = 512;
 /** Space between slices, as a part of the circle, and between bands. */
 const GAP = { slices: 0.0016, bands: 1 } as const;
@@ -68,12 +68,15 @@ export function isAnswering(state: string): boolean {
 }
 
 function slicesOf(logs: readonly BucketSet[], policy: string): Slice[] {
-  const all = logs.flatMap((log) => log.buckets.map((bucket) => ({ log, bucket })));
-  if (all.length > MOST_SLICES) return logs.map((log) => ({ log, buckets: log.buckets.length }));
-  return all
-    .map(({ log, bucket }) => ({ log, at: policy === 'ring' ? ringPositionOf(bucket) : bucket }))
-    .toSorted((one, other) => one.at - other.at)
-    .map(({ log }) => ({ log, buckets: 1 }));
+  const all = logs.flatMap((log, index) => log.buckets.map((bucket) => ({ log, index, bucket })));
+  const slices = new Map<string, Slice & { readonly at: number }>();
+  for (const { log, index, bucket } of all) {
+    const at = policy === 'ring' ? ringPositionOf(stretchOf(bucket, all.length)) : bucket;
+    const name = `${index} ${at}`;
+    slices.set(name, { log, at, buckets: (slices.get(name)?.buckets ?? 0) + 1 });
+  }
+  if (slices.size > MOST_SLICES) return logs.map((log) => ({ log, buckets: log.buckets.length }));
+  return Array.from(slices.values()).toSorted((one, other) => one.at - other.at);
 }
 
 /** Returns one path for all slices of a server, so that the picture has few elements. */

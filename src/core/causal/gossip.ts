@@ -3,6 +3,7 @@ import type { CausalAck, CausalMark, Starts } from '../protocol/causal-messages.
 import { hasCausal } from '../view/namespace.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
+import { DEFAULT_BUCKETS } from '../common/limits.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 import { type LogRow, isGivenUp, isUp } from '../view/view.js';
 
@@ -18,7 +19,7 @@ const TAKEN_PER_MS = 10;
 /** An unchanged mark is repeated after this time, because it may get lost. */
 const MARK_AGAIN_MS = 500;
 /** Maximum number of buckets with writes under way in a mark. With more, none is sent. */
-const MOST_UNDER_WAY = 128;
+const MOST_UNDER_WAY = 2 * DEFAULT_BUCKETS;
 /** Marks follow a batch at once only up to this number of open buckets. */
 const MOST_OPEN = 512;
 const NOTHING_UNDER_WAY: ReadonlyMap<BucketId, number> = new Map();

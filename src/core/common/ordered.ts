@@ -312,8 +312,8 @@ export interface OrderedAnswer {
   readonly changes: readonly Change[];
   /** Leases whose state is known: those that are being granted or ended are left out. */
   readonly leases: readonly LeaseStatus[];
-  /** The buckets of hashed keys that the answer to a `follow` covers. */
-  readonly buckets: readonly BucketId[];
+  /** The buckets of hashed keys that the answer to a `follow` covers, as `BucketSpans`. */
+  readonly buckets: readonly number[];
   /** For a read at a former revision: the newest one. */
   readonly newest?: Revision;
 }

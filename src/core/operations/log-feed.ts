@@ -1,3 +1,4 @@
+import { spansOf } from '../view/bucket-spans.js';
 import { Code } from '../common/codes.js';
 import type { BucketId, Sequence, Version } from '../common/ids.js';
 import { type Operation, Result } from '../common/operation.js';
@@ -174,6 +175,6 @@ export function followed(
 ): Result {
   const [bucket = 0] = buckets;
   const result = Result.read(host, bucket, null, version);
-  result.ordered = answerAt(upTo, { changes, buckets });
+  result.ordered = answerAt(upTo, { changes, buckets: spansOf(buckets) });
   return result;
 }

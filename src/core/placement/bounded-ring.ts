@@ -1,6 +1,6 @@
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { PlacementCandidate, PlacementParameters, PlacementTable } from './placement.js';
-import { HashRing } from './hash-ring.js';
+import { stretchOf, HashRing } from './hash-ring.js';
 import { placePrimaries } from './primaries.js';
 import { separate, type SeparateTeam } from './separate-teams.js';
 import { isUniform } from './spread.js';
@@ -113,7 +113,7 @@ class Distribution {
     const before = this.previous?.[bucket] ?? [];
     let best: Place | null = null;
     let most = -1;
-    for (const server of ring.walkOpen(bucket)) {
+    for (const server of ring.walkOpen(stretchOf(bucket, this.sets.length))) {
       const place = this.places.get(server)!;
       const copies = copiesIn(place, before);
       if (copies > most) [best, most] = [place, copies];

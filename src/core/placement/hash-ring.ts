@@ -3,6 +3,8 @@ import type { Ordinal } from '../common/ids.js';
 
 /** Virtual nodes of a server of weight 1. More of them spread a bucket's neighbours more evenly. */
 const TOKENS = 64;
+/** Most positions on the ring at which walks begin. */
+const STRETCHES = 64;
 
 interface Token {
   readonly position: number;
@@ -52,6 +54,14 @@ export class HashRing {
     this.openServers -= this.leftSince;
     this.leftSince = 0;
   }
+}
+
+/**
+ * Returns the number under which a bucket walks the ring. Consecutive buckets share it, so that a
+ * log has few spans of buckets. The size of a watch's token and answers grows with those.
+ */
+export function stretchOf(bucket: number, bucketCount: number): number {
+  return Math.floor(bucket / Math.ceil(bucketCount / STRETCHES));
 }
 
 /** Returns where the walk of a bucket begins, as an unsigned 32-bit number. */

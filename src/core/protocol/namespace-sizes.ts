@@ -1,5 +1,6 @@
 import type { BucketId, LogId, Ordinal } from '../common/ids.js';
-import { bucketOf } from '../view/key-location.js';
+import { bucketOf, firstOf } from '../view/key-location.js';
+import { logsInPool } from '../view/log-layout.js';
 import { keyIn, liveNamespaces, Mode, type Namespace } from '../view/namespace.js';
 import type { LogRow, View } from '../view/view.js';
 import { causalHalf } from './causal-record.js';
@@ -33,19 +34,17 @@ export function logsOf({ number, pool, history }: Namespace, view: View): LogRow
     const row = view.rows[bucketOf(keyIn(number, ''), view)];
     return row === undefined ? [] : [row];
   }
-  const { bucketCount } = view.parameters;
-  const isInPool = ({ buckets }: LogRow): boolean => Math.floor(buckets[0]! / bucketCount) === pool;
-  return Array.from(view.logs.values()).filter(isInPool);
+  return logsInPool(firstOf(pool, view.parameters.bucketCount), view);
 }
 
-/** Returns what the store has of a namespace in these buckets. */
+/** Returns what the store has of a namespace in the buckets of one of its logs. */
 export function sizeIn(
-  store: StateStore,
-  { number, mode }: Namespace,
+  { store, view }: { readonly store: StateStore; readonly view: View },
+  { number, mode, history }: Namespace,
   buckets: Iterable<BucketId>,
 ): RecordCounts {
   let [records, bytes] = [0, 0];
-  for (const bucket of buckets) {
+  for (const bucket of history === undefined ? buckets : [bucketOf(keyIn(number, ''), view)]) {
     const counts = store.countsIn(mode === Mode.Causal ? causalHalf(bucket) : bucket, number);
     records += counts.records;
     bytes += counts.bytes;

@@ -1,3 +1,4 @@
+import { hasBucket } from '../view/bucket-spans.js';
 import type { BucketId, LogId, Sequence } from '../common/ids.js';
 import type { Origin } from '../protocol/messages.js';
 import type { Outbox } from '../protocol/outbox.js';
@@ -62,14 +63,14 @@ export function placeAfter(lineage: Lineage, bucket: BucketId, after: Sequence):
   const { id, buckets, origins } = lineage;
   const present = { log: id, first: firstOf(origins), last: Infinity, buckets };
   const next = (one: BucketId): Origin =>
-    origins.find((origin) => origin.last > after && origin.buckets.includes(one)) ?? present;
+    origins.find((origin) => origin.last > after && hasBucket(origin.buckets, one)) ?? present;
   const found = next(bucket);
   const { log, first, last, buckets: covered } = found;
   if (after + 1 >= first) return { log, last, buckets: covered, after };
   // Between two logs of a bucket there are no entries. The earlier log must be known, and the
   // position be its end.
   const isAtEnd = (one: BucketId): boolean =>
-    origins.some((origin) => origin.last <= after && origin.buckets.includes(one));
+    origins.some((origin) => origin.last <= after && hasBucket(origin.buckets, one));
   if (!isAtEnd(bucket)) return null;
   const others = covered.filter((one) => next(one) === found && isAtEnd(one));
   return { log, last, buckets: others, after: first - 1 };

@@ -172,7 +172,7 @@ export class HeartbeatSender {
     for (const one of liveNamespaces(view)) {
       for (const { log, buckets, replicas } of logsOf(one, view)) {
         if (replicas[0] !== self) continue;
-        const size = { log, namespace: one.number, ...sizeIn(store, one, buckets) };
+        const size = { log, namespace: one.number, ...sizeIn({ store, view }, one, buckets) };
         const name = `${log} ${one.number}`;
         const told = this.toldSizes.get(name);
         if (told?.records === size.records && told.bytes === size.bytes) continue;

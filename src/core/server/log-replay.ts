@@ -1,3 +1,4 @@
+import { hasBucket } from '../view/bucket-spans.js';
 import { type KeySpace, ReplicaState } from '../replication/replica-state.js';
 import { successorOf } from '../replication/successors.js';
 import type { RecoveredCausal } from '../causal/causal-server.js';
@@ -180,7 +181,7 @@ export class LogReplay {
     for (const state of states) if (state.ended) state.commitAll(this.guarded);
     const keySpace = this.keySpace;
     for (const { log, buckets } of successors) {
-      const parts = states.filter((state) => state.buckets.some((one) => buckets.includes(one)));
+      const parts = states.filter((state) => state.buckets.some((one) => hasBucket(buckets, one)));
       this.logs.set(log, successorOf(log, buckets, parts, keySpace, 0));
     }
     for (const state of states) state.load(null);

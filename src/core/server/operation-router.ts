@@ -1,3 +1,4 @@
+import { hasBucket } from '../view/bucket-spans.js';
 import type { CausalServer } from '../causal/causal-server.js';
 import { Code } from '../common/codes.js';
 import type { BucketId, Epoch, LogId } from '../common/ids.js';
@@ -109,9 +110,7 @@ export class OperationRouter {
   /** True if a bucket that the operation reads is damaged on this server. */
   private isDamaged(operation: Operation, bucket: BucketId, row: LogRow): boolean {
     const { scrub } = this.parts;
-    if (!isOfLog(operation)) return scrub.isDamaged(bucket);
-    for (const one of row.buckets) if (scrub.isDamaged(one)) return true;
-    return false;
+    return isOfLog(operation) ? scrub.isAnyDamaged(row.buckets) : scrub.isDamaged(bucket);
   }
 
   /** Forwards to the primary, unless it is down or the operation has reached the hop limit. */
@@ -135,5 +134,5 @@ export class OperationRouter {
 /** True when the caller relies on buckets of the view's log that this former log lacks. */
 function needsMore(kind: OperationKind, row: LogRow, { state }: ServedPrimary): boolean {
   if (kind !== OperationKind.GetR && !isOfBucket(kind)) return false;
-  return !row.buckets.every((bucket) => state.buckets.includes(bucket));
+  return !row.buckets.every((bucket) => hasBucket(state.buckets, bucket));
 }

@@ -228,7 +228,7 @@ export class Quotas {
     const { namespace } = quota;
     quota.ownBytes = 0;
     for (const row of quota.own) {
-      const counts = sizeIn(this.host.store, namespace, row.buckets);
+      const counts = sizeIn(this.host, namespace, row.buckets);
       this.sizes.set(namespace.number, row, counts);
       quota.ownBytes += counts.bytes;
     }
@@ -244,7 +244,7 @@ export class Quotas {
   }
 
   private report(quotas: Iterable<Quota>): void {
-    const { view, self, store, outbox, now } = this.host;
+    const { view, self, outbox, now } = this.host;
     const sizes: LogSize[] = [];
     for (const quota of quotas) {
       const { namespace, own, ownBytes, bytes, maxBytes } = this.measured(quota);
@@ -252,7 +252,7 @@ export class Quotas {
       quota.wasFull = bytes >= maxBytes;
       for (const { log, buckets, replicas } of own) {
         if (replicas[0] !== self) continue;
-        sizes.push({ log, namespace: namespace.number, ...sizeIn(store, namespace, buckets) });
+        sizes.push({ log, namespace: namespace.number, ...sizeIn(this.host, namespace, buckets) });
       }
     }
     for (let first = 0; first < sizes.length; first += MOST_SIZES) {

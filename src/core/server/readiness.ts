@@ -30,7 +30,7 @@ export interface Service {
 
 /** Checks for each bucket what an operation would need. It needs no view leader. */
 export function serviceOf(server: ServerFacts, now: number): Service {
-  const { view, self, lease, room } = server;
+  const { view, running, self, lease, room } = server;
   // Without the lease, replicas that answer late still confirm each read (H2).
   const silentMs = Math.max(CUT_OFF_MS, view.parameters.leaseMs);
   const unheard = new Set(peersOf(server).filter((one) => now - lease.heardMs(one) >= silentMs));
@@ -55,8 +55,11 @@ export function serviceOf(server: ServerFacts, now: number): Service {
     return packed.some((one) => primary === self || one === self) ? 'disk_full' : null;
   };
   let led = 0;
+  let reason: Unserved | null = null;
   for (const [bucket, row] of view.rows.entries()) {
-    const reason = reasonOf(row, bucket);
+    const isSame =
+      row === view.rows[bucket - 1] && running.rows[bucket] === running.rows[bucket - 1];
+    if (!isSame) reason = reasonOf(row, bucket);
     if (reason !== null) unserved[reason] += 1;
     if (row.replicas[0] !== self) continue;
     led += 1;

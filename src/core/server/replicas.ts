@@ -1,3 +1,4 @@
+import { hasBucket } from '../view/bucket-spans.js';
 import { assert } from '../common/assert.js';
 import { ReplicaState } from '../replication/replica-state.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -261,11 +262,11 @@ export class Replicas {
     for (const row of rows) {
       const parts = former
         .map(({ state }) => state)
-        .filter(({ buckets }) => buckets.some((bucket) => row.buckets.includes(bucket)));
+        .filter(({ buckets }) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
       // A log without its end was complete once, but the disk has lost a part of it. An ended one
       // is never void here, even if its buckets went on from it after an accepted loss (D6).
       const isWhole =
-        row.buckets.every((one) => parts.some(({ buckets }) => buckets.includes(one))) &&
+        row.buckets.every((one) => parts.some(({ buckets }) => hasBucket(buckets, one))) &&
         parts.every((part) => part.ended && !part.isPartial);
       if (isWhole && row.replicas.includes(self)) {
         const haveEnded = parts.every((part) => part.hasEnded);
@@ -545,7 +546,7 @@ export class Replicas {
   private isGivingUp(row: LogRow): boolean {
     if (this.givingUp.size === 0) return false;
     const all = Array.from(this.givingUp.values());
-    return all.some((buckets) => buckets.some((bucket) => row.buckets.includes(bucket)));
+    return all.some((buckets) => buckets.some((bucket) => hasBucket(row.buckets, bucket)));
   }
 
   private takeoverWait(): TakeoverWait {

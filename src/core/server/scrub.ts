@@ -1,3 +1,4 @@
+import { hasBucket } from '../view/bucket-spans.js';
 import type { ReplicaState } from '../replication/replica-state.js';
 import { type Entry, EntryKind } from '../protocol/entry.js';
 import type { ReplicationContext } from '../replication/replication-context.js';
@@ -75,6 +76,10 @@ export class Scrub {
     return this.damage.has(bucket);
   }
 
+  isAnyDamaged(buckets: readonly BucketId[]): boolean {
+    return Array.from(this.damage.keys()).some((bucket) => hasBucket(buckets, bucket));
+  }
+
   /** Differences found by the last comparisons of our buckets. */
   get differences(): Difference[] {
     const { rows } = this.host.view;
@@ -136,7 +141,7 @@ export class Scrub {
     const { store, view } = this.host;
     let [records, bytes] = [0, 0];
     for (const bucket of view.rows.keys()) {
-      const isChecked = group.includes(bucket);
+      const isChecked = hasBucket(group, bucket);
       for (const counts of [store.counts(bucket), store.counts(causalHalf(bucket))]) {
         records += counts.records * (isChecked ? 1 : SKIP_COST);
         if (isChecked) bytes += counts.bytes;

@@ -359,7 +359,7 @@ export class StorageServer implements ReplicationContext {
   /** Returns what this server holds of each namespace, as a primary or not. */
   namespaceSizes(): NamespaceSize[] {
     const buckets = Array.from(this.replicas.all.values()).flatMap(({ state }) => state.buckets);
-    return namespaceSizes(this.view, (one) => sizeIn(this.store, one, buckets));
+    return namespaceSizes(this.view, (one) => sizeIn(this, one, buckets));
   }
 
   // Implementation of `ReplicationContext`, which the roles use.

@@ -96,8 +96,19 @@ export class Regrouping {
     return parting.length > 0;
   }
 
-  private parts(row: LogRow): boolean {
-    return this.partsOf(row).length > 1;
+  /** True if `partsOf` has several parts. Runs at each tick, so it builds none. */
+  private parts({ buckets, target }: LogRow): boolean {
+    const { table, damaged } = this;
+    if (buckets.length < 2 || (table.length === 0 && damaged.size === 0)) return false;
+    const first = table[buckets[0]!] ?? target;
+    return buckets.some((bucket) => {
+      const own = table[bucket] ?? target;
+      return (
+        damaged.has(bucket) ||
+        own.length !== first.length ||
+        own.some((one, at) => one !== first[at])
+      );
+    });
   }
 
   /**

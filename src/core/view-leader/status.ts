@@ -19,6 +19,7 @@ import {
   slownessOf,
 } from '../view/slow-members.js';
 import {
+  bucketsIn,
   candidates,
   ChangePhase,
   isGivenUp,
@@ -231,7 +232,9 @@ function withoutReplica(rows: View['rows'], view: View): string {
 
 /** Names servers that hold data, or should, and send no heartbeats: since when, and what to do. */
 function silentServers(view: View, { isLive, isUnreachable, silentMs }: StatusInputs): string {
-  const holders = new Set(view.rows.flatMap(({ replicas, target }) => [...replicas, ...target]));
+  const holders = new Set(
+    Array.from(view.logs.values()).flatMap(({ replicas, target }) => [...replicas, ...target]),
+  );
   const silent = Array.from(view.members.values()).filter(({ ordinal, state, drained }) => {
     if (state === MemberState.Replaced || isLive(ordinal) || isUnreachable(ordinal)) return false;
     return holders.has(ordinal) || !drained;
@@ -380,6 +383,7 @@ function storageWarnings(view: View, { reports }: StatusInputs): string[] {
 }
 
 function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
+  const logs = Array.from(view.logs.values());
   const { reports, silentMs, isUnreachable, isLive, change } = inputs;
   const vectors = change.vectors(reports);
   return Array.from(view.members.values(), (member) => {
@@ -387,8 +391,8 @@ function memberStatuses(view: View, inputs: StatusInputs): MemberStatus[] {
     const report = state === MemberState.Up ? reports.get(ordinal) : undefined;
     return {
       member,
-      buckets: view.rows.filter(({ replicas }) => replicas.includes(ordinal)).length,
-      primaries: view.rows.filter(({ replicas }) => replicas[0] === ordinal).length,
+      buckets: bucketsIn(logs.filter(({ replicas }) => replicas.includes(ordinal))),
+      primaries: bucketsIn(logs.filter(({ replicas }) => replicas[0] === ordinal)),
       records: report?.records ?? 0,
       bytes: report?.bytes ?? 0,
       disk: report?.disk ?? null,

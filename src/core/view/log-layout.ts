@@ -32,6 +32,12 @@ export function rowOf({ logs }: Pick<View, 'logs'>, log: LogId): LogRow | undefi
   return logs.get(log);
 }
 
+/** Returns the logs of the pool that has this bucket. */
+export function logsInPool(bucket: BucketId, { logs, parameters }: View): LogRow[] {
+  const poolOf = (one: BucketId): number => Math.floor(one / parameters.bucketCount);
+  return Array.from(logs.values()).filter(({ buckets }) => poolOf(buckets[0]!) === poolOf(bucket));
+}
+
 /** The log that a write of the key goes into. */
 export function logFor(key: Key, view: Pick<View, 'rows'> & Spaces): LogId {
   return logOf(bucketOf(key, view), view);

@@ -1,3 +1,4 @@
+import { type BucketSpans, countUpTo, isInSpans, spansOf } from './bucket-spans.js';
 import {
   type BucketId,
   type Epoch,
@@ -29,6 +30,8 @@ const RUN = /^(\d{1,5})-(\d{1,16})-(\d{1,10})$/;
  * The sequences of a bucket grow also when it gets another log, so the position outlives that.
  */
 export class LogPositions {
+  /** The buckets from `bounds[at]` to before `bounds[at + 1]` are a run, and are at `all[at]`. */
+  private readonly bounds: BucketId[];
   private readonly all: Position[];
 
   constructor(
@@ -36,21 +39,24 @@ export class LogPositions {
     private readonly first: BucketId,
     count: number,
   ) {
-    this.all = Array.from({ length: count }, () => NO_POSITION);
+    this.bounds = count > 0 ? [first, first + count] : [first];
+    this.all = count > 0 ? [NO_POSITION] : [];
   }
 
   /** Reads the positions from a token; null if it is not one of this pool. */
   static read(token: string, first: BucketId, count: number): LogPositions | null {
     const [start, ...runs] = token.split('.');
     const positions = new LogPositions(first, 0);
+    let left = count;
     for (const run of runs) {
       const [length = 0, sequence = 0, epoch = 0] = (RUN.exec(run) ?? []).slice(1).map(Number);
-      const left = count - positions.all.length;
       if (length === 0 || length > left || epoch === 0 || epoch > MAX_EPOCH) return null;
       if (!Number.isSafeInteger(sequence)) return null;
-      for (let at = 0; at < length; at += 1) positions.all.push({ sequence, epoch });
+      left -= length;
+      positions.all.push({ sequence, epoch });
+      positions.bounds.push(first + count - left);
     }
-    return start === String(first) && positions.all.length === count ? positions : null;
+    return start === String(first) && left === 0 ? positions : null;
   }
 
   /** The positions as text. Buckets with the same position are one part of it. */
@@ -60,22 +66,23 @@ export class LogPositions {
     for (let at = 1; at <= this.all.length; at += 1) {
       const { sequence, epoch } = this.all[from]!;
       if (this.all[at]?.sequence === sequence && this.all[at]?.epoch === epoch) continue;
-      runs.push(`${at - from}-${sequence}-${epoch}`);
+      runs.push(`${this.bounds[at]! - this.bounds[from]!}-${sequence}-${epoch}`);
       from = at;
     }
     return [this.first, ...runs].join('.');
   }
 
   sequenceOf(bucket: BucketId): Sequence {
-    return this.all[bucket - this.first]?.sequence ?? 0;
+    return this.all[this.runOf(bucket)]?.sequence ?? 0;
   }
 
   /** Returns the bucket that is furthest behind, and its position. */
   next(buckets: readonly BucketId[]): Pick<Follow, 'after' | 'epoch'> & { bucket: BucketId } {
-    let [bucket = this.first] = buckets;
-    for (const one of buckets) if (this.sequenceOf(one) < this.sequenceOf(bucket)) bucket = one;
-    const { sequence: after, epoch } = this.all[bucket - this.first] ?? NO_POSITION;
-    return { bucket, after, epoch };
+    const runs = this.runsIn(spansOf(buckets));
+    let [last = 0] = runs;
+    for (const run of runs) if (this.all[run]!.sequence < this.all[last]!.sequence) last = run;
+    const { sequence: after, epoch } = this.all[last] ?? NO_POSITION;
+    return { bucket: this.bounds[last]!, after, epoch };
   }
 
   /**
@@ -86,11 +93,13 @@ export class LogPositions {
     { after, epoch, answer }: Followed,
     bucketOf: (key: Key) => BucketId,
   ): Generator<Change, void> {
-    const covered = new Set(answer.buckets.filter((one) => this.sequenceOf(one) >= after));
+    const covered = new Set(
+      this.runsIn(answer.buckets).filter((run) => this.all[run]!.sequence >= after),
+    );
     for (const { revision, versions, previous = [] } of answer.changes) {
       const fresh = versions.filter(({ key }) => {
-        const bucket = bucketOf(key);
-        return covered.has(bucket) && this.sequenceOf(bucket) < revision;
+        const run = this.runOf(bucketOf(key));
+        return covered.has(run) && this.all[run]!.sequence < revision;
       });
       this.advance(covered, { sequence: revision, epoch });
       if (fresh.length > 0) yield { revision, versions: fresh, previous };
@@ -98,12 +107,25 @@ export class LogPositions {
     this.advance(covered, { sequence: answer.revision, epoch });
   }
 
-  private advance(buckets: Iterable<BucketId>, position: Position): void {
-    for (const bucket of buckets) {
-      const at = bucket - this.first;
-      const before = this.all[at];
-      if (before !== undefined && before.sequence <= position.sequence) this.all[at] = position;
+  private advance(runs: Iterable<number>, position: Position): void {
+    for (const run of runs)
+      if (this.all[run]!.sequence <= position.sequence) this.all[run] = position;
+  }
+
+  private runOf(bucket: BucketId): number {
+    return countUpTo(bucket, this.bounds) - 1;
+  }
+
+  /** Splits the runs that are partly in the spans, and returns those that are in them. */
+  private runsIn(spans: BucketSpans): number[] {
+    const { bounds, all } = this;
+    for (const bound of spans) {
+      const run = this.runOf(bound);
+      if (all[run] === undefined || bounds[run] === bound) continue;
+      bounds.splice(run + 1, 0, bound);
+      all.splice(run + 1, 0, all[run]);
     }
+    return Array.from(all.keys()).filter((run) => isInSpans(bounds[run]!, spans));
   }
 }
 
@@ -114,15 +136,16 @@ export class LogPositions {
 export class SnapshotFilter {
   /** Versions of the records that may have been written since the watch began. */
   private readonly read = new Map<Key, Version>();
-  private readonly oldest = new Map<BucketId, Version>();
+  private readonly starts: { readonly buckets: BucketSpans; readonly oldest: Version }[] = [];
 
   /** `oldest`: changes of these buckets after the start have this version or a later one. */
-  begin(buckets: readonly BucketId[], oldest: Version): void {
-    for (const bucket of buckets) this.oldest.set(bucket, oldest);
+  begin(buckets: BucketSpans, oldest: Version): void {
+    this.starts.push({ buckets, oldest });
   }
 
   noteRead(key: Key, bucket: BucketId, version: Version): void {
-    if (version >= (this.oldest.get(bucket) ?? 0)) this.read.set(key, version);
+    const start = this.starts.findLast(({ buckets }) => isInSpans(bucket, buckets));
+    if (version >= (start?.oldest ?? 0)) this.read.set(key, version);
   }
 
   isNew({ key, modified }: KeyVersion): boolean {

@@ -28,8 +28,7 @@ export const MAINTENANCE: EtcdHandlers<typeof MaintenanceService> = {
     const hasLeader = await Promise.race([served.findLeader(), sleep(STATUS_MS, { ref: false })]);
     const header = call.header(served.revision);
     const alarms = alarmsOf(call).map(({ memberID }) => `memberID:${memberID} alarm:NOSPACE `);
-    const { store } = server.host.machine();
-    const { bytes } = sizeIn(store, served.space, [served.bucket]);
+    const { bytes } = sizeIn(server.host.machine(), served.space, [served.bucket]);
     return {
       header,
       version: ETCD_VERSION,

@@ -1,3 +1,4 @@
+import { spansOf } from '../../core/view/bucket-spans.js';
 import { untilAborted } from '../../client/signals.js';
 import type { ChangeBatch } from '../../client/store/store.js';
 import { Code } from '../../core/common/codes.js';
@@ -14,7 +15,7 @@ import { GatewayCall } from './gateway-call.js';
 import type { Gateway } from './gateway.js';
 import { FULL_BYTES, invalid, keyRangeOf, serviceErrorOf } from './requests.js';
 
-/** Memory of a watch without its changes: a fixed part, and a position for each bucket. */
+/** Memory of a watch without its changes: a fixed part, and a position for each run of buckets. */
 const WATCH_BYTES = 16 * 1024;
 const POSITION_BYTES = 64;
 /** After this number of bytes, a watch waits until its client has made room for them. */
@@ -26,7 +27,9 @@ export type WatchCall = StreamCall & { readonly request: WatchRequest };
 /** Serves a `Watch` until its call ends. Does not reject. */
 export async function serveWatch(gateway: Gateway, call: WatchCall): Promise<void> {
   const { memory, quota } = call;
-  const ownBytes = WATCH_BYTES + POSITION_BYTES * (gateway.view?.parameters.bucketCount ?? 0);
+  const logs = Array.from(gateway.view?.logs.values() ?? []);
+  const runs = logs.reduce((sum, { buckets }) => sum + spansOf(buckets).length / 2, 0);
+  const ownBytes = WATCH_BYTES + POSITION_BYTES * runs;
   const excess = quota?.admit() ?? (memory.take(ownBytes) ? null : NO_MEMORY);
   if (excess !== null) {
     call.emit('error', serviceError(Code.Overloaded, excess));

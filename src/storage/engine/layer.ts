@@ -1,3 +1,4 @@
+import { spansOf } from '../../core/view/bucket-spans.js';
 import type { BucketId, Key } from '../../core/common/ids.js';
 import type { StoredRecord } from '../../core/common/operation.js';
 import type { PageRequest } from '../../core/protocol/outbox.js';
@@ -110,7 +111,7 @@ export class Layer {
   /** Returns the rows of these buckets in several lists, each in key order. */
   ordered(buckets: readonly BucketId[], memory: RowMemory): readonly (readonly OrderedRow[])[] {
     if (this.empty) return [];
-    const name = buckets.join();
+    const name = spansOf(buckets).join();
     let order = this.orders.get(name);
     if (order === undefined) {
       if (this.hasTooManyOrders()) this.orders.clear();

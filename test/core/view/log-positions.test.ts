@@ -1,6 +1,8 @@
 // How far a watch of hashed keys has come.
 import { expect, test } from '@jest/globals';
+import * as fc from 'fast-check';
 
+import { spansOf } from '../../../src/core/view/bucket-spans.js';
 import { answerAt, type Change } from '../../../src/core/common/ordered.js';
 import { LogPositions, SnapshotFilter } from '../../../src/core/view/log-positions.js';
 
@@ -19,7 +21,7 @@ function taken(
   buckets: readonly number[],
   changes: readonly Change[] = [],
 ): string[] {
-  const answer = answerAt(upTo, { buckets, changes });
+  const answer = answerAt(upTo, { buckets: spansOf(buckets), changes });
   const all = positions.take({ after, epoch: 7, answer }, bucketOf);
   return Array.from(all).flatMap(({ versions }) => versions.map(({ key }) => key));
 }
@@ -44,6 +46,25 @@ test('a change is taken once, whichever answers have it', () => {
   expect(positions.sequenceOf(2)).toBe(0);
 });
 
+test('runs of buckets behave like a position for each bucket', () => {
+  const watched = [2, 3, 4, 5, 6, 7];
+  const some = fc.shuffledSubarray([0, 1, ...watched, 8, 9]);
+  fc.assert(
+    fc.property(fc.array(fc.tuple(fc.nat(3), fc.nat(9), some)), (answers) => {
+      const positions = new LogPositions(2, watched.length);
+      let model = watched.map(() => 0);
+      for (const [after, upTo, buckets] of answers) {
+        taken(positions, after, upTo, buckets);
+        model = model.map((was, at) => {
+          return buckets.includes(watched[at]!) && was >= after ? Math.max(was, upTo) : was;
+        });
+        expect(watched.map((bucket) => positions.sequenceOf(bucket))).toEqual(model);
+        expect(positions.next(watched).bucket).toBe(watched[model.indexOf(Math.min(...model))]);
+      }
+    }),
+  );
+});
+
 test.each(['', '0', '0.3-5-7', '0.5-5-7', '4.4-5-7', '0.4-5-0', '0.4-5', '0.0-1-1.4-5-7', 'x'])(
   'the token %j is refused',
   (token) => {
@@ -53,7 +74,7 @@ test.each(['', '0', '0.3-5-7', '0.5-5-7', '4.4-5-7', '0.4-5-0', '0.4-5', '0.0-1-
 
 test('a snapshot hides the changes that it has', () => {
   const filter = new SnapshotFilter();
-  filter.begin([0], 10);
+  filter.begin(spansOf([0]), 10);
   filter.noteRead('0old', 0, 9);
   filter.noteRead('0new', 0, 12);
   const versions = [11, 12, 13].flatMap((revision) => change(revision, '0old', '0new').versions);

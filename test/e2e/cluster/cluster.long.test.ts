@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import { describe, expect, jest, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { Writers } from '../writers.js';
 import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { MemberState } from '../../../src/core/view/view.js';
@@ -131,9 +132,10 @@ describe('a fourth server', () => {
     await load.stop();
     expect(load.failures).toEqual([]);
     expect(await load.verify()).toEqual([]);
-    expect(viewChange?.replicasLeast).toBe(48);
-    expect(viewChange?.replicasMoved).toBeLessThanOrEqual(48 * 1.1);
-    expect(members.map(({ buckets }) => buckets)).toEqual([48, 48, 48, 48]);
+    const share = (3 * DEFAULT_BUCKETS) / 4;
+    expect(viewChange?.replicasLeast).toBe(share);
+    expect(viewChange?.replicasMoved).toBeLessThanOrEqual(share * 1.1);
+    expect(members.map(({ buckets }) => buckets)).toEqual([share, share, share, share]);
   });
 
   test('that stops gracefully leaves the write path first: no request fails', async () => {
@@ -211,9 +213,12 @@ describe('server remove', () => {
     await first?.kill();
     const refused = await cluster.client(['--timeout', '15s', 'server', 'remove', id]);
     expect(refused.code).toBe(1);
-    expect(refused.stderr).toMatch(/DATA_LOSS.*only in-sync copy of 2\d buckets of 64.*--accept/);
+    const [, lost, all] =
+      /DATA_LOSS.*only in-sync copy of (\d+) buckets of (\d+).*--accept/.exec(refused.stderr) ?? [];
+    expect(Number(all)).toBe(DEFAULT_BUCKETS);
+    expect(Number(lost) / DEFAULT_BUCKETS).toBeCloseTo(1 / 3, 1);
     const accepted = await cluster.client(['server', 'remove', id, '--accept-data-loss']);
-    expect(accepted.stdout.toString()).toMatch(/2\d buckets are lost entirely/);
+    expect(accepted.stdout.toString()).toMatch(`${lost} buckets are lost entirely`);
     await cluster.settled(2);
     const client = await clientOf(cluster, THROUGH_FAULTS_MS);
     const load = new Writers(client, 200, VALUE_BYTES);

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { expect, jest, test } from '@jest/globals';
 import { ClassicLevel } from 'classic-level';
 
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { bucketInPool } from '../../../src/core/common/hash.js';
 import { blockRow } from '../../../src/core/ordered/rows.js';
@@ -19,7 +20,7 @@ import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../
 
 jest.setTimeout(120_000);
 
-const PARAMETERS = { bucketCount: 64, policy: 'ring' };
+const PARAMETERS = { bucketCount: DEFAULT_BUCKETS, policy: 'ring' };
 const keys = Array.from({ length: 300 }, (_, at) => `key ${at}`);
 
 type Rows = ClassicLevel<Buffer, Buffer>;

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { type LocalCluster, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { SmallDisk } from '../../support/small-disk.js';
 import {
@@ -38,7 +39,7 @@ testIfPossible(
       return warnings.length === 3 && warnings.every((one) => one.startsWith('the disk'));
     });
     expect(told.warnings[0]).toMatch(
-      /^the disk of server .* is nearly full: its 64 buckets take only/,
+      new RegExp(`^the disk of server .* is nearly full: its ${DEFAULT_BUCKETS} buckets take only`),
     );
     const primary = told.members.find(({ primaries }) => primaries > 0)?.member?.address;
     await says(

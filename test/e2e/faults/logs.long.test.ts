@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { BUILD } from '../../../src/core/common/build.js';
 import { type Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
 import { newCluster, temporaryDirectory } from '../support.js';
@@ -78,7 +79,9 @@ test('the logs tell a start, a clean stop, a crash and a lost view leader apart'
   // A crash, and then an outage.
   await logs(leader, `^warn ${named(first)} is down: it crashed or was killed`, () => first.kill());
   expect((await cluster.status()).warnings.join()).toMatch(new RegExp(`from ${named(first)}`));
-  const outage = await logs(leader, '^error 64 buckets take no writes', () => second.kill());
+  const outage = await logs(leader, `^error ${DEFAULT_BUCKETS} buckets take no writes`, () =>
+    second.kill(),
+  );
   const number = /problem=\d+/.exec(outage)![0];
   await logs(leader, `^info resolved .* ${number} `, () => Promise.all([first, second].map(start)));
   await inSync();

@@ -7,6 +7,8 @@ import { text as textOf } from 'node:stream/consumers';
 
 import { expect, jest, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
+import { count } from '../../../src/runtime/units.js';
 import { processSurroundings, run } from '../../../src/cli/client-main.js';
 import { freePort } from '../../../src/tools/harness/free-port.js';
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
@@ -164,12 +166,20 @@ test('a cluster that loses most servers, then all', async () => {
   expect(await status('--leader', target.addresses)).toMatch(/no heartbeat from server \d/);
 
   await two?.kill();
-  await says(one, /^200 ready\n64 of the 64 buckets .* take no writes: there are too few in-sync/);
+  await says(
+    one,
+    new RegExp(
+      `^200 ready\n${DEFAULT_BUCKETS} of the ${DEFAULT_BUCKETS} buckets .* take no writes: there are too few in-sync`,
+    ),
+  );
   expect(await errorOf(target)).toMatch(
     /^NOT_ENOUGH_REPLICAS: .*1 of 3 in sync, 2 wanted; down: server \d, \d; start the missing/,
   );
   expect(await status('--leader', target.addresses)).toMatch(
-    /64 buckets without writes[^]*64 of 64 buckets can be read, 0 take[^]*bring back server/,
+    new RegExp(
+      `${count(DEFAULT_BUCKETS)} buckets without writes[^]*${count(DEFAULT_BUCKETS)} of ` +
+        `${count(DEFAULT_BUCKETS)} buckets can be read, 0 take[^]*bring back server`,
+    ),
   );
 
   await one?.kill();

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import { describe, expect, jest, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import {
   type Daemon,
   type LocalCluster,
@@ -83,7 +84,7 @@ describe('a server with the only in-sync copies is gone permanently (D6)', () =>
     );
     const id = idOf(last);
     const preview = await carriedOut(cluster, 'server', 'remove', id, '--dry-run', '-o', 'json');
-    expect(JSON.parse(preview)).toMatchObject({ buckets_lost: 0, buckets_older: 64 });
+    expect(JSON.parse(preview)).toMatchObject({ buckets_lost: 0, buckets_older: DEFAULT_BUCKETS });
     const refused = await cluster.client(['server', 'remove', id]);
     expect(refused.code).toBe(1);
     expect(refused.stderr).toMatch(/DATA_LOSS.*would resume from the copy on server/);
@@ -107,16 +108,16 @@ test('a view leader that starts with other options changes nothing, and says so'
   await cluster.addServer();
   const { members, replicaCount } = await cluster.settled(6);
   expect(replicaCount).toBe(5);
-  expect(members.reduce((sum, { buckets }) => sum + buckets, 0)).toBe(5 * 64);
+  expect(members.reduce((sum, { buckets }) => sum + buckets, 0)).toBe(5 * DEFAULT_BUCKETS);
   const log = readFileSync(join(cluster.leader.directory, 'log'), 'utf8');
   expect(log).toMatch(/--replicas 3 is ignored.*has 5.*kvs-client settings set replicas=3/);
-  expect(log).toMatch(/--buckets 32 is ignored.*has 64.*fixed/);
+  expect(log).toMatch(new RegExp(`--buckets 32 is ignored.*has ${DEFAULT_BUCKETS}.*fixed`));
   const changed = await cluster.client(['settings', 'set', 'replicas=3', '-o', 'json']);
   expect(JSON.parse(changed.stdout.toString())).toMatchObject({
     effects: [expect.stringMatching(/3 instead of 5 replicas/)],
   });
   await cluster.waitForStatus('three replicas', WAIT_MS, (status) => {
-    return status.members.reduce((sum, { buckets }) => sum + buckets, 0) === 3 * 64;
+    return status.members.reduce((sum, { buckets }) => sum + buckets, 0) === 3 * DEFAULT_BUCKETS;
   });
   const settings = await cluster.client(['settings', '-o', 'json']);
   expect(JSON.parse(settings.stdout.toString())).toMatchObject({ replicas: 3, min_in_sync: 2 });

@@ -1,6 +1,7 @@
 // An operator moves things, and changes his mind.
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { Writers } from '../writers.js';
 import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 
@@ -34,7 +35,8 @@ describe('kvs-client', () => {
       return JSON.parse(stdout.toString()) as Record<string, unknown>;
     };
     const expected = await told('placement', 'preview', '--add', '1');
-    expect(expected).toMatchObject({ moved: 48, least_possible: 48, max_over_mean: 1 });
+    const share = (3 * DEFAULT_BUCKETS) / 4;
+    expect(expected).toMatchObject({ moved: share, least_possible: share, max_over_mean: 1 });
     load.start(16);
     expect(await told('rebalance', 'pause')).toMatchObject({ paused: true });
     await cluster.addServer();
@@ -47,14 +49,14 @@ describe('kvs-client', () => {
     expect(await told('rebalance', 'rate', '0')).toMatchObject({ rate_bytes: 0 });
     expect(await told('rebalance', 'resume')).toMatchObject({ paused: false });
     const done = await cluster.settled(4);
-    expect(done.viewChange?.replicasMoved).toBe(48);
+    expect(done.viewChange?.replicasMoved).toBe(share);
     // Which buckets a server gets depends on its id, which the preview cannot know.
     const records = Number(expected['records']);
     const moved = done.viewChange?.recordsMoved ?? 0;
     expect(Math.abs(moved - records) / records).toBeLessThan(0.1);
 
     const id = cluster.servers[0]?.ports?.id ?? '';
-    expect(await told('server', 'drain', id, '--dry-run')).toMatchObject({ moved: 48 });
+    expect(await told('server', 'drain', id, '--dry-run')).toMatchObject({ moved: share });
     expect(await told('server', 'drain', id)).toMatchObject({ id, drained: true, replicas: 0 });
     const members = await cluster.client(['members']);
     expect(members.stdout.toString()).toMatch(new RegExp(`${id} +\\S+ +drained +\\S+ +1 +0 +0`));

@@ -1,3 +1,4 @@
+import { isInSpans } from '../../../core/view/bucket-spans.js';
 import { Code, CODES } from '../../../core/common/codes.js';
 import type { BucketId, Key, LogId } from '../../../core/common/ids.js';
 import { Operation, OperationKind, type Result } from '../../../core/common/operation.js';
@@ -95,7 +96,7 @@ export class KeyWatcher {
         const answer = ordered ?? answerAt(0);
         for (const _ of positions.take({ after: 0, epoch, answer }, () => bucket));
         filter.begin(answer.buckets, version);
-        for (const one of answer.buckets) left.delete(one);
+        for (const one of left) if (isInSpans(one, answer.buckets)) left.delete(one);
         next();
       });
     };

@@ -368,7 +368,10 @@ export interface OrderedAnswer {
    * to, with the time left.
    */
   leases: LeaseStatus[];
-  /** For a watch of hashed keys: the answer has the changes of these buckets up to `revision`. */
+  /**
+   * For a watch of hashed keys: the answer has the changes of these buckets up to `revision`.
+   * Ascending pairs: the first of some consecutive buckets, and the one after the last.
+   */
   buckets: number[];
   /** For a read at a former revision: the newest one. Otherwise 0. */
   newest: number;
