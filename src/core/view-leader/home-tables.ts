@@ -39,6 +39,18 @@ export class HomeTables {
     this.homes.clear();
   }
 
+  /** Makes a table with exchanged buckets the home. Returns false while there are stand-ins. */
+  replace(table: PlacementTable): boolean {
+    const { homes, draft } = this;
+    const isAtHome = (pool: Pool): boolean =>
+      holdsSame(homes.get(pool.first)?.table ?? [], this.targetsOf(pool));
+    if (!poolsOf(draft).every(isAtHome)) return false;
+    for (const [first, home] of homes) {
+      homes.set(first, { ...home, table: table.slice(first, first + home.table.length) });
+    }
+    return true;
+  }
+
   /** Returns the servers of each bucket. The caller adopts those from bucket `adoptedFrom` on. */
   place(adoptedFrom: BucketId): Ordinal[][] {
     const { draft } = this;

@@ -90,7 +90,7 @@ export class Planner {
     const servers = draft.candidates().length;
     if (servers === 0 || this.lacks !== '') return;
     const founding = !draft.isFounded;
-    this.regrouping.standIns.restore();
+    this.regrouping.leaving.restore();
     const table = this.homes.place(0);
     this.regrouping.plan(table);
     this.found(table);
@@ -138,7 +138,7 @@ export class Planner {
       ordered: orderedBuckets(draft),
       bytesOf: (bucket) => census.get(bucket)?.bytes ?? 0,
     });
-    if (table === null) return;
+    if (table === null || !this.homes.replace(table)) return;
     this.regrouping.plan(table);
     draft.because('ordered namespaces move to emptier servers');
     this.change.plan();

@@ -1,5 +1,5 @@
 import type { NewLog, NextView } from './next-view.js';
-import { StandIns } from './stand-ins.js';
+import { LeavingReplicas } from './leaving-replicas.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import type { PlacementTable } from '../placement/placement.js';
 import type { Heartbeat } from '../protocol/messages.js';
@@ -26,13 +26,13 @@ export class Regrouping {
   /** Buckets with damaged records, by the server that has reported them. */
   private readonly reported = new Map<Ordinal, readonly BucketId[]>();
   private damaged: ReadonlySet<BucketId> = new Set();
-  readonly standIns: StandIns;
+  readonly leaving: LeavingReplicas;
 
   constructor(
     private readonly draft: NextView,
     private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
   ) {
-    this.standIns = new StandIns(draft, reports);
+    this.leaving = new LeavingReplicas(draft, reports);
   }
 
   /** Takes the buckets with damaged records on a server. Returns true if they have changed. */
@@ -78,7 +78,7 @@ export class Regrouping {
 
   /** Divides the logs whose buckets are to part. Returns true if there were any. */
   divide(): boolean {
-    this.standIns.settle((row) => this.parts(row));
+    this.leaving.settle((row) => this.parts(row));
     const parting: LogRow[] = [];
     for (const row of this.draft.rows()) {
       if (row.ending !== null || !this.parts(row)) continue;
@@ -147,7 +147,7 @@ export class Regrouping {
 
   /** Leaves all buckets where they are. */
   forgetPlan(): void {
-    this.standIns.restore();
+    this.leaving.restore();
     this.table = [];
   }
 

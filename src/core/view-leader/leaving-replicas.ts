@@ -9,7 +9,7 @@ import type { NextView } from './next-view.js';
  * the set, and the log would lack a copy for the rest of the move. So it is appended to the target
  * until it is in sync again. After a restart of the view leader, the first plan takes it out.
  */
-export class StandIns {
+export class LeavingReplicas {
   /** The targets that end with such a server. */
   private readonly extended = new Map<LogId, readonly Ordinal[]>();
 
