@@ -324,7 +324,10 @@ export class CatchUpSender {
       follower.reading = false;
       follower.isUnchecked = false;
       const { entries } = completion;
-      if (isUnchecked && (entries?.[0]?.ballot ?? follower.previousBallot) === follower.previousBallot) {
+      if (
+        isUnchecked &&
+        (entries?.[0]?.ballot ?? follower.previousBallot) === follower.previousBallot
+      ) {
         this.advance(follower);
         return;
       }

@@ -106,7 +106,11 @@ export class StorageServer implements ReplicationContext {
   private registeredEpoch: Epoch = Infinity;
   private readonly replicas: Replicas;
   private readonly backfill: Backfill;
-  private readonly donor = new Donor(this, (log) => this.replicas.get(log)?.state, (bucket) => this.scrub.isDamaged(bucket));
+  private readonly donor = new Donor(
+    this,
+    (log) => this.replicas.get(log)?.state,
+    (bucket) => this.scrub.isDamaged(bucket),
+  );
   readonly parking: ParkedOperations;
   private readonly open: OpenOperations;
   private readonly reporter: HeartbeatSender;

@@ -208,8 +208,10 @@ class Records {
     let next = 0;
     await together(6, async () => {
       while (next < records) {
-        const length = Math.min(batch, records - next);
-        await this.client.setr(Array.from({ length }, () => this.change(next++)));
+        const from = next;
+        next = Math.min(records, from + batch);
+        const length = next - from;
+        await this.client.setr(Array.from({ length }, (_, at) => this.change(from + at)));
       }
     });
   }

@@ -124,20 +124,23 @@ test('a server that has left the set and the target keeps its copy until all tar
   expect(move.recordsOn(3)).toEqual([]);
 });
 
-test.each([0, 2, 20])('a learner gives up committed entries that the log has lost, %d writes later', (writes) => {
-  const move = new Move();
-  const { cluster } = move;
-  for (const node of cluster.nodes.values()) node.forgets = false;
-  move.cutOff = 1;
-  move.adopt(rowOf(2, [2, 3], [1, 2, 3]));
-  for (const key of ['a', 'b', 'c']) cluster.run(2, cluster.set(key, 'lost'));
-  cluster.pass(500);
-  // Server 1 continues without these entries, as after a recovery from an old disk.
-  move.cutOff = 3;
-  move.adopt(rowOf(3, [1], [1, 3]));
-  for (let at = 0; at < writes; at += 1) cluster.run(1, cluster.set(`new${at}`, 'v'));
-  move.cutOff = 0;
-  cluster.pass(5000);
-  expect(move.isProposed(3)).toBe(true);
-  expect(move.recordsOn(3)).toEqual(move.recordsOn(1));
-});
+test.each([0, 2, 20])(
+  'a learner gives up committed entries that the log has lost, %d writes later',
+  (writes) => {
+    const move = new Move();
+    const { cluster } = move;
+    for (const node of cluster.nodes.values()) node.forgets = false;
+    move.cutOff = 1;
+    move.adopt(rowOf(2, [2, 3], [1, 2, 3]));
+    for (const key of ['a', 'b', 'c']) cluster.run(2, cluster.set(key, 'lost'));
+    cluster.pass(500);
+    // Server 1 continues without these entries, as after a recovery from an old disk.
+    move.cutOff = 3;
+    move.adopt(rowOf(3, [1], [1, 3]));
+    for (let at = 0; at < writes; at += 1) cluster.run(1, cluster.set(`new${at}`, 'v'));
+    move.cutOff = 0;
+    cluster.pass(5000);
+    expect(move.isProposed(3)).toBe(true);
+    expect(move.recordsOn(3)).toEqual(move.recordsOn(1));
+  },
+);

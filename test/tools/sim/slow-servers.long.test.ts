@@ -389,7 +389,8 @@ test('a server on probation keeps its records when its log is split, and counts 
   };
   world.leader.drain(id, true);
   weather.pass(8000);
-  const isHeld = (bucket: number): boolean => world.view.rows[bucket]!.replicas.includes(slow.disk.ordinal);
+  const isHeld = (bucket: number): boolean =>
+    world.view.rows[bucket]!.replicas.includes(slow.disk.ordinal);
   expect(dropped.filter(isHeld)).toEqual([]);
   expect(world.view.change).toMatchObject({ replicasMoved: 12, replicasLeast: 12 });
 });
@@ -403,15 +404,18 @@ test('a replica that is to leave returns to its set after a restart, until the m
   weather.pass(1000);
   world.leader.drain(weather.host(leaving).disk.id, false);
   // The new copy cannot be completed meanwhile.
-  during(wrap(Donor.prototype, 'onRequest', () => undefined), () => {
-    weather.pass(2000);
-    KILL(weather, leaving);
-    weather.pass(2000);
-    expect(weather.row.replicas).toHaveLength(2);
-    weather.heal();
-    weather.pass(4000);
-    expect(weather.row.replicas.toSorted()).toEqual(replicas.toSorted());
-  });
+  during(
+    wrap(Donor.prototype, 'onRequest', () => undefined),
+    () => {
+      weather.pass(2000);
+      KILL(weather, leaving);
+      weather.pass(2000);
+      expect(weather.row.replicas).toHaveLength(2);
+      weather.heal();
+      weather.pass(4000);
+      expect(weather.row.replicas.toSorted()).toEqual(replicas.toSorted());
+    },
+  );
   weather.pass(15_000);
   expect([...weather.row.replicas, ...weather.row.target]).not.toContain(leaving);
   expect(world.view.change).toMatchObject({ replicasMoved: 1, replicasLeast: 1 });
