@@ -16,7 +16,7 @@ const PAGES_IN_TURN = 32;
 const MOST_FAILURES = 6;
 /** Longest wait for a page, ms. Committed entries wait in memory meanwhile. */
 const MOST_PATIENCE_MS = 10_000;
-/** Received bytes that are written back together. At twice as many, the passes wait for the disk. */
+/** Received bytes that are written back together. At twice as many, the passes wait. */
 const WRITE_BACK_BYTES = 4 * 1024 * 1024;
 /** Memory that a record takes until it is written back, beside its key and value. */
 const RECORD_BYTES = 32;

@@ -9,7 +9,7 @@ import { APPLIED_AT_ONCE, applyCommitted } from './secondary.js';
 
 /** Most records of a page. */
 export const PAGE_RECORDS = 2048;
-/** Most rows, of any bucket, that are passed for one page. The learner applies no entry meanwhile. */
+/** Most rows of any bucket that one page passes. The learner applies no entry meanwhile. */
 const PAGE_ROWS = 8 * PAGE_RECORDS;
 /** Pages that are read at a time. Further requests are refused, and go to another replica. */
 const READS_AT_ONCE = 32;

@@ -52,7 +52,7 @@ export class FollowerProgress {
   /** Transfer number under which the learner accepts a snapshot, or 0. */
   snapshotUnder = 0;
   transfer: Transfer | null = null;
-  /** Transfer number of the last snapshot that was sent. It outdates earlier reports of progress. */
+  /** Transfer number of the last snapshot that was sent. It outdates earlier reports. */
   lastTransfer = 0;
   /** The learner's last report, and the time of that or of the last probe. */
   copy: CopyProgress | null = null;

@@ -155,7 +155,7 @@ export class LogCheck {
 
   /**
    * True when a learner that has followed the last primary has answered, and servers that are down
-   * had their time. Only a disk that lost entries which that learner lacks, too, then loses a write.
+   * had their time. A write is then lost only if both this disk and that learner lack it.
    */
   private get hasWitness(): boolean {
     const { host, state, tails } = this;

@@ -277,7 +277,8 @@ function stalledMove(view: View, inputs: StatusInputs): string {
   // Servers that are down have a warning of their own.
   const named = learners.filter(inputs.isLive).slice(0, NAMED).join(', ');
   if (named === '') return '';
-  const what = `the copy to server ${named} has made no progress for ${Math.round(stalledMs / 1000)} s`;
+  const seconds = Math.round(stalledMs / 1000);
+  const what = `the copy to server ${named} has made no progress for ${seconds} s`;
   return `${what}: ${obstacle(view, inputs) || 'check its log, disk and network'}`;
 }
 

@@ -527,7 +527,7 @@ export class ViewLeader {
     const isWitness = (one: Ordinal): boolean =>
       this.isLive(one) && ballotAt(one) === (ballotAt(server) ?? Infinity);
     if (!learnersOf(row).some(isWitness)) return;
-    const reason = `server ${server} compares its log with a learner, as the other replicas are down`;
+    const reason = `server ${server} compares its log with a learner, as other replicas are down`;
     draft.setRow(row, { ...row, replicas: [server], sets: true }, reason);
     draft.markFault();
   }

@@ -12,7 +12,7 @@ export interface RowChange {
   readonly before?: readonly Ordinal[];
 }
 
-/** After this time, a recovery relies on a learner's log instead of that of a replica that is down. */
+/** After this time, a recovery relies on a learner instead of a replica that is down. */
 export const ABSENT_MS = 10_000;
 
 type IsUp = (ordinal: Ordinal) => boolean;

@@ -87,7 +87,7 @@ class Change {
   }
 
   get marks(): string {
-    return `a server was on probation for ${Math.round((100 * this.slowLooks) / this.looks)} % of it`;
+    return `a server was slow for ${Math.round((100 * this.slowLooks) / this.looks)} % of it`;
   }
 
   async run(step: Step): Promise<void> {

@@ -1,7 +1,7 @@
 // How far a watch of hashed keys has come.
 import { expect, test } from '@jest/globals';
-import * as fc from 'fast-check';
 
+import * as fc from '../../support/properties.js';
 import { spansOf } from '../../../src/core/view/bucket-spans.js';
 import { answerAt, type Change } from '../../../src/core/common/ordered.js';
 import { LogPositions, SnapshotFilter } from '../../../src/core/view/log-positions.js';
