@@ -5,8 +5,14 @@ export default class PlainReporter {
   onRunComplete(_contexts, results) {
     // A file that could not even be loaded holds no counted tests, yet it is a failure.
     const failed = results.numFailedTests + results.numRuntimeErrorTestSuites;
-    const skipped = results.numPendingTests + results.numTodoTests;
-    const left = skipped > 0 ? `${skipped} skipped: they need what this machine lacks\n` : '';
+    const skipped = results.testResults
+      .flatMap((file) => file.testResults)
+      .filter(({ status }) => status === 'pending' || status === 'todo');
+    const names = process.env.CI ? skipped.map(({ fullName }) => `  ${fullName}\n`).join('') : '';
+    const left =
+      skipped.length > 0
+        ? `${skipped.length} skipped: they need what this machine lacks\n${names}`
+        : '';
     const counts = `${results.numPassedTests} passed, ${failed} failed\n`;
     // Jest's own summary is printed after every reporter has run.
     process.once('exit', () => process.stdout.write(`${left}${counts}`));

@@ -375,6 +375,7 @@ class Run {
     const { sabotage, violations } = this;
     const random = this.random.fork('long move');
     const isDrawn = sabotage === HONEST && random.chance(WITH_LONG_MOVE);
+    this.world.coverage.count('fault long move', Number(isDrawn));
     if (isDrawn || sabotage.longMove) violations.push(...new LongMove(random, sabotage).run());
   }
 

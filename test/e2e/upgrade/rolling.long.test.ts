@@ -54,7 +54,7 @@ class Installation {
       directory: this.directory,
       bin: join(this.link, 'bin'),
       leaders,
-      leaderOptions: ['--buckets', '16', ...leaderOptions],
+      leaderOptions,
     });
     afterTest(() => this.cluster.killAll());
   }

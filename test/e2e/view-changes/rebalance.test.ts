@@ -56,6 +56,7 @@ describe('kvs-client', () => {
     expect(Math.abs(moved - records) / records).toBeLessThan(0.1);
 
     const id = cluster.servers[0]?.ports?.id ?? '';
+    expect((await cluster.client(['server', 'ok-to-stop', id])).code).toBe(0);
     expect(await told('server', 'drain', id, '--dry-run')).toMatchObject({ moved: share });
     expect(await told('server', 'drain', id)).toMatchObject({ id, drained: true, replicas: 0 });
     const members = await cluster.client(['members']);

@@ -20,7 +20,8 @@ describeWith('etcd')('the view of a cluster under load', () => {
     const directory = temporaryDirectory();
     const etcd = await EtcdCluster.start({ directory: join(directory, 'etcd'), members: 1 });
     afterTest(() => etcd.stop());
-    const leaderOptions = ['--buckets', '4', '--down-after', '10s'];
+    // Servers must stay up in the view while the view leader is stopped and moved.
+    const leaderOptions = ['--down-after', '10s'];
     const cluster = new OwnCluster({ directory, leaders: 2, leaderOptions });
     afterTest(() => cluster.killAll());
     const [first, second] = cluster.leaders as [Daemon, Daemon];

@@ -1,5 +1,5 @@
 // Connections with and without certificates, to a real port.
-import { execSync } from 'node:child_process';
+import { execSync, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2';
@@ -416,7 +416,9 @@ test('an answer is not delivered after the token of its call was revoked', async
 
 const KEY = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes';
 
-test('a retired CA loses its open connections, although its successor has the same name', async () => {
+const withOpenssl = process.env['CI'] || !spawnSync('openssl', ['version']).error ? test : test.skip;
+
+withOpenssl('a retired CA loses its open connections, although its successor has the same name', async () => {
   const own = temporaryDirectory();
   await createCa(own);
   await createNode(['127.0.0.1'], own);
@@ -463,7 +465,7 @@ test('a retired CA loses its open connections, although its successor has the sa
   expect(await begin(thief, path)()).toBe(NOBODY);
 });
 
-test('chains with an intermediate CA are accepted, and end when the first of their certificates does', async () => {
+withOpenssl('chains with an intermediate CA are accepted, and end when the first of their certificates does', async () => {
   const own = temporaryDirectory();
   const make = (name: string, subject: string, more: string): string =>
     `openssl req -x509 ${KEY} -keyout ${name}.key -out ${name}.crt -subj ${subject} ${more}`;
