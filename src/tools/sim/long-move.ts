@@ -139,8 +139,11 @@ export class LongMove {
       const left = this.world.hosts.filter((host) => {
         return keys.every(({ key }) => host.disk.store.get(bucket, key) !== undefined);
       });
-      const isWanted = this.world.host(disk.ordinal)?.process?.machine.view.rows[bucket]?.target.includes(disk.ordinal);
-      if (isWanted && keys.length > 0) this.report('M1', `server ${disk.ordinal} gave up its progress`);
+      const isWanted = this.world
+        .host(disk.ordinal)
+        ?.process?.machine.view.rows[bucket]?.target.includes(disk.ordinal);
+      if (isWanted && keys.length > 0)
+        this.report('M1', `server ${disk.ordinal} gave up its progress`);
       if (left.length >= REPLICAS) return;
       this.report('M2', `server ${disk.ordinal} left ${left.length} copies of bucket ${bucket}`);
     };

@@ -416,80 +416,87 @@ test('an answer is not delivered after the token of its call was revoked', async
 
 const KEY = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes';
 
-const withOpenssl = process.env['CI'] || !spawnSync('openssl', ['version']).error ? test : test.skip;
+const withOpenssl =
+  process.env['CI'] || !spawnSync('openssl', ['version']).error ? test : test.skip;
 
-withOpenssl('a retired CA loses its open connections, although its successor has the same name', async () => {
-  const own = temporaryDirectory();
-  await createCa(own);
-  await createNode(['127.0.0.1'], own);
-  // Without key identifiers, only the signature shows which CA has issued it.
-  execSync(
-    `printf 'authorityKeyIdentifier=none\\nsubjectKeyIdentifier=none\\nextendedKeyUsage=clientAuth' > ext &&
+withOpenssl(
+  'a retired CA loses its open connections, although its successor has the same name',
+  async () => {
+    const own = temporaryDirectory();
+    await createCa(own);
+    await createNode(['127.0.0.1'], own);
+    // Without key identifiers, only the signature shows which CA has issued it.
+    execSync(
+      `printf 'authorityKeyIdentifier=none\\nsubjectKeyIdentifier=none\\nextendedKeyUsage=clientAuth' > ext &&
      openssl req -new ${KEY} -subj /CN=root -keyout client.root.key -out csr &&
      openssl x509 -req -in csr -CA ca.crt -CAkey ca.key -set_serial 7 -extfile ext -out client.root.crt`,
-    { cwd: own, stdio: 'ignore' },
-  );
-  const thief = sessionTo(
-    await listener(users, own),
-    CertificateFiles.ofClient(own, 'root', false).content,
-  );
-  const { path } = LeaderServiceService.listUsers;
-  expect(await begin(thief, path)()).toBe(SERVED);
-  // A server that keeps its certificate of the former CA.
-  const stolen = temporaryDirectory();
-  await createNode(['127.0.0.1'], stolen, { caDir: own });
-  const address = await listener(users, stolen);
-  const { credentials } = guardIn(own);
-  const socket = credentials.connect(...parseAddress(address, null)).on('error', () => undefined);
-  undo.push(() => socket.destroy());
-  const channel = new Channel(address, { credentials });
-  undo.push(() => channel.close());
-  let isWatching = false;
-  const ended = new Promise((onEnd) => {
-    const onMessage = (): void => void (isWatching = true);
-    const watching = channel.stream(HealthService.watch, {}, { onMessage, onEnd });
-    watching.write({ service: '' });
-    watching.end();
-  });
-  await until(() => isWatching);
+      { cwd: own, stdio: 'ignore' },
+    );
+    const thief = sessionTo(
+      await listener(users, own),
+      CertificateFiles.ofClient(own, 'root', false).content,
+    );
+    const { path } = LeaderServiceService.listUsers;
+    expect(await begin(thief, path)()).toBe(SERVED);
+    // A server that keeps its certificate of the former CA.
+    const stolen = temporaryDirectory();
+    await createNode(['127.0.0.1'], stolen, { caDir: own });
+    const address = await listener(users, stolen);
+    const { credentials } = guardIn(own);
+    const socket = credentials.connect(...parseAddress(address, null)).on('error', () => undefined);
+    undo.push(() => socket.destroy());
+    const channel = new Channel(address, { credentials });
+    undo.push(() => channel.close());
+    let isWatching = false;
+    const ended = new Promise((onEnd) => {
+      const onMessage = (): void => void (isWatching = true);
+      const watching = channel.stream(HealthService.watch, {}, { onMessage, onEnd });
+      watching.write({ service: '' });
+      watching.end();
+    });
+    await until(() => isWatching);
 
-  await createCa(own, { force: true });
-  rmSync(join(own, 'client.root.crt'));
-  await createNode(['127.0.0.1'], own, { force: true });
-  await retireCas(own);
-  expect(await ended).toBeInstanceOf(Error);
-  await until(() => socket.destroyed);
-  expect(socket.errored?.message).toMatch(/not accepted any more/);
-  while ((await begin(thief, path)()) === SERVED)
-    await new Promise((resolve) => setTimeout(resolve, 50));
-  expect(await begin(thief, path)()).toBe(NOBODY);
-});
+    await createCa(own, { force: true });
+    rmSync(join(own, 'client.root.crt'));
+    await createNode(['127.0.0.1'], own, { force: true });
+    await retireCas(own);
+    expect(await ended).toBeInstanceOf(Error);
+    await until(() => socket.destroyed);
+    expect(socket.errored?.message).toMatch(/not accepted any more/);
+    while ((await begin(thief, path)()) === SERVED)
+      await new Promise((resolve) => setTimeout(resolve, 50));
+    expect(await begin(thief, path)()).toBe(NOBODY);
+  },
+);
 
-withOpenssl('chains with an intermediate CA are accepted, and end when the first of their certificates does', async () => {
-  const own = temporaryDirectory();
-  const make = (name: string, subject: string, more: string): string =>
-    `openssl req -x509 ${KEY} -keyout ${name}.key -out ${name}.crt -subj ${subject} ${more}`;
-  const leaf = '-days 90 -CA issuing.crt -CAkey issuing.key -addext basicConstraints=CA:FALSE';
-  const steps = [
-    make('ca', '/CN=Top', '-days 90'),
-    make('issuing', '/CN=Issuing', '-days 10 -CA ca.crt -CAkey ca.key'),
-    make('node', '/OU=node/CN=127.0.0.1', `${leaf} -addext subjectAltName=IP:127.0.0.1`),
-    make('client.root', '/CN=root', leaf),
-    make('client.bare', '/CN=bare', leaf),
-    'cat issuing.crt >> node.crt && cat issuing.crt >> client.root.crt',
-  ];
-  execSync(steps.join(' && '), { cwd: own, stdio: 'ignore' });
-  const address = await listener(users, own);
-  const root = credentialsOf({ certsDir: own, user: 'root' });
-  expect(await call(address, root, LeaderServiceService.listUsers.path)).toBe(SERVED);
-  const daysLeft = (endsMs: number): number => Math.round((endsMs - Date.now()) / 86_400_000);
-  expect(guardIn(own).validity.map(({ endsMs }) => daysLeft(endsMs))).toEqual([90, 10]);
-  const direct = new ClientCall(address, HealthService.watch.path, CLIENT_PATIENCE, root);
-  undo.push(() => direct.cancel());
-  await once(direct, 'open');
-  expect(daysLeft(direct.certificateEndsMs!)).toBe(10);
-  expect(() => credentialsOf({ certsDir: own, user: 'bare' })).toThrow(/not in ca.crt/);
-});
+withOpenssl(
+  'chains with an intermediate CA are accepted, and end when the first of their certificates does',
+  async () => {
+    const own = temporaryDirectory();
+    const make = (name: string, subject: string, more: string): string =>
+      `openssl req -x509 ${KEY} -keyout ${name}.key -out ${name}.crt -subj ${subject} ${more}`;
+    const leaf = '-days 90 -CA issuing.crt -CAkey issuing.key -addext basicConstraints=CA:FALSE';
+    const steps = [
+      make('ca', '/CN=Top', '-days 90'),
+      make('issuing', '/CN=Issuing', '-days 10 -CA ca.crt -CAkey ca.key'),
+      make('node', '/OU=node/CN=127.0.0.1', `${leaf} -addext subjectAltName=IP:127.0.0.1`),
+      make('client.root', '/CN=root', leaf),
+      make('client.bare', '/CN=bare', leaf),
+      'cat issuing.crt >> node.crt && cat issuing.crt >> client.root.crt',
+    ];
+    execSync(steps.join(' && '), { cwd: own, stdio: 'ignore' });
+    const address = await listener(users, own);
+    const root = credentialsOf({ certsDir: own, user: 'root' });
+    expect(await call(address, root, LeaderServiceService.listUsers.path)).toBe(SERVED);
+    const daysLeft = (endsMs: number): number => Math.round((endsMs - Date.now()) / 86_400_000);
+    expect(guardIn(own).validity.map(({ endsMs }) => daysLeft(endsMs))).toEqual([90, 10]);
+    const direct = new ClientCall(address, HealthService.watch.path, CLIENT_PATIENCE, root);
+    undo.push(() => direct.cancel());
+    await once(direct, 'open');
+    expect(daysLeft(direct.certificateEndsMs!)).toBe(10);
+    expect(() => credentialsOf({ certsDir: own, user: 'bare' })).toThrow(/not in ca.crt/);
+  },
+);
 
 test('the timeout of an operation ends with its token or certificate', async () => {
   const validMs = 30_000;
