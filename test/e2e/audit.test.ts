@@ -44,9 +44,11 @@ test('changes and refusals are recorded once, without reads and values', async (
   await expect(client.get('k')).rejects.toThrow('alice may not read the key "k"');
   await expect(client.set('k', 'hidden')).rejects.toThrow('alice may not write the key "k"');
   expect(await run('user', 'grant', 'alice', '--write', '/', '--all-keys')).toBe(0);
+  expect(await run('namespace', 'create', 'config', '--kind', 'ordered')).toBe(0);
+  // A primary that serves the new namespace has the earlier grant, too.
+  expect(await run('get', 'absent', '--namespace', 'config')).toBe(1);
   await client.setr(keys.map((key) => ({ key, value: 'hidden' })));
   await client.delete(Buffer.of(0xfe));
-  expect(await run('namespace', 'create', 'config', '--kind', 'ordered')).toBe(0);
   expect(await run('user', 'grant', 'alice', '--read', 'config', '--write', 'config')).toBe(0);
   const config = client.namespace('config', { kind: 'ordered' });
   const lease = await config.lease(60_000);

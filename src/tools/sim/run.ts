@@ -242,7 +242,7 @@ class Run {
     const refusals = this.sabotage === HONEST ? coverage.problems : [];
     for (const what of refusals) this.violations.push({ promise: 'coverage', what, keys: [] });
     coverage.expect(...kindsSentBy((by) => by === 'plain' || (this.limits[by] ?? 0) > 0));
-    coverage.expect(...FAULT_KINDS);
+    coverage.expect(...FAULT_KINDS, 'fault long move');
     coverage.count('fault message lost', network.lost);
     coverage.count('fault message duplicated', network.duplicated);
   }
@@ -375,7 +375,7 @@ class Run {
     const { sabotage, violations } = this;
     const random = this.random.fork('long move');
     const isDrawn = sabotage === HONEST && random.chance(WITH_LONG_MOVE);
-    this.world.coverage.count('fault long move', Number(isDrawn));
+    if (isDrawn) this.world.coverage.count('fault long move');
     if (isDrawn || sabotage.longMove) violations.push(...new LongMove(random, sabotage).run());
   }
 

@@ -66,8 +66,9 @@ test('a value ends in time although its primary restarts', async () => {
   const client = await clientOf(cluster, THROUGH_FAULTS_MS);
   await client.admin.namespaces.create('sessions');
   const sessions = client.namespace('sessions');
-  await sessions.set('key', 'value', { ttlMs: 8000 });
+  // The time to live begins before the answer arrives.
   const writtenMs = performance.now();
+  await sessions.set('key', 'value', { ttlMs: 8000 });
   while (performance.now() - writtenMs < 6000) {
     const address = (await sessions.get('key'))?.origin.server;
     const primary = cluster.servers.find(({ listen }) => listen === address);

@@ -19,7 +19,7 @@ test('a watch is judged only when it has reached the late outcome of a setr', ()
   for (const host of hosts) host.start();
   while (world.view.rows.length === 0) clock.run(clock.now + 100);
   for (const host of hosts) host.crash();
-  const buckets = Array.from(world.view.rows.keys());
+  const buckets = [0, world.view.rows.length];
   const isOver = (): boolean => clock.now > OVER_MS;
   // Entry 2 is the outcome. Like a server, this one answers no scan while it waits for that.
   world.operate = (_from, _to, { kind }, answer) => {
