@@ -46,7 +46,7 @@ test('changes and refusals are recorded once, without reads and values', async (
   expect(await run('user', 'grant', 'alice', '--write', '/', '--all-keys')).toBe(0);
   expect(await run('namespace', 'create', 'config', '--kind', 'ordered')).toBe(0);
   // A primary that serves the new namespace has the earlier grant, too.
-  expect(await run('get', 'absent', '--namespace', 'config')).toBe(1);
+  expect(await run('get', 'absent', '--namespace', 'config')).toBe(3);
   await client.setr(keys.map((key) => ({ key, value: 'hidden' })));
   await client.delete(Buffer.of(0xfe));
   expect(await run('user', 'grant', 'alice', '--read', 'config', '--write', 'config')).toBe(0);
