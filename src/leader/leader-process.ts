@@ -21,6 +21,7 @@ import { type Guard, type GuardOptions, guardOf } from '../transport/security/gu
 import { clientLimitsOf } from '../transport/security/client-limits.js';
 import { decodeRecord } from '../viewstore/record-codec.js';
 import { AddressChecks } from './address-checks.js';
+import { afterAdoption } from './adoption.js';
 import { audited } from './audited-service.js';
 import { LeaderDriver } from './driver.js';
 import { ElectionDriver } from './election-driver.js';
@@ -175,7 +176,10 @@ export async function startViewLeader(options: ViewLeaderOptions): Promise<Runni
     const handlers = leaderService(gate, options.heartbeatIntervalMs, watches, roles);
     const recorded =
       audit === null ? handlers : audited(LEADER_SERVICE, handlers, audit, () => gate.driver?.view);
-    listener.addService(LEADER_SERVICE, recorded);
+    listener.addService(
+      LEADER_SERVICE,
+      afterAdoption(recorded, () => gate.driver),
+    );
     const openConsole = async (): Promise<Site> => {
       const { ConsoleSite } = await import('../console/site.js');
       const { certsDir } = options;

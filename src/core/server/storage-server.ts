@@ -651,7 +651,9 @@ export class StorageServer implements ReplicationContext {
     // The view leader waits for what this server has to send.
     if (view.change.phase === ChangePhase.Prime) this.reporter.hurry();
     // It leaves a replica set to one server only after that server has reported this view.
-    if (this.awaitsReport(view)) {
+    // Commands for namespaces and users wait for the report, too.
+    const isCommand = view.namespaces !== before.namespaces || view.users !== before.users;
+    if (this.awaitsReport(view) || (isCommand && before.epoch > 0)) {
       this.reporter.hurry();
       this.reporter.tick();
     }

@@ -428,6 +428,14 @@ function isDropping(view: View, inputs: StatusInputs): boolean {
   if (defersDrops) return true;
   const isFit = (server: Ordinal): boolean => isLive(server) && !isSlow(view, server);
   if (Array.from(view.logs.values()).some((row) => tidied(row, isFit) !== null)) return true;
+  // A copy stays beyond the epoch that took it out, until its successors are in sync (M2).
+  for (const [server, { copies }] of reports) {
+    const isUnwanted = copies.some(({ log }) => {
+      const { target = [], replicas = [] } = view.logs.get(log) ?? {};
+      return !target.includes(server) && target.every((one) => replicas.includes(one));
+    });
+    if (isUnwanted && isLive(server)) return true;
+  }
   return Array.from(copiesChangedAt).some(([server, epoch]) => {
     return isLive(server) && (reports.get(server)?.epoch ?? 0) < epoch;
   });

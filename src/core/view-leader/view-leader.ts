@@ -590,6 +590,13 @@ export class ViewLeader {
   readonly isLive = (server: Ordinal): boolean =>
     this.draft.isUp(server) && !this.detector.isSilent(server);
 
+  /** True when every live server has reported this epoch or a later one. */
+  isAdopted(epoch: Epoch): boolean {
+    return this.draft.members().every(({ ordinal }) => {
+      return !this.isLive(ordinal) || (this.reports.get(ordinal)?.epoch ?? 0) >= epoch;
+    });
+  }
+
   private replace(servers: ReadonlySet<Ordinal>, now: number): void {
     if (servers.size === 0) return;
     const { draft } = this;

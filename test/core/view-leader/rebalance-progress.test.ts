@@ -288,6 +288,18 @@ describe('the status of a move', () => {
     expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
   });
 
+  test('is not idle while a server reports a copy that it kept for its successors', () => {
+    const harness = founded(4);
+    harness.finish();
+    const { log } = harness.view.rows.find(({ target }) => !target.includes(4))!;
+    harness.copies.set(4, [{ log, ballot: 1, last: 1, commitPoint: 1, records: 1, exact: true }]);
+    harness.pass(500);
+    expect(harness.leader.status(harness.now).viewChange.phase).toBe('dropping');
+    harness.copies.clear();
+    harness.pass(500);
+    expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
+  });
+
   test('is not idle during a reshard that only drops copies', () => {
     const harness = founded(4, { policy: 'shards', shardCount: 1 });
     const phase = (): string => harness.leader.status(harness.now).viewChange.phase;

@@ -35,7 +35,8 @@ test('six servers in three shards, then two, and never four', async () => {
       return viewChange?.phase === 'idle';
     });
     const rows = await told<ShardRow>('shards', 'list');
-    expect(rows.map((row) => row.at_rest)).toEqual(Array.from({ length: count }, () => true));
+    expect(rows).toHaveLength(count);
+    expect(rows.filter((row) => !row.at_rest)).toEqual([]);
     expect(rows.reduce((sum, row) => sum + row.keys, 0)).toBe(keys.length);
     return rows;
   };

@@ -1,5 +1,4 @@
 import { readFileSync } from 'node:fs';
-import { setTimeout as pause } from 'node:timers/promises';
 
 import { connect, type OrderedNamespace } from '../../../client/index.js';
 import { ClientProcess, sharedMs } from '../../harness/client-process.js';
@@ -30,6 +29,8 @@ const TIMEOUT_MS = 60_000;
 
 interface Contender {
   readonly process: ClientProcess<Task>;
+  /** Its first key in the queue. */
+  readonly key: string | Uint8Array;
   /** Settles when it has the lock. */
   readonly taken: Promise<Taken | null>;
 }
@@ -97,8 +98,8 @@ async function queueUp(
     const taken = one.ask<Taken | null>({ do: 'lock', name: NAME, ttlMs });
     // Awaited later.
     taken.catch(() => undefined);
-    contenders.push({ process: one, taken });
-    await queued.next();
+    const { value: change } = await queued.next();
+    contenders.push({ process: one, key: change.key, taken });
   }
   await queued.close();
   return contenders;
@@ -121,7 +122,7 @@ class HandOvers {
     let harm: Harm = 'release';
     let stopped: Contender | null = null;
     let last: Taken | null = null;
-    const holders = this.queue.map(({ taken }) => taken.then(ifHolds));
+    const holders = this.queue.map(({ taken }) => taken.then(ifHolds, () => ifHolds(null)));
     for (const [index, contender] of this.queue.entries()) {
       const taken = await this.turnOf(index, holders.slice(index + 1));
       if (taken === null) {
@@ -162,11 +163,12 @@ class HandOvers {
     index: number,
     later: readonly Promise<'overtaken'>[],
   ): Promise<Taken | null> {
-    const { taken } = this.queue[index]!;
+    const { taken, key, process: waiter } = this.queue[index]!;
     const first = await Promise.race([taken, ...later]);
     if (first !== 'overtaken') return first;
-    // A process that stood still reports the end of its lease late.
-    if ((await Promise.race([taken, pause(TIMEOUT_MS, first, { ref: false })])) === null) {
+    // A process that stood still has lost its place, and would queue again at the end.
+    if ((await this.space.get(key)) === null) {
+      await waiter.kill();
       return null;
     }
     throw new Error(`L1: process ${index} was overtaken in the queue`);
