@@ -93,6 +93,7 @@ export class SharedWalks {
     });
     this.host.outbox.scan(token, {
       buckets: pass.buckets,
+      isBulk: true,
       start,
       end,
       isHead: this.isHead,

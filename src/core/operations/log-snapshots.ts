@@ -194,6 +194,6 @@ export class LogSnapshots {
     });
     const { id: snapshot, start, end, keys } = asked;
     const page = { start, end, keys, records: Math.max(1, limit), bytes: SCAN_BYTES };
-    host.outbox.scan(token, { ...page, snapshot, bucket, skipped });
+    host.outbox.scan(token, { ...page, snapshot, bucket, skipped, isBulk: true });
   }
 }

@@ -102,6 +102,8 @@ export interface PageRequest extends KeyRange {
   readonly bytes: number;
   /** A forward page may end, even without a record, after passing this number of stored rows. */
   readonly rows?: number;
+  /** True for a pass over all records, most of which must come from the disk. */
+  readonly isBulk?: boolean;
 }
 
 /** Records in the order of a scan. `more`: there may be records after the last one. */

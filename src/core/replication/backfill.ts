@@ -186,7 +186,7 @@ export class Backfill {
       pass.own = { keys, hashes, end: endOfPage(completion, range) };
       this.advanceAll();
     });
-    const limits = { records: PAGE_RECORDS, bytes: host.throttle.mostChunkBytes };
+    const limits = { records: PAGE_RECORDS, bytes: host.throttle.mostChunkBytes, isBulk: true };
     host.outbox.scan(token, { buckets: Array.from(pass.byBucket.keys()), ...range, ...limits });
   }
 
@@ -240,7 +240,7 @@ export class Backfill {
   }
 
   private apply(pass: Pass, { end, records, matches }: CopyPage): void {
-    const { store, throttle } = this.host;
+    const { store, throttle, view } = this.host;
     const { first, byBucket } = pass;
     const own = pass.own!;
     const covered = own.keys.filter((key) => isBefore(key, end));
@@ -271,7 +271,7 @@ export class Backfill {
     if (pass.pages % PAGES_IN_TURN === 0) {
       pass.turn = (pass.pages / PAGES_IN_TURN) % Math.max(1, this.donorsOf(pass).length - 1);
     }
-    if (onlyMoves(this.rowOf(first))) throttle.charge(bytes);
+    if (onlyMoves(this.rowOf(first))) throttle.charge(bytes, records.length, view.parameters);
     this.unwrittenBytes += bytes + RECORD_BYTES * (records.length + gone.size);
     this.writeBack();
   }

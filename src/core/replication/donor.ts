@@ -45,7 +45,8 @@ export class Donor {
       host.send(from, { type: 'copyPage', id, ...page });
     });
     const buckets = Array.from(states).flatMap((state) => state.buckets);
-    host.outbox.scan(token, { buckets, start, end, records: PAGE_RECORDS, bytes, rows: PAGE_ROWS });
+    const limits = { records: PAGE_RECORDS, bytes, rows: PAGE_ROWS };
+    host.outbox.scan(token, { buckets, start, end, ...limits, isBulk: true });
   }
 
   /** Returns the replica if it is in sync, and has applied at least what the learner has. */

@@ -9,7 +9,9 @@ const CHUNK = { least: 0.25, most: 4 } as const;
  * Bytes per second of a move without a fixed limit. It begins with the least, which a busy machine
  * gets, too: until the move ends, a lost replica is missing.
  */
-const RATE = { least: 3 * 2 ** 20, most: 2 ** 30 } as const;
+const RATE = { least: 24 * 2 ** 20, most: 2 ** 31 } as const;
+/** Without a fixed limit, each record counts as this many bytes more, which is its CPU time. */
+const RECORD_BYTES = 768;
 /** The rate is judged at this interval, ms. */
 const JUDGE_MS = 200;
 /** Factors by which the rate changes at one interval. */
@@ -78,8 +80,8 @@ export class TransferThrottle {
     return this.settings.chunkBytes * CHUNK.most;
   }
 
-  charge(bytes: number): void {
-    this.budget -= bytes;
+  charge(bytes: number, records: number, { rebalanceRateBytes }: ViewParameters): void {
+    this.budget -= bytes + (rebalanceRateBytes === 0 ? RECORD_BYTES * records : 0);
   }
 
   /** Call when a beacon reports late commits. */

@@ -151,7 +151,7 @@ export class Scrub {
   }
 
   /** True while a learner can take a copy. A view change that only waits slows nothing. */
-  private get isMoving(): boolean {
+  get isMoving(): boolean {
     const { view, room } = this.host;
     if (view.change.phase !== ChangePhase.Move || view.parameters.rebalancePaused) return false;
     const learners = Array.from(view.logs.values()).flatMap(learnersOf);

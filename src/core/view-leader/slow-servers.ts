@@ -177,9 +177,9 @@ export class SlowServers {
     return windows > 2 * strikes || lagMs >= draft.parameters.slowAfterMs * 2 ** (strikes + 1);
   }
 
-  /** Servers of all logs that the server holds or should hold, including itself. */
+  /** Servers of all logs that the server holds, should hold or is leaving, including itself. */
   private mates(server: Ordinal): Set<Ordinal> {
-    const sets = this.draft.rows().map(({ replicas, target }) => [...replicas, ...target]);
+    const sets = this.draft.rows().map((row) => [...row.replicas, ...row.target, ...row.before]);
     return new Set(sets.filter((set) => set.includes(server)).flat());
   }
 

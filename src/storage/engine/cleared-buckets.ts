@@ -17,8 +17,14 @@ const STEP_ROWS = 4096;
 const PAUSE_MS = 100;
 /** After this number of steps the pause is shorter, so that much space is back within minutes. */
 const LATER = { steps: 300, pauseMs: 20 } as const;
-/** Pause while a bucket takes space twice, because it came back, ms. */
+/** Pause while the disk is short of space, ms. */
 const SHORT_PAUSE_MS = 5;
+
+export interface ClearingCallbacks {
+  readonly onFailure: (error: unknown) => void;
+  /** Returns the factor for the next pause. */
+  readonly pauseFactor: () => number;
+}
 
 /**
  * Deletes the void rows of cleared buckets, in one pass over the records for all of them. The pass
@@ -44,7 +50,7 @@ export class ClearedBuckets {
     private readonly database: Database,
     private readonly values: ValueFiles,
     private readonly countsOf: (bucket: BucketId) => BucketCounts | undefined,
-    private readonly onFailure: (error: unknown) => void,
+    private readonly callbacks: ClearingCallbacks,
   ) {}
 
   /** True while void rows are being deleted. */
@@ -68,9 +74,7 @@ export class ClearedBuckets {
   private schedule(): void {
     if (this.timer !== null || this.stopped) return;
     if (!this.isAwake && this.marks.length === 0) return;
-    const isBack = this.marks.some(
-      (mark) => (this.countsOf(bucketOf(mark))?.total.records ?? 0) > 0,
-    );
+    const { onFailure, pauseFactor } = this.callbacks;
     const pauseMs = this.steps < LATER.steps ? PAUSE_MS : LATER.pauseMs;
     const step = async (): Promise<void> => {
       await (this.marks.length === 0 ? this.begin() : this.deleteSome());
@@ -78,8 +82,8 @@ export class ClearedBuckets {
       this.schedule();
     };
     this.timer = setTimeout(
-      () => void (this.last = step().catch(this.onFailure)),
-      isBack ? SHORT_PAUSE_MS : pauseMs,
+      () => void (this.last = step().catch(onFailure)),
+      this.values.isShort ? SHORT_PAUSE_MS : pauseFactor() * pauseMs,
     ).unref();
   }
 

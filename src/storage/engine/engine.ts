@@ -27,6 +27,7 @@ import {
 import { BUCKETS, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
 import { digestsOf, Merge, pageOf } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
+import { WHILE_MOVING } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
@@ -114,6 +115,10 @@ const NOTHING: Below = { size: null, version: 0 };
  * because every batch in them was flushed, too.
  */
 export class Engine implements StateStore {
+  /** Set it to true while replicas are copied, so that housekeeping yields to them. */
+  isMoving = false;
+  private readonly pauseFactor = (): number =>
+    this.isMoving && !this.values.isShort ? WHILE_MOVING : 1;
   /** Lists the rows that were written since the last layer. */
   private active = new Layer();
   /** The layer that is being written; older than `active`. */
@@ -150,9 +155,10 @@ export class Engine implements StateStore {
     this.saved = new Checkpoint(database);
     values.onFailure = (error) => this.fail(error);
     this.snapshots = new Snapshots(database, values);
-    this.stored = new StoredRows(database, values, memory, counts, (error) =>
-      this.fail(toError(error)),
-    );
+    this.stored = new StoredRows(database, values, memory, counts, {
+      onFailure: (error) => this.fail(toError(error)),
+      pauseFactor: this.pauseFactor,
+    });
     for (const [bucket, stored] of counts) {
       this.current[bucket] = stored.copy();
       if (stored.total.records > 0) memory.lacks(bucket);
@@ -328,7 +334,7 @@ export class Engine implements StateStore {
   /** Computes a digest of the records of each bucket as of the call. Rejects with DamagedBucket. */
   digest(buckets: readonly BucketId[]): Promise<string[]> {
     const expected = new Map(buckets.map((bucket) => [bucket, this.counts(bucket).records]));
-    return digestsOf(this.merge({ ...WHOLE, buckets }), expected);
+    return digestsOf(this.merge({ ...WHOLE, buckets }), expected, this.pauseFactor);
   }
 
   private merge(request: PageRequest, mostDeletes?: number): Merge {

@@ -24,6 +24,8 @@ export interface Source {
 type Row = readonly [rowKey: Buffer, row: Buffer];
 
 const ROWS_AT_ONCE = 512;
+/** A bulk page begins with a short read, because this many large values may fill it. */
+const FIRST_BULK_RECORDS = 64;
 /** An iterator stops reading ahead when it has this many bytes. */
 const BYTES_AT_ONCE = 128 * 1024;
 
@@ -106,6 +108,13 @@ export class Merge {
     return true;
   }
 
+  /** Like `read`, for a bulk page that has room for `bytes`. */
+  async readBulk(records: number, bytes: number): Promise<boolean> {
+    const isMore = await this.read(Math.min(records, FIRST_BULK_RECORDS * this.own));
+    if (isMore && !this.isHead) await this.values.prefetch(this.rows, bytes);
+    return isMore;
+  }
+
   async close(): Promise<void> {
     await this.iterator?.close();
     await this.source.release();
@@ -115,10 +124,12 @@ export class Merge {
 /** Reads a page, and closes the merge. A page of a merge that was cut may be empty with `more`. */
 export async function pageOf(
   merge: Merge,
-  limits: Pick<PageRequest, 'records' | 'bytes' | 'rows'>,
+  limits: Pick<PageRequest, 'records' | 'bytes' | 'rows' | 'isBulk'>,
 ): Promise<ScanPage> {
   const records: StoredRecord[] = [];
   let bytes = 0;
+  const read = (count: number): Promise<boolean> =>
+    limits.isBulk === true ? merge.readBulk(count, limits.bytes - bytes) : merge.read(count);
   try {
     do {
       for (let record = merge.next(); record !== null; record = merge.next()) {
@@ -132,7 +143,7 @@ export async function pageOf(
         return { records, more: true, passed: merge.passed };
       }
       // One more record tells if there are more.
-    } while (await merge.read(limits.records + 1 - records.length));
+    } while (await read(limits.records + 1 - records.length));
     return { records, more: merge.isCut };
   } finally {
     await merge.close();
@@ -146,6 +157,7 @@ export async function pageOf(
 export async function digestsOf(
   merge: Merge,
   expected: ReadonlyMap<BucketId, number>,
+  pauseFactor: () => number,
 ): Promise<string[]> {
   const sums = new Map(
     Array.from(expected.keys(), (bucket) => [bucket, { hash: createHash('sha256'), found: 0 }]),
@@ -162,9 +174,9 @@ export async function digestsOf(
         head.writeDoubleBE(version, 8);
         sum.hash.update(head).update(key, 'latin1').update(value);
         sum.found += 1;
-        if (pace.isOver) await pace.rest();
+        if (pace.isOver) await pace.rest(pauseFactor());
       }
-      if (pace.isOver) await pace.rest();
+      if (pace.isOver) await pace.rest(pauseFactor());
     } while (await merge.read(ROWS_AT_ONCE));
   } finally {
     await merge.close();

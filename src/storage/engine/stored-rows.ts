@@ -9,7 +9,7 @@ import { LARGE_BYTES } from './value-entries.js';
 import type { ValueFiles } from './value-files.js';
 import { RowBatch } from './row-batch.js';
 import type { Layer } from './layer.js';
-import { ClearedBuckets } from './cleared-buckets.js';
+import { ClearedBuckets, type ClearingCallbacks } from './cleared-buckets.js';
 import { Pace } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { RowMemory } from './row-memory.js';
@@ -34,11 +34,11 @@ export class StoredRows {
     private readonly values: ValueFiles,
     private readonly memory: RowMemory,
     counts: StoredCounts,
-    onFailure: (error: unknown) => void,
+    callbacks: ClearingCallbacks,
   ) {
     this.counts = new Map(counts);
     const countsOf = (bucket: BucketId): BucketCounts | undefined => this.counts.get(bucket);
-    this.voided = new ClearedBuckets(database, values, countsOf, onFailure);
+    this.voided = new ClearedBuckets(database, values, countsOf, callbacks);
     // The last process may have ended before all void rows were deleted.
     this.voided.wake();
   }

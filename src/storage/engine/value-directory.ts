@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer';
-import { closeSync, openSync, readSync } from 'node:fs';
+import { closeSync, openSync, read, readSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { type LogFile, readFully, realFiles, writeFully } from '../log/files.js';
@@ -11,6 +11,8 @@ const NAME = /^\d+$/;
 const LOST = new Set(['ENOENT', 'EIO']);
 /** Files that stay open for reads. */
 export const OPEN_VALUE_FILES = 64;
+/** Reads that wait for the thread pool at a time. Writes of the log queue behind them. */
+const PREFETCHES = 16;
 const NO_BYTES = Buffer.alloc(0);
 
 /** The value files on the disk. `ValueFiles` decides what they contain, and how long they stay. */
@@ -21,6 +23,8 @@ export class ValueDirectory {
   private last: LogFile | null = null;
   /** Memory for `readAll`. */
   private content = NO_BYTES;
+  /** Memory for `prefetch`, whose content is never used. */
+  private scratch = NO_BYTES;
 
   constructor(readonly path: string) {}
 
@@ -58,6 +62,21 @@ export class ValueDirectory {
     } catch (error) {
       if (!LOST.has(systemCode(error))) throw error;
       return NO_BYTES;
+    }
+  }
+
+  /**
+   * Brings entries into the kernel's cache, so that `read` does not block the event loop. It ignores
+   * errors, also those of a descriptor that is closed meanwhile, because `read` finds real ones.
+   */
+  async prefetch(links: readonly Link[]): Promise<void> {
+    const fetch = ({ file, offset, length }: Link): Promise<unknown> =>
+      new Promise((done) => {
+        if (length > this.scratch.length) this.scratch = Buffer.allocUnsafeSlow(2 * length);
+        read(this.descriptorOf(file), this.scratch, 0, length, offset, done);
+      });
+    for (let at = 0; at < links.length; at += PREFETCHES) {
+      await Promise.allSettled(links.slice(at, at + PREFETCHES).map(fetch));
     }
   }
 

@@ -143,6 +143,19 @@ export class ValueFiles {
     return { key, value: valueIn(entry, link), version: link.version };
   };
 
+  /** Prepares `decode` for the first rows, until their large values have more than `bytes`. */
+  prefetch(rows: readonly (readonly [Buffer, Buffer])[], bytes: number): Promise<void> {
+    const links: Link[] = [];
+    for (let at = 0, left = bytes; at < rows.length; at += 1) {
+      const link = linkIn(rows[at]![0], rows[at]![1]);
+      if (link === null) continue;
+      links.push(link);
+      if (left <= 0) break;
+      left -= link.valueBytes;
+    }
+    return this.directory.prefetch(links);
+  }
+
   /** Keeps the files that the engine links to now, until the returned function is called. */
   hold(): () => void {
     const reader = ++this.lastReader;

@@ -20,7 +20,7 @@ function learner() {
       throttle.tick((now += 10), view);
       if (view === NO_VIEW) continue;
       for (const size = throttle.chunkBytes(view.parameters); throttle.left >= 0; bytes += size) {
-        throttle.charge(size);
+        throttle.charge(size, 0, view.parameters);
       }
     }
     return Math.round(bytes / MIB);
@@ -32,9 +32,9 @@ function learner() {
 test('a move speeds up while commits are on time, and yields when they are late', () => {
   const run = learner();
   expect(run(5, 12)).toBeGreaterThan(200);
-  expect(run(4, 100)).toBe(3);
+  expect(run(4, 100)).toBe(24);
   expect(run(5, 12)).toBeGreaterThan(200);
-  expect(run(4, 12, MOVING, true)).toBe(3);
+  expect(run(4, 12, MOVING, true)).toBe(24);
 });
 
 test('commits that stay late at the least rate become the usual ones', () => {

@@ -55,3 +55,13 @@ test('a server that stays slow can be drained, and keeps its copies until others
   const rows = harness.published.slice(since).flatMap((view) => view.rows);
   expect(rows.filter(({ ending, replicas }) => ending && replicas.length < 2)).toEqual([]);
 });
+
+test('a server that is found slow while it is drained stays on probation', () => {
+  const harness = founded(4, { slowAfterMs: 40 });
+  harness.operator.drain('id 1', false);
+  harness.pass(1000);
+  reportSlow(harness, 2);
+  harness.pass(1000);
+  expect(harness.logs().filter(({ replicas }) => replicas.includes(1))).toEqual([]);
+  expect(harness.view.members.get(1)?.slowness?.endedAtMs).toBe(0);
+});
