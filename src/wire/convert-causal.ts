@@ -2,6 +2,7 @@ import type {
   CausalAck,
   CausalDigest,
   CausalMark,
+  CausalProbe,
   CausalPull,
   CausalPush,
   CausalRecords,
@@ -56,12 +57,17 @@ export function pushFromWire(message: wire.CausalPush): CausalPush {
 }
 
 export function ackToWire(message: CausalAck): wire.CausalAck {
-  return { ...message, known: vectorToWire(message.known), former: [...message.former] };
+  const { known, former, alike } = message;
+  return { ...message, known: vectorToWire(known), former: [...former], alike: [...alike] };
 }
 
 export function ackFromWire(message: wire.CausalAck): CausalAck {
   const { known, starts = NO_STARTS } = message;
   return { type: 'causalAck', ...message, known: vectorFromWire(known), starts };
+}
+
+export function probeFromWire({ starts = NO_STARTS, ...probe }: wire.CausalProbe): CausalProbe {
+  return { type: 'causalProbe', ...probe, starts };
 }
 
 export function markToWire(mark: CausalMark): wire.CausalMark {

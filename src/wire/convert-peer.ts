@@ -153,6 +153,7 @@ const CONVERTERS: { readonly [K in Kind]: Converter<K> } = {
     fromWire: (value) => ({ type: 'decisionQuery', ...value, client: toBinary(value.client) }),
   },
   causalPush: { toWire: causal.pushToWire, fromWire: causal.pushFromWire },
+  causalProbe: { toWire: (probe) => probe, fromWire: causal.probeFromWire },
   causalAck: { toWire: causal.ackToWire, fromWire: causal.ackFromWire },
   causalMark: { toWire: causal.markToWire, fromWire: causal.markFromWire },
   causalBehind: plain('causalBehind'),

@@ -614,15 +614,16 @@ const PEERS = {
     ended: CLOCK,
   },
   Starts: { sender: SMALL, receiver: SMALL },
-  CausalPush: { bucket: BUCKET, since: NUMBER, upTo: NUMBER, records: RECORDS, push: NUMBER },
+  CausalPush: { bucket: BUCKET, since: NUMBER, upTo: NUMBER, records: RECORDS },
   CausalAck: {
     bucket: BUCKET,
     known: MEMBERS,
     bucketEpoch: EPOCH,
     former: SERVERS,
     epoch: EPOCH,
-    push: NUMBER,
+    alike: many(MOST_BUCKETS, BUCKET),
   },
+  CausalProbe: { number: NUMBER },
   CausalMark: {
     epoch: EPOCH,
     upTo: NUMBER,

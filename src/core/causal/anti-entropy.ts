@@ -3,10 +3,19 @@ import { type CausalGossip, holdersOf } from './gossip.js';
 import type { CausalAck } from '../protocol/causal-messages.js';
 import type { RecordComparison } from './record-comparison.js';
 import type { PeerStarts } from './peer-starts.js';
+import type { Probes } from './probes.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
 import { covers, type Vector } from '../common/version-vector.js';
-import { type LogRow, isGivenUp, isUp } from '../view/view.js';
+import { isGivenUp, isUp } from '../view/view.js';
+
+/** Number of written buckets that are checked in a tick. Gossip nearly always suffices for them. */
+const WRITTEN_PER_TICK = 128;
+/** Number of messages with vectors that are under way to one server, apart from answers. */
+const WINDOW = 128;
+
+/** Buckets whose vectors are to be sent, oldest first, and whether they request an answer. */
+type Queue = Map<BucketId, boolean>;
 
 /**
  * Finds holders of a causal bucket whose version vectors differ, sends them the vector of this
@@ -17,13 +26,20 @@ export class AntiEntropy {
   private readonly uneven = new Set<BucketId>();
   /** Buckets that lack writes here, with their vectors at the last check. */
   private readonly lacking = new Map<BucketId, Vector>();
+  /** Buckets that were written since their last check, oldest first. */
+  private readonly written = new Set<BucketId>();
+  private readonly answers = new Map<Ordinal, Queue>();
+  private readonly unsent = new Map<Ordinal, Queue>();
+  /** Time at which each server was sent its last window. */
+  private readonly sentMs = new Map<Ordinal, number>();
 
   constructor(
-    private readonly host: Pick<ServerContext, 'self' | 'view' | 'outbox'>,
+    private readonly host: Pick<ServerContext, 'self' | 'now' | 'view' | 'outbox'>,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
     private readonly gossip: CausalGossip,
     private readonly sync: RecordComparison,
     private readonly starts: PeerStarts,
+    private readonly probes: Probes,
     /** Epoch at which a server was last given up. Older vectors of holders may lack its writes. */
     private readonly givenUp: () => Epoch,
   ) {}
@@ -33,47 +49,86 @@ export class AntiEntropy {
     this.uneven.add(bucket);
   }
 
+  onWritten(bucket: BucketId): void {
+    this.written.add(bucket);
+  }
+
   forget(bucket: BucketId): void {
     this.uneven.delete(bucket);
     this.lacking.delete(bucket);
+    for (const queue of [...this.answers.values(), ...this.unsent.values()]) queue.delete(bucket);
   }
 
   /** Call about once a second. */
   tick(): void {
+    for (const id of Array.from(this.written).slice(0, WRITTEN_PER_TICK)) {
+      this.written.delete(id);
+      this.suspect(id);
+    }
     for (const id of Array.from(this.uneven)) this.even(id);
   }
 
-  /** Sends the version vector of the bucket. `push`: the push that it acknowledges. */
-  tell(
-    bucket: CausalBucket,
-    to: Ordinal,
-    { epoch }: Pick<LogRow, 'epoch'>,
-    asks = false,
-    push = 0,
-  ): void {
-    const former = Array.from(bucket.former);
-    const known = new Map(bucket.known);
-    const { view, outbox } = this.host;
-    const starts = this.starts.to(to);
-    const ack: CausalAck = {
-      type: 'causalAck',
-      bucket: bucket.id,
-      known,
-      epoch: view.epoch,
-      bucketEpoch: epoch,
-      former,
-      asks,
-      push,
-      starts,
-    };
-    outbox.sendAfter(to, ack);
+  /** Sends the version vector of the bucket when the server has handled the earlier ones. */
+  tell({ id }: CausalBucket, to: Ordinal, asks = false): void {
+    const queue = queueOf(this.unsent, to);
+    if (queue.get(id) !== true) queue.set(id, asks);
   }
 
-  tellAll(bucket: CausalBucket): void {
+  /** Sends the version vector of the bucket with the next `flush`. */
+  answer({ id }: CausalBucket, to: Ordinal): void {
+    queueOf(this.answers, to).set(id, false);
+  }
+
+  /** Call at the end of a batch of inputs. */
+  flush(): void {
+    const { now, view } = this.host;
+    for (const [to, queue] of this.answers) if (queue.size > 0) this.send(to, queue, Infinity);
+    for (const [to, queue] of this.unsent) {
+      if (queue.size === 0 || isGivenUp(view, to)) this.unsent.delete(to);
+      else if (this.probes.hasPassed(to, this.sentMs.get(to) ?? -Infinity)) {
+        this.send(to, queue, WINDOW);
+        this.sentMs.set(to, now);
+        this.probes.probe(to);
+      }
+    }
+  }
+
+  /** Buckets that were never written share a message. */
+  private send(to: Ordinal, queue: Queue, mostMessages: number): void {
+    const { view, outbox } = this.host;
+    const groups = new Map<string, BucketId[]>();
+    const acks: CausalAck[] = [];
+    for (const [id, asks] of queue) {
+      if (acks.length >= mostMessages) break;
+      queue.delete(id);
+      const { known, former } = this.buckets.get(id)!;
+      const bucketEpoch = view.rows[id]?.epoch ?? 0;
+      const alike: BucketId[] = [];
+      if (known.size === 0) {
+        const state = [bucketEpoch, asks, ...former].join();
+        if (groups.get(state)?.push(id) !== undefined) continue;
+        groups.set(state, alike);
+      }
+      acks.push({
+        type: 'causalAck',
+        bucket: id,
+        alike,
+        known: new Map(known),
+        epoch: view.epoch,
+        bucketEpoch,
+        former: Array.from(former),
+        asks,
+        starts: this.starts.to(to),
+      });
+    }
+    for (const ack of acks) outbox.sendAfter(to, ack);
+  }
+
+  tellAll(bucket: CausalBucket, except?: ReadonlySet<Ordinal>): void {
     const row = this.host.view.rows[bucket.id];
     if (row === undefined) return;
     for (const server of holdersOf(row)) {
-      if (server !== this.host.self) this.tell(bucket, server, row);
+      if (server !== this.host.self && except?.has(server) !== true) this.tell(bucket, server);
     }
   }
 
@@ -96,7 +151,7 @@ export class AntiEntropy {
       const known = this.gossip.knownBy(id, server);
       if (!covers(known, bucket.known) || this.gossip.toldIn(id, server) < this.givenUp()) {
         even = false;
-        this.tell(bucket, server, row, true);
+        this.tell(bucket, server, true);
       }
       if (!covers(bucket.known, known)) {
         even = false;
@@ -106,7 +161,7 @@ export class AntiEntropy {
     this.fetch(bucket, lacks);
     for (const server of bucket.former) {
       even = false;
-      this.tell(bucket, server, row);
+      this.tell(bucket, server);
     }
     if (even) this.uneven.delete(id);
   }
@@ -120,4 +175,10 @@ export class AntiEntropy {
     const up = from.find((server) => isUp(this.host.view, server));
     if (up !== undefined) this.sync.start(bucket, up);
   }
+}
+
+function queueOf(queues: Map<Ordinal, Queue>, server: Ordinal): Queue {
+  let queue = queues.get(server);
+  if (queue === undefined) queues.set(server, (queue = new Map<BucketId, boolean>()));
+  return queue;
 }

@@ -15,7 +15,14 @@ import {
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
-import { isProvisional, lastOf, provisional, raise, serverOf } from '../common/version-vector.js';
+import {
+  isProvisional,
+  lastOf,
+  NOTHING_SEEN,
+  provisional,
+  raise,
+  serverOf,
+} from '../common/version-vector.js';
 
 /** Own writes remembered for gossip. A server that lacks older ones compares digests. */
 const REMEMBERED = 16_384;
@@ -36,6 +43,11 @@ export class CausalBucket {
    * something that superseded them was (a tombstone that every holder has seen may be gone).
    */
   readonly known = new Map<Ordinal, number>();
+  /**
+   * What marks have added to `known` under earlier rows. It is not logged while their senders can
+   * send new ones, because holders whose vectors differ compare their records.
+   */
+  marked = NOTHING_SEEN;
   /** Servers that left the replica set and may still have writes that no other server has. */
   readonly former = new Set<Ordinal>();
   /**
@@ -161,6 +173,7 @@ export class CausalBucket {
     if (dropped) {
       if (!fresh) store.clear(causalHalf(this.id));
       this.known.clear();
+      this.marked = NOTHING_SEEN;
       this.former.clear();
       this.own = [];
       this.ownFrom = 0;
@@ -225,7 +238,7 @@ export class CausalBucket {
       records.push(record);
       bytes += bytesOf(record);
     }
-    return { upTo, records };
+    return { upTo, records, bytes };
   }
 
   meta(number: number, clock: number): CausalMeta {
@@ -279,9 +292,18 @@ export class CausalBucket {
 
   private remember({ number, key }: CausalRecord): void {
     this.own.push({ number, key });
-    if (this.own.length < 2 * REMEMBERED) return;
-    const forgotten = this.own.splice(0, REMEMBERED);
-    this.ownFrom = forgotten.at(-1)?.number ?? this.ownFrom;
+    if (this.own.length >= 2 * REMEMBERED) this.keepOwn(REMEMBERED);
+  }
+
+  /** Number of own writes that are remembered for gossip. */
+  get remembered(): number {
+    return this.own.length;
+  }
+
+  /** Forgets durable own writes, except for the newest `count`. */
+  keepOwn(count: number): void {
+    const forgotten = this.own.splice(0, this.own.length - this.unsafe.size - count);
+    this.ownFrom = Math.max(this.ownFrom, forgotten.at(-1)?.number ?? 0);
   }
 }
 
@@ -309,4 +331,5 @@ export interface Portion {
 export interface OwnWrites {
   readonly upTo: number;
   readonly records: readonly CausalRecord[];
+  readonly bytes: number;
 }

@@ -5,12 +5,14 @@ import { CausalClock, TIME_ERROR } from './clock.js';
 import { Confirmation } from './confirmation.js';
 import { ContextProofs } from './context-proofs.js';
 import { PeerStarts } from './peer-starts.js';
+import { Probes } from './probes.js';
 import type { HashKey } from '../common/keyed-hash.js';
 import type { Shares } from '../common/shares.js';
 import { CausalGossip, holdersOf } from './gossip.js';
 import { Tombstones } from './tombstones.js';
 import { LearnerAdmission } from './learner-admission.js';
 import type {
+  BucketMessage,
   CausalAck,
   CausalMark,
   CausalMessage,
@@ -31,15 +33,33 @@ import type { Operation } from '../common/operation.js';
 import { ServerClocks } from './server-clocks.js';
 import {
   covers,
+  joined,
   lastOf,
   NOTHING_SEEN,
   provisional,
   type Vector,
 } from '../common/version-vector.js';
-import { type LogRow, isGivenUp, type View } from '../view/view.js';
+import { type LogRow, isGivenUp, isUp, type View } from '../view/view.js';
 
 /** Interval at which holders exchange version vectors and look for removable tombstones. */
 const TELL_MS = 1000;
+/** The marks of a server are logged when it has been down for longer than a restart takes. */
+const AWAY_MS = 10_000;
+/** Own writes that all buckets together remember for gossip. At twice as many, old ones go. */
+const ALL_REMEMBERED = 2 ** 20;
+
+/** The change of a row in a new view. Many buckets share it. */
+interface Step {
+  readonly row: LogRow;
+  readonly old: LogRow | undefined;
+  /** See `CausalReads.markedUnder`. */
+  readonly marked: Vector;
+  /** In a skipped view a server may have left the bucket, and come back later. */
+  readonly skipped: boolean;
+  readonly left: readonly Ordinal[];
+  /** Holders that certainly had the bucket all the time. */
+  readonly stayed: ReadonlySet<Ordinal>;
+}
 
 /** State that a server recovers of its causal buckets. */
 export interface RecoveredCausal {
@@ -67,8 +87,11 @@ export class CausalServer {
   private readonly learners: LearnerAdmission;
   private readonly antiEntropy: AntiEntropy;
   private readonly starts: PeerStarts;
+  private readonly probes: Probes;
   private readonly confirmation: Confirmation;
   private readonly proofs: ContextProofs;
+  /** Time at which each server was last seen up. */
+  private readonly upMs = new Map<Ordinal, number>();
   private toldMs: number;
   /** Epoch at which a server was last given up. Older vectors of holders may lack its writes. */
   private givenUp: Epoch = 0;
@@ -87,8 +110,11 @@ export class CausalServer {
     this.clocks = new ServerClocks(host);
     this.clock = new CausalClock(this.clocks, recovered.clock);
     this.starts = new PeerStarts(host, secret, (server) => this.onStarted(server));
+    this.probes = new Probes(host, this.starts);
+    const ask = (bucket: CausalBucket, to: Ordinal): void =>
+      this.antiEntropy.tell(bucket, to, true);
     this.confirmation = new Confirmation(host, this.buckets, {
-      ask: (bucket, holder, row) => this.antiEntropy.tell(bucket, holder, row, true),
+      ask,
       compare: (bucket, holder) => this.sync.start(bucket, holder),
       promote: (bucket) => this.promote(bucket),
     });
@@ -113,7 +139,8 @@ export class CausalServer {
     this.reads = this.operations.reads;
     this.writes = this.operations.writes;
     this.toldMs = host.now;
-    this.gossip = new CausalGossip(host, this.buckets, {
+    this.gossip = new CausalGossip(host, this.buckets, this.probes, {
+      ask,
       durable: () => this.writes.durable,
       // A higher number would also stand for lost writes that the receiver may lack.
       markable: () => this.writes[this.confirmation.expectsLostWrites ? 'recovered' : 'durable'],
@@ -121,8 +148,9 @@ export class CausalServer {
       startsTo: (server) => this.starts.to(server),
       markFor: (server, upTo, underWay) => this.markFor(server, upTo, underWay),
     });
-    this.learners = new LearnerAdmission(host, this.gossip);
-    this.sync = new RecordComparison(host, this.starts, {
+    this.learners = new LearnerAdmission(host, this.gossip, this.probes);
+    this.sync = new RecordComparison(host, this.starts, this.probes, {
+      bucketCount: () => this.buckets.size,
       change: (bucket, change) => this.change(bucket, change),
       onSynced: (bucket, from, isWhole) => this.onSynced(bucket, from, isWhole),
     });
@@ -133,9 +161,8 @@ export class CausalServer {
       this.gossip,
       this.sync,
       this.starts,
-      () => {
-        return this.givenUp;
-      },
+      this.probes,
+      () => this.givenUp,
     );
     this.graves = new Tombstones(host, this.clock, this.buckets, {
       change: (bucket, change) => this.change(bucket, change),
@@ -189,19 +216,22 @@ export class CausalServer {
 
   onMessage(from: Ordinal, message: CausalMessage): void {
     if ('starts' in message && !this.starts.accepts(from, message.starts)) return;
-    if (message.type === 'causalMark') {
-      this.onMark(from, message);
-      return;
-    }
-    const row = this.host.view.rows[message.bucket];
-    if (row === undefined || isGivenUp(this.host.view, from)) return;
-    if (this.dropping.has(message.bucket)) return;
-    const held = this.buckets.get(message.bucket);
+    if (message.type === 'causalMark') this.onMark(from, message);
+    else if (message.type === 'causalProbe') this.probes.onProbe(from, message);
+    else this.onBucketMessage(from, message.bucket, message);
+    if (message.type !== 'causalAck') return;
+    for (const id of message.alike) this.onBucketMessage(from, id, message);
+  }
+
+  private onBucketMessage(from: Ordinal, id: BucketId, message: BucketMessage): void {
+    const row = this.host.view.rows[id];
+    if (row === undefined || isGivenUp(this.host.view, from) || this.dropping.has(id)) return;
+    const held = this.buckets.get(id);
     if (message.type === 'causalAck') {
-      this.gossip.onAck(from, message);
-      this.onAck(from, message, held, row);
+      this.gossip.onAck(from, id, message);
+      this.onAck(from, id, message, row);
       this.proofs.onVector(message.known);
-      if (message.starts.receiver === this.starts.own) this.confirmation.onAck(from, message);
+      if (message.starts.receiver === this.starts.own) this.confirmation.onAck(from, id, message);
       return;
     }
     // The sender or this server has not adopted the latest view. The sender repeats the message. A
@@ -209,7 +239,7 @@ export class CausalServer {
     const { type } = message;
     const isShown = held !== undefined && (type === 'causalDigest' || type === 'causalPull');
     if (!isShown && !holdersOf(row).has(this.host.self)) return;
-    const bucket = held ?? this.bucket(message.bucket);
+    const bucket = held ?? this.bucket(id);
     switch (message.type) {
       case 'causalPush':
         this.onPush(from, message, bucket, row);
@@ -306,7 +336,9 @@ export class CausalServer {
   /** Call at the end of a batch of inputs. */
   flush(): void {
     this.gossip.flush();
+    this.antiEntropy.flush();
     this.sync.flush();
+    this.probes.flush();
   }
 
   /** Call when the log records durably that the bucket's causal half is dropped. */
@@ -335,9 +367,19 @@ export class CausalServer {
       this.confirmation.consider(bucket, false);
       this.promoteOrphans(bucket);
     }
+    this.logMarks();
     this.mending.tick();
     this.antiEntropy.tick();
     this.graves.tick();
+    this.limitRemembered();
+  }
+
+  private limitRemembered(): void {
+    const { buckets } = this;
+    let all = 0;
+    for (const { remembered } of buckets.values()) all += remembered;
+    if (all < 2 * ALL_REMEMBERED) return;
+    for (const bucket of buckets.values()) bucket.keepOwn(Math.ceil(ALL_REMEMBERED / buckets.size));
   }
 
   adopt(before: View): void {
@@ -347,24 +389,36 @@ export class CausalServer {
       for (const id of this.buckets.keys()) this.graves.search(id);
       if (!hasCausal(before)) this.clocks.begin();
     }
-    // In a skipped view a server may have left a bucket, and come back later.
-    const skipped = view.epoch > before.epoch + 1;
+    const [wasCausal, isCausal] = [hasCausal(before), hasCausal(view)];
+    let step: Step | undefined;
     for (const [id, row] of view.rows.entries()) {
       const old = before.rows[id];
       if (row === old) continue;
-      const holders = holdersOf(row);
-      const bucket = this.buckets.get(id);
-      if (bucket === undefined && !(holders.has(self) && hasCausal(view))) continue;
-      const marked = old === undefined ? NOTHING_SEEN : this.reads.markedUnder(old, before.epoch);
-      this.rearrange(bucket ?? this.bucket(id), row, old, holders, marked, skipped);
+      if (!this.buckets.has(id) && !(isCausal && holdersOf(row).has(self))) continue;
+      if (step?.row !== row || step.old !== old) step = this.stepOf(row, old, before.epoch);
+      this.rearrange(this.bucket(id), step);
     }
     this.takeGivenUp();
-    for (const [id, row] of hasCausal(view) ? view.rows.entries() : []) {
-      if (row === before.rows[id] && hasCausal(before)) continue;
+    for (const [id, row] of isCausal ? view.rows.entries() : []) {
+      if (row === before.rows[id] && wasCausal) continue;
       const bucket = holdersOf(row).has(self) ? this.bucket(id) : this.buckets.get(id);
       if (bucket !== undefined) this.confirmation.consider(bucket, true);
     }
     this.reads.onAdopted();
+  }
+
+  /** Logs the marks of servers that stay down, so that they survive restarts and moves. */
+  private logMarks(): void {
+    const { view, now } = this.host;
+    for (const server of view.members.keys()) {
+      if (isUp(view, server) || !this.upMs.has(server)) this.upMs.set(server, now);
+      if (now - this.upMs.get(server)! < AWAY_MS || isGivenUp(view, server)) continue;
+      for (const bucket of this.buckets.values()) {
+        const upTo = bucket.marked.get(server) ?? 0;
+        if (upTo <= (bucket.known.get(server) ?? 0)) continue;
+        this.change(bucket, { known: new Map([[server, upTo]]) });
+      }
+    }
   }
 
   /** Handles servers that were given up. The holders exchange what is left of their writes. */
@@ -445,7 +499,8 @@ export class CausalServer {
     bucket.damage = null;
     host.outbox.persist({ type: 'causal', bucket: bucket.id, change: whole });
     if (whole.dropped) return;
-    this.antiEntropy.suspect(bucket.id);
+    if (whole.records.length > 0) this.antiEntropy.onWritten(bucket.id);
+    else this.antiEntropy.suspect(bucket.id);
     this.graves.onRecords(bucket, whole.records);
     this.reads.onKnown(bucket.id);
     if (fresh) return;
@@ -466,15 +521,16 @@ export class CausalServer {
         this.change(bucket, { records, known: new Map([[entry, upTo]]), former });
       }
     }
-    this.antiEntropy.tell(bucket, from, row, false, message.push);
+    this.antiEntropy.answer(bucket, from);
   }
 
   private onAck(
     from: Ordinal,
-    { bucket: id, known, former, epoch, bucketEpoch, asks }: CausalAck,
-    bucket: CausalBucket | undefined,
+    id: BucketId,
+    { known, former, epoch, bucketEpoch, asks }: CausalAck,
     row: LogRow,
   ): void {
+    const bucket = this.buckets.get(id);
     const { self } = this.host;
     const holders = holdersOf(row);
     if (!holders.has(self)) {
@@ -488,14 +544,13 @@ export class CausalServer {
           upTo: 0,
           leaving: true,
           records: [],
-          push: 0,
           isConfirmed: true,
           starts: this.starts.to(from),
         });
       }
       return;
     }
-    if (asks) this.antiEntropy.tell(bucket ?? this.bucket(id), from, row);
+    if (asks) this.antiEntropy.answer(bucket ?? this.bucket(id), from);
     if (bucket === undefined) return;
     if (!covers(bucket.known, known)) this.antiEntropy.suspect(id);
     if (this.givenUp > 0) this.reads.retry(id);
@@ -519,43 +574,42 @@ export class CausalServer {
     this.antiEntropy.tellAll(bucket);
     // A server that leaves the bucket waits for our vector, to see that nothing is missing.
     const row = this.host.view.rows[bucket.id];
-    if (row !== undefined && !holdersOf(row).has(from)) this.antiEntropy.tell(bucket, from, row);
+    if (row !== undefined && !holdersOf(row).has(from)) this.antiEntropy.tell(bucket, from);
   }
 
-  private rearrange(
-    bucket: CausalBucket,
-    row: LogRow,
-    old: LogRow | undefined,
-    holders: ReadonlySet<Ordinal>,
-    marked: Vector,
-    skipped: boolean,
-  ): void {
-    const { view } = this.host;
-    const former = new Set(Array.from(bucket.former).filter((one) => !isGivenUp(view, one)));
-    const before = old === undefined ? new Set<Ordinal>() : holdersOf(old);
-    for (const server of before) {
-      if (!holders.has(server) && !isGivenUp(view, server)) former.add(server);
-    }
-    for (const server of holders) former.delete(server);
-    former.delete(this.host.self);
+  private stepOf(row: LogRow, old: LogRow | undefined, oldEpoch: Epoch): Step {
+    const holders = holdersOf(row);
+    const before = old === undefined ? [] : Array.from(holdersOf(old));
+    const marked = old === undefined ? NOTHING_SEEN : this.reads.markedUnder(old, oldEpoch);
+    const skipped = this.host.view.epoch > oldEpoch + 1;
+    const left = before.filter((server) => !holders.has(server));
+    const stayed = new Set(before.filter((server) => !skipped && holders.has(server)));
+    return { row, old, marked, skipped, left, stayed };
+  }
+
+  private rearrange(bucket: CausalBucket, { row, old, marked, skipped, left, stayed }: Step): void {
+    const { view, self } = this.host;
+    const holders = holdersOf(row);
+    const former = [...bucket.former, ...left.filter((one) => !bucket.former.has(one))].filter(
+      (one) => one !== self && !holders.has(one) && !isGivenUp(view, one),
+    );
     const same =
-      former.size === bucket.former.size &&
-      [...former].every((server) => bucket.former.has(server));
+      former.length === bucket.former.size && former.every((one) => bucket.former.has(one));
     const whole = this.staysWhole(bucket, row, old);
     const horizon = skipped && whole ? this.unseenHorizon(row, old) : 0;
-    const isKnown = covers(bucket.known, marked) && horizon <= bucket.horizon;
-    if (!same || !isKnown || whole !== bucket.whole) {
-      this.change(bucket, { former: Array.from(former), known: marked, whole, horizon });
+    bucket.marked = joined(marked, bucket.marked);
+    if (!same || horizon > bucket.horizon || whole !== bucket.whole) {
+      this.change(bucket, { former, whole, horizon });
     }
-    for (const server of [...before, ...holders]) {
-      const stays = before.has(server) && holders.has(server) && !row.replicas.includes(server);
-      if (!stays) this.learners.forget(bucket.id, server);
-    }
-    this.sync.stop(bucket.id);
+    this.learners.adopt(bucket.id, row, stayed);
     this.graves.reconsider(bucket.id);
-    this.gossip.adopt(bucket.id, skipped ? new Set() : before);
+    // A writer that has failed may have reached only some holders.
     this.antiEntropy.suspect(bucket.id);
-    if (!bucket.empty) this.antiEntropy.tellAll(bucket);
+    // Most views change only the roles of the holders.
+    if (left.length === 0 && stayed.size === holders.size) return;
+    this.sync.stop(bucket.id);
+    this.gossip.adopt(bucket.id, stayed);
+    if (!bucket.empty) this.antiEntropy.tellAll(bucket, left.length > 0 ? undefined : stayed);
   }
 
   /** See `CausalBucket.whole`. */
@@ -586,11 +640,11 @@ export class CausalServer {
         this.forget(bucket.id);
         continue;
       }
-      this.gossip.touch(bucket.id);
       if (!this.gossip.isDrained(bucket)) continue;
       this.drop(bucket);
       this.gossip.forget(bucket.id);
       this.graves.forget(bucket.id);
+      this.antiEntropy.forget(bucket.id);
     }
   }
 

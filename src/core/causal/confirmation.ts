@@ -8,7 +8,7 @@ import {
 } from '../common/version-vector.js';
 import type { CausalAck } from '../protocol/causal-messages.js';
 import type { ServerContext } from '../protocol/server-context.js';
-import { isGivenUp, isUp, type LogRow } from '../view/view.js';
+import { isGivenUp, isUp } from '../view/view.js';
 import type { CausalBucket } from './bucket.js';
 import { holdersOf } from './gossip.js';
 
@@ -28,7 +28,7 @@ interface Open {
 
 interface Callbacks {
   /** Requests the vector of a holder. */
-  ask(bucket: CausalBucket, holder: Ordinal, row: LogRow): void;
+  ask(bucket: CausalBucket, holder: Ordinal): void;
   compare(bucket: CausalBucket, holder: Ordinal): void;
   /** Makes the provisional writes of this server in the bucket ordinary ones. */
   promote(bucket: CausalBucket): void;
@@ -97,7 +97,7 @@ export class Confirmation {
   }
 
   /** Call with an acknowledgement that the holder has sent to this process. */
-  onAck(from: Ordinal, { bucket: id, known, epoch, bucketEpoch, former }: CausalAck): void {
+  onAck(from: Ordinal, id: BucketId, { known, epoch, bucketEpoch, former }: CausalAck): void {
     const open = this.open.get(id);
     const { view } = this.host;
     if (open === undefined || epoch > view.epoch || bucketEpoch !== view.rows[id]?.epoch) return;
@@ -159,10 +159,10 @@ export class Confirmation {
   }
 
   private ask(id: BucketId): void {
-    const [bucket, row] = [this.buckets.get(id), this.host.view.rows[id]];
-    if (bucket === undefined || row === undefined) return;
+    const bucket = this.buckets.get(id);
+    if (bucket === undefined) return;
     for (const holder of this.others(id)) {
-      if (this.open.get(id)?.answers.has(holder) !== true) this.callbacks.ask(bucket, holder, row);
+      if (this.open.get(id)?.answers.has(holder) !== true) this.callbacks.ask(bucket, holder);
     }
   }
 

@@ -3,26 +3,20 @@ import type { CausalAck, CausalMark, Starts } from '../protocol/causal-messages.
 import { hasCausal } from '../view/namespace.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
-import { DEFAULT_BUCKETS } from '../common/limits.js';
+import type { Probes } from './probes.js';
 import { covers, joined, lastOf, NOTHING_SEEN, type Vector } from '../common/version-vector.js';
 import { type LogRow, isGivenUp, isUp } from '../view/view.js';
 
 /** Maximum number of records in one message, and of their bytes. */
 const PUSH_RECORDS = 512;
 const PUSH_BYTES = 512 * 1024;
-/** An unanswered message is resent after a pause that doubles each time up to this limit, … */
-const PAUSE_CAP_MS = 400;
-/** … but is never shorter than twice the usual answer time of a server, up to this limit. */
-const SLOW_CAP_MS = 2000;
-/** Minimum number of records that a server applies per ms. Until then a batch is not lost. */
-const TAKEN_PER_MS = 10;
+/** A batch ends with the push that reaches this number of records, or of bytes. */
+const BATCH_RECORDS = 4096;
+const BATCH_BYTES = 4 * 1024 * 1024;
+/** A push without effect is repeated after a pause that doubles each time up to this limit. */
+const PAUSE_CAP_MS = 1600;
 /** An unchanged mark is repeated after this time, because it may get lost. */
 const MARK_AGAIN_MS = 500;
-/** Maximum number of buckets with writes under way in a mark. With more, none is sent. */
-const MOST_UNDER_WAY = 2 * DEFAULT_BUCKETS;
-/** Marks follow a batch at once only up to this number of open buckets. */
-const MOST_OPEN = 512;
-const NOTHING_UNDER_WAY: ReadonlyMap<BucketId, number> = new Map();
 
 /** State of another holder of a bucket. */
 interface Peer {
@@ -30,11 +24,7 @@ interface Peer {
   acked: number;
   sent: number;
   sentMs: number;
-  /** The number of the last push to it. */
-  push: number;
   pauseMs: number;
-  /** Messages in a row that were not answered in time. */
-  lost: number;
   known: Vector;
   /** Epoch of its view when it sent `known`. */
   epoch: Epoch;
@@ -47,12 +37,22 @@ interface Peer {
   owedMs: number;
 }
 
-/** The last batch of pushes to one server. */
-interface Batch {
-  /** Buckets whose push is not acknowledged. */
-  readonly buckets: Set<BucketId>;
+/**
+ * Gossip to one server: one batch at a time (as Nagle's algorithm, RFC 896), and at most one in
+ * `gossipPaceMs`. A single write leaves at once. Later ones share a flush of the receiver's disk.
+ */
+interface Link {
+  /** Buckets with writes that the server may not have acknowledged. */
+  readonly open: Set<BucketId>;
+  /** Open buckets that wait for a batch, oldest first. */
+  readonly fresh: Set<BucketId>;
+  /** Buckets of the last batch that are not acknowledged. */
+  readonly batch: Set<BucketId>;
+  /** Time of the last batch with records. */
   sentMs: number;
+  /** Size of the last batch. */
   records: number;
+  bytes: number;
 }
 
 /** The causal half of the server, as gossip uses it. */
@@ -63,6 +63,8 @@ interface Callbacks {
   markable(): number;
   /** See `Confirmation.isConfirmed`. */
   isConfirmed(bucket: CausalBucket): boolean;
+  /** Requests the vector of a holder. */
+  ask(bucket: CausalBucket, holder: Ordinal): void;
   startsTo(server: Ordinal): Starts;
   markFor(server: Ordinal, upTo: number, underWay: ReadonlyMap<BucketId, number>): CausalMark;
 }
@@ -71,9 +73,13 @@ function owes({ owed, acked }: Peer): boolean {
   return owed > Math.max(0, acked);
 }
 
+const holders = new WeakMap<LogRow, ReadonlySet<Ordinal>>();
+
 /** Returns the servers that hold a bucket, or are about to, by a row of the view. */
-export function holdersOf({ replicas, target }: LogRow): Set<Ordinal> {
-  return new Set([...replicas, ...target]);
+export function holdersOf(row: LogRow): ReadonlySet<Ordinal> {
+  let all = holders.get(row);
+  if (all === undefined) holders.set(row, (all = new Set([...row.replicas, ...row.target])));
+  return all;
 }
 
 /**
@@ -83,20 +89,10 @@ export function holdersOf({ replicas, target }: LogRow): Set<Ordinal> {
  */
 export class CausalGossip {
   private readonly peers = new Map<BucketId, Map<Ordinal, Peer>>();
-  /** Buckets with writes that a holder has not acknowledged. */
-  private readonly open = new Set<BucketId>();
-  /** Open buckets with writes that were not even sent. */
-  private readonly fresh = new Set<BucketId>();
-  /** Recent answer time of each server, ms. It rises at once and falls slowly. */
-  private readonly delays = new Map<Ordinal, number>();
-  private readonly neighbours = new Map<BucketId, { row: LogRow; others: readonly Ordinal[] }>();
-  /**
-   * One batch for each server at a time (as Nagle's algorithm, RFC 896), and at most one in
-   * `gossipPaceMs`. A single write leaves at once. Later ones share a message, and a flush of the
-   * receiver's disk.
-   */
-  private readonly batches = new Map<Ordinal, Batch>();
-  private lastPush = 0;
+  private readonly links = new Map<Ordinal, Link>();
+  private neighbours = new WeakMap<LogRow, readonly Ordinal[]>();
+  /** Time of the last search for pushes to repeat. */
+  private searchedMs = -Infinity;
   /** Time for which a flush was requested. */
   private backMs = -Infinity;
   /** Last mark sent to each server. */
@@ -108,6 +104,7 @@ export class CausalGossip {
       'self' | 'view' | 'now' | 'store' | 'settings' | 'send' | 'outbox'
     >,
     private readonly buckets: ReadonlyMap<BucketId, CausalBucket>,
+    private readonly probes: Probes,
     private readonly callbacks: Callbacks,
   ) {}
 
@@ -118,19 +115,24 @@ export class CausalGossip {
       peers.delete(server);
       this.touch(id);
     }
-    this.batches.delete(server);
+    this.links.get(server)?.batch.clear();
     this.markSoon(server);
   }
 
   /** Call when a server was given up. No acknowledgement of it is needed any more. */
   onGivenUp(): void {
-    this.neighbours.clear();
+    this.neighbours = new WeakMap();
+    this.links.clear();
+    for (const id of this.buckets.keys()) this.touch(id);
   }
 
   /** Call when new writes are durable, the holders have changed, or the process began. */
   touch(bucket: BucketId): void {
-    this.open.add(bucket);
-    this.fresh.add(bucket);
+    for (const other of this.others(bucket)) {
+      const { open, fresh } = this.link(other);
+      open.add(bucket);
+      fresh.add(bucket);
+    }
   }
 
   /** True when every holder has acknowledged all our writes in the bucket. */
@@ -147,10 +149,10 @@ export class CausalGossip {
     for (const [server, mark] of this.marked) {
       if (isUp(view, server) && (mark.upTo !== upTo || mark.epoch !== view.epoch)) return false;
     }
-    return Array.from(this.open).every((id) => {
-      const last = this.buckets.get(id)?.ownLast ?? 0;
-      const has = (other: Ordinal): boolean => Math.max(0, this.peer(id, other).acked) >= last;
-      return this.others(id).every((other) => !isUp(view, other) || has(other));
+    return Array.from(this.links).every(([server, { open }]) => {
+      const has = (id: BucketId): boolean =>
+        Math.max(0, this.peer(id, server).acked) >= (this.buckets.get(id)?.ownLast ?? 0);
+      return !isUp(view, server) || Array.from(open).every(has);
     });
   }
 
@@ -181,101 +183,91 @@ export class CausalGossip {
     );
   }
 
-  onAck(from: Ordinal, message: CausalAck): void {
-    const { bucket: id, known, epoch, bucketEpoch, former, push } = message;
+  onAck(from: Ordinal, id: BucketId, message: CausalAck): void {
+    const { known, epoch, bucketEpoch, former } = message;
     const bucket = this.buckets.get(id);
     const row = this.host.view.rows[id];
     if (bucket === undefined || row === undefined || !holdersOf(row).has(from)) return;
     const peer = this.peer(id, from);
-    if (epoch < peer.sinceEpoch) return;
+    const link = this.link(from);
     // An acknowledgement of fewer writes also ends the batch.
-    this.batches.get(from)?.buckets.delete(id);
+    link.batch.delete(id);
+    if (epoch < peer.sinceEpoch) return;
     peer.known = known;
     peer.epoch = epoch;
     const { self } = this.host;
     const acked = this.callbacks.isConfirmed(bucket) ? (known.get(self) ?? 0) : lastOf(known, self);
     if (acked < peer.acked) return;
-    if (peer.lost === 0 && acked > peer.acked) this.timed(from, this.host.now - peer.sentMs);
+    if (acked > peer.acked) peer.pauseMs = this.host.settings.resendMs;
     const isLate = bucketEpoch < row.epoch || former.includes(self);
     const isAll = acked >= bucket.ownLast && covers(known, bucket.known);
     peer.released = this.isLeaving(id) && isAll && !isLate;
     const first = peer.acked < 0;
     peer.acked = acked;
     if (first || peer.sent < acked) peer.sent = acked;
-    if (peer.lost > 0) this.onBack(from, push);
-    peer.lost = 0;
-    peer.pauseMs = this.host.settings.resendMs;
-    if (peer.sent < bucket.ownLast) this.fresh.add(id);
+    if (this.isDone(bucket, peer)) link.open.delete(id);
+    else if (!isGivenUp(this.host.view, from)) link.open.add(id);
+    if (peer.sent < bucket.ownLast) link.fresh.add(id);
   }
 
-  /**
-   * Call when a silent server answers again. All that it lacks is sent now, without waiting for the
-   * pause of each bucket. Because a link keeps the order, pushes before the answered one are lost,
-   * and later ones will be answered.
-   */
-  private onBack(server: Ordinal, answered: number): void {
-    for (const id of this.open) {
-      const peer = this.peers.get(id)?.get(server);
-      if (peer === undefined || peer.lost === 0 || peer.push > answered) continue;
-      peer.lost = 0;
-      peer.pauseMs = this.host.settings.resendMs;
-      peer.sent = peer.acked;
-      this.fresh.add(id);
-    }
-  }
-
-  /** Call at the end of a batch. Sends new writes that are durable. */
+  /** Call at the end of a batch of inputs. Sends new writes that are durable. */
   flush(): void {
-    if (this.fresh.size === 0) return;
-    const busy = this.busy();
-    const told = new Set<Ordinal>();
-    for (const id of this.fresh) {
-      const bucket = this.buckets.get(id);
-      const last = Math.min(bucket?.ownLast ?? 0, this.callbacks.durable());
-      let more = false;
-      for (const other of bucket === undefined ? [] : this.others(id)) {
-        const peer = this.peer(id, other);
-        // A silent server gets nothing more before it answers.
-        if (peer.sent >= last || peer.lost > 0) continue;
-        if (!busy.has(other)) {
-          this.push(bucket!, other, peer);
-          told.add(other);
-        } else this.comeBack(other);
-        more ||= peer.sent < last;
-      }
-      if (!more) this.fresh.delete(id);
+    for (const [to, link] of this.links) {
+      if (link.fresh.size === 0 || link.batch.size > 0) continue;
+      const dueMs = link.sentMs + this.host.settings.gossipPaceMs;
+      if (dueMs > this.host.now) this.comeBack(dueMs);
+      else this.sendBatch(to, link);
     }
-    // With many open buckets, the next tick sends the marks.
-    if (told.size > 0 && this.open.size <= MOST_OPEN) this.mark(told);
+  }
+
+  private sendBatch(to: Ordinal, link: Link): void {
+    link.records = 0;
+    link.bytes = 0;
+    for (const id of link.fresh) {
+      if (link.records >= BATCH_RECORDS || link.bytes >= BATCH_BYTES) break;
+      link.fresh.delete(id);
+      const bucket = this.buckets.get(id);
+      if (bucket === undefined || !link.open.has(id)) continue;
+      if (this.push(bucket, to, link)) link.batch.add(id);
+    }
+    if (link.batch.size === 0) return;
+    if (link.records > 0) link.sentMs = this.host.now;
+    this.mark(to);
   }
 
   tick(): void {
-    const { now } = this.host;
-    const busy = this.busy();
-    for (const id of this.open) {
-      const bucket = this.buckets.get(id);
-      if (bucket === undefined || this.isDrained(bucket)) {
-        this.open.delete(id);
+    const { now, settings, view } = this.host;
+    if (now - this.searchedMs >= settings.resendMs / 2) {
+      this.searchedMs = now;
+      for (const [to, link] of this.links) this.repeatLost(to, link);
+    }
+    if (this.callbacks.markable() === 0 && !hasCausal(view)) return;
+    for (const server of view.members.keys()) this.mark(server);
+  }
+
+  /** Queues the buckets again whose last push was lost, or had no effect. */
+  private repeatLost(to: Ordinal, { open, fresh, batch }: Link): void {
+    const { now, settings } = this.host;
+    for (const id of open) {
+      const [bucket, peer] = [this.buckets.get(id), this.peer(id, to)];
+      if (bucket === undefined || this.isDone(bucket, peer)) {
+        open.delete(id);
+        batch.delete(id);
         continue;
       }
-      for (const other of this.others(id)) {
-        const peer = this.peer(id, other);
-        if (!owes(peer)) {
-          peer.owed = bucket.ownLast;
-          peer.owedMs = now;
-        }
-        if (this.isDone(bucket, peer) || now - peer.sentMs < this.pauseOf(id, other, peer))
-          continue;
-        const waits = peer.lost === 0 && peer.sent === peer.acked && this.fresh.has(id);
-        if (waits && busy.has(other)) continue;
-        peer.pauseMs = Math.min(peer.pauseMs * 2, PAUSE_CAP_MS);
-        peer.sent = peer.acked;
-        peer.lost += 1;
-        this.push(bucket, other, peer);
-        this.showRest(bucket, other, peer);
+      if (!owes(peer)) {
+        peer.owed = bucket.ownLast;
+        peer.owedMs = now;
       }
+      if (fresh.has(id) && !batch.has(id) && peer.sent === peer.acked) continue;
+      const pauseMs = batch.has(id) ? settings.resendMs : peer.pauseMs;
+      if (now - peer.sentMs < pauseMs || !this.probes.hasPassed(to, peer.sentMs)) continue;
+      peer.pauseMs = Math.min(peer.pauseMs * 2, PAUSE_CAP_MS);
+      peer.sent = peer.acked;
+      batch.delete(id);
+      fresh.add(id);
+      this.showRest(bucket, to, peer);
     }
-    this.mark(this.host.view.members.keys());
   }
 
   /** Returns for each other holder the least age of the oldest own write that it lacks, ms. */
@@ -289,14 +281,6 @@ export class CausalGossip {
       }
     }
     return lags;
-  }
-
-  /** Time that an answer may take, ms. */
-  private pauseOf(bucket: BucketId, from: Ordinal, { pauseMs, lost }: Peer): number {
-    if (lost > 1) return pauseMs;
-    const batch = this.batches.get(from);
-    const busyMs = batch?.buckets.has(bucket) === true ? batch.records / TAKEN_PER_MS : 0;
-    return Math.max(pauseMs, 2 * (this.delays.get(from) ?? 0)) + busyMs;
   }
 
   /**
@@ -316,39 +300,20 @@ export class CausalGossip {
   forget(bucket: BucketId): void {
     this.stopCounting(bucket);
     this.peers.delete(bucket);
-    this.neighbours.delete(bucket);
-    this.open.delete(bucket);
-    this.fresh.delete(bucket);
   }
 
   /** Requests a flush for the time when `gossipPaceMs` is over, in case no other input comes. */
-  private comeBack(to: Ordinal): void {
-    const { now, outbox, settings } = this.host;
-    const dueMs = (this.batches.get(to)?.sentMs ?? -Infinity) + settings.gossipPaceMs;
-    if (dueMs <= now || this.backMs > now) return;
+  private comeBack(dueMs: number): void {
+    const { now, outbox } = this.host;
+    if (this.backMs > now) return;
     this.backMs = dueMs;
     outbox.flushIn(Math.ceil(dueMs - now));
   }
 
-  /** Returns servers that may still acknowledge the last batch, or have just received one. */
-  private busy(): Set<Ordinal> {
-    const { now, settings } = this.host;
-    const busy = new Set<Ordinal>();
-    for (const [server, { buckets, sentMs, records }] of this.batches) {
-      const unansweredMs = settings.resendMs + records / TAKEN_PER_MS;
-      const wait = buckets.size > 0 ? unansweredMs : settings.gossipPaceMs;
-      if (now - sentMs < wait) busy.add(server);
-    }
-    return busy;
-  }
-
   private stopCounting(bucket: BucketId): void {
-    for (const { buckets } of this.batches.values()) buckets.delete(bucket);
-  }
-
-  private timed(server: Ordinal, ms: number): void {
-    const before = this.delays.get(server) ?? 0;
-    this.delays.set(server, Math.min(SLOW_CAP_MS / 2, Math.max(ms, before * 0.95)));
+    for (const { open, fresh, batch } of this.links.values()) {
+      for (const set of [open, fresh, batch]) set.delete(bucket);
+    }
   }
 
   private isDone(bucket: CausalBucket, { acked, released }: Peer): boolean {
@@ -360,40 +325,31 @@ export class CausalGossip {
     return row !== undefined && !holdersOf(row).has(this.host.self);
   }
 
-  private push(bucket: CausalBucket, to: Ordinal, peer: Peer): void {
+  /** Sends the next writes, if any. Returns true if an acknowledgement is expected. */
+  private push(bucket: CausalBucket, to: Ordinal, link: Link): boolean {
     const { host } = this;
-    peer.sentMs = host.now;
-    const durable = Math.min(bucket.ownLast, this.callbacks.durable());
+    const peer = this.peer(bucket.id, to);
     const leaving = this.isLeaving(bucket.id);
-    // A holder that has not answered yet gets an empty push, and answers with its vector.
+    if (leaving ? peer.released : peer.sent >= bucket.ownLast) return false;
+    if (peer.sent < 0 && !leaving) {
+      peer.sentMs = host.now;
+      this.callbacks.ask(bucket, to);
+      return true;
+    }
+    const durable = Math.min(bucket.ownLast, this.callbacks.durable());
     const since = peer.sent < 0 ? durable : peer.sent;
-    // A link keeps the order, so earlier pushes may only be unanswered. One record is enough to get
-    // an answer, and the rest follows then.
-    const most = peer.lost > 0 ? 1 : PUSH_RECORDS;
-    const own = bucket.ownSince(since, { records: most, bytes: PUSH_BYTES }, host.store);
-    if (own === null) {
-      peer.sent = durable;
-      this.batches.get(to)?.buckets.delete(bucket.id);
-      host.send(to, { type: 'causalBehind', bucket: bucket.id });
-      return;
-    }
-    peer.sent = own.upTo;
-    if (own.upTo < durable) this.fresh.add(bucket.id);
+    const own = bucket.ownSince(since, { records: PUSH_RECORDS, bytes: PUSH_BYTES }, host.store);
     // The next write is not durable yet.
-    if (own.upTo === since && peer.acked >= since && !leaving) return;
-    // A repeated push does not hold back a batch.
-    if (peer.lost > 0) this.batches.get(to)?.buckets.delete(bucket.id);
-    else if (own.upTo > since) {
-      const batch = this.batches.get(to) ?? { buckets: new Set(), sentMs: host.now, records: 0 };
-      this.batches.set(to, batch);
-      if (batch.sentMs !== host.now) batch.records = 0;
-      batch.buckets.add(bucket.id);
-      batch.sentMs = host.now;
-      batch.records += own.records.length;
+    if (own?.upTo === since && !leaving) return false;
+    peer.sentMs = host.now;
+    peer.sent = own?.upTo ?? durable;
+    if (own === null) {
+      host.send(to, { type: 'causalBehind', bucket: bucket.id });
+      return false;
     }
+    link.records += own.records.length;
+    link.bytes += own.bytes;
     const ends = leaving && own.upTo >= bucket.ownLast && covers(peer.known, bucket.known);
-    this.lastPush += 1;
-    peer.push = this.lastPush;
     const [isConfirmed, starts] = [this.callbacks.isConfirmed(bucket), this.callbacks.startsTo(to)];
     const { upTo, records } = own;
     host.send(to, {
@@ -403,10 +359,10 @@ export class CausalGossip {
       upTo,
       leaving: ends,
       records,
-      push: peer.push,
       isConfirmed,
       starts,
     });
+    return true;
   }
 
   /**
@@ -423,60 +379,61 @@ export class CausalGossip {
     this.marked.delete(server);
   }
 
-  /** Sends marks. One number covers all buckets, except those with writes still under way. */
-  private mark(servers: Iterable<Ordinal>): void {
+  /** Sends a mark. One number covers all buckets, except those with writes still under way. */
+  private mark(server: Ordinal): void {
     const { host } = this;
+    if (server === host.self) return;
     const { epoch } = host.view;
     const upTo = this.callbacks.markable();
-    if (upTo === 0 && !hasCausal(host.view)) return;
-    const all = new Set(servers);
-    const underWay = this.allUnderWay(upTo, all);
-    for (const server of all) {
-      const own = underWay.get(server) ?? NOTHING_UNDER_WAY;
-      if (server === host.self || own.size > MOST_UNDER_WAY) continue;
-      const told = this.marked.get(server);
-      const isNews = told?.upTo !== upTo || told.epoch !== epoch;
-      if (!isNews && host.now - told.atMs < MARK_AGAIN_MS) continue;
-      this.marked.set(server, { epoch, upTo, atMs: host.now });
-      host.send(server, this.callbacks.markFor(server, upTo, own));
+    const told = this.marked.get(server);
+    if (told?.epoch === epoch && host.now - told.atMs < MARK_AGAIN_MS) {
+      // A mark would not count before the buckets that wait for a batch have arrived.
+      if (told.upTo === upTo || (this.links.get(server)?.fresh.size ?? 0) > 0) return;
     }
+    this.marked.set(server, { epoch, upTo, atMs: host.now });
+    host.send(server, this.callbacks.markFor(server, upTo, this.underWay(server, upTo)));
   }
 
   /**
-   * Returns for each server the last unacknowledged own write of each bucket. Learners are not
-   * counted, because marks begin anew when one is admitted.
+   * Returns the last own write of each bucket that the server has not acknowledged. Learners are
+   * not counted, because marks begin again when one is admitted.
    */
-  private allUnderWay(
-    upTo: number,
-    servers: ReadonlySet<Ordinal>,
-  ): Map<Ordinal, Map<BucketId, number>> {
-    const all = new Map<Ordinal, Map<BucketId, number>>();
-    for (const id of this.open) {
-      const bucket = this.buckets.get(id);
-      const replicas = this.host.view.rows[id]?.replicas ?? [];
-      if (bucket === undefined) continue;
-      const last = bucket.ownLastUpTo(upTo);
-      for (const other of replicas) {
-        if (!servers.has(other) || other === this.host.self) continue;
-        if (this.peer(id, other).acked >= last) continue;
-        const own = all.get(other) ?? new Map<BucketId, number>();
-        all.set(other, own);
-        if (own.size <= MOST_UNDER_WAY) own.set(id, last);
-      }
+  private underWay(server: Ordinal, upTo: number): Map<BucketId, number> {
+    const writes = new Map<BucketId, number>();
+    for (const id of this.links.get(server)?.open ?? []) {
+      if (this.host.view.rows[id]?.replicas.includes(server) !== true) continue;
+      const last = this.buckets.get(id)?.ownLastUpTo(upTo) ?? 0;
+      if (last > Math.max(0, this.peer(id, server).acked)) writes.set(id, last);
     }
-    return all;
+    return writes;
+  }
+
+  private link(server: Ordinal): Link {
+    let link = this.links.get(server);
+    if (link === undefined) {
+      link = {
+        open: new Set(),
+        fresh: new Set(),
+        batch: new Set(),
+        sentMs: -Infinity,
+        records: 0,
+        bytes: 0,
+      };
+      this.links.set(server, link);
+    }
+    return link;
   }
 
   private others(bucket: BucketId): readonly Ordinal[] {
     const row = this.host.view.rows[bucket];
     if (row === undefined) return [];
-    const known = this.neighbours.get(bucket);
-    if (known?.row === row) return known.others;
+    const known = this.neighbours.get(row);
+    if (known !== undefined) return known;
     const { self, view } = this.host;
     const others = Array.from(holdersOf(row)).filter(
       (server) => server !== self && !isGivenUp(view, server),
     );
-    this.neighbours.set(bucket, { row, others });
+    this.neighbours.set(row, others);
     return others;
   }
 
@@ -493,9 +450,7 @@ export class CausalGossip {
         acked: -1,
         sent: -1,
         sentMs: -Infinity,
-        push: 0,
         pauseMs: resendMs,
-        lost: 0,
         known: NOTHING_SEEN,
         epoch: 0,
         sinceEpoch: this.host.view.epoch,

@@ -7,7 +7,7 @@ import type { SharedWalks } from './shared-walks.js';
 import type { BucketId, Key } from '../common/ids.js';
 import type { StateStore } from '../protocol/outbox.js';
 
-const LEAVES = 64;
+const MOST_LEAVES = 64;
 /** Approximate bytes of a stamp on the wire, without its key. */
 const STAMP_BYTES = 32;
 
@@ -99,16 +99,21 @@ export function recordsOf(
   return { records, keys: done };
 }
 
+/** Number of leaves for a range. Most buckets of a small namespace have only a few records. */
+export function leavesFor({ stamps }: RangeStamps): number {
+  return Math.min(MOST_LEAVES, 1 + (stamps.length >> 2));
+}
+
 /** Returns the digest group of a key. With groups, one difference does not expose all records. */
-export function leafOf(key: Key): number {
-  return murmur3(key, 1) % LEAVES;
+export function leafOf(key: Key, leaves: number): number {
+  return murmur3(key, 1) % leaves;
 }
 
 /** Returns for each leaf the sum of the hashes of its stamps, in which order does not matter. */
-export function digestsOf(stamps: readonly KeyStamp[]): number[] {
-  const digests = Array.from({ length: LEAVES }, () => 0);
+export function digestsOf(stamps: readonly KeyStamp[], leaves: number): number[] {
+  const digests = Array.from({ length: leaves }, () => 0);
   for (const { key, clock, writer, number } of stamps) {
-    const leaf = leafOf(key);
+    const leaf = leafOf(key, leaves);
     const text = `${key}/${clock}/${writer}/${number}`;
     const hash = murmur3(text, 2) + (murmur3(text, 3) & 0xffff) * 2 ** 32;
     digests[leaf] = ((digests[leaf] ?? 0) + hash) % 2 ** 48;

@@ -1,11 +1,12 @@
 import type { CausalBucket } from './bucket.js';
 import type { CausalGossip } from './gossip.js';
+import type { Probes } from './probes.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Ordinal } from '../common/ids.js';
 import { covers, type Vector } from '../common/version-vector.js';
-import { isUp } from '../view/view.js';
+import { isUp, type LogRow } from '../view/view.js';
 
-/** If gossip brings what a learner lacks, `CausalBehind` is sent only after this time. */
+/** Pause before `CausalBehind` is repeated, and before the first one if gossip may suffice. */
 const GOSSIP_MS = 1000;
 
 /** The writes that a learner must have before it is admitted: those of the primary when it came. */
@@ -13,6 +14,7 @@ interface Need {
   readonly known: Vector;
   /** Time of its arrival, or of the last request to compare records. */
   toldMs: number;
+  isTold: boolean;
 }
 
 /** Tracks which learners have the causal half of their bucket, on its primary. */
@@ -22,6 +24,7 @@ export class LearnerAdmission {
   constructor(
     private readonly host: Pick<ServerContext, 'self' | 'view' | 'now' | 'settings' | 'send'>,
     private readonly gossip: CausalGossip,
+    private readonly probes: Probes,
   ) {}
 
   /** True if the learner has what this primary had when it came. If not, requests a comparison. */
@@ -30,21 +33,26 @@ export class LearnerAdmission {
     const { id } = bucket;
     const needs = this.needs.get(id) ?? new Map<Ordinal, Need>();
     this.needs.set(id, needs);
-    const need = needs.get(learner) ?? { known: new Map(bucket.known), toldMs: now };
+    const need = needs.get(learner) ?? { known: new Map(bucket.known), toldMs: now, isTold: false };
     needs.set(learner, need);
     const known = this.gossip.knownBy(id, learner);
     if (covers(known, need.known)) return true;
     const isHeard = this.gossip.toldIn(id, learner) > 0;
-    const isCopied = isHeard && !this.isGossiped(id, known, need.known);
+    const isCopied = isHeard && !need.isTold && !this.isGossiped(id, known, need.known);
     if (now - need.toldMs < (isCopied ? this.host.settings.resendMs : GOSSIP_MS)) return false;
+    if (!this.probes.hasPassed(learner, need.toldMs)) return false;
+    need.isTold = true;
     need.toldMs = now;
     this.host.send(learner, { type: 'causalBehind', bucket: id });
     return false;
   }
 
-  /** Call when a learner left or was admitted. If it returns, the writes of that time count. */
-  forget(bucket: BucketId, learner: Ordinal): void {
-    this.needs.get(bucket)?.delete(learner);
+  /** Forgets learners that left or were admitted. If one returns, the writes of that time count. */
+  adopt(bucket: BucketId, { replicas }: LogRow, stayed: ReadonlySet<Ordinal>): void {
+    const needs = this.needs.get(bucket);
+    for (const learner of needs?.keys() ?? []) {
+      if (!stayed.has(learner) || replicas.includes(learner)) needs?.delete(learner);
+    }
   }
 
   /** True when all missing writes come from holders of the bucket, which send them themselves. */

@@ -4,7 +4,7 @@ import { holdersOf } from './gossip.js';
 import type { CausalMark } from '../protocol/causal-messages.js';
 import type { CausalClock } from './clock.js';
 import { type Completion, DamagedBucket } from '../protocol/outbox.js';
-import { causalHalf, fromStored, isLive, isLost } from '../protocol/causal-record.js';
+import { causalHalf, causalHalves, fromStored, isLive, isLost } from '../protocol/causal-record.js';
 import { type Context, NO_CONTEXT, STEPS } from '../common/session-context.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Epoch, Ordinal } from '../common/ids.js';
@@ -206,7 +206,7 @@ export class CausalReads {
         next,
       );
     };
-    host.outbox.scan(host.expect(onRead), { ...step, buckets: buckets.map(causalHalf) });
+    host.outbox.scan(host.expect(onRead), { ...step, buckets: causalHalves(buckets) });
   }
 
   private count(request: number, operation: Operation, row: LogRow, context: Context): void {
@@ -214,7 +214,7 @@ export class CausalReads {
     const { bucket } = operation;
     const time = this.clock.timeFor(context);
     const isCounted = (record: StoredRecord): boolean => isLive(fromStored(record), time);
-    countStep(host, row.buckets.map(causalHalf), operation, isCounted, (step) => {
+    countStep(host, causalHalves(row.buckets), operation, isCounted, (step) => {
       if (step === null) host.onDamaged(request, operation, bucket);
       else if (!this.servesAll(row.buckets)) host.route(request, operation);
       else {
@@ -235,6 +235,7 @@ export class CausalReads {
     row: LogRow,
     { seen, epoch }: Context,
   ): { readonly server: Ordinal; readonly have: number; readonly want: number } | null {
+    if (seen.size === 0) return null;
     const { self, view } = this.host;
     const others = this.callbacks.unconfirmed(bucket);
     for (const [server, want] of seen) {
@@ -259,7 +260,7 @@ export class CausalReads {
   }
 
   private knownOf(bucket: CausalBucket, row: LogRow, server: Ordinal): number {
-    const known = lastOf(bucket.known, server);
+    const known = Math.max(lastOf(bucket.known, server), bucket.marked.get(server) ?? 0);
     const mark = this.marks.get(server);
     const counts = mark !== undefined && mark.epoch <= this.host.view.epoch;
     // The row of that epoch is the present one, so the server counted us among its replicas.

@@ -12,6 +12,7 @@ import type {
 import {
   digestsOf,
   leafOf,
+  leavesFor,
   portionOf,
   type RangeStamps,
   rangeAfter,
@@ -22,6 +23,7 @@ import {
 import { isLater, isLost, isSameWrite } from '../protocol/causal-record.js';
 import type { PeerStarts } from './peer-starts.js';
 import { SharedWalks } from './shared-walks.js';
+import type { Probes } from './probes.js';
 import type { ServerContext } from '../protocol/server-context.js';
 import type { BucketId, Key, Ordinal } from '../common/ids.js';
 import { RESERVED } from '../view/namespace.js';
@@ -35,6 +37,10 @@ const PART_BYTES = 512 * 1024;
  * because an answer needs flushes on both servers, and a new comparison ignores a late answer.
  */
 const ATTEMPTS = 5;
+/** Number of parts under way with one server. Further ones wait. */
+const MOST_PARTS = 64;
+/** The ranges of all buckets together have at most this many times `chunkBytes` of stamps. */
+const MOST_CHUNKS = 64;
 
 /** A comparison that this server began. */
 interface Round {
@@ -77,6 +83,8 @@ interface Work {
 
 /** The causal half of the server, as the comparison uses it. */
 interface Callbacks {
+  /** Number of buckets on this server. */
+  bucketCount(): number;
   change(bucket: CausalBucket, change: Partial<CausalChange>): void;
   /**
    * Call when the bucket has all that the other server had. `isWhole`: that server knew all that
@@ -94,6 +102,8 @@ interface Callbacks {
  */
 export class RecordComparison {
   private readonly rounds = new Map<BucketId, Round>();
+  /** Rounds whose next part is not sent yet, oldest first. */
+  private readonly waiting = new Map<Round, CausalBucket>();
   private readonly walks: SharedWalks;
   private lastRound: number;
 
@@ -103,6 +113,7 @@ export class RecordComparison {
       'now' | 'view' | 'store' | 'outbox' | 'settings' | 'expect'
     >,
     private readonly starts: PeerStarts,
+    private readonly probes: Probes,
     private readonly callbacks: Callbacks,
   ) {
     // Answers to the previous process of this server must not fit a round of this one.
@@ -113,6 +124,28 @@ export class RecordComparison {
   /** Call at the end of a batch of inputs, so that its reads share a pass. */
   flush(): void {
     this.walks.flush();
+    if (this.waiting.size === 0) return;
+    const parts = new Map<Ordinal, number>();
+    for (const { asked, with: server } of this.rounds.values()) {
+      if (asked?.type === 'causalPull') parts.set(server, (parts.get(server) ?? 0) + 1);
+    }
+    for (const [round, bucket] of this.waiting) {
+      const count = parts.get(round.with) ?? 0;
+      if (count >= MOST_PARTS) continue;
+      this.waiting.delete(round);
+      if (this.rounds.get(bucket.id) !== round) continue;
+      parts.set(round.with, count + 1);
+      this.pull(round, round.work!, bucket);
+    }
+  }
+
+  private get rangeBytes(): number {
+    return this.host.settings.chunkBytes * Math.min(1, MOST_CHUNKS / this.callbacks.bucketCount());
+  }
+
+  private pullSoon(round: Round, bucket: CausalBucket): void {
+    round.asked = null;
+    this.waiting.set(round, bucket);
   }
 
   /** Fetches what we lack from `from`, and sends it what it lacks. */
@@ -153,7 +186,8 @@ export class RecordComparison {
       const pauseMs = settings.resendMs * 2 ** (round.attempts - 1);
       if (round.asked === null || now - round.sentMs < pauseMs) continue;
       if (round.attempts >= ATTEMPTS) this.rounds.delete(bucket);
-      else this.ask(round, round.asked);
+      else if (this.probes.hasPassed(round.with, round.sentMs)) this.ask(round, round.asked);
+      else if (now - round.sentMs >= settings.resendMs * 2 ** ATTEMPTS) this.stopWith(round.with);
     }
   }
 
@@ -163,13 +197,13 @@ export class RecordComparison {
     const known = bucket.isHurt ? NOTHING_SEEN : bucket.stored();
     const former = Array.from(bucket.former);
     const { host } = this;
-    readRange(this.walks, bucket.id, after, end, host.settings.chunkBytes, (range) => {
+    readRange(this.walks, bucket.id, after, end, this.rangeBytes, (range) => {
       if (range === null) return;
-      const own = digestsOf(range.stamps);
+      const own = digestsOf(range.stamps, Math.max(1, message.leaves.length));
       const isWhole = range.end === end;
       const differs = own.map((digest, leaf) => !isWhole || digest !== message.leaves[leaf]);
       const leaves = differs.flatMap((isDifferent, leaf) => (isDifferent ? [leaf] : []));
-      const stamps = range.stamps.filter(({ key }) => differs[leafOf(key)]);
+      const stamps = range.stamps.filter(({ key }) => differs[leafOf(key, own.length)]);
       const { id } = bucket;
       host.outbox.sendAfter(from, {
         type: 'causalStamps',
@@ -201,7 +235,7 @@ export class RecordComparison {
     const gone: Gone[] = [];
     for (const { key } of range.stamps) {
       if (end !== '' && key > end) break;
-      if (!leaves.has(leafOf(key)) || theirs.has(key)) continue;
+      if (!leaves.has(leafOf(key, leavesFor(range))) || theirs.has(key)) continue;
       const held = bucket.get(key, this.host.store);
       if (held === null) continue;
       // A server that lacks writes which this one has seen is no proof that the key was deleted.
@@ -216,7 +250,7 @@ export class RecordComparison {
     const isEqual = work.wanted.length + work.given.length + work.gone.length === 0;
     // The last part is always sent, because it carries our version vector.
     if (isEqual && end !== '') this.goOn(round, bucket.id, end);
-    else this.pull(round, work, bucket);
+    else this.pullSoon(round, bucket);
   }
 
   onPull(from: Ordinal, message: CausalPull, bucket: CausalBucket): void {
@@ -249,7 +283,7 @@ export class RecordComparison {
       if (records.length > 0) this.callbacks.change(bucket, { records });
       round.part += 1;
       if (isDone) this.goOn(round, bucket.id, work.end);
-      else this.pull(round, work, bucket);
+      else this.pullSoon(round, bucket);
       return;
     }
     // A server that left the bucket may not have learned which others have left for good.
@@ -306,7 +340,6 @@ export class RecordComparison {
   }
 
   private compareNext(round: Round, bucket: BucketId): void {
-    const { host } = this;
     const { after } = round;
     round.asked = null;
     const compare = (range: RangeStamps | null): void => {
@@ -317,7 +350,7 @@ export class RecordComparison {
       }
       round.range = range;
       round.attempts = 0;
-      const leaves = digestsOf(range.stamps);
+      const leaves = digestsOf(range.stamps, leavesFor(range));
       this.ask(round, {
         type: 'causalDigest',
         bucket,
@@ -328,7 +361,7 @@ export class RecordComparison {
       });
     };
     if (round.rest !== null) compare(round.rest);
-    else readRange(this.walks, bucket, after, '', host.settings.chunkBytes, compare);
+    else readRange(this.walks, bucket, after, '', this.rangeBytes, compare);
   }
 
   private pull(round: Round, work: Work, bucket: CausalBucket): void {

@@ -21,6 +21,8 @@ const RECORDS_PER_TICK = 100_000;
 const GONE_AT_ONCE = 1024;
 /** Tombstones remembered for a bucket. A new sweep finds the rest when these are gone. */
 const MOST_TOMBS = 8192;
+/** Tombstones remembered for all buckets, which get equal shares. */
+const ALL_TOMBS = 2 ** 19;
 
 /** A tombstone, or an expired record that counts as one. */
 interface Tomb {
@@ -136,7 +138,7 @@ export class Tombstones {
     // A late write that was superseded needs no tombstone.
     if (present !== undefined && !replaces(record, present.record)) return;
     tombs.delete(key);
-    if (tombs.size >= MOST_TOMBS) this.crowded.add(id);
+    if (tombs.size >= Math.min(MOST_TOMBS, ALL_TOMBS / this.buckets.size)) this.crowded.add(id);
     // An expired value may be large, and is not needed here.
     else tombs.set(key, { record: { ...record, value: null, past: need }, need, rest: null });
   }

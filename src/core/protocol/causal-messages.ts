@@ -23,8 +23,6 @@ export interface CausalPush {
   /** The sender no longer holds the bucket, and accepts no more writes for it. */
   readonly leaving: boolean;
   readonly records: readonly CausalRecord[];
-  /** The sender's pushes are numbered in the order in which they leave. */
-  readonly push: number;
   /** False if the writes are provisional: see `Confirmation`. */
   readonly isConfirmed: boolean;
   readonly starts: Starts;
@@ -34,6 +32,8 @@ export interface CausalPush {
 export interface CausalAck {
   readonly type: 'causalAck';
   readonly bucket: BucketId;
+  /** Further buckets for which all other fields hold, too. */
+  readonly alike: readonly BucketId[];
   readonly known: Vector;
   /** Epoch of the sender's view, and of its row. */
   readonly epoch: Epoch;
@@ -42,8 +42,6 @@ export interface CausalAck {
   readonly former: readonly Ordinal[];
   /** Requests a `CausalAck` from the receiver. */
   readonly asks: boolean;
-  /** The push that this acknowledges; 0: none. */
-  readonly push: number;
   readonly starts: Starts;
 }
 
@@ -68,6 +66,14 @@ export interface CausalMark {
   readonly used: number;
   /** Key with which the sender signs contexts. */
   readonly key: HashKey;
+}
+
+/** Shows that earlier messages have been handled or lost: see `Probes`. */
+export interface CausalProbe {
+  readonly type: 'causalProbe';
+  readonly number: number;
+  readonly isAnswer: boolean;
+  readonly starts: Starts;
 }
 
 /** Requests a comparison, because the receiver lacks older writes than the sender remembers. */
@@ -138,20 +144,16 @@ export interface CausalRecords {
   readonly records: readonly CausalRecord[];
 }
 
-export type CausalMessage =
-  | CausalPush
-  | CausalAck
-  | CausalMark
-  | CausalBehind
-  | CausalDigest
-  | CausalStamps
-  | CausalPull
-  | CausalRecords;
+export type CausalMessage = BucketMessage | CausalMark | CausalProbe;
+
+export type BucketMessage =
+  CausalPush | CausalAck | CausalBehind | CausalDigest | CausalStamps | CausalPull | CausalRecords;
 
 const KINDS: ReadonlySet<string> = new Set<CausalMessage['type']>([
   'causalPush',
   'causalAck',
   'causalMark',
+  'causalProbe',
   'causalBehind',
   'causalDigest',
   'causalStamps',

@@ -96,6 +96,14 @@ export function causalHalf(bucket: BucketId): BucketId {
   return bucket + HALF;
 }
 
+const halves = new WeakMap<readonly BucketId[], readonly BucketId[]>();
+
+/** Returns the same list for the same list, because the store caches by it. */
+export function causalHalves(buckets: readonly BucketId[]): readonly BucketId[] {
+  if (!halves.has(buckets)) halves.set(buckets, buckets.map(causalHalf));
+  return halves.get(buckets)!;
+}
+
 /** The bucket that a causal half belongs to. */
 export function strongHalf(half: BucketId): BucketId {
   return half - HALF;

@@ -229,10 +229,11 @@ export class CatchUpSender {
   private hasCausalHalves(follower: FollowerProgress): boolean {
     const { host } = this;
     const { buckets } = this.primary.state;
-    const missing = buckets.findIndex((one) => !host.causalReady(one, follower.ordinal));
-    const ready = missing < 0 ? buckets : buckets.slice(0, missing);
+    if (host.now - follower.lackedCausalMs < host.settings.resendMs) return false;
+    const ready = buckets.filter((one) => host.causalReady(one, follower.ordinal));
     if (follower.isNew) follower.causalSent = causalCounts(host.store, ready);
-    return missing < 0;
+    if (ready.length < buckets.length) follower.lackedCausalMs = host.now;
+    return ready.length === buckets.length;
   }
 
   /** Logs a Propose entry and returns true once it is committed, so a restart knows of it. */

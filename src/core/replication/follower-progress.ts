@@ -63,6 +63,8 @@ export class FollowerProgress {
   isNew = false;
   /** Causal records of the buckets that a new learner has received. */
   causalSent: RecordCounts = { records: 0, bytes: 0 };
+  /** When it last lacked causal records. That check passes all buckets, so a pause follows. */
+  lackedCausalMs = -Infinity;
 
   /** Records that a run was sent. */
   sent(last: Sequence, bytes: number): void {

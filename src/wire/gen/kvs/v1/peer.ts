@@ -101,6 +101,7 @@ export interface PeerMessage {
     | { $case: "causalStamps"; value: CausalStamps }
     | { $case: "causalPull"; value: CausalPull }
     | { $case: "causalRecords"; value: CausalRecords }
+    | { $case: "causalProbe"; value: CausalProbe }
     | { $case: "tailRequest"; value: TailRequest }
     | { $case: "tail"; value: Tail }
     | { $case: "pulse"; value: Pulse }
@@ -471,8 +472,6 @@ export interface CausalPush {
   /** The sender no longer holds the bucket, and accepts no more writes for it. */
   leaving: boolean;
   records: CausalRecord[];
-  /** The sender's pushes are numbered in the order in which they leave. */
-  push: number;
   /** False while the sender has not confirmed that it has all its own earlier writes. */
   isConfirmed: boolean;
   starts: Starts | undefined;
@@ -490,8 +489,17 @@ export interface CausalAck {
   epoch: number;
   /** Requests a CausalAck in return. */
   asks: boolean;
-  /** The push that this acknowledges; 0: unsolicited. */
-  push: number;
+  starts:
+    | Starts
+    | undefined;
+  /** Further buckets for which all other fields hold, too. */
+  alike: number[];
+}
+
+/** The answer to a probe shows that all earlier messages on the link were handled or lost. */
+export interface CausalProbe {
+  number: number;
+  isAnswer: boolean;
   starts: Starts | undefined;
 }
 
@@ -932,6 +940,9 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "causalRecords":
         CausalRecords.encode(message.message.value, writer.uint32(194).fork()).join();
         break;
+      case "causalProbe":
+        CausalProbe.encode(message.message.value, writer.uint32(202).fork()).join();
+        break;
       case "tailRequest":
         TailRequest.encode(message.message.value, writer.uint32(242).fork()).join();
         break;
@@ -1165,6 +1176,14 @@ export const PeerMessage: MessageFns<PeerMessage> = {
             message.message = { $case: "causalRecords", value: CausalRecords.decode(reader, reader.uint32()) };
             continue;
           }
+          case 25: {
+            if (tag !== 202) {
+              break;
+            }
+
+            message.message = { $case: "causalProbe", value: CausalProbe.decode(reader, reader.uint32()) };
+            continue;
+          }
           case 30: {
             if (tag !== 242) {
               break;
@@ -1388,6 +1407,12 @@ export const PeerMessage: MessageFns<PeerMessage> = {
       case "causalRecords": {
         if (object.message?.value !== undefined && object.message?.value !== null) {
           message.message = { $case: "causalRecords", value: CausalRecords.fromPartial(object.message.value) };
+        }
+        break;
+      }
+      case "causalProbe": {
+        if (object.message?.value !== undefined && object.message?.value !== null) {
+          message.message = { $case: "causalProbe", value: CausalProbe.fromPartial(object.message.value) };
         }
         break;
       }
@@ -5080,7 +5105,7 @@ export const Starts: MessageFns<Starts> = {
 };
 
 function createBaseCausalPush(): CausalPush {
-  return { bucket: 0, since: 0, upTo: 0, leaving: false, records: [], push: 0, isConfirmed: false, starts: undefined };
+  return { bucket: 0, since: 0, upTo: 0, leaving: false, records: [], isConfirmed: false, starts: undefined };
 }
 
 export const CausalPush: MessageFns<CausalPush> = {
@@ -5099,9 +5124,6 @@ export const CausalPush: MessageFns<CausalPush> = {
     }
     for (const v of message.records) {
       CausalRecord.encode(v!, writer.uint32(42).fork()).join();
-    }
-    if (message.push !== 0) {
-      writer.uint32(48).uint64(message.push);
     }
     if (message.isConfirmed !== false) {
       writer.uint32(56).bool(message.isConfirmed);
@@ -5165,14 +5187,6 @@ export const CausalPush: MessageFns<CausalPush> = {
             message.records.push(CausalRecord.decode(reader, reader.uint32()));
             continue;
           }
-          case 6: {
-            if (tag !== 48) {
-              break;
-            }
-
-            message.push = longToNumber(reader.uint64());
-            continue;
-          }
           case 7: {
             if (tag !== 56) {
               break;
@@ -5211,7 +5225,6 @@ export const CausalPush: MessageFns<CausalPush> = {
     message.upTo = object.upTo ?? 0;
     message.leaving = object.leaving ?? false;
     message.records = object.records?.map((e) => CausalRecord.fromPartial(e)) || [];
-    message.push = object.push ?? 0;
     message.isConfirmed = object.isConfirmed ?? false;
     message.starts = (object.starts !== undefined && object.starts !== null)
       ? Starts.fromPartial(object.starts)
@@ -5221,7 +5234,7 @@ export const CausalPush: MessageFns<CausalPush> = {
 };
 
 function createBaseCausalAck(): CausalAck {
-  return { bucket: 0, known: [], bucketEpoch: 0, former: [], epoch: 0, asks: false, push: 0, starts: undefined };
+  return { bucket: 0, known: [], bucketEpoch: 0, former: [], epoch: 0, asks: false, starts: undefined, alike: [] };
 }
 
 export const CausalAck: MessageFns<CausalAck> = {
@@ -5248,11 +5261,15 @@ export const CausalAck: MessageFns<CausalAck> = {
     if (message.asks !== false) {
       writer.uint32(48).bool(message.asks);
     }
-    if (message.push !== 0) {
-      writer.uint32(56).uint64(message.push);
-    }
     if (message.starts !== undefined) {
       Starts.encode(message.starts, writer.uint32(66).fork()).join();
+    }
+    if (message.alike.length !== 0) {
+      writer.uint32(74).fork();
+      for (const v of message.alike) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -5328,14 +5345,6 @@ export const CausalAck: MessageFns<CausalAck> = {
             message.asks = reader.bool();
             continue;
           }
-          case 7: {
-            if (tag !== 56) {
-              break;
-            }
-
-            message.push = longToNumber(reader.uint64());
-            continue;
-          }
           case 8: {
             if (tag !== 66) {
               break;
@@ -5343,6 +5352,24 @@ export const CausalAck: MessageFns<CausalAck> = {
 
             message.starts = Starts.decode(reader, reader.uint32());
             continue;
+          }
+          case 9: {
+            if (tag === 72) {
+              message.alike.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 74) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.alike.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -5367,7 +5394,88 @@ export const CausalAck: MessageFns<CausalAck> = {
     message.former = object.former?.map((e) => e) || [];
     message.epoch = object.epoch ?? 0;
     message.asks = object.asks ?? false;
-    message.push = object.push ?? 0;
+    message.starts = (object.starts !== undefined && object.starts !== null)
+      ? Starts.fromPartial(object.starts)
+      : undefined;
+    message.alike = object.alike?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseCausalProbe(): CausalProbe {
+  return { number: 0, isAnswer: false, starts: undefined };
+}
+
+export const CausalProbe: MessageFns<CausalProbe> = {
+  encode(message: CausalProbe, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.number !== 0) {
+      writer.uint32(8).uint64(message.number);
+    }
+    if (message.isAnswer !== false) {
+      writer.uint32(16).bool(message.isAnswer);
+    }
+    if (message.starts !== undefined) {
+      Starts.encode(message.starts, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CausalProbe {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCausalProbe();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.number = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isAnswer = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.starts = Starts.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create(base?: DeepPartial<CausalProbe>): CausalProbe {
+    return CausalProbe.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CausalProbe>): CausalProbe {
+    const message = createBaseCausalProbe();
+    message.number = object.number ?? 0;
+    message.isAnswer = object.isAnswer ?? false;
     message.starts = (object.starts !== undefined && object.starts !== null)
       ? Starts.fromPartial(object.starts)
       : undefined;
