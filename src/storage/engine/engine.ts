@@ -133,6 +133,8 @@ export class Engine implements StateStore {
     { length: BUCKETS },
     (): BucketCounts | undefined => undefined,
   );
+  /** Results of `editionsOf` since the last drain or clear. The list of a log never changes. */
+  private editions = new WeakMap<readonly BucketId[], State['editions']>();
   private readonly stored: StoredRows;
   private readonly snapshots: Snapshots;
   private failure: StorageError | null = null;
@@ -280,6 +282,7 @@ export class Engine implements StateStore {
   clear(bucket: BucketId): void {
     this.memory.clear(bucket);
     this.active.clear(bucket);
+    this.editions = new WeakMap();
     this.current[bucket] = new BucketCounts();
     this.startDrain();
   }
@@ -338,15 +341,24 @@ export class Engine implements StateStore {
 
   /** Finds the buckets that have valid rows, and copies the writes that these rows may lack. */
   private stateOf(request: PageRequest, mostDeletes?: number): State {
+    const newer = recordsOf([this.draining, this.active], this.memory, request, mostDeletes);
+    return {
+      editions: this.editions.get(request.buckets) ?? this.editionsOf(request.buckets),
+      newer,
+    };
+  }
+
+  private editionsOf(buckets: readonly BucketId[]): State['editions'] {
     const { active, draining, stored } = this;
     const editions = new Map<BucketId, number>();
-    for (const bucket of request.buckets) {
+    for (const bucket of buckets) {
       // Rows of a bucket without records would only be searched in vain.
       if (this.counts(bucket).records === 0 || !stored.has(bucket)) continue;
       if (active.isCleared(bucket) || draining.isCleared(bucket)) continue;
       editions.set(bucket, stored.edition(bucket));
     }
-    return { editions, newer: recordsOf([draining, active], this.memory, request, mostDeletes) };
+    if (!this.writing) this.editions.set(buckets, editions);
+    return editions;
   }
 
   /**
@@ -483,6 +495,7 @@ export class Engine implements StateStore {
     this.writing = true;
     try {
       do {
+        this.editions = new WeakMap();
         this.draining = this.active;
         this.active = new Layer();
         this.memory.beginLayer();

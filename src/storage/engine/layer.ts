@@ -22,6 +22,8 @@ class RowOrder {
   private readonly known: number[];
   /** Number of all rows that the lists have. */
   size = 0;
+  /** `Layer.added` when the lists were last completed. */
+  private added = 0;
 
   constructor(private readonly buckets: readonly BucketId[]) {
     this.known = buckets.map(() => 0);
@@ -29,6 +31,8 @@ class RowOrder {
 
   of(layer: Layer, memory: RowMemory): readonly (readonly OrderedRow[])[] {
     const { buckets, known, lists } = this;
+    if (this.added === layer.added) return lists;
+    this.added = layer.added;
     let added: OrderedRow[] = [];
     for (const [index, bucket] of buckets.entries()) {
       const rows = layer.buckets.get(bucket)?.rows;
@@ -70,6 +74,8 @@ interface BucketLayer {
 /** Rows in memory that are on their way into the engine. */
 export class Layer {
   readonly buckets = new Map<BucketId, BucketLayer>();
+  /** Number of rows that were ever added. */
+  added = 0;
   /** Size of the rows in memory. */
   bytes = 0;
   /** The part of `bytes` that rows took to grow by appends. */
@@ -93,6 +99,7 @@ export class Layer {
 
   add(bucket: BucketId, place: RowPlace, bytes: number): void {
     this.bucket(bucket).rows.push(place);
+    this.added += 1;
     this.bytes += bytes;
     if (bytes >= LARGE_BYTES) this.largeBytes += bytes;
   }
