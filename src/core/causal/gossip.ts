@@ -13,6 +13,8 @@ const PUSH_BYTES = 512 * 1024;
 /** A batch ends with the push that reaches this number of records, or of bytes. */
 const BATCH_RECORDS = 4096;
 const BATCH_BYTES = 4 * 1024 * 1024;
+/** Number of messages in a batch. Longer bursts would delay the replicated logs on the link. */
+const BATCH_MESSAGES = 256;
 /** A push without effect is repeated after a pause that doubles each time up to this limit. */
 const PAUSE_CAP_MS = 1600;
 /** An unchanged mark is repeated after this time, because it may get lost. */
@@ -48,9 +50,9 @@ interface Link {
   readonly fresh: Set<BucketId>;
   /** Buckets of the last batch that are not acknowledged. */
   readonly batch: Set<BucketId>;
-  /** Time of the last batch with records. */
+  /** Time and size of the last batch. */
   sentMs: number;
-  /** Size of the last batch. */
+  messages: number;
   records: number;
   bytes: number;
 }
@@ -221,17 +223,19 @@ export class CausalGossip {
   }
 
   private sendBatch(to: Ordinal, link: Link): void {
+    link.messages = 0;
     link.records = 0;
     link.bytes = 0;
     for (const id of link.fresh) {
       if (link.records >= BATCH_RECORDS || link.bytes >= BATCH_BYTES) break;
+      if (link.messages >= BATCH_MESSAGES) break;
       link.fresh.delete(id);
       const bucket = this.buckets.get(id);
       if (bucket === undefined || !link.open.has(id)) continue;
       if (this.push(bucket, to, link)) link.batch.add(id);
     }
-    if (link.batch.size === 0) return;
-    if (link.records > 0) link.sentMs = this.host.now;
+    if (link.messages === 0) return;
+    link.sentMs = this.host.now;
     this.mark(to);
   }
 
@@ -343,6 +347,7 @@ export class CausalGossip {
     if (own?.upTo === since && !leaving) return false;
     peer.sentMs = host.now;
     peer.sent = own?.upTo ?? durable;
+    link.messages += 1;
     if (own === null) {
       host.send(to, { type: 'causalBehind', bucket: bucket.id });
       return false;
@@ -416,6 +421,7 @@ export class CausalGossip {
         fresh: new Set(),
         batch: new Set(),
         sentMs: -Infinity,
+        messages: 0,
         records: 0,
         bytes: 0,
       };

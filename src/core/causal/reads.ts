@@ -69,7 +69,7 @@ const NOTHING: CausalAnswer = { found: false, value: null, version: 0 };
 export class CausalReads {
   private readonly waiting = new Map<BucketId, Waiting[]>();
   private readonly marks = new Map<Ordinal, Pick<CausalMark, 'epoch' | 'upTo' | 'isConfirmed'>>();
-  /** Last mark of each server that does not count yet. */
+  /** A mark of each server that does not count yet. */
   private readonly announced = new Map<Ordinal, CausalMark>();
   private isAdopting = false;
 
@@ -315,7 +315,10 @@ export class CausalReads {
   }
 
   onMark(from: Ordinal, mark: CausalMark): void {
-    this.announced.set(from, mark);
+    const older = this.announced.get(from);
+    const isSameRun = older?.epoch === mark.epoch && older.starts.sender === mark.starts.sender;
+    // While gossip has a backlog, each mark would be replaced before it counts.
+    if (!isSameRun || this.hasTaken(from, mark)) this.announced.set(from, mark);
     this.takeMarks();
   }
 

@@ -37,6 +37,8 @@ const PART_BYTES = 512 * 1024;
  * because an answer needs flushes on both servers, and a new comparison ignores a late answer.
  */
 const ATTEMPTS = 5;
+/** Comparisons that begin between two ticks, so that thousands do not stall the server. */
+const STARTS_PER_TICK = 32;
 /** Number of parts under way with one server. Further ones wait. */
 const MOST_PARTS = 64;
 /** The ranges of all buckets together have at most this many times `chunkBytes` of stamps. */
@@ -104,6 +106,9 @@ export class RecordComparison {
   private readonly rounds = new Map<BucketId, Round>();
   /** Rounds whose next part is not sent yet, oldest first. */
   private readonly waiting = new Map<Round, CausalBucket>();
+  /** Rounds that have not read their first range, oldest first. */
+  private readonly unstarted = new Map<BucketId, Round>();
+  private startsLeft = STARTS_PER_TICK;
   private readonly walks: SharedWalks;
   private lastRound: number;
 
@@ -123,6 +128,12 @@ export class RecordComparison {
 
   /** Call at the end of a batch of inputs, so that its reads share a pass. */
   flush(): void {
+    for (const [bucket, round] of this.unstarted) {
+      if (this.startsLeft === 0) break;
+      this.startsLeft -= 1;
+      this.unstarted.delete(bucket);
+      this.compareNext(round, bucket);
+    }
     this.walks.flush();
     if (this.waiting.size === 0) return;
     const parts = new Map<Ordinal, number>();
@@ -168,11 +179,12 @@ export class RecordComparison {
       attempts: 0,
     };
     this.rounds.set(bucket.id, round);
-    this.compareNext(round, bucket.id);
+    this.unstarted.set(bucket.id, round);
   }
 
   stop(bucket: BucketId): void {
     this.rounds.delete(bucket);
+    this.unstarted.delete(bucket);
   }
 
   /** Stops all comparisons with the server. */
@@ -182,6 +194,7 @@ export class RecordComparison {
 
   tick(): void {
     const { now, settings } = this.host;
+    this.startsLeft = STARTS_PER_TICK;
     for (const [bucket, round] of this.rounds) {
       const pauseMs = settings.resendMs * 2 ** (round.attempts - 1);
       if (round.asked === null || now - round.sentMs < pauseMs) continue;
