@@ -20,9 +20,9 @@ export interface ShardCandidate extends PlacementCandidate {
 }
 
 /**
- * Every server of a shard holds all its buckets; bucket b belongs to shard 1 + b mod `shardCount`.
- * Each shard needs a member. One of them is the primary of the
- * shard, or each leads a part: see `placePrimaries`.
+ * Every server of a shard holds all its buckets, which are consecutive, so that the tokens of
+ * watches stay short. Each shard needs a member. One of them is the primary of the shard, or each
+ * leads a part: see `placePrimaries`.
  */
 export function placeByShards(
   servers: readonly ShardCandidate[],
@@ -31,10 +31,11 @@ export function placeByShards(
 ): Ordinal[][] {
   const { bucketCount, shardCount } = parameters;
   const sets = Array.from({ length: bucketCount }, (): Ordinal[] => []);
-  const isOf = (shard: number) => (_: unknown, bucket: number) => bucket % shardCount === shard - 1;
+  const endOf = (shard: number): number => Math.ceil((shard * bucketCount) / shardCount);
   for (let shard = 1; shard <= shardCount; shard += 1) {
     const members = servers.filter((server) => server.shard === shard);
-    placePrimaries(members, sets.filter(isOf(shard)), previous?.filter(isOf(shard)) ?? null);
+    const [start, end] = [endOf(shard - 1), endOf(shard)];
+    placePrimaries(members, sets.slice(start, end), previous?.slice(start, end) ?? null);
   }
   return sets;
 }

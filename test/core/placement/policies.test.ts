@@ -75,7 +75,7 @@ describe('shards', () => {
     const parameters = { bucketCount: 96, replicaCount: 3, policy: 'shards', shardCount: 3 };
     const table = place(servers, parameters, null);
     for (const [bucket, set] of table.entries()) {
-      const shard = 1 + (bucket % 3);
+      const shard = 1 + Math.floor(bucket / 32);
       expect(set.toSorted()).toEqual([2 * shard - 1, 2 * shard]);
     }
     expect(new Set(table.map((set) => set.join())).size).toBe(3);
@@ -85,7 +85,7 @@ describe('shards', () => {
 test('a shard without a server has none in its sets', () => {
   const parameters = { bucketCount: 4, replicaCount: 3, policy: 'shards', shardCount: 2 };
   const servers = serversOf(2).map((one) => ({ ...one, shard: 1 }));
-  expect(place(servers, parameters, null)).toEqual([[1, 2], [], [1, 2], []]);
+  expect(place(servers, parameters, null)).toEqual([[1, 2], [1, 2], [], []]);
 });
 
 describe('a cluster of shards', () => {
@@ -136,7 +136,7 @@ describe('a cluster of shards', () => {
     settle(harness);
     expect(shardsOf(harness)[6]).toBe(3);
     for (const [bucket, { replicas }] of harness.view.rows.entries()) {
-      expect(replicas.includes(7)).toBe(bucket % 3 === 2);
+      expect(replicas.includes(7)).toBe(3 * bucket >= 2 * harness.view.rows.length);
     }
     const { shards } = harness.leader;
     expect(shards.addMember(1, 'id 3')).toMatchObject({ code: 'TOO_FEW_SERVERS' });
@@ -156,7 +156,9 @@ describe('a cluster of shards', () => {
     expect(shardsOf(harness)).toEqual([1, 1, 1, 2, 2, 2]);
     expect(harness.view.parameters.shardCount).toBe(2);
     for (const [bucket, { replicas }] of harness.view.rows.entries()) {
-      expect(replicas.toSorted()).toEqual(bucket % 2 === 0 ? [1, 2, 3] : [4, 5, 6]);
+      expect(replicas.toSorted()).toEqual(
+        2 * bucket < harness.view.rows.length ? [1, 2, 3] : [4, 5, 6],
+      );
     }
   });
 
