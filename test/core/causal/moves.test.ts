@@ -21,3 +21,15 @@ test('causal records count in previews, and as moved to a new replica only (V4)'
   cluster.pass(3000);
   expect(proposal()).toMatchObject({ admit: 2, recordsSent: 0 });
 });
+
+test('a server that has left keeps a bucket until the holders have its writes (D5)', () => {
+  const carts = new Carts([1, 2, 3]);
+  carts.cut(3);
+  const anna = new Session(carts, 'anna');
+  anna.set(3, 'key', 'value');
+  carts.cluster.adopt(viewOfCarts(2, [1, 2], [1, 2], [1, 2, 3]));
+  carts.cluster.pass(3000);
+  carts.heal();
+  expect([anna.get(1, 'key'), anna.get(2, 'key')]).toEqual(['value', 'value']);
+  expect(carts.cluster.node(3).store.buckets.size).toBe(0);
+});

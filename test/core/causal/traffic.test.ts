@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { isCausal } from '../../../src/core/protocol/causal-messages.js';
-import type { View } from '../../../src/core/view/view.js';
+import { MemberState, type View } from '../../../src/core/view/view.js';
 import { rowOf, viewOf, withBuckets } from '../views.js';
 import { Carts, Session, viewOfCarts } from './carts.js';
 
@@ -79,4 +79,19 @@ test('a new epoch compares no records, and earlier marks still count', () => {
   const sent = sentAfter(carts, () => carts.cluster.adopt(viewWith(DEFAULT_BUCKETS, 2)));
   expect(sent).not.toContain('causalDigest');
   expect(anna.get(2, 'key 0')).toBe('value');
+});
+
+test('the marks of a server that stays down survive a restart', () => {
+  const carts = new Carts(THREE, [4], viewWith(8, 1));
+  const { cluster } = carts;
+  const anna = writeMany(carts);
+  cluster.pass(1000);
+  carts.cut(1);
+  const view = viewWith(8, 2);
+  const down = { ...view.members.get(1)!, state: MemberState.Down };
+  cluster.adopt({ ...view, members: new Map(view.members).set(1, down) }, [2, 3]);
+  cluster.pass(12_000);
+  cluster.restart(2, 2);
+  cluster.pass(2000);
+  for (let at = 0; at < 20; at += 1) expect(anna.get(2, `key ${at}`)).toBe('value');
 });

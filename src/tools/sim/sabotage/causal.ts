@@ -158,6 +158,6 @@ export const CAUSAL: readonly Sabotage[] = [
     name: 'leaves-with-its-writes',
     breaks: 'D5: a server drops a bucket although others lack what it took for it',
     causal: CLIENTS,
-    install: () => wrap(CausalGossip.prototype, 'isDrained', () => true),
+    install: () => wrap(CausalGossip.prototype, 'isDone', () => true),
   },
 ];
