@@ -72,8 +72,8 @@ export function main(argv: string[]): Promise<number> {
     .addOption(
       setting(
         '--buckets <number>',
-        'number of buckets, which cannot be changed later; default: 64, or 5040 with --policy ' +
-          'modulo; use 256 for more than 12 servers',
+        `number of buckets, which cannot be changed later; default: ${DEFAULT_BUCKETS}, which ` +
+          'is enough for 1,000 servers, or 5040 with --policy modulo',
       ).argParser(wholeNumber(1, MOST_BUCKETS)),
     )
     .addOption(

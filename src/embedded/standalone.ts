@@ -3,6 +3,7 @@ import { mkdir, readdir, realpath } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
+import { DEFAULT_BUCKETS } from '../core/common/limits.js';
 import type { View } from '../core/view/view.js';
 import type { RunningViewLeader, ViewLeaderOptions } from '../leader/leader-process.js';
 import { KvsError } from '../runtime/kvs-error.js';
@@ -20,7 +21,7 @@ const POLL_MS = 2;
 const LEADER_OPTIONS = {
   replicas: 1,
   minInSync: 1,
-  buckets: 64,
+  buckets: DEFAULT_BUCKETS,
   policy: 'ring',
   shards: 0,
   shardSpread: 'even',

@@ -1,7 +1,7 @@
 /** Largest number of buckets. Records of causal namespaces are stored under higher numbers. */
 export const MOST_BUCKETS = 2 ** 15 - 1;
-/** Enough to spread copies evenly over 12 servers: docs/decisions/0004. */
-export const DEFAULT_BUCKETS = 64;
+/** Enough to spread copies evenly over 1,000 servers: docs/decisions/0004. */
+export const DEFAULT_BUCKETS = 2048;
 
 /** Limits that every entrance enforces and names in its refusal (U3). */
 export const LIMITS = {

@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import { bucketInPool, murmur3 } from '../../../src/core/common/hash.js';
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import type { PlacementCandidate, PlacementTable } from '../../../src/core/placement/placement.js';
 import { placeByRing } from '../../../src/core/placement/bounded-ring.js';
 import { placePools } from '../../../src/core/placement/place-pools.js';
@@ -155,6 +156,15 @@ describe('teams of servers', () => {
     expect(moved(table, next)).toBeLessThanOrEqual(2 * least(table, next));
     expect(placeByRing(serversOf(1000, 3), large, next)).toEqual(next);
   });
+});
+
+test('a cluster that was founded with defaults spreads over 1,000 servers', () => {
+  const settings = { bucketCount: DEFAULT_BUCKETS, replicaCount: 3 };
+  let table = placeByRing(serversOf(3), settings, null);
+  for (const count of [10, 100, 1000]) table = placeByRing(serversOf(count), settings, table);
+  const copies = loads(table);
+  expect(copies.size).toBe(1000);
+  expect(Math.max(...copies.values()) / ((3 * DEFAULT_BUCKETS) / 1000)).toBeLessThanOrEqual(1.15);
 });
 
 test('placing again moves nothing, however full the zones are', () => {
