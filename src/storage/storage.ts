@@ -6,7 +6,7 @@ import type { DiskUse, ReplicaMeta } from '../core/protocol/messages.js';
 import type { LogRecord } from '../core/protocol/outbox.js';
 import type { PlaceId } from '../core/protocol/server-context.js';
 import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
-import { protocolOf, type View } from '../core/view/view.js';
+import { learnersOf, protocolOf, type View } from '../core/view/view.js';
 import { DataDirectory, ENGINE } from './data-directory.js';
 import type { DirectoryIdentity } from './data-directory.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
@@ -46,6 +46,12 @@ const CHECKPOINT_SHARE = 4;
 
 /** Large values count this part, because replaying them takes less time for each byte. */
 const LARGE_SHARE = 1 / 4;
+
+/**
+ * A learner that the log does not reach compares all records. That costs more than a replay of this
+ * share of their size. The bound is for the index of the log, which is in memory.
+ */
+const FOR_LEARNERS = { share: 1 / 2, mostBytes: 2 * 2 ** 30 } as const;
 
 /** Directory of the log. */
 const LOG = 'log';
@@ -277,7 +283,14 @@ export class Storage {
     await new Promise<void>((resolve) => this.log.whenDurable(resolve));
     this.lastCheckpointBytes = await this.store.checkpoint(metas, view, replayFrom, end);
     this.replayFrom = replayFrom;
-    await this.log.truncateBefore(replayFrom);
+    await this.log.truncateBefore(replayFrom, this.bytesForLearners(view));
+  }
+
+  /** Returns how much log is worth keeping for replicas of logs here that are out of sync (M1). */
+  private bytesForLearners(view: View | null): number {
+    const held = Array.from(view?.logs.values() ?? []).filter(({ log }) => this.applied.has(log));
+    if (!held.some((row) => learnersOf(row).length > 0)) return 0;
+    return Math.min(FOR_LEARNERS.mostBytes, FOR_LEARNERS.share * this.store.recordBytes);
   }
 
   /** Writes everything to the disk and lets other processes open the directory. */

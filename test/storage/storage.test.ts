@@ -7,6 +7,7 @@ import type { LogRecord } from '../../src/core/protocol/outbox.js';
 import { DEFAULT_ENGINE_SETTINGS } from '../../src/storage/engine/engine.js';
 import { openStorage } from '../../src/storage/storage.js';
 import type { Storage } from '../../src/storage/storage.js';
+import { rowOf, viewOf } from '../core/views.js';
 import { asDelta, bytes, logged, meta, noFatal, temporaryDirectory, view } from './support.js';
 
 const SETTINGS = {
@@ -142,6 +143,20 @@ describe('storage', () => {
     expect(await replayed(storage)).toHaveLength(11);
     expect(await storage.replacements()).toMatchObject([{ log: 2, buckets: [2] }]);
     expect(await storage.readEntries(1, 1, 1e9)).toHaveLength(60);
+    await storage.close();
+  });
+
+  test('the log stays for a replica that is out of sync, until it is back (M1)', async () => {
+    const storage = await open(await temporaryDirectory());
+    storage.store.put(0, { key: 'large', value: Buffer.alloc(100_000), version: 1 });
+    const { log } = rowOf(1, [1]);
+    for (let sequence = 1; sequence <= 60; sequence++) {
+      await append(storage, logged(log, sequence, 'v'.repeat(200)));
+    }
+    await storage.checkpoint(new Map([[log, meta(60)]]), viewOf(1, rowOf(1, [1], [1, 2]), [1, 2]));
+    expect(await storage.readEntries(log, 1, 1e9)).toHaveLength(60);
+    await storage.checkpoint(new Map(), viewOf(2, rowOf(2, [1, 2]), [1, 2]));
+    expect(await storage.readEntries(log, 1, 1e9)).toBeNull();
     await storage.close();
   });
 

@@ -185,6 +185,7 @@ export class CausalServer {
   /** From now on, writes are forwarded to other replicas. */
   prepareToStop(): void {
     this.operations.isStopping = true;
+    this.logMarks();
   }
 
   /** True while a session could have to wait for a write that only this server has (C1). */
@@ -412,7 +413,8 @@ export class CausalServer {
     const { view, now } = this.host;
     for (const server of view.members.keys()) {
       if (isUp(view, server) || !this.upMs.has(server)) this.upMs.set(server, now);
-      if (now - this.upMs.get(server)! < AWAY_MS || isGivenUp(view, server)) continue;
+      const isDue = this.operations.isStopping || now - this.upMs.get(server)! >= AWAY_MS;
+      if (!isDue || isUp(view, server) || isGivenUp(view, server)) continue;
       for (const bucket of this.buckets.values()) {
         const upTo = bucket.marked.get(server) ?? 0;
         if (upTo <= (bucket.known.get(server) ?? 0)) continue;

@@ -295,7 +295,9 @@ export class CausalGossip {
     this.stopCounting(bucket);
     const others = new Set(this.others(bucket));
     const peers = this.peers.get(bucket);
-    for (const server of peers?.keys() ?? []) {
+    for (const [server, peer] of peers ?? []) {
+      // A server that holds the bucket again may take writes that the release did not cover.
+      peer.released &&= this.isLeaving(bucket);
       if (!others.has(server) || !before.has(server)) peers?.delete(server);
     }
     this.touch(bucket);

@@ -289,6 +289,7 @@ export class RecordComparison {
     const work = round?.work ?? null;
     const theirs = round?.theirs ?? null;
     if (round === null || work === null || theirs === null || message.part !== round.part) return;
+    if (this.waiting.has(round)) return;
     const { records } = message;
     work.wantedTo += message.keys;
     const isDone = work.wantedTo >= work.wanted.length && isShown(work);

@@ -14,6 +14,8 @@ import { APPLIED_AT_ONCE, applyCommitted } from './secondary.js';
 const PAGES_IN_TURN = 32;
 /** After this number of failed requests in a row, each log of a pass continues by itself. */
 const MOST_FAILURES = 6;
+/** A page may grow by this factor, as far as it would still arrive within this time. */
+const GROWTH = { most: 4, withinMs: 100 } as const;
 /** Longest wait for a page, ms. Committed entries wait in memory meanwhile. */
 const MOST_PATIENCE_MS = 10_000;
 /** Received bytes that are written back together. At twice as many, the passes wait. */
@@ -55,6 +57,8 @@ class Pass {
   retryMs = -Infinity;
   /** Time to wait for a page, if it exceeds the usual one. */
   patienceMs = 0;
+  /** Factor for the size of the next page. */
+  growth = 1;
 
   constructor(
     readonly parts: readonly Learning[],
@@ -114,7 +118,10 @@ export class Backfill {
   onPage(from: Ordinal, page: CopyPage): void {
     const pass = Array.from(this.passes).find(({ pending }) => pending?.id === page.id);
     if (pass?.pending?.donor !== from || !this.isCurrent(pass)) return;
-    pass.patienceMs = 4 * (this.host.now - pass.pending.sentMs);
+    const tookMs = this.host.now - pass.pending.sentMs;
+    const growth = pass.growth * Math.min(2, GROWTH.withinMs / tookMs);
+    pass.growth = Math.max(1, Math.min(GROWTH.most, growth));
+    pass.patienceMs = 4 * tookMs;
     if (page.isRefused || !this.isTimely(pass) || !this.isWhole(pass, page)) this.fail(pass);
     else {
       this.apply(pass, page);
@@ -186,7 +193,8 @@ export class Backfill {
       pass.own = { keys, hashes, end: endOfPage(completion, range) };
       this.advanceAll();
     });
-    const limits = { records: PAGE_RECORDS, bytes: host.throttle.mostChunkBytes, isBulk: true };
+    const bytes = Math.round(pass.growth * host.throttle.mostChunkBytes);
+    const limits = { records: PAGE_RECORDS, bytes, isBulk: true };
     host.outbox.scan(token, { buckets: Array.from(pass.byBucket.keys()), ...range, ...limits });
   }
 
@@ -209,8 +217,10 @@ export class Backfill {
     const { throttle, view } = host;
     const { first, seed } = pass;
     const { hashes, end } = pass.own!;
-    const isMove = onlyMoves(this.rowOf(first));
-    const bytes = isMove ? throttle.chunkBytes(view.parameters) : throttle.mostChunkBytes;
+    const isLimited = onlyMoves(this.rowOf(first)) && view.parameters.rebalanceRateBytes > 0;
+    const bytes = isLimited
+      ? throttle.chunkBytes(view.parameters)
+      : Math.round(pass.growth * throttle.mostChunkBytes);
     const start = first.cursor!;
     host.send(donor, { type: 'copyRequest', id, positions, start, end, bytes, seed, hashes });
     return true;
@@ -309,6 +319,7 @@ export class Backfill {
   private fail(pass: Pass): void {
     const { now, settings } = this.host;
     this.release(pass);
+    pass.growth = 1;
     pass.turn += 1;
     pass.failures += 1;
     if (pass.failures > this.donorsOf(pass).length) pass.retryMs = now + settings.resendMs;

@@ -1,9 +1,9 @@
 import { assert } from '../common/assert.js';
-import { EntryKind } from '../protocol/entry.js';
+import { type Entry, entryBytes, EntryKind } from '../protocol/entry.js';
 import { EntryRun } from '../protocol/entry-run.js';
 import { causalCounts, type FollowerProgress, type Transfer } from './follower-progress.js';
 import type { ReplicationContext } from './replication-context.js';
-import { type Ballot, type Epoch, type Ordinal } from '../common/ids.js';
+import { type Ballot, type Epoch, type Ordinal, type Sequence } from '../common/ids.js';
 import type { ReplicaState } from './replica-state.js';
 import {
   type CopyProgress,
@@ -20,13 +20,13 @@ import { isUp, moveWaits } from '../view/view.js';
 
 /** A learner this close to the end of the log begins to count for commits. */
 const NEAR_ENTRIES = 256;
-const LOG_READ_BYTES = 512 * 1024;
+const LOG_READ_BYTES = 1024 * 1024;
 /** The log is read for a learner only while fewer bytes than this are unacknowledged. */
-const LOG_AHEAD_BYTES = LOG_READ_BYTES / 2;
+const LOG_AHEAD_BYTES = 2 * LOG_READ_BYTES;
 const CHUNK_ATTEMPTS = 5;
 /**
- * A chunk is resent after this multiple of `resendMs`. A busy server needs time for a chunk, and
- * only a broken link loses one.
+ * A chunk or a part of the log is resent after this multiple of `resendMs`. A busy server needs
+ * time for it, and only a broken link loses one.
  */
 const CHUNK_PATIENCE = 4;
 const PROBE_DOUBLINGS = 4;
@@ -58,6 +58,9 @@ interface FollowerSender {
  * can be committed without a replica that the view leader may already rely on.
  */
 export class CatchUpSender {
+  /** For each read of the log that is under way, the first entries that were committed since. */
+  private readonly tails = new Set<{ readonly entries: Entry[]; bytes: number }>();
+
   constructor(
     private readonly primary: FollowerSender,
     private readonly host: ReplicationContext,
@@ -150,6 +153,21 @@ export class CatchUpSender {
     // would otherwise stay ahead of the learner forever.
     const { windowBytes } = this.host.settings;
     if (follower.unacknowledged < Math.min(LOG_AHEAD_BYTES, windowBytes)) this.readLog(follower);
+  }
+
+  /**
+   * Call before entries up to `end` are committed, and so leave the memory. A learner that got only
+   * what was read would never reach the end of a log that commits during each read.
+   */
+  beforeCommit(end: Sequence): void {
+    if (this.tails.size === 0) return;
+    const { prepared, commitPoint } = this.primary.state;
+    for (const tail of this.tails) {
+      for (let at = commitPoint + 1; at <= end && tail.bytes < LOG_READ_BYTES; at += 1) {
+        tail.entries.push(prepared.get(at)!);
+        tail.bytes += entryBytes(prepared.get(at)!);
+      }
+    }
   }
 
   onProgress(from: Ordinal, message: CopyProgress): void {
@@ -306,10 +324,10 @@ export class CatchUpSender {
   }
 
   private retryLog(follower: FollowerProgress): void {
-    follower.sentMs = this.host.now;
-    // Sent entries may be lost; probing again is cheap and cannot be wrong.
-    if (follower.match + 1 < follower.next) this.probe(follower);
-    else this.advance(follower);
+    const { now, settings } = this.host;
+    if (follower.match + 1 >= follower.next) this.advance(follower);
+    // Sent entries may be lost; probing again cannot be wrong.
+    else if (now - follower.sentMs >= CHUNK_PATIENCE * settings.resendMs) this.probe(follower);
   }
 
   private readLog(follower: FollowerProgress): void {
@@ -317,7 +335,10 @@ export class CatchUpSender {
     const { ballot } = primary;
     follower.reading = true;
     const { next, isUnchecked } = follower;
+    const tail = { entries: [] as Entry[], bytes: 0 };
+    this.tails.add(tail);
     const token = host.expect((completion) => {
+      this.tails.delete(tail);
       if (completion.type !== 'logRead') return;
       if (primary.ballot !== ballot || primary.followers.get(follower.ordinal) !== follower) return;
       // The catch-up may have restarted meanwhile, from another entry.
@@ -343,6 +364,8 @@ export class CatchUpSender {
       const committed = entries.filter((entry) => entry.sequence <= commitPoint);
       if (committed.length === 0) return;
       primary.sendEntries(follower, EntryRun.of(committed), false);
+      const at = tail.entries.findIndex(({ sequence }) => sequence === follower.next);
+      if (at >= 0) primary.sendEntries(follower, EntryRun.of(tail.entries.slice(at)), false);
       this.advance(follower);
     });
     if (isUnchecked) host.outbox.readLog(token, primary.state.id, next - 1, 1);

@@ -384,6 +384,7 @@ export class Primary<Operations extends LogOperations = LogOperations> {
       this.host.throttle.commits.note(this.host.now - this.timedMs);
       this.timed = 0;
     }
+    this.catchUp.beforeCommit(all);
     state.commitUpTo(all, this.host.store, (entry) => this.serving.onCommitted(entry));
     this.host.markDirty(this);
     this.catchUp.propose();

@@ -111,7 +111,9 @@ export class RebalanceProgress {
     const recordsExpected = change.recordsSent + sum(({ recordsPlanned }) => recordsPlanned);
     const bytesExpected = change.bytesSent + sum(({ bytesPlanned }) => bytesPlanned);
     draft.setChange({ ...change, phase: ChangePhase.Move, recordsExpected, bytesExpected });
-    draft.because(`view change ${change.number} starts: ${recordsExpected} records`);
+    // A repair starts before its records are counted.
+    const size = recordsExpected > 0 ? `: ${recordsExpected} records` : '';
+    draft.because(`view change ${change.number} starts${size}`);
   }
 
   /**

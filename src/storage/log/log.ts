@@ -36,7 +36,8 @@ export interface LogPorts {
   readonly files?: LogFiles;
 }
 
-const CATCH_UP_WINDOW_BYTES = 64 * 1024;
+/** Each read takes a turn of the event loop, and a catch-up must be faster than the writes. */
+const CATCH_UP_WINDOW_BYTES = 1024 * 1024;
 const REPLAY_WINDOW_BYTES = 4 * 1024 * 1024;
 /** Groups up to this size have a write or two. */
 const LONE_BYTES = 1024;
@@ -226,7 +227,7 @@ export class Log {
   }
 
   async recordAt(position: number): Promise<LogRecord> {
-    const payload = await this.reader(CATCH_UP_WINDOW_BYTES).payload(position);
+    const payload = await this.reader(4096).payload(position);
     if (payload === null) throw new StorageError('FAILED', 'the log was cut while it was read');
     return readRecord(payload);
   }
@@ -237,9 +238,9 @@ export class Log {
     this.room.save(isShort);
   }
 
-  /** Deletes the segments that end before `position`, but keeps `retainBytes` of the log. */
-  async truncateBefore(position: number): Promise<void> {
-    const retained = this.isShort ? 0 : this.settings.retainBytes;
+  /** Deletes the segments that end before `position`, but keeps `retainBytes` or `wantedBytes`. */
+  async truncateBefore(position: number, wantedBytes = 0): Promise<void> {
+    const retained = this.isShort ? 0 : Math.max(wantedBytes, this.settings.retainBytes);
     const limit = Math.min(position, this.end - retained);
     for (;;) {
       const [oldest, next] = this.segments;

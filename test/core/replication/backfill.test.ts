@@ -2,6 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 
 import type { CopyPage } from '../../../src/core/protocol/messages.js';
+import type { Completion } from '../../../src/core/protocol/outbox.js';
 import type { LogRow } from '../../../src/core/view/view.js';
 import { type Cluster, Node, threeServers } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
@@ -144,3 +145,26 @@ test.each([0, 2, 20])(
     expect(move.recordsOn(3)).toEqual(move.recordsOn(1));
   },
 );
+
+test('a learner reaches the end of a log that commits during each read of it', () => {
+  const move = new Move();
+  const { cluster } = move;
+  const primary = cluster.node(1);
+  move.cutOff = 3;
+  move.adopt(rowOf(2, [1, 2], [1, 2, 3]));
+  const reads: Completion[] = [];
+  const complete = primary.machine.complete.bind(primary.machine);
+  primary.forgets = false;
+  primary.machine.complete = (completion, ...rest) => {
+    if (completion.type === 'logRead') reads.push(completion);
+    else complete(completion, ...rest);
+  };
+  move.cutOff = 0;
+  for (let round = 0; round < 50; round += 1) {
+    cluster.run(1, cluster.set('hot', `${round}`));
+    for (const read of reads.splice(0)) complete(read, cluster.now, primary);
+    cluster.pass(100);
+  }
+  expect(move.isProposed(3)).toBe(true);
+  expect(move.sent).toEqual([]);
+});

@@ -56,7 +56,8 @@ export class LoneWriter {
   private next(key: Key): void {
     const { world, host, process } = this;
     const { clock, network } = world;
-    const isCalm = host.process === process && !process.isPaused;
+    const isCalm =
+      host.process === process && !process.isPaused && network.canConnect(this.node, host.node);
     const isWanted = [process.machine.view, world.view].every((view) =>
       this.isHeld(key, view, 'target'),
     );
