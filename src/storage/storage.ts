@@ -250,8 +250,9 @@ export class Storage {
   get checkpointDue(): boolean {
     const { bytesSinceCheckpoint } = this;
     const rows = this.store.layeredBytes - this.checkpointedRows;
-    // These bytes are in the log, too.
-    const large = 2 * (this.store.layeredLargeBytes - this.checkpointedLarge);
+    const largeRows = this.store.layeredLargeBytes - this.checkpointedLarge;
+    // These bytes are in the log, too, unless a backfill brought them.
+    const large = largeRows + Math.min(largeRows, bytesSinceCheckpoint);
     if (bytesSinceCheckpoint + rows - (1 - LARGE_SHARE) * large < CHECKPOINT_BYTES) return false;
     // The rows of a backfill are in no log, and only a checkpoint stores its progress.
     return Math.max(bytesSinceCheckpoint, rows) > this.lastCheckpointBytes * CHECKPOINT_SHARE;

@@ -160,6 +160,14 @@ describe('storage', () => {
     await storage.close();
   });
 
+  test('large values of a copy make a checkpoint due, which stores its progress (M1)', async () => {
+    const storage = await open(await temporaryDirectory());
+    const value = Buffer.alloc(2 ** 20);
+    for (let at = 0; at < 90; at += 1) storage.store.put(0, { key: `${at}`, value, version: 1 });
+    expect(storage.checkpointDue).toBe(true);
+    await storage.close();
+  });
+
   test('a checkpoint is due after some log and rows, and later when it is itself large', async () => {
     const storage = await open(await temporaryDirectory());
     const value = 'v'.repeat(1e6);

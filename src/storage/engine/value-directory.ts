@@ -66,7 +66,7 @@ export class ValueDirectory {
   }
 
   /**
-   * Brings entries into the kernel's cache, so that `read` does not block the event loop. It ignores
+   * Brings entries into the kernel's cache, so that `read` does not block the event loop. Ignores
    * errors, also those of a descriptor that is closed meanwhile, because `read` finds real ones.
    */
   async prefetch(links: readonly Link[]): Promise<void> {
