@@ -34,14 +34,15 @@ export function afterAdoption(handlers: object, active: () => Tenure | null): ob
       handle(call, (error, value) => {
         const driver = active();
         if (error !== null || driver === null) done(error, value);
-        else void untilAdopted(driver).then(() => done(null, value));
+        else void whenAdopted(driver, () => done(null, value));
       }),
     );
   }
   return Object.fromEntries(all);
 }
 
-async function untilAdopted({ machine, view }: Tenure): Promise<void> {
+async function whenAdopted({ machine, view }: Tenure, answer: () => void): Promise<void> {
   const untilMs = performance.now() + MOST_MS;
   while (!machine.isAdopted(view.epoch) && performance.now() < untilMs) await sleep(AGAIN_MS);
+  answer();
 }

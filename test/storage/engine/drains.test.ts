@@ -132,7 +132,10 @@ test('the rows of one bucket are encoded in several turns of the event loop', as
   const batch = { put: note, del: note, write: () => Promise.resolve() };
   const database = { batch: () => batch, keys: () => ({ all: () => [] }) } as unknown as Database;
   const values = { write: () => Promise.resolve() } as unknown as ValueFiles;
-  const stored = new StoredRows(database, values, memory, new Map(), noFatal as () => void);
+  const stored = new StoredRows(database, values, memory, new Map(), {
+    onFailure: noFatal as () => void,
+    pauseFactor: () => 1,
+  });
   await stored.drain(layer, () => true);
   await stored.stop();
   done = true;
