@@ -238,23 +238,23 @@ describeWith('chromium')('in a browser', () => {
     await secure.kvs.setr(writes);
     const page = await open(secure.tokens.root, 'servers');
     await click(page, 'Preview a change');
-    await shows(page.getByRole('dialog').getByRole('row'), /New server 4.*0 → 32/);
+    await shows(page.getByRole('dialog').getByRole('row'), /New server 4.*0 → 1,024/);
     await page.keyboard.press('Escape');
     const move = card(page, /^Data movement/);
     await click(move, 'Pause');
     await shows(move, 'Paused');
     await secure.cluster.addServer(['--zone', 'a']);
     await shows(move, /Data has to move because server 4 \S+ joined/);
-    await shows(move, '0 of 32');
+    await shows(move, '0 of 1,024');
     await shows(move.getByRole('row'), /^Server 4Servers? \d/);
     await page.locator('.ring .learner').waitFor();
     await click(move, 'Resume');
     await shows(move, /It last moved because server 4 \S+ joined/);
-    await shows(card(page, 'Servers').getByRole('row'), /^Server 4.*up32/);
+    await shows(card(page, 'Servers').getByRole('row'), /^Server 4.*up1,024/);
     await shows(card(page, 'Epochs'), /Server 4 \S+ joined/);
 
     await click(page, 'Drain… server 4');
-    await shows(page.getByRole('dialog').getByRole('row'), /Server 4.*32 → 0/);
+    await shows(page.getByRole('dialog').getByRole('row'), /Server 4.*1,024 → 0/);
     await click(page.getByRole('dialog'), 'Drain server 4');
     await shows(card(page, 'Servers').getByRole('row'), /^Server 4.*drained0/);
   });
