@@ -254,6 +254,10 @@ export class LeaderDriver {
     const status = this.statusWithStore();
     const named = (text: string): string => withAddresses(text, this.machine.view.members);
     const viewChange = { ...status.viewChange, waitsFor: named(status.viewChange.waitsFor) };
+    // Servers learn of their first buckets only when the view is stored.
+    if (this.durable.rows.length === 0 && this.machine.view.rows.length > 0) {
+      viewChange.phase = 'waiting';
+    }
     return { ...status, viewChange, warnings: status.warnings.map(named) };
   }
 
