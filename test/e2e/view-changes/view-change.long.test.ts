@@ -39,7 +39,7 @@ describe('kvs-client view change', () => {
 
     const three = addresses.slice(0, 3).join(',');
     const expected = await told('view', 'change', '--servers', three, '--dry-run');
-    expect(expected).toMatchObject({ least_possible: 32 });
+    expect(expected).toMatchObject({ least_possible: 1024 });
     const done = await told('view', 'change', '--servers', three);
     // Nothing is inserted or deleted meanwhile: the preview is exact.
     const { moved, least_possible, records } = expected;
