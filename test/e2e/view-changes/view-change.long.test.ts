@@ -49,7 +49,7 @@ describe('kvs-client view change', () => {
     expect(await told('rebalance', 'rate', '64KiB')).toMatchObject({ rate_bytes: 65_536 });
     const all = addresses.join(',');
     const { planned } = await told('view', 'change', '--servers', all, '--no-wait');
-    expect(planned).toBeGreaterThanOrEqual(32);
+    expect(planned).toBeGreaterThanOrEqual(1024);
     await cluster.waitForStatus('something to have moved', 30_000, ({ viewChange }) => {
       return viewChange?.phase === 'moving' && viewChange.replicasMoved > 0;
     });
