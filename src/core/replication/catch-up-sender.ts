@@ -39,6 +39,7 @@ interface FollowerSender {
   readonly ballot: Ballot;
   readonly epoch: Epoch;
   readonly ready: boolean;
+  readonly isEnding: boolean;
   readonly followers: ReadonlyMap<Ordinal, FollowerProgress>;
   readonly serving: LogOperations;
   /** Sends entries that follow the last ones sent to the follower. */
@@ -77,6 +78,7 @@ export class CatchUpSender {
     follower.sentMs = -Infinity;
     // A learner that is down would keep a permit from other transfers.
     if (!isUp(host.view, follower.ordinal) || this.snapshotWaits(follower)) return;
+    if (primary.isEnding) return;
     follower.permit = host.throttle.begin();
     // Commits wait for a counted learner, and other catch-ups may hold all permits.
     if (!follower.permit && !follower.counted) return;
@@ -207,7 +209,7 @@ export class CatchUpSender {
   propose(): void {
     const { primary, host } = this;
     const { state } = primary;
-    if (!primary.ready) return;
+    if (!primary.ready || primary.isEnding) return;
     for (const follower of primary.followers.values()) {
       if (!follower.learner || follower.mode !== 'replicate' || !follower.isComplete) continue;
       // Only one that is up in this view: a restarted primary finds the view and counts it again.
@@ -263,6 +265,7 @@ export class CatchUpSender {
   }
 
   tick(): void {
+    if (this.primary.isEnding) return;
     const { now, settings } = this.host;
     for (const follower of this.primary.followers.values()) {
       const quiet = now - follower.sentMs >= settings.resendMs;

@@ -196,14 +196,17 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.settleThrough = takeover === null ? this.state.last : this.logBegin();
     this.logged = this.state.commitPoint;
     this.begun = false;
+    const { live } = this;
     this.dropFollowers();
-    this.follow(row);
+    this.follow(row, live);
     this.confirmDurable();
   }
 
   /** Ends the role, because another server is primary or this one left the bucket. */
   end(): void {
     this.persistAppended();
+    // Only with the commit point can a learner trust its End entry, and continue in the new logs.
+    for (const one of this.live) if (one.learner && this.state.hasEnded) this.tellCommit(one);
     this.isOver = true;
     this.begun = false;
     this.dropFollowers();
@@ -477,14 +480,21 @@ export class Primary<Operations extends LogOperations = LogOperations> {
     this.sendPrepared(follower);
   }
 
+  /** The followers that receive entries as they are logged. */
+  private get live(): FollowerProgress[] {
+    return Array.from(this.followers.values()).filter(({ mode }) => mode === 'replicate');
+  }
+
   /** Updates the followers to the other replicas of `row` and the learners that it lists. */
-  private follow(row: LogRow): void {
+  private follow(row: LogRow, live = this.live): void {
     const { host, state } = this;
     assert(row.replicas[0] === host.self, 'only the first replica of a set leads');
     const wanted = new Map<Ordinal, boolean>();
     for (const ordinal of row.replicas) if (ordinal !== host.self) wanted.set(ordinal, false);
-    // A log that ends admits no replica any more.
-    const learners = this.isEnding ? [] : learnersOf(row);
+    // A log that ends begins no catch-up, but its learners follow it to the end (M1).
+    const learners = learnersOf(row).filter((learner) => {
+      return !this.isEnding || live.some(({ ordinal }) => ordinal === learner);
+    });
     for (const ordinal of learners) if (ordinal !== host.self) wanted.set(ordinal, true);
     for (const [ordinal, follower] of this.followers) {
       if (wanted.get(ordinal) === follower.learner) continue;
@@ -502,7 +512,8 @@ export class Primary<Operations extends LogOperations = LogOperations> {
         follower.countedFrom = state.last;
       }
       this.followers.set(ordinal, follower);
-      if (learner) this.catchUp.probe(follower);
+      if (this.isEnding) follower.mode = 'replicate';
+      else if (learner) this.catchUp.probe(follower);
     }
     host.markDirty(this);
     this.tryCommit();

@@ -9,7 +9,7 @@ import { type KeySpace, ReplicaState } from './replica-state.js';
  *
  * The new log goes on from the highest sequence, ballot and version. Its clock is the earliest of
  * the former ones: a value may live longer after logs with different clocks were joined, but never
- * ends early.
+ * ends early. A partial copy continues at the first cursor of the former ones.
  */
 export function successorOf(
   log: LogId,
@@ -42,6 +42,9 @@ export function successorOf(
   state.promised = Math.max(1, ...former.map(({ promised }) => promised)) - 1;
   state.verified = former.every(({ verified }) => verified);
   state.exact = former.every(({ exact }) => exact);
+  state.cursor = former.flatMap(({ cursor }) => cursor ?? []).toSorted()[0] ?? null;
+  // After a restart, only a copy with a life counts as not exact.
+  if (state.isPartial) state.life = highest(({ life }) => life);
   state.blurredUpTo = state.last;
   return state;
 }

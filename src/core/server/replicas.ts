@@ -219,7 +219,7 @@ export class Replicas {
    * Handles a message for a log that does not run here. A message for a new log shows that the
    * former ones have ended. The sender of a message for one of these learns that they have.
    */
-  private onOtherLog(from: Ordinal, { log, ballot }: Prepare | TailRequest): void {
+  onOtherLog(from: Ordinal, { log, ballot }: Pick<Prepare, 'log' | 'ballot'>): void {
     const { host } = this;
     const row = rowOf(host.view, log);
     if (row !== undefined) this.onEnded(firstEnding(row));
@@ -237,8 +237,9 @@ export class Replicas {
 
   /**
    * Continues with the logs that got the buckets of held ones. A server in the replica set of such
-   * a log was in sync when the former logs ended, and has all of them. Any other server keeps only
-   * the records, which a backfill compares.
+   * a log was in sync when the former logs ended, and has all of them. A learner continues, too, if
+   * it has followed them to their ends. Any other server keeps only the records, which a backfill
+   * compares.
    */
   private regroup(skipped: boolean): void {
     const { view, self, store, outbox, now } = this.host;
@@ -252,6 +253,8 @@ export class Replicas {
     );
     const committed = new Map(former.map(({ state }) => [state, state.knownCommitted]));
     const led = new Set(former.filter((one) => one.primary?.ready).map(({ state }) => state));
+    // Skipped views may have had further logs between the former and the new ones.
+    const followed = new Set(skipped ? [] : former.filter(isAllCommitted).map(({ state }) => state));
     for (const replica of former) {
       this.forget(replica);
       this.carried.records += replica.state.received.records;
@@ -267,8 +270,11 @@ export class Replicas {
       // is never void here, even if its buckets went on from it after an accepted loss (D6).
       const isWhole =
         row.buckets.every((one) => parts.some(({ buckets }) => hasBucket(buckets, one))) &&
-        parts.every((part) => part.ended && !part.isPartial);
-      if (isWhole && row.replicas.includes(self)) {
+        parts.every((part) => part.ended);
+      const continues = row.replicas.includes(self)
+        ? parts.every((part) => !part.isPartial)
+        : row.target.includes(self) && parts.every((part) => followed.has(part));
+      if (isWhole && continues) {
         const haveEnded = parts.every((part) => part.hasEnded);
         assert(haveEnded, 'a new log begins only when the ends of the former ones are committed');
         successors.push(row);
@@ -491,7 +497,12 @@ export class Replicas {
       held.state.exact = true;
       held.state.received = { records: 0, bytes: 0 };
       this.endLearning(held);
-    } else this.learning.add(held);
+    } else {
+      this.learning.add(held);
+      held.state.received.records += this.carried.records;
+      held.state.received.bytes += this.carried.bytes;
+      this.carried = { records: 0, bytes: 0 };
+    }
     // A new learner has not acknowledged anything yet, unless the view is an older one.
     if (replica === undefined && !isReplica && this.host.isKnown) held.state.verified = true;
     if (!held.state.verified) {
@@ -537,8 +548,6 @@ export class Replicas {
     const clocks = Array.from(this.byLog.values(), ({ state }) => state.clock.at(now));
     const state = new ReplicaState(log, buckets, view.parameters);
     state.clock.set(Math.max(0, ...clocks), now);
-    state.received = this.carried;
-    this.carried = { records: 0, bytes: 0 };
     return state;
   }
 
@@ -646,6 +655,11 @@ export class Replicas {
     this.learning.delete(replica);
     replica.learner.end();
   }
+}
+
+/** True when the primary has confirmed every entry of this replica as committed. */
+function isAllCommitted({ state, learner }: Replica): boolean {
+  return state.verified && !learner.busy && state.knownCommitted === state.last;
 }
 
 /**

@@ -539,6 +539,7 @@ export class StorageServer implements ReplicationContext {
         this.pace.onAnswer(from, message);
         break;
       case 'learnProbe':
+        if (!this.running.logs.has(message.log)) this.replicas.onOtherLog(from, message);
         this.learnerFor(from, message)?.onProbe(from, message, this.transferNumber(), this);
         break;
       case 'learnState':

@@ -3,7 +3,7 @@ import type { Ordinal } from '../common/ids.js';
 import type { Heartbeat, Reconfigure, TransferCount } from '../protocol/messages.js';
 import { learns } from '../view/replica-set-changes.js';
 import { awaitedLearners } from '../view/slow-members.js';
-import { ChangePhase, learnersOf, NO_CHANGE, onlyMoves, type ViewChange } from '../view/view.js';
+import { ChangePhase, learnersOf, type LogRow, NO_CHANGE, onlyMoves, type ViewChange } from '../view/view.js';
 
 /** Records that one server has sent and received, since this process counts. */
 export interface HandedOver {
@@ -48,7 +48,10 @@ export class RebalanceProgress {
   }
 
   tick(now: number): void {
-    const isDue = this.runs && !this.draft.parameters.rebalancePaused;
+    const { draft } = this;
+    // A server that is down has a warning of its own.
+    const hasLearner = (row: LogRow): boolean => learnersOf(row).some((one) => draft.isUp(one));
+    const isDue = this.runs && !draft.parameters.rebalancePaused && draft.rows().some(hasLearner);
     if (this.hasAdvanced || !isDue) this.advancedMs = now;
     if (!this.runs) this.pages.clear();
     this.hasAdvanced = false;

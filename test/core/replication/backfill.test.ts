@@ -5,7 +5,7 @@ import type { CopyPage } from '../../../src/core/protocol/messages.js';
 import type { Completion } from '../../../src/core/protocol/outbox.js';
 import type { LogRow } from '../../../src/core/view/view.js';
 import { type Cluster, Node, threeServers } from '../cluster.js';
-import { rowOf, viewOf } from '../views.js';
+import { following, LOG, rowOf, viewOf } from '../views.js';
 
 /** Three pages. */
 const RECORDS = 5000;
@@ -37,6 +37,14 @@ class Move {
   adopt(row: LogRow): void {
     this.cluster.adopt(viewOf(row.epoch, row, [1, 2, 3, 4]));
     this.cluster.pass(1500);
+  }
+
+  /** Gives the bucket to a new log, as a split or a merge does. */
+  regroup(former: LogRow): void {
+    for (const node of this.cluster.nodes.values()) node.forgets = false;
+    const next = { ...former, log: LOG + 1, epoch: former.epoch + 1 };
+    this.adopt(following([former], [next])[0]!);
+    this.adopt({ ...next, epoch: next.epoch + 1 });
   }
 
   get sent(): string[] {
@@ -86,6 +94,17 @@ describe('a copy that has begun', () => {
     expect(move.sent).toHaveLength(new Set(move.sent).size);
   });
 
+  test('continues at its cursor in the next log', () => {
+    const move = halfway();
+    move.regroup(rowOf(2, [1, 2, 3], TARGET));
+    move.mostPages = Infinity;
+    move.cluster.pass(20_000);
+    expect(move.recordsOn(4)).toEqual(move.recordsOn(1));
+    expect(move.pages.reduce((read, { total }) => read + total, 0)).toBe(RECORDS);
+    const admission = expect.objectContaining({ admit: 4, recordsSent: RECORDS });
+    expect(move.cluster.node(1).toLeaderMessages).toContainEqual(admission);
+  });
+
   test('takes writes on both sides of its cursor', () => {
     const move = halfway();
     const { cluster } = move;
@@ -115,6 +134,26 @@ test('a server that was away for longer than the log reaches receives only what 
   cluster.pass(5000);
   expect([move.sent, move.isProposed(3)]).toEqual([['a', 'k4000'], true]);
   expect(move.recordsOn(3)).toEqual(move.recordsOn(1));
+});
+
+test.each([
+  ['compares nothing', true],
+  ['compares its records if the commit of the end is lost', false],
+])('in the next log, a learner with a complete copy %s', (_, isTold) => {
+  const move = new Move();
+  const { cluster } = move;
+  const row = rowOf(2, [1, 2], [1, 2, 3]);
+  move.adopt(row);
+  const { lost } = cluster;
+  cluster.lost = (packet) => {
+    const { to, message } = packet;
+    const isCommit = message.type === 'prepare' && message.log === LOG && message.run === null;
+    return (to === 3 && isCommit && !isTold) || lost(packet);
+  };
+  move.regroup(row);
+  const admission = expect.objectContaining({ admit: 3, log: LOG + 1 });
+  expect(cluster.node(1).toLeaderMessages).toContainEqual(admission);
+  expect(move.pages.length === 0).toBe(isTold);
 });
 
 test('a server that has left the set and the target keeps its copy until all targets are in sync', () => {

@@ -58,6 +58,17 @@ describe('a counted view change (V4)', () => {
     expect(warnings()).not.toMatch(/no progress/);
   });
 
+  test('has no such warning when a server returns from a long reboot', () => {
+    const harness = founded(3);
+    harness.kill(3);
+    harness.pass(70_000);
+    harness.register(3, { incarnation: 2 });
+    harness.pass(500);
+    const { warnings, viewChange } = harness.leader.status(harness.now);
+    expect(viewChange.phase).toBe('moving');
+    expect(warnings.join()).not.toMatch(/no progress/);
+  });
+
   test('starts when every server with something to send has counted under the plan', () => {
     const harness = planned();
     const learning = harness.logs().filter((row) => learnersOf(row).length > 0);
