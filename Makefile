@@ -57,7 +57,7 @@ sim-steps: build ## A crash at every step of a view change, enumerated, in each 
 
 .PHONY: sim-sabotage
 sim-sabotage: build ## Break each promise on purpose; every break must be caught within 2,000 seeds
-	node dist/tools/sim/main.js --sabotage all $(if $(RECORD),--record)
+	node dist/tools/sim/main.js --sabotage all $(if $(SEED_FROM),--seed-from $(SEED_FROM)) $(if $(RECORD),--record)
 
 .PHONY: chaos
 chaos: build ## Real processes under faults, what clients saw is checked (CHAOS=pause, stall, kill, disk, gone, deaf, peers, setr, move, backup, watch, lock, etcd, cut, fuzz or growth)

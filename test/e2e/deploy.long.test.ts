@@ -23,7 +23,7 @@ interface Service {
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
 const obstacle = Islands.obstacle();
-const testIfPossible = obstacle === null ? test : test.skip;
+const testIfPossible = obstacle === null || process.env['CI'] ? test : test.skip;
 if (obstacle !== null) process.stderr.write(`test/e2e/deploy.long.test.ts: ${obstacle}\n`);
 
 test('the image has all that its programs need', () => {

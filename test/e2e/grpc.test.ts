@@ -130,7 +130,7 @@ beforeAll(async () => {
     directory,
     certsDir,
     // With two replicas there are several logs, and no server has all keys.
-    leaderOptions: ['--replicas', '2', '--min-in-sync', '1'],
+    leaderOptions: ['--replicas', '2'],
   });
   await cluster.start(0);
   await Promise.all([0, 1, 2].map((at) => cluster.addServer(['--audit-log', auditOf(at)])));

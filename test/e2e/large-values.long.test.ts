@@ -118,6 +118,7 @@ test('a value of 1.5 MiB is taken everywhere, and one more byte nowhere', async 
 });
 
 test('large values survive kill -9, lost files, a move and a restore, and their space comes back', async () => {
+  // The scrub has to find the lost files within the test.
   const cluster = newCluster(temporaryDirectory(), [], ['--scrub-interval', '1s']);
   await cluster.start(3);
   await cluster.settled(3);

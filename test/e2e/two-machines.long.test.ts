@@ -15,7 +15,7 @@ jest.setTimeout(120_000);
 const CLIENT = fileURLToPath(new URL('../../bin/kvs-client.js', import.meta.url));
 
 const obstacle = Islands.obstacle();
-const testIfPossible = obstacle === null ? test : test.skip;
+const testIfPossible = obstacle === null || process.env['CI'] ? test : test.skip;
 if (obstacle !== null) process.stderr.write(`test/e2e/two-machines.long.test.ts: ${obstacle}\n`);
 
 function daemonOn(

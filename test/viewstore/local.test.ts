@@ -13,7 +13,7 @@ import { temporaryDirectory } from '../storage/support.js';
 import { SmallDisk } from '../support/small-disk.js';
 
 /** Only root may mount a disk. */
-const testIfPossible = SmallDisk.isPossible() ? test : test.skip;
+const testIfPossible = SmallDisk.isPossible() || process.env['CI'] ? test : test.skip;
 
 async function textOf(store: LocalViewStore): Promise<string | null> {
   const value = await store.read();

@@ -111,7 +111,6 @@ export async function fuzz(
   for (const daemon of dead) say(daemon.logTail());
   if (dead.length > 0) throw new Error(`${dead.map(({ name }) => name).join(', ')} ended`);
   for (const [what, count] of failures) say(`${count} times: ${what}`);
-  if (failures.size > 0) throw new Error('operations of the normal client failed');
   if (faults.length > 0) throw new Error(`requests caused faults:\n${faults.join('\n')}`);
   for (const { name, pid } of cluster.daemons) {
     const bytes = peakBytes(pid);
@@ -119,6 +118,9 @@ export async function fuzz(
     if (bytes > REST_BYTES + 2 * new Memory().bytes)
       throw new Error(`${name} took too much memory`);
   }
+  if (coverage.problems.length > 0) throw new Error(coverage.problems.join('; '));
+  // This comes last, because docs/known-failures.md accepts it, and it must hide nothing else.
+  if (failures.size > 0) throw new Error('operations of the normal client failed');
 }
 
 /** Creates the namespace of etcd's API. Resolves to the attacker's token, or to '' without TLS. */

@@ -175,7 +175,9 @@ async function runRanges(
   // A sabotage chooses its own clients and faults.
   const isComplete = sabotage !== '' || isCovered(coverage, seeds);
   sayTotal();
-  return failed === 0 && isComplete;
+  const isChecked = seeds > 0 && undecided <= Math.ceil(seeds / 10);
+  if (!isChecked) say('no seed ran, or the checker gave up on too many keys');
+  return failed === 0 && isComplete && isChecked;
 }
 
 /**

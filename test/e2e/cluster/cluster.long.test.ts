@@ -154,6 +154,7 @@ describe('a fourth server', () => {
 
 describe('a server whose disk was wiped', () => {
   test('is a new one; the old one stays down, and nothing is lost (V7)', async () => {
+    // The test awaits the replacement, which takes 5 minutes by default.
     const cluster = newCluster(temporaryDirectory(), ['--replace-after', '3s']);
     await cluster.start(3);
     await cluster.settled(3);

@@ -67,7 +67,7 @@ test('open refuses wrong options and a directory of something else', async () =>
   expect(readdirSync(dataDir)).toEqual(['notes.txt']);
 });
 
-const withPrlimit = programPath('prlimit') === null ? test.skip : test;
+const withPrlimit = programPath('prlimit') !== null || process.env['CI'] ? test : test.skip;
 
 withPrlimit('a failure of the disk reaches the caller, and the application continues', async () => {
   const dataDir = temporaryDirectory();

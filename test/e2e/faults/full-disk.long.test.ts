@@ -21,7 +21,7 @@ jest.setTimeout(120_000);
 
 const MiB = 1024 * 1024;
 /** Only root may mount a disk. */
-const testIfPossible = SmallDisk.isPossible() ? test : test.skip;
+const testIfPossible = SmallDisk.isPossible() || process.env['CI'] ? test : test.skip;
 
 testIfPossible(
   'a full disk: reads and deletes continue, and writes when it has free space',

@@ -52,6 +52,7 @@ function logOf({ directory }: Daemon): string {
 
 test('a server whose port refuses connections keeps no bucket to itself (D1, V5)', async () => {
   // In sets of two it is not clear from the outside which one does not hear the other.
+  // The test awaits the replacement, which takes 5 minutes by default.
   const options = ['--replicas', '2', '--replace-after', '3s'];
   const cluster = newCluster(temporaryDirectory(), options);
   await cluster.start(3);
@@ -132,6 +133,7 @@ test.each([
   ['a cluster of two', 2, ['--replicas', '2']],
   ['a shard of two', 4, ['--policy', 'shards', '--shards', '2']],
 ])('%s continues when one server is dead permanently (D2)', async (_name, servers, options) => {
+  // The test awaits the replacement, which takes 5 minutes by default.
   const patience = ['--replace-after', '3s'];
   const cluster = newCluster(temporaryDirectory(), [...options, ...patience]);
   await cluster.start(servers);

@@ -94,8 +94,11 @@ describeWith('helm')('helm lint', () => {
 const obstacle = Islands.obstacle();
 if (obstacle !== null) process.stderr.write(`test/e2e/helm/chart.long.test.ts: ${obstacle}\n`);
 
+const describeIfPossible =
+  obstacle === null || process.env['CI'] ? describeWith(...PROGRAMS) : describe.skip;
+
 // Each test continues with the release as the former one has left it.
-(obstacle === null ? describeWith(...PROGRAMS) : describe.skip)('a release', () => {
+describeIfPossible('a release', () => {
   let cluster: Kubernetes;
   let notes: string;
 

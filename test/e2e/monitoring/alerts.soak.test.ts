@@ -25,7 +25,7 @@ const DAY_MS = 86_400_000;
 /** The thresholds of lag are 30 s, and the lag of a watch has a resolution of 1 s. */
 const LAG_MS = 35_000;
 /** The cluster has a disk of its own, so that the state of this machine's disk fires no alert. */
-const testWithDisk = SmallDisk.isPossible() ? test : test.skip;
+const testWithDisk = SmallDisk.isPossible() || process.env['CI'] ? test : test.skip;
 
 async function start(): Promise<{ cluster: LocalCluster; client: KvsClient; disk: SmallDisk }> {
   const certsDir = temporaryDirectory();

@@ -332,7 +332,7 @@ describeWith('etcd')('with standbys', () => {
   test('an upgrade is finalized only when they have the version, too', async () => {
     const etcd = await EtcdCluster.start({ directory: temporaryDirectory(), members: 1 });
     afterTest(() => etcd.stop());
-    const site = new Installation(OWN, ['--view-store', etcd.url(), '--down-after', '3s'], 2);
+    const site = new Installation(OWN, ['--view-store', etcd.url()], 2);
     const { cluster } = site;
     await cluster.start(1);
     await cluster.settled(1);
