@@ -130,7 +130,8 @@ beforeAll(async () => {
     directory,
     certsDir,
     // With two replicas there are several logs, and no server has all keys.
-    leaderOptions: ['--replicas', '2'],
+    // One test kills a server, and writes must continue on the other one.
+    leaderOptions: ['--replicas', '2', '--min-in-sync', '1'],
   });
   await cluster.start(0);
   await Promise.all([0, 1, 2].map((at) => cluster.addServer(['--audit-log', auditOf(at)])));

@@ -254,7 +254,9 @@ export class Replicas {
     const committed = new Map(former.map(({ state }) => [state, state.knownCommitted]));
     const led = new Set(former.filter((one) => one.primary?.ready).map(({ state }) => state));
     // Skipped views may have had further logs between the former and the new ones.
-    const followed = new Set(skipped ? [] : former.filter(isAllCommitted).map(({ state }) => state));
+    const followed = new Set(
+      skipped ? [] : former.filter(isAllCommitted).map(({ state }) => state),
+    );
     for (const replica of former) {
       this.forget(replica);
       this.carried.records += replica.state.received.records;

@@ -3,7 +3,14 @@ import type { Ordinal } from '../common/ids.js';
 import type { Heartbeat, Reconfigure, TransferCount } from '../protocol/messages.js';
 import { learns } from '../view/replica-set-changes.js';
 import { awaitedLearners } from '../view/slow-members.js';
-import { ChangePhase, learnersOf, type LogRow, NO_CHANGE, onlyMoves, type ViewChange } from '../view/view.js';
+import {
+  ChangePhase,
+  learnersOf,
+  type LogRow,
+  NO_CHANGE,
+  onlyMoves,
+  type ViewChange,
+} from '../view/view.js';
 
 /** Records that one server has sent and received, since this process counts. */
 export interface HandedOver {

@@ -151,8 +151,8 @@ export async function underFaults(
       for (const call of history.of(keys[0] ?? '')) say(`  ${call.describe()}`);
     }
     if (violations.length > 0) throw new Error(`${violations.length} promises were broken`);
-    const keys = new Set(history.calls.map(({ key }) => key)).size;
-    if (undecided.length > keys / 10) throw new Error('the checker gave up on too many keys');
+    if (undecided.length > history.keys().length / 10)
+      throw new Error('the checker gave up on too many keys');
   } finally {
     workload.close();
   }
