@@ -25,7 +25,8 @@ interface Peer {
   /** Our writes up to this one are durable there; -1 before the first answer. */
   acked: number;
   sent: number;
-  sentMs: number;
+  /** Start of the wait for `acked` to rise. Further pushes do not restart it (RFC 6298, §5). */
+  unackedMs: number;
   pauseMs: number;
   known: Vector;
   /** Epoch of its view when it sent `known`. */
@@ -200,7 +201,10 @@ export class CausalGossip {
     const { self } = this.host;
     const acked = this.callbacks.isConfirmed(bucket) ? (known.get(self) ?? 0) : lastOf(known, self);
     if (acked < peer.acked) return;
-    if (acked > peer.acked) peer.pauseMs = this.host.settings.resendMs;
+    if (acked > peer.acked) {
+      peer.pauseMs = this.host.settings.resendMs;
+      peer.unackedMs = this.host.now;
+    }
     const isLate = bucketEpoch < row.epoch || former.includes(self);
     const isAll = acked >= bucket.ownLast && covers(known, bucket.known);
     peer.released = this.isLeaving(id) && isAll && !isLate;
@@ -265,7 +269,7 @@ export class CausalGossip {
       }
       if (fresh.has(id) && !batch.has(id) && peer.sent === peer.acked) continue;
       const pauseMs = batch.has(id) ? settings.resendMs : peer.pauseMs;
-      if (now - peer.sentMs < pauseMs || !this.probes.hasPassed(to, peer.sentMs)) continue;
+      if (now - peer.unackedMs < pauseMs || !this.probes.hasPassed(to, peer.unackedMs)) continue;
       peer.pauseMs = Math.min(peer.pauseMs * 2, PAUSE_CAP_MS);
       peer.sent = peer.acked;
       batch.delete(id);
@@ -338,7 +342,7 @@ export class CausalGossip {
     const leaving = this.isLeaving(bucket.id);
     if (leaving ? peer.released : peer.sent >= bucket.ownLast) return false;
     if (peer.sent < 0 && !leaving) {
-      peer.sentMs = host.now;
+      peer.unackedMs = host.now;
       this.callbacks.ask(bucket, to);
       return true;
     }
@@ -347,7 +351,7 @@ export class CausalGossip {
     const own = bucket.ownSince(since, { records: PUSH_RECORDS, bytes: PUSH_BYTES }, host.store);
     // The next write is not durable yet.
     if (own?.upTo === since && !leaving) return false;
-    peer.sentMs = host.now;
+    if (peer.sent === peer.acked) peer.unackedMs = host.now;
     peer.sent = own?.upTo ?? durable;
     link.messages += 1;
     if (own === null) {
@@ -457,7 +461,7 @@ export class CausalGossip {
       peer = {
         acked: -1,
         sent: -1,
-        sentMs: -Infinity,
+        unackedMs: -Infinity,
         pauseMs: resendMs,
         known: NOTHING_SEEN,
         epoch: 0,
