@@ -399,6 +399,9 @@ export class CausalServer {
       if (step?.row !== row || step.old !== old) step = this.stepOf(row, old, before.epoch);
       this.rearrange(this.bucket(id), step);
     }
+    for (const server of before.members.keys()) {
+      if (isUp(before, server) && !isUp(view, server)) this.sync.stopWith(server);
+    }
     this.takeGivenUp();
     for (const [id, row] of isCausal ? view.rows.entries() : []) {
       if (row === before.rows[id] && wasCausal) continue;

@@ -41,7 +41,7 @@ const ATTEMPTS = 5;
 const STARTS_PER_TICK = 32;
 /** Number of parts under way with one server. Further ones wait. */
 const MOST_PARTS = 64;
-/** The ranges of all buckets together have at most this many times `chunkBytes` of stamps. */
+/** The ranges of all running comparisons share this many times `chunkBytes` of stamps. */
 const MOST_CHUNKS = 64;
 
 /** A comparison that this server began. */
@@ -108,6 +108,8 @@ export class RecordComparison {
   private readonly waiting = new Map<Round, CausalBucket>();
   /** Rounds that have not read their first range, oldest first. */
   private readonly unstarted = new Map<BucketId, Round>();
+  /** Buckets that other servers compare with this one, and the time of their last digest. */
+  private readonly answeredMs = new Map<BucketId, number>();
   private startsLeft = STARTS_PER_TICK;
   private readonly walks: SharedWalks;
   private lastRound: number;
@@ -150,8 +152,11 @@ export class RecordComparison {
     }
   }
 
-  private get rangeBytes(): number {
-    return this.host.settings.chunkBytes * Math.min(1, MOST_CHUNKS / this.callbacks.bucketCount());
+  /** The first range is small, because comparisons of all other buckets may be about to begin. */
+  private rangeBytes(after: Key): number {
+    const running = after === RESERVED ? Infinity : this.rounds.size + this.answeredMs.size;
+    const shares = Math.min(running, this.callbacks.bucketCount());
+    return this.host.settings.chunkBytes * Math.min(1, MOST_CHUNKS / shares);
   }
 
   private pullSoon(round: Round, bucket: CausalBucket): void {
@@ -194,13 +199,17 @@ export class RecordComparison {
 
   tick(): void {
     const { now, settings } = this.host;
+    const patienceMs = settings.resendMs * 2 ** ATTEMPTS;
     this.startsLeft = STARTS_PER_TICK;
+    for (const [bucket, atMs] of this.answeredMs) {
+      if (now - atMs >= patienceMs) this.answeredMs.delete(bucket);
+    }
     for (const [bucket, round] of this.rounds) {
       const pauseMs = settings.resendMs * 2 ** (round.attempts - 1);
       if (round.asked === null || now - round.sentMs < pauseMs) continue;
       if (round.attempts >= ATTEMPTS) this.rounds.delete(bucket);
       else if (this.probes.hasPassed(round.with, round.sentMs)) this.ask(round, round.asked);
-      else if (now - round.sentMs >= settings.resendMs * 2 ** ATTEMPTS) this.stopWith(round.with);
+      else if (now - round.sentMs >= patienceMs) this.stopWith(round.with);
     }
   }
 
@@ -210,7 +219,8 @@ export class RecordComparison {
     const known = bucket.isHurt ? NOTHING_SEEN : bucket.stored();
     const former = Array.from(bucket.former);
     const { host } = this;
-    readRange(this.walks, bucket.id, after, end, this.rangeBytes, (range) => {
+    this.answeredMs.set(bucket.id, host.now);
+    readRange(this.walks, bucket.id, after, end, this.rangeBytes(after), (range) => {
       if (range === null) return;
       const own = digestsOf(range.stamps, Math.max(1, message.leaves.length));
       const isWhole = range.end === end;
@@ -375,7 +385,7 @@ export class RecordComparison {
       });
     };
     if (round.rest !== null) compare(round.rest);
-    else readRange(this.walks, bucket, after, '', this.rangeBytes, compare);
+    else readRange(this.walks, bucket, after, '', this.rangeBytes(after), compare);
   }
 
   private pull(round: Round, work: Work, bucket: CausalBucket): void {

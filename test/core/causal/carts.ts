@@ -8,7 +8,7 @@ import {
   type Result,
   type WriteStamp,
 } from '../../../src/core/common/operation.js';
-import type { View } from '../../../src/core/view/view.js';
+import { MemberState, type View } from '../../../src/core/view/view.js';
 import { Cluster, text } from '../cluster.js';
 import { rowOf, viewOf } from '../views.js';
 
@@ -33,6 +33,12 @@ export function viewOfCarts(
 ): View {
   const view = viewOf(epoch, rowOf(epoch, replicas, target), members);
   return { ...view, namespaces: new Map([[CARTS.number, CARTS]]) };
+}
+
+/** The view with one server shown as down. */
+export function withDown(view: View, server: Ordinal): View {
+  const down = { ...view.members.get(server)!, state: MemberState.Down };
+  return { ...view, members: new Map(view.members).set(server, down) };
 }
 
 /** Servers that hold the bucket, know each other's clocks, and can be cut apart. */

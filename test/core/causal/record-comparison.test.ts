@@ -1,8 +1,12 @@
 import { describe, expect, test } from '@jest/globals';
 
+import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
+import { bucketOf } from '../../../src/core/view/key-location.js';
+import { keyIn } from '../../../src/core/view/namespace.js';
 import { ProtobufWriter } from '../../../src/wire/protobuf-writer.js';
 import { writePeerMessage } from '../../../src/wire/peer-codec.js';
-import { Carts, Session, viewOfCarts } from './carts.js';
+import { rowOf, viewOf, withBuckets } from '../views.js';
+import { Carts, Session, viewOfCarts, withDown } from './carts.js';
 
 const KEYS = 700;
 const KEY_BYTES = 3000;
@@ -11,6 +15,16 @@ const MOST_BYTES = 1.6 * 1024 * 1024;
 
 function keyOf(number: number): string {
   return `${number}`.padStart(6, '0').padEnd(KEY_BYTES, 'k');
+}
+
+/** Writes at server 1 and restarts it, so that only a comparison brings the keys to server 2. */
+function writeUnsent(carts: Carts, keys: readonly string[]): Session {
+  const anna = new Session(carts, 'anna');
+  carts.cut(2);
+  for (const key of keys) anna.set(1, key, 'value');
+  carts.cluster.pass(100);
+  carts.cluster.restart(1, 2);
+  return anna;
 }
 
 describe('the comparison of a causal bucket', () => {
@@ -70,5 +84,53 @@ describe('the comparison of a causal bucket', () => {
     expect(cluster.node(1).toLeaderMessages).toContainEqual(
       expect.objectContaining({ type: 'reconfigure', admit: 2 }),
     );
+  });
+
+  test('has large ranges if no other one runs', () => {
+    const row = withBuckets(rowOf(1, [1, 2]), Array.from(Array(DEFAULT_BUCKETS).keys()));
+    const view = { ...viewOf(1, row, [1, 2]), namespaces: viewOfCarts(1, [1]).namespaces };
+    const carts = new Carts([1, 2], [], view);
+    const keys: string[] = [];
+    for (let at = 0; keys.length < 50; at += 1) {
+      const key = `${at}`.padEnd(200, 'k');
+      if (bucketOf(keyIn(1, key), view) === 0) keys.push(key);
+    }
+    const anna = writeUnsent(carts, keys);
+    const ranges = new Set<string>();
+    carts.cluster.lost = ({ message }) => {
+      if (message.type === 'causalDigest') ranges.add(message.after);
+      return false;
+    };
+    carts.heal();
+    expect(ranges.size).toBe(2);
+    for (const key of keys) expect(anna.get(2, key)).toBe('value');
+  });
+
+  test('ends when the view shows the other server as down', () => {
+    const carts = new Carts([1, 2, 3]);
+    const { cluster } = carts;
+    const anna = writeUnsent(carts, ['key']);
+    cluster.lost = ({ to, message }) => to === 2 && message.type === 'causalStamps';
+    cluster.pass(500);
+    cluster.lost = ({ from, to }) => from === 1 || to === 1;
+    cluster.adopt(withDown(viewOfCarts(2, [2, 3], [1, 2, 3]), 1), [2, 3]);
+    cluster.pass(2500);
+    expect(anna.get(2, 'key')).toBe('value');
+  });
+
+  test('ignores records for a part that it has not requested yet', () => {
+    const carts = new Carts([1, 2]);
+    const { cluster } = carts;
+    const anna = writeUnsent(carts, ['key']);
+    cluster.lost = ({ from, to, message }) => {
+      if (message.type !== 'causalStamps') return false;
+      const { bucket, round } = message;
+      const early = { type: 'causalRecords', bucket, round, part: 0, keys: 1, records: [] } as const;
+      const node = cluster.node(to);
+      for (const one of [message, early]) node.machine.peer(from, one, cluster.now, node);
+      return true;
+    };
+    carts.heal();
+    expect(anna.get(2, 'key')).toBe('value');
   });
 });
