@@ -17,6 +17,7 @@ import type { ReplicaMeta, CausalMeta } from '../protocol/messages.js';
 import { DamagedBucket, type StateStore } from '../protocol/outbox.js';
 import {
   isProvisional,
+  joined,
   lastOf,
   NOTHING_SEEN,
   provisional,
@@ -44,8 +45,8 @@ export class CausalBucket {
    */
   readonly known = new Map<Ordinal, number>();
   /**
-   * What marks have added to `known` under earlier rows. It is not logged while their senders can
-   * send new ones, because holders whose vectors differ compare their records.
+   * What marks have added to `known` under earlier rows. It is kept apart, because holders whose
+   * vectors differ compare their records. An entry is logged when its server goes down.
    */
   marked = NOTHING_SEEN;
   /** Servers that left the replica set and may still have writes that no other server has. */
@@ -183,6 +184,7 @@ export class CausalBucket {
     }
     this.horizon = Math.max(this.horizon, change.horizon);
     this.whole = whole ?? this.whole;
+    this.marked = joined(this.marked, change.marked);
     for (const record of records) this.merge(record, store, fresh);
     for (const stamp of gone) {
       if (this.holds(stamp, store)) store.remove(causalHalf(this.id), stamp.key);
@@ -201,9 +203,10 @@ export class CausalBucket {
   }
 
   /** Restores the state of a checkpoint. Earlier own writes are not in `own`. */
-  load({ known, former, unsafe, horizon, whole }: CausalMeta, store: StateStore): void {
+  load({ known, marked, former, unsafe, horizon, whole }: CausalMeta, store: StateStore): void {
     this.horizon = horizon;
     this.whole = whole;
+    this.marked = new Map(marked);
     for (const record of unsafe) this.write(record, store);
     for (const [server, number] of known) this.known.set(server, number);
     for (const server of former) this.former.add(server);
@@ -242,10 +245,11 @@ export class CausalBucket {
   }
 
   meta(number: number, clock: number): CausalMeta {
-    const known = Array.from(this.known);
+    const [known, marked] = [Array.from(this.known), Array.from(this.marked)];
     const unsafe = Array.from(this.unsafe.values());
     const { horizon, whole } = this;
-    return { known, former: Array.from(this.former), unsafe, number, clock, horizon, whole };
+    const former = Array.from(this.former);
+    return { known, marked, former, unsafe, number, clock, horizon, whole };
   }
 
   private indexAfter(number: number): number {

@@ -43,7 +43,7 @@ import { type LogRow, isGivenUp, isUp, type View } from '../view/view.js';
 
 /** Interval at which holders exchange version vectors and look for removable tombstones. */
 const TELL_MS = 1000;
-/** The marks of a server are logged when it has been down for longer than a restart takes. */
+/** The marks of a server are shared when it has been down for longer than a restart takes. */
 const AWAY_MS = 10_000;
 /** Own writes that all buckets together remember for gossip. At twice as many, old ones go. */
 const ALL_REMEMBERED = 2 ** 20;
@@ -175,7 +175,7 @@ export class CausalServer {
     });
     for (const bucket of this.buckets.values()) {
       bucket.begin();
-      this.proofs.onVector(bucket.known);
+      this.proofs.onVector(joined(bucket.known, bucket.marked));
       this.graves.search(bucket.id);
       this.gossip.touch(bucket.id);
       this.antiEntropy.suspect(bucket.id);
@@ -185,7 +185,7 @@ export class CausalServer {
   /** From now on, writes are forwarded to other replicas. */
   prepareToStop(): void {
     this.operations.isStopping = true;
-    this.logMarks();
+    this.shareMarks();
   }
 
   /** True while a session could have to wait for a write that only this server has (C1). */
@@ -368,7 +368,7 @@ export class CausalServer {
       this.confirmation.consider(bucket, false);
       this.promoteOrphans(bucket);
     }
-    this.logMarks();
+    this.shareMarks();
     this.mending.tick();
     this.antiEntropy.tick();
     this.graves.tick();
@@ -400,7 +400,7 @@ export class CausalServer {
       this.rearrange(this.bucket(id), step);
     }
     for (const server of before.members.keys()) {
-      if (isUp(before, server) && !isUp(view, server)) this.sync.stopWith(server);
+      if (isUp(before, server) && !isUp(view, server)) this.onDown(server);
     }
     this.takeGivenUp();
     for (const [id, row] of isCausal ? view.rows.entries() : []) {
@@ -411,8 +411,21 @@ export class CausalServer {
     this.reads.onAdopted();
   }
 
-  /** Logs the marks of servers that stay down, so that they survive restarts and moves. */
-  private logMarks(): void {
+  /** Logs the marks of the server, because it could not repeat them after a crash of this one. */
+  private onDown(server: Ordinal): void {
+    const { view } = this.host;
+    this.sync.stopWith(server);
+    for (const bucket of this.buckets.values()) {
+      const row = view.rows[bucket.id];
+      if (row === undefined) continue;
+      const upTo = joined(bucket.marked, this.reads.markedUnder(row, view.epoch)).get(server) ?? 0;
+      if (upTo <= (bucket.known.get(server) ?? 0)) continue;
+      this.change(bucket, { marked: new Map([[server, upTo]]) });
+    }
+  }
+
+  /** Adds the marks of servers that stay down to the vectors, so that other holders get them. */
+  private shareMarks(): void {
     const { view, now } = this.host;
     for (const server of view.members.keys()) {
       if (isUp(view, server) || !this.upMs.has(server)) this.upMs.set(server, now);
@@ -472,7 +485,7 @@ export class CausalServer {
     const { number } = this.writes;
     const clock = this.clock.latest;
     // Write numbers must continue even if no bucket is left to store them.
-    const nothing = { known: [], former: [], unsafe: [], horizon: 0, whole: false };
+    const nothing = { known: [], marked: [], former: [], unsafe: [], horizon: 0, whole: false };
     const none = { ...nothing, number, clock };
     for (const id of this.dropped) metas.set(causalHalf(id), metaOf(none));
     this.dropped.clear();

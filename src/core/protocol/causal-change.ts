@@ -16,6 +16,8 @@ export interface CausalChange {
   readonly gone: readonly Gone[];
   /** Merged into `CausalBucket.known`, except for the entry `SKIPPED`. */
   readonly known: Vector;
+  /** Merged into `CausalBucket.marked`. */
+  readonly marked: Vector;
   /** Raises `CausalBucket.horizon`, as removed records do; 0: does not. */
   readonly horizon: number;
   /** See `CausalBucket.whole`; null: unchanged. */
@@ -30,6 +32,7 @@ export const NO_CAUSAL_CHANGE: CausalChange = {
   records: [],
   gone: [],
   known: NOTHING_SEEN,
+  marked: NOTHING_SEEN,
   horizon: 0,
   whole: null,
   former: null,

@@ -175,6 +175,7 @@ export interface DedupRow {
 /** State of a bucket's causal half beside its records. */
 export interface CausalMeta {
   readonly known: readonly (readonly [Ordinal, number])[];
+  readonly marked: readonly (readonly [Ordinal, number])[];
   readonly former: readonly Ordinal[];
   /** Writes that the store did not have yet. */
   readonly unsafe: readonly CausalRecord[];

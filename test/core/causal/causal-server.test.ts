@@ -42,6 +42,14 @@ test('a record that a message takes along does not change with the next write', 
   expect(Array.from(bucket.get(KEY, store)?.value ?? [])).toEqual([2, 2]);
 });
 
+test('a checkpoint keeps the marks of a bucket apart from its vector', () => {
+  const [before, after] = [new CausalBucket(5, 1), new CausalBucket(5, 1)];
+  const marked = new Map([[2, 7]]);
+  before.apply(changeOf({ marked }), new MapStore(), false);
+  after.load(before.meta(0, 0), new MapStore());
+  expect([after.marked, after.known]).toEqual([marked, NOTHING_SEEN]);
+});
+
 describe('a tombstone', () => {
   test('stays until what it has to beat has come (D5)', () => {
     const store = new MapStore();

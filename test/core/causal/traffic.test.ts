@@ -3,9 +3,9 @@ import { expect, test } from '@jest/globals';
 
 import { DEFAULT_BUCKETS } from '../../../src/core/common/limits.js';
 import { isCausal } from '../../../src/core/protocol/causal-messages.js';
-import { MemberState, type View } from '../../../src/core/view/view.js';
+import type { View } from '../../../src/core/view/view.js';
 import { rowOf, viewOf, withBuckets } from '../views.js';
-import { Carts, Session, viewOfCarts } from './carts.js';
+import { Carts, Session, viewOfCarts, withDown } from './carts.js';
 
 const THREE = [1, 2, 3];
 const FOUR = [1, 2, 3, 4];
@@ -81,16 +81,33 @@ test('a new epoch compares no records, and earlier marks still count', () => {
   expect(anna.get(2, 'key 0')).toBe('value');
 });
 
-test('the marks of a server that stays down survive a restart', () => {
+test.each([0, 12_000])('the marks of a server that is down for %d ms survive a crash', (ms) => {
   const carts = new Carts(THREE, [4], viewWith(8, 1));
   const { cluster } = carts;
   const anna = writeMany(carts);
   cluster.pass(1000);
   carts.cut(1);
-  const view = viewWith(8, 2);
-  const down = { ...view.members.get(1)!, state: MemberState.Down };
-  cluster.adopt({ ...view, members: new Map(view.members).set(1, down) }, [2, 3]);
+  cluster.adopt(withDown(viewWith(8, 2), 1), [2, 3]);
+  cluster.pass(ms);
+  cluster.restart(2, 2);
+  expect(sentAfter(carts)).not.toContain('causalDigest');
+  for (let at = 0; at < 20; at += 1) expect(anna.get(2, `key ${at}`)).toBe('value');
   cluster.pass(12_000);
+  const { log } = cluster.node(2);
+  const { length } = log;
+  cluster.pass(12_000);
+  expect(log.slice(length).filter(({ type }) => type === 'causal')).toEqual([]);
+});
+
+test('marks that a server sent while it was shown as down survive a clean stop', () => {
+  const carts = new Carts(THREE, [4], viewWith(8, 1));
+  const { cluster } = carts;
+  cluster.adopt(withDown(viewWith(8, 2), 1));
+  const anna = writeMany(carts);
+  cluster.pass(1000);
+  carts.cut(1);
+  cluster.adopt(withDown(viewWith(8, 3), 1), [2, 3]);
+  cluster.node(2).machine.prepareToStop();
   cluster.restart(2, 2);
   cluster.pass(2000);
   for (let at = 0; at < 20; at += 1) expect(anna.get(2, `key ${at}`)).toBe('value');

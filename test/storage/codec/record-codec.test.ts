@@ -90,12 +90,14 @@ const causalRecord = fc.record({
   expires: count,
   ended: count,
 });
+const marks = fc.array(fc.tuple(fc.nat(), fc.integer({ min: 1 })), { maxLength: 3 });
 const causalChange = fc.record({
   records: fc.array(causalRecord, { maxLength: 3 }),
   gone: fc.array(fc.record({ key: binary, clock: count, writer: small, number: count }), {
     maxLength: 3,
   }),
   known: vector,
+  marked: marks,
   horizon: count,
   whole: fc.option(fc.boolean()),
   former: fc.option(fc.array(small, { maxLength: 3 })),
@@ -162,6 +164,7 @@ const meta: fc.Arbitrary<ReplicaMeta> = fc.record({
       unsafe: fc.array(causalRecord, { maxLength: 3 }),
       number: count,
       clock: count,
+      marked: marks.map((entries) => new Map(entries)),
       horizon: count,
       whole: fc.boolean(),
     }),
