@@ -676,7 +676,7 @@ export class CausalServer {
   }
 
   private drop(bucket: CausalBucket): void {
-    if (bucket.empty || this.dropping.has(bucket.id)) return;
+    if (this.dropping.has(bucket.id)) return;
     this.dropping.add(bucket.id);
     this.change(bucket, { dropped: true }, true);
     const { outbox, self } = this.host;
