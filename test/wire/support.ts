@@ -389,6 +389,7 @@ export const messages: Record<Kind, fc.Arbitrary<Made>> = {
     ...role,
     transfer: whole,
     isPartial: flag,
+    isNew: flag,
     pages: whole,
     records: whole,
     bytes: whole,

@@ -212,7 +212,7 @@ export class CausalServer {
     const { self } = this.host;
     if (this.dropping.has(id)) return false;
     if (row.replicas.includes(self)) return true;
-    return row.target.includes(self) && this.buckets.get(id)?.whole === true;
+    return row.target.includes(self) && this.isWhole(id);
   }
 
   onMessage(from: Ordinal, message: CausalMessage): void {
@@ -474,6 +474,11 @@ export class CausalServer {
     const isReady = this.learners.isReady(bucket, learner);
     if (!isReady) this.antiEntropy.suspect(id);
     return isReady;
+  }
+
+  /** See `CausalBucket.whole`. */
+  isWhole(id: BucketId): boolean {
+    return this.buckets.get(id)?.whole === true;
   }
 
   /** Version vector of the bucket. */

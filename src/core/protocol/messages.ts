@@ -253,6 +253,8 @@ export interface CopyProgress {
   readonly transfer: number;
   /** See `ReplicaState.isPartial`. */
   readonly isPartial: boolean;
+  /** True unless the learner has kept the causal records from its time as an in-sync replica. */
+  readonly isNew: boolean;
   /** Pages that were applied, and the records and bytes that they have brought. */
   readonly pages: number;
   readonly records: number;

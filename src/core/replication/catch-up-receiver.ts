@@ -96,7 +96,7 @@ export class CatchUpReceiver {
 
   /** Sends the progress of the copy to the primary, once it is durable. */
   report(host: ReplicationContext): void {
-    const { id, promised, isPartial, received, empty } = this.state;
+    const { id, buckets, promised, isPartial, received, empty } = this.state;
     if (this.offered === 0 || empty) return;
     this.reportedMs = host.now;
     host.outbox.sendAfter(this.primary, {
@@ -105,6 +105,7 @@ export class CatchUpReceiver {
       ballot: promised,
       transfer: this.closed,
       isPartial,
+      isNew: !buckets.every((bucket) => host.causal.isWhole(bucket)),
       pages: this.pages,
       ...received,
     });

@@ -102,7 +102,6 @@ export class CatchUpSender {
     if (follower?.mode !== 'probe' || message.ballot !== this.primary.ballot) return;
     const { state } = this.primary;
     const { commitPoint } = state;
-    follower.isNew ||= message.commitPoint === 0;
     follower.copyMs = this.host.now;
     // A proposed learner has every committed entry. Commits must not wait for any other one,
     // because its snapshot would wait for the view leader (V3).
@@ -177,7 +176,6 @@ export class CatchUpSender {
     follower.copy = message;
     follower.copyMs = this.host.now;
     follower.isComplete = !message.isPartial;
-    follower.isNew ||= message.records > 0;
     this.propose();
   }
 
@@ -249,7 +247,7 @@ export class CatchUpSender {
     const { buckets } = this.primary.state;
     if (host.now - follower.lackedCausalMs < host.settings.resendMs) return false;
     const ready = buckets.filter((one) => host.causalReady(one, follower.ordinal));
-    if (follower.isNew) follower.causalSent = causalCounts(host.store, ready);
+    if (follower.copy!.isNew) follower.causalSent = causalCounts(host.store, ready);
     if (ready.length < buckets.length) follower.lackedCausalMs = host.now;
     return ready.length === buckets.length;
   }

@@ -59,8 +59,6 @@ export class FollowerProgress {
   copyMs = -Infinity;
   /** True when a report since the last probe and snapshot shows that it has all records. */
   isComplete = false;
-  /** True if the learner had nothing of the log, so that all causal records move to it, too. */
-  isNew = false;
   /** Causal records of the buckets that a new learner has received. */
   causalSent: RecordCounts = { records: 0, bytes: 0 };
   /** When it last lacked causal records. That check passes all buckets, so a pause follows. */

@@ -1,4 +1,5 @@
 import type { CacheBudget } from '../common/cache-budget.js';
+import type { BucketId } from '../common/ids.js';
 import type { Operation } from '../common/operation.js';
 import type { Entry } from '../protocol/entry.js';
 import type { ServerContext } from '../protocol/server-context.js';
@@ -35,6 +36,8 @@ export interface ReplicationContext extends ServerContext {
   markDirty(role: Flushed): void;
   /** See `PaceMonitor`. */
   readonly pace: { onSent(): void };
+  /** See `CausalServer`. */
+  readonly causal: { isWhole(bucket: BucketId): boolean };
   readonly throttle: TransferThrottle;
   readonly history: HistorySearch;
   readonly caches: CacheBudget;

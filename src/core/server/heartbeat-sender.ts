@@ -230,9 +230,9 @@ export class HeartbeatSender {
     const { store } = this.host;
     const counts: TransferCount[] = [];
     for (const { state, followers } of primaries) {
-      for (const { learner, ordinal, copy, isNew, causalSent } of followers.values()) {
+      for (const { learner, ordinal, copy, causalSent } of followers.values()) {
         if (!learner) continue;
-        const { records = 0, bytes = 0, pages = 0, isPartial = true } = copy ?? {};
+        const { records = 0, bytes = 0, pages = 0, isPartial = true, isNew = true } = copy ?? {};
         // Entries that are sent from the log are not counted as records.
         const strong = isPartial ? state.counts(store) : NOTHING;
         const causal = isPartial || isNew ? causalCounts(store, state.buckets) : NOTHING;

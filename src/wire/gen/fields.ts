@@ -1365,6 +1365,7 @@ export const FIELDS = {
     pages: [5, 'uint64'],
     records: [6, 'uint64'],
     bytes: [7, 'uint64'],
+    isNew: [8, 'bool'],
   },
   CopyPosition: {
     log: [1, 'uint32'],

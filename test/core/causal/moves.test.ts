@@ -33,3 +33,24 @@ test('a server that has left keeps a bucket until the holders have its writes (D
   expect([anna.get(1, 'key'), anna.get(2, 'key')]).toEqual(['value', 'value']);
   expect(carts.cluster.node(3).store.buckets.size).toBe(0);
 });
+
+test('causal records count as moved after a new primary and a restart of the learner (V4)', () => {
+  const carts = new Carts([1, 2], [3]);
+  const { cluster } = carts;
+  new Session(carts, 'anna').set(1, 'key', 'value');
+  cluster.adopt(viewOfCarts(2, [1, 2], [1, 2, 3]));
+  cluster.pass(3000);
+  cluster.restart(3, 2);
+  cluster.adopt(viewOfCarts(3, [2, 1], [1, 2, 3]));
+  cluster.pass(3000);
+  const proposal = cluster.node(2).toLeaderMessages.findLast(({ type }) => type === 'reconfigure');
+  expect(proposal).toMatchObject({ admit: 3, recordsSent: 1 });
+});
+
+test('two servers that leave an empty bucket together both forget it', () => {
+  const { cluster } = new Carts([1, 2, 3]);
+  cluster.adopt(viewOfCarts(2, [1], [1], [1, 2, 3]));
+  cluster.pass(5000);
+  for (const server of [2, 3])
+    expect(cluster.node(server).machine['causal']['buckets'].size).toBe(0);
+});

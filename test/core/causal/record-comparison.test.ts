@@ -125,7 +125,14 @@ describe('the comparison of a causal bucket', () => {
     cluster.lost = ({ from, to, message }) => {
       if (message.type !== 'causalStamps') return false;
       const { bucket, round } = message;
-      const early = { type: 'causalRecords', bucket, round, part: 0, keys: 1, records: [] } as const;
+      const early = {
+        type: 'causalRecords',
+        bucket,
+        round,
+        part: 0,
+        keys: 1,
+        records: [],
+      } as const;
       const node = cluster.node(to);
       for (const one of [message, early]) node.machine.peer(from, one, cluster.now, node);
       return true;

@@ -335,6 +335,8 @@ export interface CopyProgress {
   pages: number;
   records: number;
   bytes: number;
+  /** True unless the learner has kept the causal records from its time as an in-sync replica. */
+  isNew: boolean;
 }
 
 /** The last entry that a learner has applied of a log. */
@@ -3665,7 +3667,7 @@ export const SnapshotAck: MessageFns<SnapshotAck> = {
 };
 
 function createBaseCopyProgress(): CopyProgress {
-  return { log: 0, ballot: 0, transfer: 0, isPartial: false, pages: 0, records: 0, bytes: 0 };
+  return { log: 0, ballot: 0, transfer: 0, isPartial: false, pages: 0, records: 0, bytes: 0, isNew: false };
 }
 
 export const CopyProgress: MessageFns<CopyProgress> = {
@@ -3690,6 +3692,9 @@ export const CopyProgress: MessageFns<CopyProgress> = {
     }
     if (message.bytes !== 0) {
       writer.uint32(56).uint64(message.bytes);
+    }
+    if (message.isNew !== false) {
+      writer.uint32(64).bool(message.isNew);
     }
     return writer;
   },
@@ -3763,6 +3768,14 @@ export const CopyProgress: MessageFns<CopyProgress> = {
             message.bytes = longToNumber(reader.uint64());
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.isNew = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3787,6 +3800,7 @@ export const CopyProgress: MessageFns<CopyProgress> = {
     message.pages = object.pages ?? 0;
     message.records = object.records ?? 0;
     message.bytes = object.bytes ?? 0;
+    message.isNew = object.isNew ?? false;
     return message;
   },
 };
