@@ -175,6 +175,7 @@ export interface DedupRow {
 /** State of a bucket's causal half beside its records. */
 export interface CausalMeta {
   readonly known: readonly (readonly [Ordinal, number])[];
+  readonly marked: readonly (readonly [Ordinal, number])[];
   readonly former: readonly Ordinal[];
   /** Writes that the store did not have yet. */
   readonly unsafe: readonly CausalRecord[];
@@ -252,6 +253,8 @@ export interface CopyProgress {
   readonly transfer: number;
   /** See `ReplicaState.isPartial`. */
   readonly isPartial: boolean;
+  /** True unless the learner has kept the causal records from its time as an in-sync replica. */
+  readonly isNew: boolean;
   /** Pages that were applied, and the records and bytes that they have brought. */
   readonly pages: number;
   readonly records: number;
