@@ -13,6 +13,7 @@ import type { View, ViewDelta } from '../view/view.js';
  * - cut: entries of the replicated log after `sequence` are void
  * - installed: the log continues from the snapshot `meta`, as a partial copy; its earlier entries
  *   are void
+ * - received: the new `ReplicaState.received` of a partial copy
  * - copied: the partial copy is complete, and its records are durable in the state store
  * - dropped: the log is not held here any more, and the records of these buckets are deleted
  * - regrouped: the ended logs go on in new ones, which have all of their buckets
@@ -29,6 +30,7 @@ export type LogRecord =
     }
   | { readonly type: 'cut'; readonly log: LogId; readonly sequence: Sequence }
   | { readonly type: 'installed'; readonly log: LogId; readonly meta: ReplicaMeta }
+  | ({ readonly type: 'received'; readonly log: LogId } & RecordCounts)
   | { readonly type: 'copied'; readonly log: LogId }
   | { readonly type: 'dropped'; readonly log: LogId; readonly buckets: readonly BucketId[] }
   | {

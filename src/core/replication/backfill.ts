@@ -3,7 +3,8 @@ import { type HashKey, keyedHash, recordHash } from '../common/keyed-hash.js';
 import type { CopyPage, CopyPosition } from '../protocol/messages.js';
 import { endOfPage } from '../protocol/outbox.js';
 import { rowOf } from '../view/log-layout.js';
-import { isUp, type LogRow, moveWaits, onlyMoves } from '../view/view.js';
+import { isMoveTo } from '../view/slow-members.js';
+import { isUp, type LogRow, movesWait } from '../view/view.js';
 import type { CatchUpReceiver } from './catch-up-receiver.js';
 import { PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
@@ -150,7 +151,7 @@ export class Backfill {
   /** Equal for logs that a donor can read together. */
   private sourceOf(state: ReplicaState): string {
     const row = this.rowOf(state);
-    return `${state.pool}/${onlyMoves(row)}/${row.replicas.toSorted((a, b) => a - b).join()}`;
+    return `${state.pool}/${this.isMove(state)}/${row.replicas.toSorted((a, b) => a - b).join()}`;
   }
 
   private isCurrent(pass: Pass): boolean {
@@ -169,8 +170,7 @@ export class Backfill {
     for (const pass of idle) {
       if (running >= settings.transfersAtOnce) return;
       if (now < pass.retryMs || !this.isCurrent(pass)) continue;
-      const row = this.rowOf(pass.first);
-      if (moveWaits(view, row) || (onlyMoves(row) && throttle.left < 0)) continue;
+      if (this.isMove(pass.first) && (movesWait(view) || throttle.left < 0)) continue;
       if (pass.own === null) this.readOwn(pass);
       else if (!this.request(pass)) continue;
       running += 1;
@@ -217,7 +217,7 @@ export class Backfill {
     const { throttle, view } = host;
     const { first, seed } = pass;
     const { hashes, end } = pass.own!;
-    const isLimited = onlyMoves(this.rowOf(first)) && view.parameters.rebalanceRateBytes > 0;
+    const isLimited = this.isMove(first) && view.parameters.rebalanceRateBytes > 0;
     const bytes = isLimited
       ? throttle.chunkBytes(view.parameters)
       : Math.round(pass.growth * throttle.mostChunkBytes);
@@ -250,7 +250,7 @@ export class Backfill {
   }
 
   private apply(pass: Pass, { end, records, matches }: CopyPage): void {
-    const { store, throttle, view } = this.host;
+    const { store, throttle, view, outbox } = this.host;
     const { first, byBucket } = pass;
     const own = pass.own!;
     const covered = own.keys.filter((key) => isBefore(key, end));
@@ -275,13 +275,15 @@ export class Backfill {
       if (end !== '') state.cursor = end;
       state.dirty = true;
       learner.pages += 1;
+      // After a crash, the count still includes what came since the last checkpoint (V4).
+      if (bytes > 0) outbox.persist({ type: 'received', log: state.id, ...state.received });
     }
     pass.failures = 0;
     pass.pages += 1;
     if (pass.pages % PAGES_IN_TURN === 0) {
       pass.turn = (pass.pages / PAGES_IN_TURN) % Math.max(1, this.donorsOf(pass).length - 1);
     }
-    if (onlyMoves(this.rowOf(first))) throttle.charge(bytes, records.length, view.parameters);
+    if (this.isMove(first)) throttle.charge(bytes, records.length, view.parameters);
     this.unwrittenBytes += bytes + RECORD_BYTES * (records.length + gone.size);
     this.writeBack();
   }
@@ -340,6 +342,10 @@ export class Backfill {
       state.awaitsPage = false;
       if (state.commitPoint < state.committed) this.host.applyLater(state);
     }
+  }
+
+  private isMove(state: ReplicaState): boolean {
+    return isMoveTo(this.host.view, this.rowOf(state), this.host.self);
   }
 
   private rowOf({ id }: ReplicaState): LogRow {

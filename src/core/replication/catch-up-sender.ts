@@ -15,8 +15,8 @@ import {
 import { piecesOf } from '../protocol/meta-pieces.js';
 import type { LogOperations } from './log-operations.js';
 import { rowOf } from '../view/log-layout.js';
-import { isHeldBack } from '../view/slow-members.js';
-import { isUp, moveWaits } from '../view/view.js';
+import { isHeldBack, isMoveTo } from '../view/slow-members.js';
+import { isUp, movesWait } from '../view/view.js';
 
 /** A learner this close to the end of the log begins to count for commits. */
 const NEAR_ENTRIES = 256;
@@ -213,8 +213,8 @@ export class CatchUpSender {
       // Only one that is up in this view: a restarted primary finds the view and counts it again.
       if (!isUp(host.view, follower.ordinal)) continue;
       if (!follower.counted) {
-        if (this.wouldEndWrites(follower) || this.isOnProbation(follower) || this.moveWaits)
-          continue;
+        if (this.wouldEndWrites(follower) || this.isOnProbation(follower)) continue;
+        if (this.moveWaits(follower.ordinal)) continue;
         // A learner with a long round trip is never near a busy log, but it has no backlog either.
         const hasBacklog = follower.match < follower.liveFrom;
         if (hasBacklog && state.last - follower.match > NEAR_ENTRIES) continue;
@@ -298,12 +298,12 @@ export class CatchUpSender {
 
   /** True when the learner needs a snapshot, and could not fetch the records now. */
   private snapshotWaits({ needsSnapshot, counted, ordinal }: FollowerProgress): boolean {
-    return needsSnapshot && !counted && (this.host.room.isFull(ordinal) || this.moveWaits);
+    return needsSnapshot && !counted && (this.host.room.isFull(ordinal) || this.moveWaits(ordinal));
   }
 
-  private get moveWaits(): boolean {
+  private moveWaits(learner: Ordinal): boolean {
     const row = rowOf(this.host.view, this.primary.state.id);
-    return row !== undefined && moveWaits(this.host.view, row);
+    return row !== undefined && movesWait(this.host.view) && isMoveTo(this.host.view, row, learner);
   }
 
   /**

@@ -163,6 +163,11 @@ export class LogReplay {
         if (meta.life !== state.life) state.load(meta);
         break;
       }
+      case 'received': {
+        const state = this.logs.get(record.log);
+        if (state?.isPartial) state.received = { records: record.records, bytes: record.bytes };
+        break;
+      }
       case 'copied':
         this.logs.get(record.log)?.completeCopy();
         break;
@@ -254,6 +259,10 @@ export class LogReplay {
   private replayView(next: View): void {
     const before = this.view;
     this.view = next;
+    for (const [log, state] of this.logs) {
+      const isAdmitted = next.logs.get(log)?.replicas.includes(this.self);
+      if (isAdmitted) state.received = { records: 0, bytes: 0 };
+    }
     if (before === null || !hasCausal(next)) return;
     for (const [id, row] of before.rows.entries()) {
       const follower = next.rows[id];

@@ -29,13 +29,15 @@ import {
   rowOf,
   runningLogs,
 } from '../view/log-layout.js';
-import { type LogRow, NO_VIEW, type View } from '../view/view.js';
+import { type LogRow, MemberState, NO_VIEW, type View } from '../view/view.js';
 
 /** Committed entries that may wait for the next tick to be applied. */
 const MOST_LATER = 1024;
 
 /** Number of buckets that are swept for expired values at a time. */
 const SWEEPS_AT_ONCE = 16;
+/** Longest wait of a server that has returned for the plan that gives it a place, ms. */
+const PLAN_WAIT_MS = 5000;
 
 /** This server's replica of a log, and its role. */
 export interface Replica {
@@ -71,6 +73,8 @@ export class Replicas {
   private readonly gaveUp = new Set<LogId>();
   /** Buckets of logs that are given up, but not durably yet. Their records are still here. */
   private readonly givingUp = new Map<LogId, readonly BucketId[]>();
+  /** Until then a server without a place keeps its copies, monotonic ms; null: it does not wait. */
+  private planDueMs: number | null = null;
   /** Newest epoch that this server had adopted before it started. */
   readonly recoveredEpoch: Epoch;
 
@@ -131,6 +135,13 @@ export class Replicas {
   /** Call at intervals. `tellCommit`: see `Primary.tick`. `turn`: queued primaries get a tick. */
   tick(tellCommit: boolean, turn: boolean): void {
     this.applyCommitted();
+    if (this.planDueMs !== null && this.host.now >= this.planDueMs) {
+      this.planDueMs = null;
+      for (const row of this.running.logs.values()) {
+        const isOther = ![...row.replicas, ...row.target].includes(this.host.self);
+        if (isOther) this.takeRole(row, true, null);
+      }
+    }
     for (const { state } of this.byLog.values()) {
       if (state.damage !== null) this.host.noteDamage(state.damage);
       state.damage = null;
@@ -169,8 +180,25 @@ export class Replicas {
     if (view.namespaces !== before.namespaces) {
       for (const primary of this.primaries) primary.serving.expiry.wake();
     }
-    this.takeRoles(view.epoch > before.epoch + 1);
+    const skipped = view.epoch > before.epoch + 1;
+    this.awaitPlan(skipped);
+    this.takeRoles(skipped);
     for (const primary of this.primaries) primary.raiseVersion();
+  }
+
+  /**
+   * A server that returns after its replacement has no place until the next plan, which gives it
+   * its buckets back. It keeps their records for that (M1). Skipped views may hide a replacement.
+   */
+  private awaitPlan(skipped: boolean): void {
+    const { view, self, now } = this.host;
+    const member = view.members.get(self);
+    const isReplaced = member?.state === MemberState.Replaced;
+    if (!skipped && !isReplaced && this.planDueMs === null) return;
+    const hasPlace = Array.from(view.logs.values()).some(({ target }) => target.includes(self));
+    if (hasPlace || member?.drained !== false) this.planDueMs &&= now;
+    else if (isReplaced) this.planDueMs = Infinity;
+    else this.planDueMs = Math.min(this.planDueMs ?? Infinity, now + PLAN_WAIT_MS);
   }
 
   /** Takes up the roles of the logs that are to run now. */
@@ -596,6 +624,7 @@ export class Replicas {
       return !isCopy && (state?.isPartial || this.hasRecords(buckets)) ? buckets : [];
     }
     if (ending === null && target.every((server) => replicas.includes(server))) {
+      if (this.planDueMs !== null) return [];
       return state !== undefined || this.hasRecords(buckets) ? buckets : [];
     }
     // A damaged bucket is fetched again (D7). In a complete copy it first gets a log of its own.

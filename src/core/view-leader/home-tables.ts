@@ -24,13 +24,20 @@ export class HomeTables {
   private readonly homes = new Map<BucketId, Home>();
 
   constructor(private readonly draft: NextView) {
-    // A new view leader leaves the stand-ins of the former one in place.
-    if (!draft.members().some(({ state }) => state === MemberState.Replaced)) return;
-    const servers = draft.candidates();
+    if (draft.parameters.policy !== 'ring') return;
+    const hasStandIns = draft.members().some(({ state }) => state === MemberState.Replaced);
+    const holders = draft.holders();
+    const servers = draft.candidates().filter(({ ordinal }) => holders.has(ordinal));
+    if (servers.length === 0) return;
     for (const pool of poolsOf(draft)) {
+      const { first, replicaCount } = pool;
       const table = this.targetsOf(pool);
-      if (servers.length === 0 || !isRoughlyEven(servers, table, pool.replicaCount)) continue;
-      this.homes.set(pool.first, { table, servers });
+      // A new view leader leaves the stand-ins of the former one in place.
+      const isHome = hasStandIns
+        ? isRoughlyEven(servers, table, replicaCount)
+        : table.length > 0 &&
+          holdsSame(place(servers, { ...draft.parameters, replicaCount }, table), table);
+      if (isHome) this.homes.set(first, { table, servers });
     }
   }
 

@@ -2,7 +2,7 @@ import type { NextView } from './next-view.js';
 import type { Ordinal } from '../common/ids.js';
 import type { Heartbeat, Reconfigure, TransferCount } from '../protocol/messages.js';
 import { learns } from '../view/replica-set-changes.js';
-import { awaitedLearners } from '../view/slow-members.js';
+import { awaitedLearners, isHeldBack, isMoveTo } from '../view/slow-members.js';
 import {
   ChangePhase,
   learnersOf,
@@ -55,13 +55,18 @@ export class RebalanceProgress {
   }
 
   tick(now: number): void {
-    const { draft } = this;
-    // A server that is down has a warning of its own.
-    const hasLearner = (row: LogRow): boolean => learnersOf(row).some((one) => draft.isUp(one));
-    const isDue = this.runs && !draft.parameters.rebalancePaused && draft.rows().some(hasLearner);
+    const isDue = this.runs && this.draft.rows().some((row) => this.shouldAdvance(row));
     if (this.hasAdvanced || !isDue) this.advancedMs = now;
     if (!this.runs) this.pages.clear();
     this.hasAdvanced = false;
+  }
+
+  /** A server that is down has a warning of its own. During a pause, only repairs continue. */
+  private shouldAdvance(row: LogRow): boolean {
+    const { membership, parameters, isUp } = this.draft;
+    const waits = (one: Ordinal): boolean =>
+      isMoveTo(membership, row, one) || isHeldBack(membership, row, one);
+    return learnersOf(row).some((one) => isUp(one) && !(parameters.rebalancePaused && waits(one)));
   }
 
   /** Time for which the running change has neither copied a page nor admitted a learner. */

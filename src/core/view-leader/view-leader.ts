@@ -568,7 +568,7 @@ export class ViewLeader {
     if (down.length > 0) this.settleRows();
     if (brake !== '') return;
     this.settleLinks(now);
-    const overdue = this.floors.overdue((server) => this.detector.downForMs(server, now));
+    const overdue = this.floors.overdue(now, (server) => this.detector.downForMs(server, now));
     this.replace(new Set([...replaced, ...overdue]), now);
   }
 

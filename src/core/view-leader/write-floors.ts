@@ -42,11 +42,13 @@ export class WriteFloors {
    * Returns the servers for which writes have waited long enough. They are replaced before
    * `--replace-after` is over, so that no floor falls while another server can make a copy.
    */
-  overdue(downForMs: (server: Ordinal) => number): Ordinal[] {
+  overdue(now: number, downForMs: (server: Ordinal) => number): Ordinal[] {
     const { draft } = this;
     if (this.revision !== draft.revision) this.look();
     const waitMs = Math.min(WRITES_WAIT_MS, this.degradeAfterMs);
+    // A short pause of another replica must not end the patience with a reboot.
     return this.short
+      .filter((log) => now - (this.shortMs.get(log) ?? now) >= waitMs / 3)
       .flatMap((log) => learnersOf(draft.row(log)!))
       .filter((one) => draft.member(one)?.state === MemberState.Down && downForMs(one) >= waitMs);
   }

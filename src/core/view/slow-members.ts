@@ -1,6 +1,13 @@
 import type { Ordinal } from '../common/ids.js';
 import type { RowChange } from './replica-set-changes.js';
-import { learnersOf, type LogRow, type Member, MemberState, type Slowness } from './view.js';
+import {
+  learnersOf,
+  type LogRow,
+  type Member,
+  MemberState,
+  onlyMoves,
+  type Slowness,
+} from './view.js';
 
 /** A view, or the next one, as far as slow servers depend on it. */
 export interface Membership {
@@ -54,6 +61,23 @@ export function isHeldBack(view: Membership, row: LogRow, learner: Ordinal): boo
     return view.members.get(server)?.state === MemberState.Up && slowRank(view, server) < rank;
   });
   return better.length >= Math.max(row.floor, view.parameters.minInSync);
+}
+
+/**
+ * True if the copy to this learner is a move, which the throttle and a pause apply to, and no
+ * repair. A replica that is only slow still has its copy, and a faster move would add to its load.
+ */
+export function isMoveTo(view: Membership, row: LogRow, learner: Ordinal): boolean {
+  if (onlyMoves(row)) return true;
+  const { replicas, target, before, floor } = row;
+  if (before.includes(learner) || replicas.length < Math.max(floor, view.parameters.minInSync)) {
+    return false;
+  }
+  const returning = before.filter((one) => {
+    if (replicas.includes(one) || view.members.get(one)?.state !== MemberState.Up) return false;
+    return target.includes(one) || isSlow(view, one);
+  });
+  return returning.length > 0 && replicas.length + returning.length >= before.length;
 }
 
 /**

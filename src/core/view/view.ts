@@ -306,9 +306,9 @@ export function onlyMoves(row: LogRow): boolean {
   return row.replicas.length >= row.target.length;
 }
 
-/** True while a log that is only moved must wait: the view change has not started, or is paused. */
-export function moveWaits({ parameters, change }: View, row: LogRow): boolean {
-  return (parameters.rebalancePaused || change.phase === ChangePhase.Prime) && onlyMoves(row);
+/** True while copies that only move must wait: the view change has not started, or is paused. */
+export function movesWait({ parameters, change }: View): boolean {
+  return parameters.rebalancePaused || change.phase === ChangePhase.Prime;
 }
 
 /** Learners of a row: targets that are not replicas yet. */

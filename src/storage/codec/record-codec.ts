@@ -31,6 +31,7 @@ const TYPES = [
   'causal',
   'regrouped',
   'copied',
+  'received',
 ] as const satisfies readonly (LogRecord['type'] | undefined)[];
 
 /** Fields of a record for the log's index; cheap to read. Fields that do not apply are 0. */
@@ -86,6 +87,10 @@ export function writeRecord(out: ByteWriter, record: LogRecord): void {
         writeBuckets(out, buckets);
       });
       break;
+    case 'received':
+      out.number(record.records);
+      out.number(record.bytes);
+      break;
     case 'cut':
     case 'copied':
       break;
@@ -117,6 +122,7 @@ export function headOf(record: LogRecord): RecordHead {
     case 'installed':
       return headWith('installed', record.log, record.meta.sequence);
     case 'dropped':
+    case 'received':
     case 'copied':
       return headWith(record.type, record.log, 0);
     case 'regrouped':
@@ -173,6 +179,8 @@ export function readRecord(payload: Buffer): LogRecord {
         return { type, log, sequence };
       case 'copied':
         return { type, log };
+      case 'received':
+        return { type, log, records: input.number(), bytes: input.number() };
       case 'installed':
         return { type, log, meta: readMeta(input) };
       case 'dropped':

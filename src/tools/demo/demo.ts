@@ -75,6 +75,10 @@ export class Demo {
     const before = await this.newestView(client);
     await this.cluster.addServer();
     const moved = await this.follow(client, before, (status) => settled(status, SERVERS + 1));
+    const least = (SERVERS * before.rows.length) / (SERVERS + 1);
+    if (moved.replicas !== least || moved.least !== least) {
+      throw new Error(`V4: the join had to move ${least} bucket copies`);
+    }
     await this.waitForCopies(SERVERS + 1);
     await this.command(['members']);
     say(spread(await this.cluster.status()));

@@ -184,7 +184,7 @@ export class SimulatedLog {
       return;
     }
     // A causal change is in the store when it is logged, so a checkpoint needs no more of it.
-    if (record.type === 'causal' || record.type === 'copied') return;
+    if (record.type === 'causal' || record.type === 'copied' || record.type === 'received') return;
     if (record.type === 'regrouped') {
       for (const log of record.former) this.retire(log);
       return;

@@ -8,6 +8,7 @@ import { toBytes, toText, type Violation } from '../checkers/history.js';
 import type { Prng } from '../checkers/prng.js';
 import { checkReplicas } from '../checkers/replicas.js';
 import { CALM, CLIENTS } from './network.js';
+import { RollingOperator } from './rolling.js';
 import type { ProcessSabotage } from './server-process.js';
 import { drawSettings, type Settings } from './settings.js';
 import { type Host, World } from './world.js';
@@ -18,6 +19,8 @@ const KEYS_PER_SERVER = 60;
 const HOT_EVERY = 4;
 const WRITERS = 4;
 const ATTEMPT_MS = 300;
+/** Share of the runs that end with a maintenance of all servers. */
+const WITH_MAINTENANCE = 0.3;
 const MOVED_WITHIN_MS = 120_000;
 /** Most cold records that servers may receive again, for each one that they need. */
 const MOST_REPEATS = 0.2;
@@ -100,13 +103,32 @@ export class LongMove {
       );
     this.until('the move', () => !isLeft());
     this.isOver = true;
+    this.settle();
+    this.judge();
+    if (this.violations.length === 0 && random.chance(WITH_MAINTENANCE)) this.maintain();
+    return [...this.violations, ...world.watch.violations];
+  }
+
+  /** Restarts each server, or replaces its disk, under writes (M3). */
+  private maintain(): void {
+    const { world, random } = this;
+    const hot = this.keys.filter((key) => !this.cold.has(key));
+    let isOver = false;
+    this.write('roll', hot, (own) => (isOver ? undefined : random.pick(own)), 50);
+    const maintenance = random.pick(['restart', 'new disk'] as const);
+    this.violations.push(...new RollingOperator(world, random).roll(maintenance));
+    isOver = true;
+    this.settle();
+    this.judge();
+  }
+
+  private settle(): void {
+    const { world } = this;
     this.pass(2000);
     this.until('the last catch-up', () => {
       return this.writers === 0 && world.view.rows.every((row) => learnersOf(row).length === 0);
     });
     this.pass(1000);
-    this.judge();
-    return [...this.violations, ...world.watch.violations];
   }
 
   private judge(): void {

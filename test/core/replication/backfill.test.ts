@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 
 import type { CopyPage } from '../../../src/core/protocol/messages.js';
 import type { Completion } from '../../../src/core/protocol/outbox.js';
-import type { LogRow } from '../../../src/core/view/view.js';
+import { type LogRow, type Member, MemberState } from '../../../src/core/view/view.js';
 import { type Cluster, Node, threeServers } from '../cluster.js';
 import { following, LOG, rowOf, viewOf } from '../views.js';
 
@@ -34,8 +34,11 @@ class Move {
     };
   }
 
-  adopt(row: LogRow): void {
-    this.cluster.adopt(viewOf(row.epoch, row, [1, 2, 3, 4]));
+  /** `third`: what is special about server 3. */
+  adopt(row: LogRow, third: Partial<Member> = {}, rebalancePaused = false): void {
+    const view = viewOf(row.epoch, row, [1, 2, 3, 4]);
+    const members = new Map(view.members).set(3, { ...view.members.get(3)!, ...third });
+    this.cluster.adopt({ ...view, members, parameters: { ...view.parameters, rebalancePaused } });
     this.cluster.pass(1500);
   }
 
@@ -103,6 +106,17 @@ describe('a copy that has begun', () => {
     expect(move.pages.reduce((read, { total }) => read + total, 0)).toBe(RECORDS);
     const admission = expect.objectContaining({ admit: 4, recordsSent: RECORDS });
     expect(move.cluster.node(1).toLeaderMessages).toContainEqual(admission);
+  });
+
+  test('counts the records that it received before a crash', () => {
+    const move = halfway();
+    const { cluster } = move;
+    cluster.restart(4, 2);
+    cluster.register();
+    move.mostPages = Infinity;
+    cluster.pass(10_000);
+    const admission = expect.objectContaining({ admit: 4, recordsSent: move.sent.length });
+    expect(cluster.node(1).toLeaderMessages).toContainEqual(admission);
   });
 
   test('takes writes on both sides of its cursor', () => {
@@ -206,4 +220,40 @@ test('a learner reaches the end of a log that commits during each read of it', (
   }
   expect(move.isProposed(3)).toBe(true);
   expect(move.sent).toEqual([]);
+});
+
+const slowness = { epoch: 2, reporter: 1, lagMs: 200, othersMs: 1, strikes: 1, endedAtMs: 0 };
+
+test.each([
+  ['slow', 0, { slowness }],
+  ['down', RECORDS, { state: MemberState.Down }],
+])('a paused move of a log with a replica that is %s copies %i records', (_, records, third) => {
+  const move = new Move();
+  move.adopt({ ...rowOf(2, [1, 2], TARGET), before: [1, 2, 3] }, third, true);
+  expect(move.sent).toHaveLength(records);
+});
+
+describe('a server that returns after its replacement', () => {
+  function returned(): Move {
+    const move = new Move();
+    const replaced = { state: MemberState.Replaced };
+    move.adopt(rowOf(2, [1, 2], TARGET), replaced);
+    move.adopt(rowOf(3, TARGET), replaced);
+    move.cluster.run(1, move.cluster.set('a', 'new'));
+    move.adopt(rowOf(4, TARGET));
+    move.pages.length = 0;
+    return move;
+  }
+
+  test('receives only what it missed', () => {
+    const move = returned();
+    move.adopt(rowOf(5, TARGET, [1, 2, 3]));
+    expect([move.sent, move.isProposed(3)]).toEqual([['a'], true]);
+  });
+
+  test('deletes its copy if it gets no place', () => {
+    const move = returned();
+    move.cluster.pass(5000);
+    expect(move.recordsOn(3)).toEqual([]);
+  });
 });

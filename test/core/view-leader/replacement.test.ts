@@ -108,6 +108,23 @@ describe('a dead server', () => {
     expect(harness.state(2)).toBe(MemberState.Down);
   });
 
+  test('keeps its share if another replica is away for a moment', () => {
+    const harness = found(new LeaderHarness(null, {}, PATIENT), 4);
+    harness.kill(2);
+    harness.pass(35_000);
+    harness.kill(3);
+    harness.pass(3000);
+    expect(harness.state(2)).toBe(MemberState.Down);
+  });
+
+  test('has a warning if the rebuild of its copies stalls during a pause', () => {
+    const settings = { replaceAfterMs: REPLACE_AFTER_MS };
+    const harness = found(new LeaderHarness(null, { rebalancePaused: true }, settings), 4);
+    harness.kill(2);
+    harness.pass(70_000);
+    expect(harness.leader.status(harness.now).warnings.join()).toMatch(/no progress/);
+  });
+
   test('is replaced after 30 s if writes wait for it, and no floor falls', () => {
     const harness = found(new LeaderHarness(null, { replicaCount: 2 }, PATIENT), 4);
     harness.kill(2);
@@ -128,6 +145,16 @@ describe('a dead server', () => {
 });
 
 describe('an empty server at the address of a member', () => {
+  test('gets exactly its buckets from a view leader that has just started', () => {
+    const former = found(new LeaderHarness(null, { bucketCount: 64 }, PATIENT), 7);
+    const harness = former.restart();
+    for (const one of [1, 3, 4, 5, 6, 7]) harness.register(one, { zone: 'z0' });
+    succeed(harness, 2);
+    harness.pass(15_000);
+    harness.finish();
+    expect(copiesSince(harness, former.view)).toBe(heldBy(former.view, 2));
+  });
+
   test.each([
     ['ring', 2, 1],
     ['ring', 3, 3],

@@ -182,6 +182,7 @@ const record: fc.Arbitrary<LogRecord> = fc.oneof(
       return { ...rest, backfill: { cursor, received: { records, bytes: 7 } } };
     }),
   }),
+  fc.record({ type: fc.constant('received' as const), log: small, records: small, bytes: small }),
   fc.record({ type: fc.constant('copied' as const), log: small }),
   fc.record({ type: fc.constant('dropped' as const), log: small, buckets }),
   fc.record({
