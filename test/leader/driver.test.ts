@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { afterEach, expect, test } from '@jest/globals';
 
 import { Mode } from '../../src/core/view/namespace.js';
+import type { ViewDelta } from '../../src/core/view/view.js';
 import { ViewLeader } from '../../src/core/view-leader/view-leader.js';
 import { LeaderDriver } from '../../src/leader/driver.js';
 import { ElectionDriver } from '../../src/leader/election-driver.js';
@@ -11,7 +12,7 @@ import { KvsError } from '../../src/runtime/kvs-error.js';
 import { makeLogger } from '../../src/runtime/logger.js';
 import { PLAIN } from '../../src/transport/security/credentials.js';
 import type { StoredValue, ViewStore } from '../../src/viewstore/port.js';
-import { LEADER_SETTINGS } from '../core/leader-harness.js';
+import { LEADER_SETTINGS, LeaderHarness } from '../core/leader-harness.js';
 
 const running: ElectionDriver[] = [];
 afterEach(() => {
@@ -81,6 +82,20 @@ test('a command is not acknowledged when its view could not be written', async (
   expect(await create(driver, 'two')).toMatchObject({ code: 'STANDBY' });
   expect(failures).toHaveLength(1);
   expect(driver.view.epoch).toBe(0);
+});
+
+test('a new cluster is idle only when its first placement is stored', async () => {
+  const { elected } = await driverThatMeets(null);
+  const harness = new LeaderHarness();
+  const driver = new LeaderDriver(harness.leader, elected);
+  const unstored: Parameters<LeaderDriver['publish']>[] = [];
+  harness.publish = (delta: ViewDelta, view) => void unstored.push([delta, view]);
+  for (const server of [1, 2, 3]) harness.register(server);
+  harness.pass(2 * LEADER_SETTINGS.joinWindowMs);
+  expect(harness.leader.status(harness.now).viewChange.phase).toBe('idle');
+  expect(driver.status().viewChange.phase).toBe('waiting');
+  for (const [delta, view] of unstored) driver.publish(delta, view);
+  expect(driver.status().viewChange.phase).toBe('idle');
 });
 
 const ACCESS = { admin: false, namespace: '', prefix: '', read: true, write: false };
