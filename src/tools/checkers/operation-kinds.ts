@@ -33,7 +33,25 @@ const KINDS = {
     Expire: 'plain',
     Clear: 'plain',
   } satisfies Record<keyof typeof OperationKind, Senders>,
-  causal: { Get: 'causal', Set: 'causal', Delete: 'causal', ScanLog: 'causal', Count: 'causal' },
+  // null: no causal session sends this kind.
+  causal: {
+    Get: 'causal',
+    Set: 'causal',
+    Delete: 'causal',
+    ScanLog: 'causal',
+    Count: 'causal',
+    SetR: null,
+    Scan: null,
+    ConfirmedGet: null,
+    GetR: null,
+    Snapshot: null,
+    Add: null,
+    OrderedRead: null,
+    OrderedWrite: null,
+    Follow: null,
+    Expire: null,
+    Clear: null,
+  } satisfies Record<keyof typeof OperationKind, 'causal' | null>,
   condition: {
     IfAbsent: 'plain',
     IfVersion: 'plain',
@@ -76,7 +94,7 @@ const KINDS = {
 /** Returns the kinds that must succeed in runs with some clients. */
 export function kindsSentBy(isPresent: (senders: Senders) => boolean): string[] {
   return Object.entries(KINDS).flatMap(([group, kinds]) =>
-    Object.entries(kinds).flatMap(([kind, by]) => (isPresent(by) ? `${group} ${kind}` : [])),
+    Object.entries(kinds).flatMap(([kind, by]) => (by && isPresent(by) ? `${group} ${kind}` : [])),
   );
 }
 
