@@ -147,6 +147,26 @@ const drainServer: Injector = (world, random) => {
   return `drain server on host ${host.node} for ${forMs} ms`;
 };
 
+/** Cuts off and drains the next server that takes a causal write, so it leaves with the only copy. */
+export const drainWriter: Injector = (world, _, defer) => {
+  const onHappened = defer();
+  const aloneMs = 2_500;
+  const { onCausal } = world;
+  let isArmed = true;
+  world.onCausal = (server, change) => {
+    onCausal?.(server, change);
+    const host = world.host(server);
+    if (!isArmed || !host || !change.records.some(({ writer }) => writer === server)) return;
+    isArmed = false;
+    onHappened();
+    const others = world.hosts.filter((other) => other !== host).map(({ node }) => node);
+    cutGroups(world, [host.node], others, aloneMs, false);
+    world.clock.after(200, () => world.leader.drain(host.disk.id, false));
+    world.clock.after(aloneMs + 1_000, () => world.leader.drain(host.disk.id, true));
+  };
+  return `the next server with a causal write alone for ${aloneMs} ms, and drained`;
+};
+
 /** An operator cancels a rebalance, or pauses it and changes its rate. */
 const steerRebalance: Injector = (world, random) => {
   const forMs = random.pick([20, 300, 2_000]);

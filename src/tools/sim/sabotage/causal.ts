@@ -10,7 +10,7 @@ import { Serving } from '../../../core/operations/serving.js';
 import { DISK_FAULTS } from '../faults/disk-faults.js';
 import { separateServers } from '../faults/link-faults.js';
 import { CALM, Network } from '../network.js';
-import { crashAlone, crashSeveral, loseDisk } from '../faults/faults.js';
+import { crashAlone, crashSeveral, drainWriter, loseDisk } from '../faults/faults.js';
 import { together, type Undo, wrap } from './patch.js';
 import { type Sabotage, stormy } from './sabotage.js';
 import { Result } from '../../../core/common/operation.js';
@@ -157,7 +157,22 @@ export const CAUSAL: readonly Sabotage[] = [
   {
     name: 'leaves-with-its-writes',
     breaks: 'D5: a server drops a bucket although others lack what it took for it',
-    causal: CLIENTS,
-    install: () => wrap(CausalGossip.prototype, 'isDone', () => true),
+    // Gossip is much faster than a move, so only a server that is cut off leaves with writes. Any
+    // later write to the key hides the loss, so there is one session, whose reads outlast the cut.
+    causal: 1,
+    settings: ({ view, ...drawn }) => ({
+      ...drawn,
+      servers: 4,
+      joinsLater: 0,
+      clients: 1,
+      view: { ...view, bucketCount: 1, replicaCount: 3, policy: 'ring', shardCount: 0 },
+      weather: CALM,
+      chaosMs: 60_000,
+      faultEveryMs: 5000,
+      thinkMs: 50,
+      attemptMs: 4000,
+    }),
+    faults: [drainWriter],
+    install: () => wrap(CausalGossip.prototype, 'isDrained', () => true),
   },
 ];
