@@ -5,11 +5,13 @@ import { parentPort, workerData } from 'node:worker_threads';
 
 import { Coverage } from '../checkers/coverage.js';
 import { Prng } from '../checkers/prng.js';
-import { ATTACKS } from './attacks.js';
+import { ATTACKS, callOf, CALLS } from './attacks.js';
 
 export interface Orders {
   /** Ports, as HOST:PORT. */
   readonly addresses: readonly string[];
+  /** The gRPC ports of the view leader and of one server. Each gets every attack and call. */
+  readonly firstAddresses: readonly string[];
   readonly seed: number;
   readonly forMs: number;
   /** Names of `ATTACKS`. */
@@ -29,23 +31,32 @@ function nameOf(kind: string, isEncrypted: boolean): string {
   return `fault ${kind}${isEncrypted ? ' over TLS' : ''}`;
 }
 
-/** Runs one attack. Resolves when the connection is closed. */
-async function attack(address: string, kind: string, random: Prng): Promise<void> {
+/**
+ * Runs one attack, or calls the method with the path `kind`. Resolves when the connection is closed.
+ * `isCertain`: uses TLS if the port does, and waits for the handshake.
+ */
+async function attack(
+  address: string,
+  kind: string,
+  random: Prng,
+  isCertain = false,
+): Promise<void> {
   const [host = '', port = ''] = address.split(':');
   const target = { host, port: Number(port) };
-  const isEncrypted = hasTls && random.chance(0.5);
+  const isEncrypted = hasTls && (isCertain || random.chance(0.5));
   const protocol = kind === 'json' ? 'http/1.1' : 'h2';
   const socket = isEncrypted
     ? connectTls({ ...target, rejectUnauthorized: false, ALPNProtocols: [protocol] })
     : connect({ ...target, noDelay: true });
   socket.on('error', () => undefined);
-  socket.once(isEncrypted ? 'secureConnect' : 'connect', () =>
-    coverage.count(nameOf(kind, isEncrypted)),
-  );
+  const connected = isEncrypted ? 'secureConnect' : 'connect';
+  socket.once(connected, () => coverage.count(nameOf(kind, isEncrypted)));
+  if (isCertain)
+    await new Promise((resolve) => socket.once(connected, resolve).once('close', resolve));
   // A `greed` attack may leave its answers unread for a while.
   const isPatient = kind === 'greed' && random.chance(0.7);
   if (!isPatient) socket.resume();
-  for (const part of ATTACKS[kind]!(random, token)) {
+  for (const part of (kind.startsWith('/') ? callOf(kind) : ATTACKS[kind]!)(random, token)) {
     if (socket.destroyed) return;
     socket.write(part);
     if (random.chance(0.3)) await pause(PART_MS);
@@ -55,13 +66,20 @@ async function attack(address: string, kind: string, random: Prng): Promise<void
   else socket.end();
 }
 
-const { addresses, seed, forMs, kinds, hasTls, token } = workerData as Orders;
+const { addresses, firstAddresses, seed, forMs, kinds, hasTls, token } = workerData as Orders;
 const endMs = performance.now() + forMs;
 let count = 0;
 const coverage = new Coverage();
-coverage.expect(...kinds.map((kind) => nameOf(kind, hasTls)));
+const expected = [...kinds.flatMap((kind) => CALLS[kind] ?? []), ...kinds];
+coverage.expect(...expected.map((kind) => nameOf(kind, hasTls)));
+/** Shared by the connections. Each kind occurs, however short the run is. */
+const first = expected.values();
 
 async function goOn(): Promise<void> {
+  for (const kind of first) {
+    for (const address of firstAddresses)
+      await attack(address, kind, new Prng(seed).fork(kind), true);
+  }
   while (performance.now() < endMs) {
     count += 1;
     // Each attack has its own seed, so that it does not depend on the others.

@@ -11,18 +11,21 @@ import {
   windowUpdate,
 } from '../../transport/http2/frame.js';
 import { encodeFields, type HeaderFields } from '../../transport/http2/hpack.js';
+import { fileDescriptorSetBase64 } from '../../wire/gen/descriptors.js';
 import { WatchService } from '../../wire/gen/etcd/rpc.js';
-import { HealthService } from '../../wire/gen/grpc/health/v1/health.js';
 import { KeyValueServiceService } from '../../wire/gen/kvs/v1/kv.js';
-import { LeaderServiceService } from '../../wire/gen/kvs/v1/leader.js';
-import { PeerServiceService } from '../../wire/gen/kvs/v1/peer.js';
-import { randomMethod, randomRequest, randomRequestText } from './etcd/attacks.js';
+import {
+  METHODS,
+  methodsOf,
+  randomMethod,
+  randomRequest,
+  randomRequestText,
+} from './etcd/attacks.js';
 
 /** Returns the parts that one connection sends. `token`: of a user of etcd; '' without TLS. */
 export type Attack = (random: Prng, token: string) => Buffer[];
 
-const SERVICES = [KeyValueServiceService, LeaderServiceService, PeerServiceService, HealthService];
-const PATHS = SERVICES.flatMap((service) => Object.values(service).map(({ path }) => path));
+const PATHS = methodsOf(fileDescriptorSetBase64).map(({ path }) => path);
 const MOST_PARTS = 40;
 const FRAME_BYTES = 16_384;
 /** Limits of 32-bit and 64-bit fields, and of JavaScript's numbers. */
@@ -209,6 +212,21 @@ function jsonRequest(random: Prng, token: string, given?: string): Buffer {
   const bytes = Buffer.from(`${target} HTTP/1.1\r\nauthorization: ${token}\r\n${framed}`);
   if (random.chance(0.1)) bytes[random.whole(0, bytes.length - 1)] = random.whole(0, 255);
   return bytes;
+}
+
+/** The methods that each attack calls over gRPC. A run begins with a call of each. */
+export const CALLS: Readonly<Record<string, readonly string[]>> = {
+  messages: PATHS,
+  etcd: METHODS.map(({ path }) => path),
+};
+
+/** Returns an attack of one call with a random message. */
+export function callOf(path: string): Attack {
+  return (random, token) => [
+    HELLO,
+    headersOf(1, path, 'application/grpc', [['token', token]]),
+    framesOf(1, prefixed(randomMessage(random)), true),
+  ];
 }
 
 /** Attacks that any process on the network can run against a port, by name. */

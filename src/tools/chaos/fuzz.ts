@@ -85,6 +85,7 @@ export async function fuzz(
   const token = await prepareEtcd(cluster);
   const workerData: Orders = {
     addresses,
+    firstAddresses: [cluster.leader.listen, cluster.servers[0]!.listen],
     seed,
     forMs,
     kinds,

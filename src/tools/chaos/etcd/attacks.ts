@@ -20,19 +20,14 @@ import type { Prng } from '../../checkers/prng.js';
 
 export interface AttackedMethod {
   readonly path: string;
-  /** Its path in the JSON gateway. */
+  /** Its path in the JSON gateway; '' if it has none. */
   readonly route: string;
   readonly input: DescMessage;
   readonly takesStream: boolean;
 }
 
-const registry = createFileRegistry(
-  fromBinary(FileDescriptorSetSchema, Buffer.from(fileDescriptorSetBase64, 'base64')),
-);
 const routes = new Map(Array.from(ROUTES, ([route, path]) => [path, `/v3/${route}`]));
-const METHODS = Array.from(registry)
-  .flatMap((type) => (type.kind === 'service' ? type.methods : []))
-  .map(attacked);
+export const METHODS = methodsOf(fileDescriptorSetBase64);
 /** The methods that do most of the work are drawn more often. */
 const BUSY = METHODS.filter(({ path }) => !/Auth|Cluster|Maintenance/.test(path));
 
@@ -47,9 +42,22 @@ const KEYS = ['', '\0', 'a', 'a', 'a/1', 'a0', 'b', 'z', '\xff', '\xff\xff'];
 const LENGTHS = [-1, 0, 1, 5, 60_000].map((more) => LIMITS.keyBytes + more);
 const DEPTH = 4;
 
+/** Returns the methods of all services in a generated set of descriptors. */
+export function methodsOf(base64: string): AttackedMethod[] {
+  const set = fromBinary(FileDescriptorSetSchema, Buffer.from(base64, 'base64'));
+  return Array.from(createFileRegistry(set))
+    .flatMap((type) => (type.kind === 'service' ? type.methods : []))
+    .map(attacked);
+}
+
 function attacked({ parent, name, input, methodKind }: DescMethod): AttackedMethod {
   const path = `/${parent.typeName}/${name}`;
-  return { path, route: routes.get(path)!, input, takesStream: methodKind === 'bidi_streaming' };
+  return {
+    path,
+    route: routes.get(path) ?? '',
+    input,
+    takesStream: methodKind === 'bidi_streaming',
+  };
 }
 
 export function randomMethod(random: Prng): AttackedMethod {
