@@ -36,7 +36,7 @@ export async function backUpBanks(
   { servers: sizes, times }: BankOptions,
   say: (line: string) => void,
 ): Promise<void> {
-  coverage.expect('backup', 'restore', 'fault kill', 'fault join');
+  coverage.expect('backup', 'restore');
   const certsDir = makeCertificates(join(directory, 'certs'));
   const target = create({ certsDir });
   await target.start(1);

@@ -1,4 +1,35 @@
 import { Coverage } from '../checkers/coverage.js';
 
+/** The faults that must occur in each run, by the name of its command. */
+export const FAULTS = {
+  pause: ['pause'],
+  stall: ['kill', 'stall'],
+  kill: ['kill of a server', 'kill of the view leader'],
+  disk: ['old disk', 'power cut'],
+  deaf: ['deaf server'],
+  peers: ['cut link'],
+  gone: ['lost disk', 'power cut'],
+  setr: ['kill before-decision', 'kill after-decision'],
+  move: ['kill of the donor', 'kill of the receiver', 'kill of the view leader'],
+  growth: ['join', 'drain', 'replace', 'away', 'rolling', 'rough-join', 'kill or pause'],
+  backup: ['kill', 'join'],
+  watch: ['kill of a server', 'kill of watchers', 'join'],
+  lock: ['kill of a holder', 'stop of a holder'],
+  etcd: ['kill', 'pause', 'join'],
+  // The attacker's thread expects its own, from `ATTACKS` and `CALLS`.
+  fuzz: [],
+  cut: ['cut link'],
+} as const;
+
+type Fault = `fault ${(typeof FAULTS)[keyof typeof FAULTS][number]}`;
+
+/** Counting a fault that no run expects does not compile. */
+interface ChaosCoverage extends Omit<Coverage, 'count'> {
+  count<Kind extends string>(
+    kind: Kind extends `fault ${string}` ? Fault : Kind,
+    times?: number,
+  ): void;
+}
+
 /** The counts of the scenario that this process runs. `main.ts` prints and judges them. */
-export const coverage = new Coverage();
+export const coverage: ChaosCoverage = new Coverage();

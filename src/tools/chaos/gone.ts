@@ -15,7 +15,6 @@ const COMMAND_MS = 60_000;
  * docs/operating.md.
  */
 export function mostGone(times: number): Scenario {
-  coverage.expect('fault lost disk');
   return async (cluster, say, answered) => {
     for (let time = 1; time <= times; time += 1) {
       const alive = cluster.servers.filter((server) => server.alive);

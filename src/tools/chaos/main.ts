@@ -21,7 +21,7 @@ import { lockQueue, type LockScenarioOptions } from './ordered/lock.js';
 import { watchUnderKills, type WatchOptions } from './ordered/watch.js';
 import { kills, pauses, stalls, underFaults } from './scenarios.js';
 import { cutPeers, deafServer, onIslands } from './unheard.js';
-import { coverage } from './coverage.js';
+import { coverage, FAULTS } from './coverage.js';
 
 type FuzzFlags = Omit<FuzzOptions, 'kinds'> & { kinds?: string[]; memory: number; tls: boolean };
 
@@ -36,6 +36,7 @@ function sayKept(directory: string): void {
 /** CI must not pass by leaving a scenario out. */
 function skip(obstacle: string): void {
   say(`not run: ${obstacle}`);
+  coverage.counts.clear();
   if (process.env['CI']) process.exitCode = 1;
 }
 
@@ -221,6 +222,16 @@ program
     }
     await withClusters((create) => cutInTwo(create, seconds, say, !untimed), sayKept);
   });
+for (const [name, faults] of Object.entries(FAULTS)) {
+  const command = program.commands.find((known) => known.name() === name);
+  if (command === undefined) throw new Error(`no run has the faults of ${name}`);
+  command.hook('preAction', () => {
+    const hasChosen = command.getOptionValueSource('steps') === 'cli';
+    const expected = hasChosen ? command.opts<GrowthOptions>().steps : faults;
+    coverage.expect(...expected.map((fault) => `fault ${fault}`));
+  });
+}
+if (program.commands.length > Object.keys(FAULTS).length) throw new Error('FAULTS lacks a run');
 try {
   await program.parseAsync();
 } finally {

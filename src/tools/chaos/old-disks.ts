@@ -13,7 +13,6 @@ const STOP_MS = 30_000;
  * server. Every other time all servers are killed, as in a power cut.
  */
 export function oldDisks(times: number): Scenario {
-  coverage.expect('fault old disk');
   return async (cluster, say, answered) => {
     for (let time = 1; time <= times; time += 1) {
       const victim = cluster.servers[(time - 1) % cluster.servers.length];

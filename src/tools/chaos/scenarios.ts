@@ -22,7 +22,6 @@ export type Scenario = (
 
 /** Repeatedly pauses a process for longer than its lease. */
 export function pauses(times: number): Scenario {
-  coverage.expect('fault pause');
   return async (cluster, say) => {
     for (let time = 1; time <= times; time += 1) {
       const victim = pick(cluster.servers);
@@ -42,7 +41,6 @@ export function pauses(times: number): Scenario {
  * host. The cluster must take each dead server out and go on before the stalls end.
  */
 export function stalls(times: number): Scenario {
-  coverage.expect('fault kill', 'fault stall');
   return async (cluster, say, answered) => {
     const over = new AbortController();
     const stalling = stallUntil(cluster, over.signal);
@@ -84,7 +82,6 @@ async function stallUntil({ daemons }: LocalCluster, signal: AbortSignal): Promi
 
 /** Kills a random process with `kill -9` every two seconds, the view leader included. */
 export function kills(forMs: number): Scenario {
-  coverage.expect('fault kill of a server', 'fault kill of the view leader');
   return async (cluster, say) => {
     const listen = ['--listen', cluster.leader.listen];
     const endMs = performance.now() + forMs;

@@ -15,7 +15,6 @@ type Place = NonNullable<LocalClusterOptions['place']>;
  * process can connect to the server, but the server reaches all others.
  */
 export function deafServer(times: number): Scenario {
-  coverage.expect('fault deaf server');
   return async (cluster, say, answered) => {
     const relay = await AdvertisedRelay.open();
     const deaf = await cluster.addServer(relay.options);
@@ -38,7 +37,6 @@ export function deafServer(times: number): Scenario {
 
 /** Repeatedly cuts a link between two servers. Both reach all others and the view leader. */
 export function cutPeers(islands: Islands, times: number): Scenario {
-  coverage.expect('fault cut link');
   return async (cluster, say, answered) => {
     for (let time = 1; time <= times; time += 1) {
       const one = 1 + (time % SERVERS);

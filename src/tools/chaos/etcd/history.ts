@@ -83,7 +83,6 @@ export async function etcdHistory(
   say: (line: string) => void,
 ): Promise<void> {
   say(`seed ${seed}`);
-  coverage.expect('fault kill', 'fault pause', 'fault join');
   for (const [type, isSent] of Object.entries(SENT)) if (isSent) coverage.expect(`request ${type}`);
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);

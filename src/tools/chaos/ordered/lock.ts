@@ -47,13 +47,7 @@ export async function lockQueue(
   { processes: count, faults, ttlMs }: LockScenarioOptions,
   say: (line: string) => void,
 ): Promise<void> {
-  coverage.expect(
-    'lock',
-    'release',
-    'set under the lock',
-    'fault kill of a holder',
-    'fault stop of a holder',
-  );
+  coverage.expect('lock', 'release', 'set under the lock');
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const { leaderAddress: leader } = cluster;

@@ -78,7 +78,6 @@ export async function watchUnderKills(
   { changes, watchers: count, faults: faultCount }: WatchOptions,
   say: (line: string) => void,
 ): Promise<void> {
-  coverage.expect('fault kill of a server', 'fault kill of watchers', 'fault join');
   await cluster.start(SERVERS);
   await cluster.settled(SERVERS);
   const leader = cluster.leaderAddress;
