@@ -32,7 +32,7 @@ function nameOf(kind: string, isEncrypted: boolean): string {
 }
 
 /**
- * Runs one attack, or calls the method with the path `kind`. Resolves when the connection is closed.
+ * Runs one attack, or calls the method `kind`. Resolves when the connection is closed.
  * `isCertain`: uses TLS if the port does, and waits for the handshake.
  */
 async function attack(

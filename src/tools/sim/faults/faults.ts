@@ -147,7 +147,7 @@ const drainServer: Injector = (world, random) => {
   return `drain server on host ${host.node} for ${forMs} ms`;
 };
 
-/** Cuts off and drains the next server that takes a causal write, so it leaves with the only copy. */
+/** Cuts off and drains the next server that takes a causal write, which only it then has. */
 export const drainWriter: Injector = (world, _, defer) => {
   const onHappened = defer();
   const aloneMs = 2_500;
