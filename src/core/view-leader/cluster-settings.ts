@@ -34,7 +34,8 @@ export class ClusterSettings {
     const changed = withSettings(parameters, wanted);
     const refusal = objectionTo(changed, parameters);
     if (refusal !== null) return refusal;
-    const effects = effectsOf(changed, draft.view);
+    // The draft may have a change that this one takes back.
+    const effects = effectsOf(changed, { ...draft.view, parameters });
     if (dryRun || effects.length === 0) return { ok: true, effects };
     draft.setParameters(changed, `settings changed: ${settingsIn(changed, parameters)}`);
     if (changed.minInSync !== parameters.minInSync) this.settleFloors(changed.minInSync);

@@ -5,7 +5,8 @@ import type { CausalMeta } from '../../core/protocol/messages.js';
 import type { ByteReader, ByteWriter } from './bytes.js';
 
 export function writeCausalMeta(out: ByteWriter, causal: CausalMeta): void {
-  writeVectors(out, causal);
+  writeVector(out, causal.known);
+  writeVector(out, causal.marked);
   out.list(causal.former, (server) => out.u32(server));
   out.list(causal.unsafe, (record) => writeCausalRecord(out, record));
   out.number(causal.number);
@@ -16,7 +17,8 @@ export function writeCausalMeta(out: ByteWriter, causal: CausalMeta): void {
 
 export function readCausalMeta(input: ByteReader): CausalMeta {
   return {
-    ...readVectors(input),
+    known: readVector(input),
+    marked: readVector(input),
     former: input.list(() => input.u32()),
     unsafe: input.list(() => readCausalRecord(input)),
     number: input.number(),
@@ -34,7 +36,8 @@ export function writeCausal(out: ByteWriter, change: CausalChange): void {
     out.u32(writer);
     out.number(number);
   });
-  writeVectors(out, change);
+  writeVector(out, Array.from(change.known));
+  writeVector(out, Array.from(change.marked));
   out.number(change.horizon);
   out.list(change.former === null ? [] : [change.former], (former) => {
     out.list(former, (server) => out.u32(server));
@@ -44,19 +47,16 @@ export function writeCausal(out: ByteWriter, change: CausalChange): void {
 }
 
 export function readCausal(input: ByteReader): CausalChange {
-  const records = input.list(() => readCausalRecord(input));
-  const gone = input.list(() => ({
-    key: input.binary(),
-    clock: input.number(),
-    writer: input.u32(),
-    number: input.number(),
-  }));
-  const { known, marked } = readVectors(input);
   return {
-    records,
-    gone,
-    known: new Map(known),
-    marked: new Map(marked),
+    records: input.list(() => readCausalRecord(input)),
+    gone: input.list(() => ({
+      key: input.binary(),
+      clock: input.number(),
+      writer: input.u32(),
+      number: input.number(),
+    })),
+    known: new Map(readVector(input)),
+    marked: new Map(readVector(input)),
     horizon: input.number(),
     former: input.list(() => input.list(() => input.u32()))[0] ?? null,
     dropped: input.boolean(),
@@ -75,20 +75,13 @@ function readCausalRecord(input: ByteReader): CausalRecord {
   return fromStored({ key: input.binary(), value: input.bytes(), version: input.number() });
 }
 
-/** Both vectors share a list, in which the numbers of `marked` are negative. */
-function writeVectors(out: ByteWriter, { known, marked }: CausalMeta | CausalChange): void {
-  const entries = [...known];
-  for (const [server, number] of marked) if (number > 0) entries.push([server, -number]);
-  out.list(entries, ([server, number]) => {
+function writeVector(out: ByteWriter, vector: readonly (readonly [Ordinal, number])[]): void {
+  out.list(vector, ([server, number]) => {
     out.u32(server);
     out.number(number);
   });
 }
 
-function readVectors(input: ByteReader): Pick<CausalMeta, 'known' | 'marked'> {
-  const entries = input.list((): readonly [Ordinal, number] => [input.u32(), input.number()]);
-  return {
-    known: entries.filter(([, number]) => number >= 0),
-    marked: entries.filter(([, number]) => number < 0).map(([server, number]) => [server, -number]),
-  };
+function readVector(input: ByteReader): (readonly [Ordinal, number])[] {
+  return input.list((): readonly [Ordinal, number] => [input.u32(), input.number()]);
 }

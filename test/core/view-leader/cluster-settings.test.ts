@@ -87,3 +87,10 @@ describe('the settings of a cluster', () => {
     expect(change(shards, { replicas: 2 })).toMatchObject({ code: 'NOT_WITH_SHARDS' });
   });
 });
+
+test('a change can take back another one that is not published yet', () => {
+  const harness = founded(3);
+  for (const minInSync of [1, 2]) harness.leader.clusterSettings.change({ minInSync }, false);
+  harness.pass(100);
+  expect(harness.view.parameters.minInSync).toBe(2);
+});
