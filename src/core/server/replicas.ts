@@ -37,7 +37,7 @@ const MOST_LATER = 1024;
 /** Number of buckets that are swept for expired values at a time. */
 const SWEEPS_AT_ONCE = 16;
 /** Longest wait of a server that has returned for the plan that gives it a place, ms. */
-const PLAN_WAIT_MS = 5000;
+const PLAN_WAIT_MS = 20_000;
 
 /** This server's replica of a log, and its role. */
 export interface Replica {
@@ -196,7 +196,7 @@ export class Replicas {
     const isReplaced = member?.state === MemberState.Replaced;
     if (!skipped && !isReplaced && this.planDueMs === null) return;
     const hasPlace = Array.from(view.logs.values()).some(({ target }) => target.includes(self));
-    if (hasPlace || member?.drained !== false) this.planDueMs &&= now;
+    if (hasPlace || view.change.cancelled || member?.drained !== false) this.planDueMs &&= now;
     else if (isReplaced) this.planDueMs = Infinity;
     else this.planDueMs = Math.min(this.planDueMs ?? Infinity, now + PLAN_WAIT_MS);
   }
@@ -529,9 +529,7 @@ export class Replicas {
       this.endLearning(held);
     } else {
       this.learning.add(held);
-      held.state.received.records += this.carried.records;
-      held.state.received.bytes += this.carried.bytes;
-      this.carried = { records: 0, bytes: 0 };
+      this.carryTo(held.state);
     }
     // A new learner has not acknowledged anything yet, unless the view is an older one.
     if (replica === undefined && !isReplica && this.host.isKnown) held.state.verified = true;
@@ -570,6 +568,14 @@ export class Replicas {
     this.wake(held.primary);
     this.dirty.add(held.primary);
     return isOurs ? wait : shared;
+  }
+
+  private carryTo({ id, received }: ReplicaState): void {
+    if (this.carried.records === 0) return;
+    received.records += this.carried.records;
+    received.bytes += this.carried.bytes;
+    this.carried = { records: 0, bytes: 0 };
+    this.host.outbox.persist({ type: 'received', log: id, ...received });
   }
 
   /** Makes an empty log. Its clock is that of the latest one here, since they may be joined. */

@@ -27,6 +27,8 @@ export class WriteFloors {
   private readonly shortMs = new Map<LogId, number>();
   /** Logs with fewer in-sync replicas than their floor, as of a revision of the draft. */
   private short: LogId[] = [];
+  /** Since when each of these logs has been short, monotonic ms. */
+  private waitingMs = new Map<LogId, number>();
   private revision = -1;
   private readonly degradeAfterMs: number;
 
@@ -46,9 +48,10 @@ export class WriteFloors {
     const { draft } = this;
     if (this.revision !== draft.revision) this.look();
     const waitMs = Math.min(WRITES_WAIT_MS, this.degradeAfterMs);
+    this.waitingMs = new Map(this.short.map((log) => [log, this.waitingMs.get(log) ?? now]));
     // A short pause of another replica must not end the patience with a reboot.
     return this.short
-      .filter((log) => now - (this.shortMs.get(log) ?? now) >= waitMs / 3)
+      .filter((log) => now - this.waitingMs.get(log)! >= waitMs / 3)
       .flatMap((log) => learnersOf(draft.row(log)!))
       .filter((one) => draft.member(one)?.state === MemberState.Down && downForMs(one) >= waitMs);
   }

@@ -253,7 +253,7 @@ describe('a server that returns after its replacement', () => {
 
   test('deletes its copy if it gets no place', () => {
     const move = returned();
-    move.cluster.pass(5000);
+    move.cluster.pass(20_000);
     expect(move.recordsOn(3)).toEqual([]);
   });
 });

@@ -117,6 +117,18 @@ describe('a dead server', () => {
     expect(harness.state(2)).toBe(MemberState.Down);
   });
 
+  test('is replaced after 30 s if writes wait, although another learner is up', () => {
+    const harness = found(new LeaderHarness(null, {}, PATIENT), 4);
+    for (const server of [2, 3]) {
+      harness.kill(server);
+      harness.pass(2000);
+    }
+    harness.refusing.delete(3);
+    harness.register(3, { zone: 'z0', incarnation: 2 });
+    harness.pass(30_000);
+    expect(harness.state(2)).toBe(MemberState.Replaced);
+  });
+
   test('has a warning if the rebuild of its copies stalls during a pause', () => {
     const settings = { replaceAfterMs: REPLACE_AFTER_MS };
     const harness = found(new LeaderHarness(null, { rebalancePaused: true }, settings), 4);
