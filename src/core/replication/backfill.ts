@@ -9,7 +9,7 @@ import type { CatchUpReceiver } from './catch-up-receiver.js';
 import { PAGE_RECORDS } from './donor.js';
 import type { ReplicaState } from './replica-state.js';
 import type { ReplicationContext } from './replication-context.js';
-import { APPLIED_AT_ONCE, applyCommitted } from './secondary.js';
+import { LEARNED_AT_ONCE, applyCommitted } from './secondary.js';
 
 /** Pages that one donor sends before the next one has its turn. */
 const PAGES_IN_TURN = 32;
@@ -204,7 +204,7 @@ export class Backfill {
     const states = pass.parts.map(({ state }) => state);
     const donors = this.donorsOf(pass);
     const donor = donors[pass.turn % donors.length] ?? NOBODY;
-    for (const state of states) applyCommitted(state, host, APPLIED_AT_ONCE);
+    for (const state of states) applyCommitted(state, host, LEARNED_AT_ONCE);
     if (donor === NOBODY || states.some((one) => one.commitPoint < one.knownCommitted))
       return false;
     const positions = states.map((state) => {

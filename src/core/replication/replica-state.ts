@@ -65,6 +65,8 @@ function decisionKey({ kind, client, clientSequence }: Entry): string {
 export class ReplicaState {
   /** Highest ballot that this replica has accepted. Messages with an older one are refused (V1). */
   promised: Ballot = 0;
+  /** Ballot of the last prepare that continued this log. A probe alone raises only `promised`. */
+  followed: Ballot = 0;
   /** Entries up to this sequence equal those of the primary with the ballot `promised`. */
   matched: Sequence = 0;
   /**

@@ -33,6 +33,7 @@ export function onPrepare(
     refuse(from, message, state.matched, RefusedBecause.Gap, host);
     return;
   }
+  state.followed = message.ballot;
   const { run } = message;
   const end = run?.last ?? message.previousSequence;
   if (run !== null) logRun(state, run, host);
@@ -41,12 +42,31 @@ export function onPrepare(
   const committed = Math.min(message.commitPoint, state.matched);
   if (committed > state.committed) state.committed = committed;
   // A prepare without entries requests an acknowledgement of what is applied.
-  if (run === null) applyCommitted(state, host, APPLIED_AT_ONCE);
+  const isLearner = row?.replicas.includes(host.self) === false;
+  if (run === null) applyCommitted(state, host, isLearner ? LEARNED_AT_ONCE : APPLIED_AT_ONCE);
   if (state.commitPoint < state.committed) host.applyLater(state);
-  // Acknowledge only durable entries (D2). Duplicates wait for the same flush.
-  const { id, matched, commitPoint } = state;
+  acknowledge(state, from, isLearner, host);
+}
+
+/**
+ * Acknowledges the entries when they are durable (D2). Duplicates wait for the same flush. A
+ * learner with a backlog acknowledges only what it has applied, which is back-pressure.
+ */
+export function acknowledge(
+  state: ReplicaState,
+  primary: Ordinal,
+  isLearner: boolean,
+  host: ReplicationContext,
+): void {
+  const { id, matched, commitPoint, promised } = state;
   assert(matched <= state.last, 'a replica acknowledges only entries that it holds');
-  host.outbox.sendAfter(from, new PrepareAck(id, message.ballot, matched, commitPoint));
+  const upTo = isLearner && hasBacklog(state) ? commitPoint : matched;
+  host.outbox.sendAfter(primary, new PrepareAck(id, promised, upTo, commitPoint));
+}
+
+/** True if a learner could apply more entries than it does in one step. */
+export function hasBacklog(state: ReplicaState): boolean {
+  return !state.awaitsPage && state.knownCommitted - state.commitPoint > LEARNED_AT_ONCE;
 }
 
 export function refuse(
@@ -63,6 +83,8 @@ export function refuse(
 
 /** Entries applied in one step. Each may replace a record that must be read from the disk. */
 export const APPLIED_AT_ONCE = 4096;
+/** The same limit for a learner. After a restart its caches are cold, and a read may take 1 ms. */
+export const LEARNED_AT_ONCE = 256;
 
 /** Applies at most `most` entries that are known to be committed, and returns their number. */
 export function applyCommitted(

@@ -18,7 +18,15 @@ import { Serving, type ServedPrimary } from '../operations/serving.js';
 import { Primary } from '../replication/primary.js';
 import type { Recovered } from './log-replay.js';
 import type { Scrub } from './scrub.js';
-import { APPLIED_AT_ONCE, applyCommitted, onPrepare, refuse } from '../replication/secondary.js';
+import {
+  acknowledge,
+  APPLIED_AT_ONCE,
+  applyCommitted,
+  hasBacklog,
+  LEARNED_AT_ONCE,
+  onPrepare,
+  refuse,
+} from '../replication/secondary.js';
 import { keepCommitted } from '../replication/lineage.js';
 import { successorOf } from '../replication/successors.js';
 import {
@@ -451,10 +459,23 @@ export class Replicas {
       if (left === 0) return;
       const replica = this.byLog.get(state.id);
       if (replica?.state === state && replica.primary === null && !replica.learner.busy) {
+        if (this.learning.has(replica) && hasBacklog(state)) continue;
         left -= applyCommitted(state, this.host, left);
         if (left === 0) return;
       }
       this.lagging.delete(state);
+    }
+  }
+
+  /** Applies one step of a learner's backlog, so that heartbeats and requests have their turns. */
+  private applyBacklog(): void {
+    const { host } = this;
+    for (const { state, learner } of this.learning) {
+      if (learner.busy || !hasBacklog(state)) continue;
+      applyCommitted(state, host, LEARNED_AT_ONCE);
+      const primary = rowOf(this.running, state.id)!.replicas[0]!;
+      if (state.followed === state.promised) acknowledge(state, primary, true, host);
+      host.outbox.flushIn(1);
     }
   }
 
@@ -468,6 +489,7 @@ export class Replicas {
   /** End of a batch of inputs. */
   flush(): void {
     if (this.backlog > MOST_LATER) this.applyCommitted();
+    if (this.learning.size > 0) this.applyBacklog();
     for (const primary of this.dirty) {
       // A flush may begin a role that logs waiting writes, and so marks the primary again.
       this.dirty.delete(primary);

@@ -257,3 +257,26 @@ describe('a server that returns after its replacement', () => {
     expect(move.recordsOn(3)).toEqual([]);
   });
 });
+
+test('a learner applies what it missed in small steps, and is proposed only after that', () => {
+  const move = new Move();
+  const { cluster } = move;
+  for (const node of cluster.nodes.values()) node.forgets = false;
+  move.cutOff = 3;
+  move.adopt(rowOf(2, [1, 2], [1, 2, 3]));
+  for (let at = 0; at < RECORDS; at += 1) cluster.submit(1, cluster.set(`k${at}`, 'new'));
+  cluster.pass(500);
+  const { machine } = cluster.node(3);
+  const { state } = machine.held().get(LOG)!;
+  const flush = machine.flush.bind(machine);
+  const applied = [state.commitPoint];
+  machine.flush = (...inputs) => {
+    flush(...inputs);
+    if (!move.isProposed(3)) applied.push(state.commitPoint);
+  };
+  move.cutOff = 0;
+  cluster.pass(10_000);
+  expect(move.isProposed(3)).toBe(true);
+  expect(applied.at(-1)).toBeGreaterThan(state.commitPoint - 1000);
+  expect(Math.max(...applied.slice(1).map((end, at) => end - applied[at]!))).toBeLessThan(1000);
+});
