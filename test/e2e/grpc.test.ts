@@ -398,6 +398,8 @@ test('a watch misses nothing while another server is killed', async () => {
   const stub = new Stub('hashed');
   const watch = stub.watch(within('f/'));
   await watch.take();
+  // While another server is on probation, the victim has the only in-sync copy of some keys.
+  await cluster.settled(3);
   await cluster.servers[2]!.kill();
   const keys = Array.from({ length: 20 }, (_, at) => `f/${10 + at}`);
   await Promise.all(keys.map((key) => Object.assign(stub, { turn: 1 }).set(key, '')));

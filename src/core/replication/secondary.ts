@@ -83,7 +83,7 @@ export function refuse(
 
 /** Entries applied in one step. Each may replace a record that must be read from the disk. */
 export const APPLIED_AT_ONCE = 4096;
-/** The same limit for a learner. After a restart its caches are cold, and a read may take 1 ms. */
+/** Entries that a learner applies in one step. With cold caches, each may take 1 ms. */
 export const LEARNED_AT_ONCE = 256;
 
 /** Applies at most `most` entries that are known to be committed, and returns their number. */
