@@ -11,6 +11,7 @@ import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals
 
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { connect, type KvsClient } from '../../src/client/index.js';
+import { internals } from '../../src/client/internal.js';
 import { channelCredentials, channelOptions } from '../../src/tools/harness/grpc-js.js';
 import { LocalCluster, waitFor } from '../../src/tools/harness/local-cluster.js';
 import { codeOf } from '../../src/transport/grpc-errors.js';
@@ -399,7 +400,9 @@ test('a watch misses nothing while another server is killed', async () => {
   const watch = stub.watch(within('f/'));
   await watch.take();
   // While another server is on probation, the victim has the only in-sync copy of some keys.
-  await cluster.settled(3);
+  await waitFor('all copies to be in sync', 60_000, async () => {
+    return (await internals(root).status()).underReplicated === 0;
+  });
   await cluster.servers[2]!.kill();
   const keys = Array.from({ length: 20 }, (_, at) => `f/${10 + at}`);
   await Promise.all(keys.map((key) => Object.assign(stub, { turn: 1 }).set(key, '')));
