@@ -51,16 +51,12 @@ export async function grow(
       const change = new Change(cluster, client, await cluster.status());
       const writesBefore = records.writes;
       const load = await records.during(rate, () => change.run(step));
-      const writes = records.writes - writesBefore;
       // A server that returns needs at most what was written meanwhile.
-      const needed = change.planned || writes;
-      // A learner that has restarted compares, and so is not sent what it has from the live log.
-      // That is at most the share of the records that the random writes have hit.
-      const spared = step === 'rough-join' ? 1 - Math.exp(-writes / options.records) : 0;
+      const needed = change.planned || records.writes - writesBefore;
       say(`${step}: ${load}; copied ${change.copied} of ${needed} records; ${change.marks}`);
       coverage.count(`fault ${step}`);
-      coverage.count(`set during ${step}`, writes);
-      if (change.copied < ((1 - spared) * change.planned) / MOST_COPIED)
+      coverage.count(`set during ${step}`, records.writes - writesBefore);
+      if (change.copied < change.planned / MOST_COPIED)
         throw new Error(`V4: ${step} counted too little`);
       if (change.copied > MOST_COPIED * needed) throw new Error(`M1: ${step} copied too much`);
       await cluster.waitForStatus('three copies of each record', STEP_MS, ({ members }) => {
