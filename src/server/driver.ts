@@ -488,7 +488,7 @@ export class Driver implements Outbox {
       this.machine.isBusy = this.load.isBusy;
       this.machine.isWorking = this.load.isWorking;
       this.machine.tick(now, this);
-      this.storage.store.isMoving = this.machine.scrub.isMoving;
+      this.storage.store.housekeeping.isMoving = this.machine.scrub.isMoving;
     });
     const everyMs = this.storage.isShort ? CHECKPOINT_WHEN_SHORT_MS : CHECKPOINT_EVERY_MS;
     const due = monotonicMs() - this.checkpointedMs > everyMs;

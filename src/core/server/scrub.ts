@@ -56,6 +56,8 @@ export class Scrub {
   /** When the last digest began, and the number of intervals until the next one. */
   private lastMs: number;
   private intervals = 1;
+  /** Number of digests that this server is computing, for any log. */
+  private running = 0;
   /** The bucket digested last; null before the first one. */
   private last: BucketId | null = null;
 
@@ -110,7 +112,8 @@ export class Scrub {
   tick(primaries: ReadonlySet<ServedPrimary>): void {
     const { now, settings } = this.host;
     const pauseMs = settings.digestEveryMs * this.intervals;
-    if (now - this.lastMs < pauseMs) return;
+    // Digests share one budget of time, so further ones would only pile up.
+    if (now - this.lastMs < pauseMs || this.running > 0) return;
     if (now - this.lastMs < pauseMs * WHILE_MOVING && this.isMoving) return;
     this.lastMs = now;
     this.intervals = 1;
@@ -165,20 +168,23 @@ export class Scrub {
     const bucket: number = previous;
     // Known damage would end the check of the other buckets.
     const group = this.groupOf(bucket, state).filter((one) => !this.isDamaged(one));
-    const token = host.expect((completion) => {
-      if (completion.type !== 'digested') return;
-      for (const [at, digest] of completion.digests.entries()) {
-        this.onDigested(group[at]!, sequence, digest);
-      }
+    this.digest(group, (digests) => {
+      for (const [at, digest] of digests.entries()) this.onDigested(group[at]!, sequence, digest);
     });
-    host.outbox.digest(token, group);
     // Causal records may differ between replicas, so only their checksums are verified.
     const halves = this.groupOf(bucket, state).map(causalHalf);
     if (halves.every((half) => host.store.counts(half).records === 0)) return;
-    host.outbox.digest(
-      host.expect(() => undefined),
-      halves,
-    );
+    this.digest(halves, () => undefined);
+  }
+
+  private digest(buckets: readonly BucketId[], done: (digests: readonly string[]) => void): void {
+    const { host } = this;
+    this.running += 1;
+    const token = host.expect((completion) => {
+      this.running -= 1;
+      if (completion.type === 'digested') done(completion.digests);
+    });
+    host.outbox.digest(token, buckets);
   }
 
   onReport(from: Ordinal, { bucket, sequence, digest }: DigestReport): void {

@@ -3,6 +3,7 @@ import type { Buffer } from 'node:buffer';
 import type { BucketId } from '../../core/common/ids.js';
 import type { BucketCounts } from './bucket-counts.js';
 import type { Database } from './open.js';
+import type { PauseAfter } from './pace.js';
 import { RowBatch } from './row-batch.js';
 import { ALL_RECORDS, ALL_VOID, bucketOf, editionOf } from './rows.js';
 import type { ValueFiles } from './value-files.js';
@@ -13,17 +14,10 @@ const ROWS_AT_ONCE = 256;
 const BYTES_AT_ONCE = 256 * 1024;
 /** Most rows that one step reads. */
 const STEP_ROWS = 4096;
-/** Pause between two steps, ms. */
-const PAUSE_MS = 100;
-/** After this number of steps the pause is shorter, so that much space is back within minutes. */
-const LATER = { steps: 300, pauseMs: 20 } as const;
-/** Pause while the disk is short of space, ms. */
-const SHORT_PAUSE_MS = 5;
 
 export interface ClearingCallbacks {
   readonly onFailure: (error: unknown) => void;
-  /** Returns the factor for the next pause. */
-  readonly pauseFactor: () => number;
+  readonly pauseAfter: PauseAfter;
 }
 
 /**
@@ -39,7 +33,6 @@ export class ClearedBuckets {
   private marks: readonly Buffer[] = [];
   /** The last row that the pass has read. */
   private after = ALL_RECORDS.gte;
-  private steps = 0;
   private isAwake = false;
   private timer: NodeJS.Timeout | null = null;
   /** End of the last step. */
@@ -71,20 +64,19 @@ export class ClearedBuckets {
     await this.last;
   }
 
-  private schedule(): void {
+  /** `tookMs`: duration of the step before. */
+  private schedule(tookMs = 0): void {
     if (this.timer !== null || this.stopped) return;
     if (!this.isAwake && this.marks.length === 0) return;
-    const { onFailure, pauseFactor } = this.callbacks;
-    const pauseMs = this.steps < LATER.steps ? PAUSE_MS : LATER.pauseMs;
+    const { onFailure, pauseAfter } = this.callbacks;
     const step = async (): Promise<void> => {
+      const beganMs = performance.now();
       await (this.marks.length === 0 ? this.begin() : this.deleteSome());
       this.timer = null;
-      this.schedule();
+      this.schedule(performance.now() - beganMs);
     };
-    this.timer = setTimeout(
-      () => void (this.last = step().catch(onFailure)),
-      this.values.isShort ? SHORT_PAUSE_MS : pauseFactor() * pauseMs,
-    ).unref();
+    const pauseMs = pauseAfter(tookMs);
+    this.timer = setTimeout(() => void (this.last = step().catch(onFailure)), pauseMs).unref();
   }
 
   private async begin(): Promise<void> {
@@ -93,7 +85,6 @@ export class ClearedBuckets {
     // A mark is written before `countsOf` changes, and `wake` follows.
     this.marks = marks.filter((mark) => this.isVoid(mark));
     this.after = ALL_RECORDS.gte;
-    this.steps = 0;
   }
 
   private isVoid(rowKey: Buffer): boolean {
@@ -118,7 +109,6 @@ export class ClearedBuckets {
     await rows.close();
     if (isLast) for (const mark of this.marks) batch.put(mark, null, 0, 0);
     await batch.write();
-    this.steps += 1;
     if (isLast) this.marks = [];
   }
 }

@@ -27,7 +27,7 @@ import {
 import { BUCKETS, linkIn, recordBytes, recordKey, recordVersion } from './rows.js';
 import { digestsOf, Merge, pageOf } from './scan.js';
 import { Layer, recordsOf } from './layer.js';
-import { WHILE_MOVING } from './pace.js';
+import { Housekeeping } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
@@ -68,6 +68,11 @@ const BEHIND_BYTES = 3 * 1024 * 1024;
 
 /** Deletes in the layers that a scan copies for each record of its page, at first. */
 const DELETES_PER_RECORD = 16;
+/**
+ * Part of a bulk page that may come from the layers; it ends early if they have more. The layers
+ * hold few of all records, so a copy of a whole page of them would mostly be thrown away.
+ */
+const BULK_FROM_LAYERS = 1 / 8;
 const WHOLE = { start: '', end: '', records: Infinity, bytes: Infinity } as const;
 
 const TABLE_BYTES = 4 * 1024 * 1024;
@@ -115,10 +120,7 @@ const NOTHING: Below = { size: null, version: 0 };
  * because every batch in them was flushed, too.
  */
 export class Engine implements StateStore {
-  /** Set it to true while replicas are copied, so that housekeeping yields to them. */
-  isMoving = false;
-  private readonly pauseFactor = (): number =>
-    this.isMoving && !this.values.isShort ? WHILE_MOVING : 1;
+  readonly housekeeping: Housekeeping;
   /** Lists the rows that were written since the last layer. */
   private active = new Layer();
   /** The layer that is being written; older than `active`. */
@@ -156,10 +158,11 @@ export class Engine implements StateStore {
   ) {
     this.saved = new Checkpoint(database);
     values.onFailure = (error) => this.fail(error);
+    this.housekeeping = new Housekeeping(values);
     this.snapshots = new Snapshots(database, values);
     this.stored = new StoredRows(database, values, memory, counts, {
       onFailure: (error) => this.fail(toError(error)),
-      pauseFactor: this.pauseFactor,
+      pauseAfter: this.housekeeping.pauseAfter,
     });
     for (const [bucket, stored] of counts) {
       this.current[bucket] = stored.copy();
@@ -312,9 +315,11 @@ export class Engine implements StateStore {
 
   /** See `Outbox.scan`. Rejects with DamagedBucket. */
   async scan(request: PageRequest): Promise<ScanPage> {
+    const part = request.isBulk === true ? BULK_FROM_LAYERS : 1;
+    const copied = { ...request, records: part * request.records, bytes: part * request.bytes };
     // Deletes beyond the page would make its cost depend on the size of the layers.
     for (let deletes = DELETES_PER_RECORD * (request.records + 1); ; deletes *= 8) {
-      const page = await pageOf(this.merge(request, deletes), request);
+      const page = await pageOf(this.merge(copied, deletes), request);
       if (page.records.length > 0 || !page.more || page.passed !== undefined) return page;
     }
   }
@@ -337,7 +342,7 @@ export class Engine implements StateStore {
   /** Computes a digest of the records of each bucket as of the call. Rejects with DamagedBucket. */
   digest(buckets: readonly BucketId[]): Promise<string[]> {
     const expected = new Map(buckets.map((bucket) => [bucket, this.counts(bucket).records]));
-    return digestsOf(this.merge({ ...WHOLE, buckets }), expected, this.pauseFactor);
+    return digestsOf(this.merge({ ...WHOLE, buckets }), expected, this.housekeeping.pauseAfter);
   }
 
   private merge(request: PageRequest, mostDeletes?: number): Merge {

@@ -7,7 +7,7 @@ import { DamagedBucket, type PageRequest, type ScanPage } from '../../core/proto
 import type { ValueFiles } from './value-files.js';
 import type { NewerRecords } from './layer.js';
 import type { Database } from './open.js';
-import { Pace } from './pace.js';
+import { Pace, type PauseAfter } from './pace.js';
 import { bucketOf, editionOf, keyOf, rowRange } from './rows.js';
 
 /** The records of some buckets at one instant: rows of the engine, and newer writes. */
@@ -157,13 +157,13 @@ export async function pageOf(
 export async function digestsOf(
   merge: Merge,
   expected: ReadonlyMap<BucketId, number>,
-  pauseFactor: () => number,
+  pauseAfter: PauseAfter,
 ): Promise<string[]> {
   const sums = new Map(
     Array.from(expected.keys(), (bucket) => [bucket, { hash: createHash('sha256'), found: 0 }]),
   );
   const head = Buffer.alloc(16);
-  const pace = new Pace();
+  const pace = new Pace(pauseAfter);
   try {
     do {
       for (let record = merge.next(); record !== null; record = merge.next()) {
@@ -174,9 +174,9 @@ export async function digestsOf(
         head.writeDoubleBE(version, 8);
         sum.hash.update(head).update(key, 'latin1').update(value);
         sum.found += 1;
-        if (pace.isOver) await pace.rest(pauseFactor());
+        if (pace.isOver) await pace.rest();
       }
-      if (pace.isOver) await pace.rest(pauseFactor());
+      if (pace.isOver) await pace.rest();
     } while (await merge.read(ROWS_AT_ONCE));
   } finally {
     await merge.close();

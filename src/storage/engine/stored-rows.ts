@@ -10,7 +10,7 @@ import type { ValueFiles } from './value-files.js';
 import { RowBatch } from './row-batch.js';
 import type { Layer } from './layer.js';
 import { ClearedBuckets, type ClearingCallbacks } from './cleared-buckets.js';
-import { Pace } from './pace.js';
+import { Pace, pauseInWriting } from './pace.js';
 import { NOWHERE, type RowPlace } from './place-table.js';
 import type { RowMemory } from './row-memory.js';
 
@@ -76,10 +76,10 @@ export class StoredRows {
   /**
    * Writes the rows of the layer durably, as they are in memory by then, in batches of a limited
    * size. Each batch has the counts of its buckets, so that a crash never separates them.
-   * `isAwaited`: see `Pace`.
+   * `isAwaited`: true while it shall continue without pauses.
    */
   async drain(layer: Layer, isAwaited: () => boolean): Promise<void> {
-    const pace = new Pace(isAwaited);
+    const pace = new Pace((tookMs) => (isAwaited() ? 0 : pauseInWriting(tookMs)));
     await this.voidRows(layer);
     let batch = new RowBatch(this.database, this.values);
     let rows = 0;

@@ -1,4 +1,4 @@
-import { describe, expect, test } from '@jest/globals';
+import { describe, expect, jest, test } from '@jest/globals';
 
 import { type DigestReport, Heartbeat } from '../../../src/core/protocol/messages.js';
 import { Code } from '../../../src/core/common/codes.js';
@@ -37,6 +37,18 @@ describe('comparison of replicas', () => {
     const cluster = three();
     cluster.pass(60_000);
     for (const server of [1, 2, 3]) expect(cluster.node(server).alarms).toEqual([]);
+  });
+
+  test('begins no further one while the primary computes a digest', () => {
+    const cluster = three();
+    const primary = cluster.node(1);
+    const digest = jest.spyOn(primary, 'digest').mockImplementationOnce(() => undefined);
+    cluster.pass(60_000);
+    expect(digest).toHaveBeenCalledTimes(1);
+    primary.digest(...digest.mock.calls[0]!);
+    digest.mockClear();
+    cluster.pass(1000);
+    expect(digest).toHaveBeenCalledTimes(1);
   });
 
   test('names the bucket, the server and the entry where records differ (D7)', () => {
@@ -89,7 +101,11 @@ function checked(size: RecordCounts, change = (view: View) => view, incarnation 
   const node = cluster.node(1);
   const digested: Group[] = [];
   node.store.counts = (bucket) => (isCausalHalf(bucket) ? { records: 0, bytes: 0 } : size);
-  node.digest = (_token, group) => void digested.push(group);
+  const digest = node.digest.bind(node);
+  node.digest = (token, group) => {
+    digested.push(group);
+    digest(token, group);
+  };
   cluster.pass(1_000_000);
   return digested;
 }

@@ -59,7 +59,7 @@ class Clearing {
     onFailure: (error: unknown) => void = unexpected,
   ) {
     const countsOf = (bucket: number): BucketCounts | undefined => this.counts.get(bucket);
-    this.rows = new ClearedBuckets(database, values, countsOf, { onFailure, pauseFactor: () => 1 });
+    this.rows = new ClearedBuckets(database, values, countsOf, { onFailure, pauseAfter: () => 100 });
   }
 
   async clear(bucket: number): Promise<void> {

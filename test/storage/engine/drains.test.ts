@@ -134,7 +134,7 @@ test('the rows of one bucket are encoded in several turns of the event loop', as
   const values = { write: () => Promise.resolve() } as unknown as ValueFiles;
   const stored = new StoredRows(database, values, memory, new Map(), {
     onFailure: noFatal as () => void,
-    pauseFactor: () => 1,
+    pauseAfter: () => 100,
   });
   await stored.drain(layer, () => true);
   await stored.stop();

@@ -165,3 +165,24 @@ test('pages that pass a limited number of rows have each record once, with the n
   expect(pages.flat()).toEqual(own);
   expect(pages).toContainEqual([]);
 });
+
+test('bulk pages end early where the layers have many writes, and lose none of them', async () => {
+  const engine = await filled(await temporaryDirectory());
+  for (const [at, name] of MANY.slice(1000, 1500).entries()) {
+    if (at % 3 === 0) engine.remove(bucketFor(name), name);
+    else engine.put(bucketFor(name), record(name, 2));
+  }
+  const pages: StoredRecord[][] = [];
+  let start = '';
+  do {
+    const request = { ...ALL, start, isBulk: true };
+    const found = await engine.scan(request);
+    pages.push([...found.records]);
+    start = endOfPage(found, request);
+  } while (start !== '');
+  const whole = await engine.scan({ ...ALL, records: MANY.length });
+  await engine.close();
+  expect(plain({ records: pages.flat(), more: false })).toEqual(plain(whole));
+  const lengths = pages.slice(0, -1).map(({ length }) => length);
+  expect([Math.min(...lengths) < ALL.records, lengths.at(-1)]).toEqual([true, ALL.records]);
+});
