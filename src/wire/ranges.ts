@@ -287,6 +287,7 @@ const OPERATIONS = {
     start: ROW_NAME,
     end: ROW_NAME,
     keys: many(LIMITS.snapshotKeys, ROW_NAME),
+    pauseMs: WAIT,
   },
   CommittedTransaction: { transaction: ID, version: NUMBER },
   KeyRange: { start: KEY, end: KEY },

@@ -12,6 +12,13 @@ export const SnapshotStep = {
 } as const;
 export type SnapshotStep = (typeof SnapshotStep)[keyof typeof SnapshotStep];
 
+/**
+ * Range of the time after which a pause of commits ends by itself, ms. A fast network gets the
+ * least: a transaction may meet a pause twice, at a participant and at its coordinator, and clients
+ * are to wait at most 200 ms (B1).
+ */
+export const PAUSE_MS = { least: 90, most: 2000 } as const;
+
 /** A transaction that its coordinator has committed. A participant may not have resolved it. */
 export interface CommittedTransaction {
   /** See `transactionKey`. */
@@ -34,6 +41,8 @@ export interface SnapshotRequest {
   readonly end: Key;
   /** For a read: stored keys of the operation's bucket. */
   readonly keys: readonly Key[];
+  /** For a pause, and for the check that precedes a long one: see `PAUSE_MS`. */
+  readonly pauseMs: number;
 }
 
 /** The committed state of one log. */
@@ -61,5 +70,5 @@ export function snapshotRequest(
   fields: Partial<SnapshotRequest> = {},
 ): SnapshotRequest {
   const empty = { id: '', server: 0, sequence: 0, committed: [], start: '', end: '', keys: [] };
-  return { ...empty, ...fields, step };
+  return { ...empty, pauseMs: 0, ...fields, step };
 }

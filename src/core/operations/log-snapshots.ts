@@ -4,6 +4,7 @@ import { LIMITS } from '../common/limits.js';
 import { type Operation, Result } from '../common/operation.js';
 import {
   type CommittedTransaction,
+  PAUSE_MS,
   type SnapshotRequest,
   SnapshotStep,
 } from '../common/snapshot.js';
@@ -15,21 +16,18 @@ import { isUp, type LogRow } from '../view/view.js';
 import type { ServedPrimary } from './serving.js';
 import { SnapshotTaker } from './snapshot-taker.js';
 
-/**
- * Longest pause of commits, ms. A transaction may meet it twice, at a participant and at its
- * coordinator, and clients are to wait at most 200 ms (B1).
- */
-export const PAUSE_MS = 90;
 /** After a pause, a log commits for this multiple of its length before it pauses again. */
 const REST = 3;
 const MOVED_ON =
-  `a log has committed writes while the snapshot was taken, because the servers needed more ` +
-  `than ${PAUSE_MS} ms to agree on its instant`;
+  'a log has committed writes while the snapshot was taken, because the servers needed too ' +
+  'long to agree on its instant';
+const RESTING = 'a log has just paused its commits for another snapshot';
 
 interface Pause {
   readonly id: string;
   readonly primary: ServedPrimary;
   readonly sinceMs: number;
+  readonly longestMs: number;
   untilMs: number;
 }
 
@@ -82,7 +80,7 @@ export class LogSnapshots {
     const { state } = primary;
     if (asked.step === SnapshotStep.Pause) this.pause(request, operation, primary);
     else if (asked.step === SnapshotStep.Keep) this.keep(request, operation, state);
-    else if (asked.step === SnapshotStep.Check) this.answer(request, operation, state);
+    else if (asked.step === SnapshotStep.Check) this.check(request, operation, state);
     else host.outbox.writeBack(host.expect(() => this.answer(request, operation, state)));
   }
 
@@ -92,13 +90,28 @@ export class LogSnapshots {
     if (pauses.size === 0) return;
     const { now } = this.host;
     for (const [log, untilMs] of rests) if (now >= untilMs) rests.delete(log);
-    for (const [log, { primary, sinceMs, untilMs }] of pauses) {
+    for (const [log, { primary, sinceMs, longestMs, untilMs }] of pauses) {
       if (now < untilMs) continue;
       pauses.delete(log);
-      rests.set(log, now + REST * Math.min(PAUSE_MS, now - sinceMs));
+      rests.set(log, now + REST * Math.min(longestMs, now - sinceMs));
       primary.isPaused = false;
       if (this.isLeading(primary)) primary.tryCommit();
     }
+  }
+
+  /**
+   * Refuses to prepare a long pause that the log would skip. Otherwise each retry would pause only
+   * the logs that do not rest, and their rests might never end together.
+   */
+  private check(request: number, operation: Operation, state: ReplicaState): void {
+    if (operation.snapshot!.pauseMs > PAUSE_MS.least && !this.mayPause(state.id)) {
+      this.host.refuse(request, state.id, Code.Unavailable, RESTING);
+    } else this.answer(request, operation, state);
+  }
+
+  private mayPause(log: LogId): boolean {
+    const { now } = this.host;
+    return !this.pauses.has(log) && now >= (this.rests.get(log) ?? now);
   }
 
   private pause(request: number, operation: Operation, primary: ServedPrimary): void {
@@ -112,11 +125,12 @@ export class LogSnapshots {
       host.refuse(request, log, Code.Unavailable, 'this server waits for a newer view');
       return;
     }
-    if (!this.pauses.has(log) && now >= (this.rests.get(log) ?? now)) {
-      const { id } = operation.snapshot!;
-      this.pauses.set(log, { id, primary, sinceMs: now, untilMs: now + PAUSE_MS });
+    if (this.mayPause(log)) {
+      const { id, pauseMs } = operation.snapshot!;
+      const longestMs = Math.min(PAUSE_MS.most, Math.max(PAUSE_MS.least, pauseMs));
+      this.pauses.set(log, { id, primary, sinceMs: now, longestMs, untilMs: now + longestMs });
       primary.isPaused = true;
-      host.outbox.flushIn(PAUSE_MS);
+      host.outbox.flushIn(longestMs);
     }
     // A decision stays until all participants have committed their resolves.
     const committed = Array.from(decisions).flatMap(([transaction, entry]) => {

@@ -2,6 +2,7 @@ import { Code, CODES } from '../common/codes.js';
 import type { BucketId } from '../common/ids.js';
 import { Operation, OperationKind, Result } from '../common/operation.js';
 import {
+  PAUSE_MS,
   type SnapshotAnswer,
   type SnapshotRequest,
   snapshotRequest,
@@ -11,8 +12,8 @@ import type { ServerContext } from '../protocol/server-context.js';
 import { NO_LOG } from '../view/log-layout.js';
 import type { LogRow, View } from '../view/view.js';
 
-/** Longest wait for a log that cannot take its step, ms. The client then tries again. */
-const STEP_MS = 800;
+/** A pause has to outlast one round. It may last this multiple of the measured one. */
+const PAUSE_ROUNDS = 2;
 const CHANGED = 'the view has changed while the snapshot was taken';
 
 /**
@@ -22,7 +23,7 @@ const CHANGED = 'the view has changed while the snapshot was taken';
  * all have done so, each keeps its records if the commit point is still the same. Then the logs had
  * these states together at every moment between the two rounds. Primaries pause their commits in
  * between, which only makes success likely. A first round without effects keeps them from pausing
- * while a log is unavailable, and opens the connections.
+ * while a log is unavailable, opens the connections, and measures how long the pause has to be.
  */
 export class SnapshotTaker {
   private readonly view: View;
@@ -42,18 +43,28 @@ export class SnapshotTaker {
   }
 
   start(): void {
-    const { id } = this;
+    this.check(0, (firstMs) => {
+      if (firstMs <= PAUSE_MS.least) this.pause(firstMs);
+      // The round may have waited for a connection or a takeover, which must not prolong the pause.
+      else this.check(firstMs, (secondMs) => this.pause(Math.min(firstMs, secondMs)));
+    });
+  }
+
+  /** Calls `done` with the pause that the duration of this round calls for, ms. */
+  private check(pauseMs: number, done: (neededMs: number) => void): void {
+    const { host, id } = this;
+    const sinceMs = host.now;
     this.round(
-      () => snapshotRequest(SnapshotStep.Check, { id }),
-      () => this.pause(),
+      () => snapshotRequest(SnapshotStep.Check, { id, pauseMs }),
+      () => done(Math.min(PAUSE_MS.most, Math.ceil(PAUSE_ROUNDS * (host.now - sinceMs)))),
     );
   }
 
-  private pause(): void {
+  private pause(pauseMs: number): void {
     const { id } = this;
     this.hasPaused = true;
     this.round(
-      () => snapshotRequest(SnapshotStep.Pause, { id }),
+      () => snapshotRequest(SnapshotStep.Pause, { id, pauseMs }),
       (paused) => this.keep(paused),
     );
   }
@@ -110,6 +121,8 @@ export class SnapshotTaker {
   private send(bucket: BucketId, snapshot: SnapshotRequest, done: (result: Result) => void): void {
     const { identity } = this.operation;
     const step = { kind: OperationKind.Snapshot, key: '', bucket, snapshot, identity };
-    this.host.route(this.host.expectResult(done), Operation.of({ ...step, timeoutMs: STEP_MS }));
+    // No pause outlasts a longer wait for a log, so the client has to try again.
+    const timeoutMs = Math.min(this.operation.timeoutMs, PAUSE_MS.most);
+    this.host.route(this.host.expectResult(done), Operation.of({ ...step, timeoutMs }));
   }
 }

@@ -517,6 +517,7 @@ export const FIELDS = {
     start: [6, 'bytes'],
     end: [7, 'bytes'],
     keys: [8, 'bytes', 'repeated'],
+    pauseMs: [9, 'uint32'],
   },
   SnapshotPart: {
     buckets: [1, 'uint32', 'repeated'],

@@ -5,12 +5,12 @@ import { Code } from '../../../src/core/common/codes.js';
 import { ConditionKind, Operation, OperationKind } from '../../../src/core/common/operation.js';
 import { NO_CONTEXT } from '../../../src/core/common/session-context.js';
 import {
+  PAUSE_MS,
   type SnapshotAnswer,
   type SnapshotRequest,
   snapshotRequest,
   SnapshotStep,
 } from '../../../src/core/common/snapshot.js';
-import { PAUSE_MS } from '../../../src/core/operations/log-snapshots.js';
 import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { RESERVED } from '../../../src/core/view/namespace.js';
 import { Cluster, threeServers } from '../cluster.js';
@@ -39,6 +39,74 @@ function recordsOf(cluster: Cluster, { id, parts }: SnapshotAnswer, at = 3): (st
       : [null];
   });
 }
+
+/** Two logs, whose snapshots server 3 takes. Its requests reach server 2 after `delayMs`. */
+class DistantPrimary {
+  readonly cluster = two();
+  private readonly delayed = new Set<{ readonly dueMs: number; readonly send: () => void }>();
+
+  constructor(public delayMs: number) {
+    const { cluster, delayed } = this;
+    const taker = cluster.node(3);
+    const forward = taker.forward.bind(taker);
+    taker.forward = (to, request, operation) => {
+      const send = (): void => forward(to, request, operation);
+      if (to === 2) delayed.add({ dueMs: cluster.now + this.delayMs, send });
+      else send();
+    };
+  }
+
+  /** Lets time pass while clients write to both logs. */
+  pass(ms: number): void {
+    const { cluster, delayed } = this;
+    for (const untilMs = cluster.now + ms; cluster.now < untilMs;) {
+      cluster.submit(1, cluster.set('a', 'x'));
+      cluster.submit(2, cluster.set('b', 'x'));
+      cluster.pass(1);
+      for (const one of delayed) if (one.dueMs <= cluster.now && delayed.delete(one)) one.send();
+    }
+  }
+}
+
+/** Returns how long a write to the log of server 1 waits, ms. */
+function waitOfWrite(cluster: Cluster): number {
+  const sinceMs = cluster.now;
+  const request = cluster.submit(1, cluster.set('a', 'x'));
+  while (!cluster.results.has(request)) cluster.pass(1);
+  return cluster.now - sinceMs;
+}
+
+describe('a snapshot with a distant primary', () => {
+  test.each([100, 500, 1900])('succeeds under writes at a round trip of %i ms', (roundMs) => {
+    const distant = new DistantPrimary(roundMs);
+    const request = distant.cluster.submit(3, step(Take));
+    distant.pass(4 * roundMs);
+    expect(distant.cluster.results.get(request)?.code).toBe(Code.Ok);
+  });
+
+  test('succeeds although a retry begins while only one log rests', () => {
+    const distant = new DistantPrimary(300);
+    const { cluster } = distant;
+    cluster.run(1, step(Pause, { id: 'failed', pauseMs: 600 }));
+    const requests = Array.from({ length: 5 }, () => {
+      const request = cluster.submit(3, step(Take));
+      distant.pass(900);
+      return request;
+    });
+    expect(requests.map((request) => cluster.results.get(request)?.code)).toContain(Code.Ok);
+  });
+
+  test('has the short pause if only its first round was slow', () => {
+    const distant = new DistantPrimary(500);
+    distant.cluster.submit(3, step(Take));
+    distant.delayMs = 20;
+    distant.pass(520);
+    // The pause never reaches server 2, so that of server 1 runs out.
+    const waitedMs = waitOfWrite(distant.cluster);
+    expect(waitedMs).toBeGreaterThanOrEqual(PAUSE_MS.least);
+    expect(waitedMs).toBeLessThan(PAUSE_MS.least + 40);
+  });
+});
 
 describe('a snapshot', () => {
   test('stays as it was until it is released, and delays no later write', () => {
@@ -117,10 +185,16 @@ describe('a pause', () => {
     const request = cluster.submit(1, cluster.set('a', 'x'));
     expect(cluster.run(1, cluster.get('a'))).toMatchObject({ code: Code.Ok, found: false });
     expect(cluster.results.has(request)).toBe(false);
-    cluster.pass(PAUSE_MS);
+    cluster.pass(PAUSE_MS.least);
     expect(cluster.results.get(request)?.code).toBe(Code.Ok);
     expect(cluster.run(1, step(Keep, { id: 'a', sequence }))?.code).toBe(Code.Unavailable);
     expect(cluster.node(1).kept.size).toBe(0);
+  });
+
+  test('lasts at most 2 s, whatever is requested', () => {
+    const cluster = threeServers();
+    cluster.run(1, step(Pause, { id: 'a', pauseMs: 2 ** 32 - 1 }));
+    expect(waitOfWrite(cluster)).toBe(2000);
   });
 
   test('delays no write for 200 ms, however often it is requested', () => {
@@ -132,12 +206,13 @@ describe('a pause', () => {
       while (!cluster.results.has(request)) {
         // The coordinator's log pauses later, so that a transaction meets both pauses.
         cluster.submit(2, step(Pause, { id: `${cluster.now}` }, 1));
-        if (cluster.now - startMs >= PAUSE_MS - 20) cluster.submit(1, step(Pause, { id: 'a' }));
+        if (cluster.now - startMs >= PAUSE_MS.least - 20)
+          cluster.submit(1, step(Pause, { id: 'a' }));
         cluster.pass(1);
       }
       worstMs = Math.max(worstMs, cluster.now - startMs);
     }
-    expect(worstMs).toBeGreaterThan(PAUSE_MS);
+    expect(worstMs).toBeGreaterThan(PAUSE_MS.least);
     expect(worstMs).toBeLessThanOrEqual(200);
   });
 });

@@ -175,7 +175,7 @@ export enum SnapshotStep {
   SNAPSHOT_STEP_TAKE = 2,
   /** SNAPSHOT_STEP_CHECK - Reports the state of the bucket's log. */
   SNAPSHOT_STEP_CHECK = 3,
-  /** SNAPSHOT_STEP_PAUSE - The same, and pauses its commits until the keep, for at most 90 ms. */
+  /** SNAPSHOT_STEP_PAUSE - The same, and pauses its commits until the keep, for at most `pause_ms`. */
   SNAPSHOT_STEP_PAUSE = 4,
   /** SNAPSHOT_STEP_KEEP - Keeps the records of the log, unless it has committed an entry since the pause. */
   SNAPSHOT_STEP_KEEP = 5,
@@ -405,6 +405,11 @@ export interface SnapshotRequest {
   start: Buffer;
   end: Buffer;
   keys: Buffer[];
+  /**
+   * For a pause: its longest duration, which the primary brings into the range of 90 to 2,000 ms. A
+   * check with more than 90 ms is refused while the log could not begin a pause.
+   */
+  pauseMs: number;
 }
 
 export interface SnapshotPart {
@@ -2073,6 +2078,7 @@ function createBaseSnapshotRequest(): SnapshotRequest {
     start: Buffer.alloc(0),
     end: Buffer.alloc(0),
     keys: [],
+    pauseMs: 0,
   };
 }
 
@@ -2101,6 +2107,9 @@ export const SnapshotRequest: MessageFns<SnapshotRequest> = {
     }
     for (const v of message.keys) {
       writer.uint32(66).bytes(v!);
+    }
+    if (message.pauseMs !== 0) {
+      writer.uint32(72).uint32(message.pauseMs);
     }
     return writer;
   },
@@ -2182,6 +2191,14 @@ export const SnapshotRequest: MessageFns<SnapshotRequest> = {
             message.keys.push(Buffer.from(reader.bytes()));
             continue;
           }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.pauseMs = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2207,6 +2224,7 @@ export const SnapshotRequest: MessageFns<SnapshotRequest> = {
     message.start = object.start ?? Buffer.alloc(0);
     message.end = object.end ?? Buffer.alloc(0);
     message.keys = object.keys?.map((e) => e) || [];
+    message.pauseMs = object.pauseMs ?? 0;
     return message;
   },
 };
