@@ -241,21 +241,38 @@ describeWith('chromium')('in a browser', () => {
     await shows(page.getByRole('dialog').getByRole('row'), /New server 4.*0 → 1,024/);
     await page.keyboard.press('Escape');
     const move = card(page, /^Data movement/);
+    const showsJoin = (subject: string): Promise<unknown> => {
+      return waitFor(`"${subject}" to name the join`, WAIT_MS, async () => {
+        const why = (await move.locator('.why').allTextContents()).join();
+        if (new RegExp(`^${subject} because server 4 \\S+ joined`).test(why)) return true;
+        // The card names the last three events of servers, and catching up is a move of its own.
+        return new RegExp(`^${subject} because .*server \\d.* is (?:no longer )?slow`).test(why);
+      });
+    };
     await click(move, 'Pause');
     await shows(move, 'Paused');
     await secure.cluster.addServer(['--zone', 'a']);
-    await shows(move, /Data has to move because server 4 \S+ joined/);
+    await showsJoin('Data has to move');
     await shows(move, '0 of 1,024');
     await shows(move.getByRole('row'), /^Server 4Servers? \d/);
-    await page.locator('.ring .learner').waitFor();
+    // A server that was slow is a learner, too.
+    await shows(page.locator('.ring .learner'), /^Server 4$/);
     await click(move, 'Resume');
-    await shows(move, /It last moved because server 4 \S+ joined/);
+    await showsJoin('It last moved');
     await shows(card(page, 'Servers').getByRole('row'), /^Server 4.*up1,024/);
     await shows(card(page, 'Epochs'), /Server 4 \S+ joined/);
 
-    await click(page, 'Drain… server 4');
-    await shows(page.getByRole('dialog').getByRole('row'), /Server 4.*1,024 → 0/);
-    await click(page.getByRole('dialog'), 'Drain server 4');
+    const dialog = page.getByRole('dialog');
+    // The dialog reads its preview once, and a slow server is in no replica set at that time.
+    await waitFor('the preview of the drain', WAIT_MS, async () => {
+      await click(page, 'Drain… server 4');
+      await shows(dialog, 'Bucket copies to move');
+      const rows = dialog.getByRole('row').filter({ hasText: /Server 4.*1,024 → 0/ });
+      if ((await rows.count()) === 1) return true;
+      await click(dialog, 'Cancel');
+      return false;
+    });
+    await click(dialog, 'Drain server 4');
     await shows(card(page, 'Servers').getByRole('row'), /^Server 4.*drained0/);
   });
 
