@@ -6,11 +6,10 @@ import { expect, test } from '@jest/globals';
 
 import { createCa, createClient, createNode } from '../../src/cli/files/certs-directory.js';
 import { connect } from '../../src/client/index.js';
+import { type AuditLine as Line, callsIn } from './audit-lines.js';
 import { afterTest, OwnCluster, temporaryDirectory } from './support.js';
 
-type Line = Readonly<Record<string, unknown>>;
-
-test('changes and refusals are recorded once, without reads and values', async () => {
+test('changes and refusals are recorded, without reads and values', async () => {
   const directory = temporaryDirectory();
   const certsDir = join(directory, 'certs');
   await createCa(certsDir);
@@ -71,7 +70,7 @@ test('changes and refusals are recorded once, without reads and values', async (
   // Refusals are written up to a second later.
   const inOrder = (lines: readonly Line[]): Line[] =>
     lines.toSorted((a, b) => String(a['time']).localeCompare(String(b['time'])));
-  const all = inOrder(servers.flat());
+  const all = callsIn(inOrder(servers.flat()));
   const inConfig = { user: 'alice', namespace: 'config', outcome: 'OK' };
   expect(all.filter((line) => 'namespace' in line && 'keys' in line)).toMatchObject([
     { ...inConfig, method: 'Transact', keys: ['leased'] },

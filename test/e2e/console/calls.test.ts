@@ -12,6 +12,7 @@ import type { ChangeLine, KeyDetails } from '../../../src/console/protocol.js';
 import { makeCertificates } from '../../../src/tools/harness/certificates.js';
 import { EtcdCluster } from '../../../src/tools/harness/etcd-cluster.js';
 import { Daemon, waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { callsIn } from '../audit-lines.js';
 import { afterTest, temporaryDirectory } from '../support.js';
 import { describeWith } from '../view-stores/shared.js';
 import { responseTo, SecureCluster, Visitor, WAIT_MS } from './support.js';
@@ -147,7 +148,7 @@ describe('with certificates', () => {
     const seen = await ann.call('key', { namespace: 'default', key: 'audited' });
     await save(ann, 'default', 'audited', seen, 'a secret value');
     await ann.call('pause', { paused: false });
-    const of = (name: string) => secure.audit(name).filter(({ user }) => user === 'ann');
+    const of = (name: string) => callsIn(secure.audit(name)).filter(({ user }) => user === 'ann');
     await waitFor(
       'the audit lines',
       WAIT_MS,
