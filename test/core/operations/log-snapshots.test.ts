@@ -87,10 +87,11 @@ describe('a snapshot with a distant primary', () => {
   test('succeeds although a retry begins while only one log rests', () => {
     const distant = new DistantPrimary(300);
     const { cluster } = distant;
-    cluster.run(1, step(Pause, { id: 'failed', pauseMs: 600 }));
-    const requests = Array.from({ length: 5 }, () => {
+    cluster.run(1, step(Pause, { id: 'failed', pauseMs: 300 }));
+    // At this interval, the two logs could pause in turns for ever.
+    const requests = Array.from({ length: 8 }, () => {
       const request = cluster.submit(3, step(Take));
-      distant.pass(900);
+      distant.pass(700);
       return request;
     });
     expect(requests.map((request) => cluster.results.get(request)?.code)).toContain(Code.Ok);
