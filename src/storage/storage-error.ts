@@ -1,3 +1,5 @@
+import { types } from 'node:util';
+
 /**
  * - IN_USE: another process has the directory open
  * - NOT_A_DATA_DIRECTORY: the path is a file, or a directory of something else
@@ -65,5 +67,6 @@ export function remedyFor({ message }: Error): string {
 }
 
 export function toError(error: unknown): Error {
-  return error instanceof Error ? error : new Error(String(error));
+  // Under Jest, the errors of the engine come from another realm.
+  return error instanceof Error || types.isNativeError(error) ? error : new Error(String(error));
 }
