@@ -9,6 +9,7 @@ import { type Replacement, replacementsIn } from '../core/server/log-replay.js';
 import { learnersOf, protocolOf, type View } from '../core/view/view.js';
 import { DataDirectory, ENGINE } from './data-directory.js';
 import type { DirectoryIdentity } from './data-directory.js';
+import { BatchMark } from './engine/batch-mark.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from './engine/engine.js';
 import type { EngineSettings } from './engine/engine.js';
 import type { LogFiles } from './log/files.js';
@@ -74,7 +75,9 @@ export async function openStorage(
   try {
     const directory = await DataDirectory.open(path);
     opened.push(directory);
-    const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal });
+    const mark = await BatchMark.open(join(path, ENGINE));
+    opened.push(mark);
+    const store = await Engine.open(join(path, ENGINE), settings.engine, { onFatal, mark });
     opened.push(store);
     const replayFrom = store.saved.loadReplayFrom();
     const log = await Log.open(join(path, LOG), settings.log, { ...ports, onFatal }, replayFrom);
@@ -84,7 +87,7 @@ export async function openStorage(
     if (store.recordBytes === 0 && !store.saved.isKnown) await checkNew(path, log);
     await store.saved.makeKnown();
     const view = store.saved.loadView();
-    return new Storage(directory, log, store, await store.saved.loadMetas(), view);
+    return new Storage(directory, mark, log, store, await store.saved.loadMetas(), view);
   } catch (error) {
     for (const part of opened.toReversed()) await part.close();
     throw error;
@@ -139,6 +142,7 @@ export class Storage {
 
   constructor(
     private readonly directory: DataDirectory,
+    private readonly mark: BatchMark,
     private readonly log: Log,
     readonly store: Engine,
     /** As of the last checkpoint. */
@@ -304,6 +308,7 @@ export class Storage {
       await stopped;
       await this.store.close();
     } finally {
+      await this.mark.close();
       await this.directory.close();
     }
   }

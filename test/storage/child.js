@@ -45,7 +45,9 @@ async function appendToLog() {
 async function changeEngine() {
   const { DEFAULT_ENGINE_SETTINGS, Engine } = await import(new URL('engine/engine.js', built));
   const settings = { ...DEFAULT_ENGINE_SETTINGS, valueFileBytes: 256 * 1024 };
-  const engine = await Engine.open(path, settings, { onFatal: fatal });
+  const { BatchMark } = await import(new URL('engine/batch-mark.js', built));
+  const mark = await BatchMark.open(path);
+  const engine = await Engine.open(path, settings, { onFatal: fatal, mark });
   // Garbage collection is under way at many of the kills.
   await engine.values.collect();
   let state = Number(seed);

@@ -5,10 +5,10 @@ import { rename } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
-import { ClassicLevel } from 'classic-level';
 
 import type { Engine } from '../../src/storage/engine/engine.js';
-import { compactRows, type Database, tableBytesOf } from '../../src/storage/engine/open.js';
+import { ChainedLevel } from '../../src/storage/engine/chained-level.js';
+import { compactRows, tableBytesOf } from '../../src/storage/engine/open.js';
 import { FIRST_KEY, LAST_KEY, recordKey } from '../../src/storage/engine/rows.js';
 import { Reclaimer } from '../../src/storage/reclaimer.js';
 import { DEFAULT_STORAGE_SETTINGS, openStorage, type Storage } from '../../src/storage/storage.js';
@@ -71,9 +71,7 @@ test('the measured use is that of the files, and data without garbage is not com
 });
 
 test('a thorough compaction frees the rows that a snapshot kept in the lowest tables', async () => {
-  const database: Database = new ClassicLevel(await temporaryDirectory(), {
-    keyEncoding: 'buffer',
-    valueEncoding: 'buffer',
+  const database = new ChainedLevel(await temporaryDirectory(), undefined, {
     maxFileSize: 2 ** 20,
   });
   await database.open();

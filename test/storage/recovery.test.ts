@@ -192,17 +192,24 @@ async function recordsOf(storage: Storage, buckets: readonly number[]): Promise<
   return new Map(records.map(({ key, value }) => [key, Buffer.from(value).toString()]));
 }
 
+/** Copies an open data directory in an order that gives a state which a crash can leave. */
+async function copyOf(path: string): Promise<string> {
+  const copy = join(await temporaryDirectory(), 'copy');
+  // These come before the engine, because a checkpoint that ends meanwhile deletes log files and
+  // raises the mark. A disk never has these changes before it has the checkpoint.
+  const first = ['log', 'engine.mark'];
+  for (const name of first) await cp(join(path, name), join(copy, name), { recursive: true });
+  const isRest = (file: string): boolean => first.every((name) => file !== join(path, name));
+  await cp(path, copy, { recursive: true, filter: isRest });
+  return copy;
+}
+
 /**
  * Starts from a copy of the directory when all records are durable: a crash, as the copy sees it.
  */
 async function checkCrash(path: string, source: Storage, held: Held): Promise<void> {
   await new Promise<void>((resolve) => source.whenDurable(resolve));
-  const copy = join(await temporaryDirectory(), 'copy');
-  // The log before the engine: a checkpoint that ends meanwhile deletes log files, and a disk never
-  // lacks these before it has the checkpoint.
-  await cp(join(path, 'log'), join(copy, 'log'), { recursive: true });
-  const isNoLog = (name: string): boolean => name !== join(path, 'log');
-  await cp(path, copy, { recursive: true, filter: isNoLog });
+  const copy = await copyOf(path);
   const storage = await openStorage(copy, SETTINGS, { onFatal: noFatal });
   const recovery = new LogReplay(storage.metas, storage.view, storage.store, 1);
   for (const one of await storage.replacements()) recovery.replaced(one);
@@ -262,8 +269,7 @@ test('what a snapshot replaced does not come back', async () => {
   await refill(storage.store, 2, [{ key: 'key', value: bytes('new'), version: 2 }]);
   storage.append({ type: 'installed', log, meta: { ...meta(2), buckets, life: 5 } });
   await new Promise<void>((resolve) => storage.whenDurable(resolve));
-  const copy = join(await temporaryDirectory(), 'copy');
-  await cp(path, copy, { recursive: true });
+  const copy = await copyOf(path);
   await storage.close();
   const again = await openStorage(copy, SETTINGS, { onFatal: noFatal });
   await again.replay(() => undefined);
@@ -284,8 +290,7 @@ test('a causal write that was under way replaces the row of the checkpoint', asy
   const rest = { marked: [], number: 2, clock: 2, horizon: 0, whole: true };
   const causal = { known, former: [], unsafe: [write(2)], ...rest };
   await storage.checkpoint(new Map([[causalHalf(1), { ...meta(0), causal }]]), view(1));
-  const copy = join(await temporaryDirectory(), 'copy');
-  await cp(path, copy, { recursive: true });
+  const copy = await copyOf(path);
   await storage.close();
   const again = await openStorage(copy, SETTINGS, { onFatal: noFatal });
   const recovery = new LogReplay(again.metas, again.view, again.store, 1);

@@ -107,7 +107,8 @@ export class Checkpoint {
   /** Records that the engine belongs to its log, before the first checkpoint. */
   async makeKnown(): Promise<void> {
     if (this.isKnown) return;
-    await this.database.put(BORN_KEY, encodeBytes(BORN_KEY, new Uint8Array()), { sync: true });
+    const row = encodeBytes(BORN_KEY, new Uint8Array());
+    await this.database.commit(this.database.batch().put(BORN_KEY, row));
   }
 
   /** Returns the position that the log must reach; 0 if nothing depends on it. */

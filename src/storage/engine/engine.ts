@@ -1,7 +1,5 @@
 import { Buffer } from 'node:buffer';
 
-import { ClassicLevel } from 'classic-level';
-
 import type { BucketId, Key, Version } from '../../core/common/ids.js';
 import type { ReplicaMeta } from '../../core/protocol/messages.js';
 import { sizeOf, type StoredRecord } from '../../core/common/operation.js';
@@ -33,6 +31,8 @@ import { RowMemory } from './row-memory.js';
 import { BucketCounts, NO_COUNTS } from './bucket-counts.js';
 import { StoredRows } from './stored-rows.js';
 import { ValueFiles } from './value-files.js';
+import type { BatchMark } from './batch-mark.js';
+import { ChainedLevel } from './chained-level.js';
 import { Checkpoint } from './checkpoint.js';
 import { Snapshots, type State } from './snapshots.js';
 import { remedyFor, StorageError, toError } from '../storage-error.js';
@@ -55,6 +55,8 @@ export const DEFAULT_ENGINE_SETTINGS: EngineSettings = {
 export interface EnginePorts {
   /** Called once. Nothing more is written afterwards; the process must end. */
   readonly onFatal: (error: StorageError) => void;
+  /** Without it, the loss of the last batches is not noticed. */
+  readonly mark?: BatchMark;
 }
 
 /**
@@ -173,9 +175,7 @@ export class Engine implements StateStore {
     settings: EngineSettings,
     ports: EnginePorts,
   ): Promise<Engine> {
-    const database: Database = new ClassicLevel(directory, {
-      keyEncoding: 'buffer',
-      valueEncoding: 'buffer',
+    const database: Database = new ChainedLevel(directory, ports.mark, {
       // Halves what the engine writes when it merges tables, which delays the log on the same disk.
       compression: true,
       maxFileSize: TABLE_BYTES,
@@ -395,7 +395,7 @@ export class Engine implements StateStore {
     const { batch, bytes } = await this.saved.prepare(metas, view, replayFrom, logEnd);
     await this.settled(false);
     try {
-      await batch.write({ sync: true });
+      await this.database.commit(batch);
     } catch (error) {
       throw this.fail(toError(error));
     }

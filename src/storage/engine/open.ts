@@ -1,8 +1,6 @@
 import { Buffer } from 'node:buffer';
 import { readFile } from 'node:fs/promises';
 
-import type { ClassicLevel } from 'classic-level';
-
 import type { BucketId } from '../../core/common/ids.js';
 import {
   ALL_COUNTS,
@@ -20,6 +18,8 @@ import {
   unusedKeyAfter,
 } from './rows.js';
 import { BucketCounts } from './bucket-counts.js';
+import type { ChainedLevel } from './chained-level.js';
+import { damagedTable } from './table-check.js';
 import { bytesIn, freeBytesAt } from '../disk-space.js';
 import { isDamage, remedyFor, StorageError, toError } from '../storage-error.js';
 
@@ -28,8 +28,11 @@ const NEW_TABLE_BYTES = 16 * 1024 * 1024;
 const NEW_TABLES = 'leveldb.num-files-at-level0';
 /** Tables whose keys one step of a compaction covers. */
 const TABLES_AT_ONCE = 8;
+const REMEDY =
+  'Move this data directory away and start the server with an empty one: ' +
+  'it copies from its replicas.';
 
-export type Database = ClassicLevel<Buffer, Buffer>;
+export type Database = ChainedLevel;
 export type DatabaseBatch = ReturnType<Database['batch']>;
 
 /** Counts of the rows in the engine by bucket. */
@@ -39,51 +42,49 @@ export type StoredCounts = ReadonlyMap<BucketId, BucketCounts>;
  * Opens the engine and returns the counts of its buckets, equal to their contents. While the engine
  * is open, a row contains the boot id of the machine. A process that dies loses nothing that it
  * wrote. If the row is there with another boot id, the machine went down and any unflushed batches
- * may be lost, so the records are counted again.
+ * may be lost, so the records are counted again. Throws StorageError.
  */
 export async function markOpen(database: Database, directory: string): Promise<StoredCounts> {
-  await openDatabase(database, directory);
   try {
+    await database.open();
+    const loss = damagedTable(database) ?? (await database.findLoss());
+    if (loss !== null) {
+      throw new StorageError(
+        'DAMAGED',
+        `The state engine in ${directory} has lost ${loss}. ${REMEDY}`,
+      );
+    }
     const boot = await bootId();
     const lastBoot = database.getSync(OPEN_KEY);
     const counts = await loadCounts(database);
     const mayLack = lastBoot !== undefined && (boot.length === 0 || !lastBoot.equals(boot));
     const right = mayLack ? await recount(database, counts) : counts;
-    await database.put(OPEN_KEY, boot, { sync: true });
+    await database.commit(database.batch().put(OPEN_KEY, boot));
     return right;
   } catch (error) {
     await database.close();
-    throw error;
+    throw error instanceof StorageError ? error : explained(error, directory);
   }
 }
 
 /** Marks the engine as closed. Call it when all rows are durable. */
 export async function markClosed(database: Database): Promise<void> {
-  await database.del(OPEN_KEY, { sync: true });
+  await database.commit(database.batch().del(OPEN_KEY));
 }
 
-async function openDatabase(database: Database, directory: string): Promise<void> {
-  try {
-    await database.open();
-  } catch (error) {
-    const cause = toError(toError(error).cause ?? error);
-    if ('code' in cause && cause.code === 'LEVEL_LOCKED') {
-      const message =
-        `${directory} is in use by another process. Nothing was changed. ` +
-        'Stop that process first.';
-      throw new StorageError('IN_USE', message, { cause });
-    }
-    const failure =
-      `The state engine in ${directory} cannot be opened: ${cause.message}. ` +
-      'Nothing was changed.';
-    if (!isDamage(cause)) {
-      throw new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
-    }
+function explained(error: unknown, directory: string): StorageError {
+  const cause = toError(toError(error).cause ?? error);
+  if ('code' in cause && cause.code === 'LEVEL_LOCKED') {
     const message =
-      `${failure} Move this data directory away and start the server with an empty one: ` +
-      'it copies from its replicas.';
-    throw new StorageError('DAMAGED', message, { cause });
+      `${directory} is in use by another process. Nothing was changed. ` +
+      'Stop that process first.';
+    return new StorageError('IN_USE', message, { cause });
   }
+  const failure =
+    `The state engine in ${directory} cannot be opened: ${cause.message}. ` +
+    'Nothing was changed.';
+  if (isDamage(cause)) return new StorageError('DAMAGED', `${failure} ${REMEDY}`, { cause });
+  return new StorageError('FAILED', `${failure} ${remedyFor(cause)}`, { cause });
 }
 
 async function bootId(): Promise<Buffer> {
@@ -124,6 +125,7 @@ export async function compactRows(
   const starts = tableStarts(database);
   const unused = [FIRST_KEY, ...(isThorough ? starts.map(unusedKeyAfter) : []), LAST_KEY];
   const deletes = unused.map((key) => ({ type: 'del', key }) as const);
+  // These keys name no rows, so the batch needs no number.
   await database.batch(deletes, { sync: true });
   const ends = starts.filter((_, at) => (at + 1) % TABLES_AT_ONCE === 0);
   let start: Buffer = FIRST_KEY;
@@ -175,10 +177,14 @@ async function recount(database: Database, before: StoredCounts): Promise<Stored
     counts.set(bucket, sum);
     sum.change(keyOf(key), null, recordBytes(key, row));
   }
-  const rows = Array.from(counts).flatMap(([bucket, sum]) =>
-    [undefined, ...sum.spaces.keys()].map((namespace) => countsRow(bucket, sum, namespace)),
-  );
-  await database.batch(rows, { sync: true });
+  const batch = database.batch();
+  for (const [bucket, sum] of counts) {
+    for (const namespace of [undefined, ...sum.spaces.keys()]) {
+      const { key, value } = countsRow(bucket, sum, namespace);
+      batch.put(key, value);
+    }
+  }
+  await database.commit(batch);
   return counts;
 }
 

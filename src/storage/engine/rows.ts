@@ -26,6 +26,7 @@ const WITNESS = 'k';
 const FILE = 'f';
 const META = 'm';
 const VOID = 'x';
+const BATCH = 's';
 /** The sections of strong and of causal records, which are never read together. */
 const STRONG = 0x64;
 const CAUSAL = 0x65;
@@ -40,6 +41,8 @@ export const LAST_FILE_KEY = Buffer.from('n');
 export const REPLAY_KEY = Buffer.from('p');
 /** Present while the engine is open; see `engine/open.ts`. */
 export const OPEN_KEY = Buffer.from('o');
+/** Written by the first batch; see `ChainedLevel`. */
+export const CHAIN_KEY = Buffer.from('r');
 /** Sorts before all rows. */
 export const FIRST_KEY = Buffer.from('a');
 /** Sorts after all rows. */
@@ -118,6 +121,17 @@ export function fileOf(rowKey: Buffer): number {
   return rowKey.readUIntBE(1, 6);
 }
 
+/** Returns the key of the row that exists while this batch is the last one. */
+export function batchKey(batch: number): Buffer {
+  const key = Buffer.alloc(7, BATCH);
+  key.writeUIntBE(batch, 1, 6);
+  return key;
+}
+
+export function batchOf(rowKey: Buffer): number {
+  return rowKey.readUIntBE(1, 6);
+}
+
 export function metaKey(place: PlaceId): Buffer {
   const key = Buffer.allocUnsafe(5);
   key[0] = META.charCodeAt(0);
@@ -145,6 +159,7 @@ export const ALL_COUNTS = rangeOf(COUNTS);
 export const ALL_WITNESSES = rangeOf(WITNESS);
 export const ALL_FILES = rangeOf(FILE);
 export const ALL_METAS = rangeOf(META);
+export const ALL_BATCHES = rangeOf(BATCH);
 export const ALL_VOID = rangeOf(VOID);
 export const ALL_RECORDS: RowRange = { gte: Buffer.of(STRONG), lt: Buffer.of(CAUSAL + 1) };
 
@@ -333,7 +348,6 @@ function describe(rowKey: Buffer): string {
 }
 
 interface Put {
-  readonly type: 'put';
   readonly key: Buffer;
   readonly value: Buffer;
 }
@@ -346,5 +360,5 @@ export function countsRow(bucket: BucketId, counts: BucketCounts, namespace?: nu
   row.writeDoubleBE(records, 4);
   row.writeDoubleBE(bytes, 12);
   row.writeUInt32BE(counts.edition, 20);
-  return { type: 'put', key, value: sealed(key, row) };
+  return { key, value: sealed(key, row) };
 }

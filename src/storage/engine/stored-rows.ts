@@ -154,14 +154,15 @@ export class StoredRows {
     this.needsLogEnd = false;
     const marks = cleared.flatMap(([bucket, counts]) => {
       const key = voidKey(bucket, this.edition(bucket));
-      return [countsRow(bucket, counts), { type: 'put', key, value: key } as const];
+      return [countsRow(bucket, counts), { key, value: key }];
     });
     // If the disk lost the end of the log, which records that the buckets were dropped, they would
     // seem to be complete. Storing the end of the log prevents a start in that state.
     const end = new ByteWriter();
     end.number(this.logEnd());
-    const value = encodeBytes(LOG_END_KEY, end.written());
-    await this.database.batch([...marks, { type: 'put', key: LOG_END_KEY, value }], { sync: true });
+    const batch = this.database.batch().put(LOG_END_KEY, encodeBytes(LOG_END_KEY, end.written()));
+    for (const { key, value } of marks) batch.put(key, value);
+    await this.database.commit(batch);
     for (const [bucket, counts] of cleared) this.counts.set(bucket, counts);
     this.voided.wake();
   }

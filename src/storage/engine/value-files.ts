@@ -261,7 +261,7 @@ export class ValueFiles {
       else batch.put(key, encodeNumbers(key, [bytes, liveBytes, savedBytes]));
     }
     try {
-      await batch.write({ sync: true });
+      await this.database.commit(batch);
     } catch (error) {
       // The batch may be on the disk nevertheless, so the use of the files is unknown.
       this.state = 'stopped';

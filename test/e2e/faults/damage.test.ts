@@ -1,5 +1,5 @@
 // Disks that do not keep what was written on them (D7).
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { expect, jest, test } from '@jest/globals';
@@ -16,7 +16,13 @@ import {
   encodeRecord,
   recordKey,
 } from '../../../src/storage/engine/rows.js';
-import { clientOf, newCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
+import {
+  clientOf,
+  isRefused,
+  newCluster,
+  temporaryDirectory,
+  THROUGH_FAULTS_MS,
+} from '../support.js';
 
 jest.setTimeout(120_000);
 
@@ -115,4 +121,42 @@ test('damaged and lost rows are copied again from another replica; other differe
       expect((await rows.get(rowOf(rows, key)))?.toString('latin1')).toMatch(`value of ${key}`);
     }
   });
+});
+
+test("a server does not start after a bit has flipped in its engine's write-ahead file", async () => {
+  const cluster = newCluster(temporaryDirectory(), ['--slow-after', 'off']);
+  await cluster.start(3);
+  await cluster.settled(3);
+  const client = await clientOf(cluster, THROUGH_FAULTS_MS);
+  const { primary } = await client.admin.locate('key 0');
+  const victim = cluster.servers.find((server) => server.listen === primary)!;
+  const engine = join(victim.directory, 'data', 'engine');
+  const fileWith = (text: string): string | undefined =>
+    readdirSync(engine)
+      .filter((name) => name.endsWith('.log'))
+      .map((name) => join(engine, name))
+      .find((file) => readFileSync(file).includes(text));
+  for (const age of ['old', 'new']) {
+    await Promise.all(keys.map((key) => client.set(key, `${age} ${key}.`.padEnd(500))));
+    // Other writes cause a checkpoint, after which a restart does not replay these.
+    await waitFor('a checkpoint', 60_000, async () => {
+      await client.set('other', Buffer.alloc(1_000_000));
+      return fileWith(`${age} key 0.`) !== undefined;
+    });
+  }
+  await victim.kill();
+  const file = fileWith('new key 0.')!;
+  const bytes = readFileSync(file);
+  bytes[bytes.indexOf('new key 0.')]! ^= 1;
+  writeFileSync(file, bytes);
+  // The first start replaces the damaged file.
+  for (let start = 0; start < 2; start += 1) {
+    await isRefused(victim, /DAMAGED.*has lost batch \d+.*with an empty one/);
+  }
+
+  rmSync(join(victim.directory, 'data'), { recursive: true });
+  victim.spawn();
+  await victim.ready();
+  const records = await client.getr(keys.slice(0, 200));
+  expect(records.filter((record) => !String(record?.value).startsWith('new'))).toEqual([]);
 });

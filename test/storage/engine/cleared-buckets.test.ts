@@ -2,9 +2,9 @@
 import { Buffer } from 'node:buffer';
 
 import { describe, expect, test } from '@jest/globals';
-import { ClassicLevel } from 'classic-level';
 
 import { waitFor } from '../../../src/tools/harness/local-cluster.js';
+import { ChainedLevel } from '../../../src/storage/engine/chained-level.js';
 import type { Database } from '../../../src/storage/engine/open.js';
 import { BucketCounts } from '../../../src/storage/engine/bucket-counts.js';
 import {
@@ -21,10 +21,7 @@ import { temporaryDirectory } from '../support.js';
 async function withRows(
   use: (database: Database, values: ValueFiles) => Promise<void>,
 ): Promise<void> {
-  const database: Database = new ClassicLevel(await temporaryDirectory(), {
-    keyEncoding: 'buffer',
-    valueEncoding: 'buffer',
-  });
+  const database = new ChainedLevel(await temporaryDirectory());
   await database.open();
   for (const bucket of [1, 2, 3]) {
     const batch = database.batch();

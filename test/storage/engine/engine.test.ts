@@ -9,6 +9,7 @@ import { DamagedBucket } from '../../../src/core/protocol/outbox.js';
 import { OPEN_KEY, countsKey, countsRow, recordKey } from '../../../src/storage/engine/rows.js';
 import { FIRST_ORDERED, keyIn } from '../../../src/core/view/namespace.js';
 import { countsIn } from '../../../src/tools/sim/store.js';
+import { BatchMark } from '../../../src/storage/engine/batch-mark.js';
 import { BucketCounts } from '../../../src/storage/engine/bucket-counts.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
 
@@ -232,15 +233,19 @@ describe('the engine', () => {
     );
   });
 
-  test('kill -9: the counts equal the contents', async () => {
-    const directory = await temporaryDirectory();
+  test('kill -9: the counts equal the contents, and no batch seems lost', async () => {
+    const directory = join(await temporaryDirectory(), 'engine');
     for (let round = 1; round <= sweep(4); round++) {
       const child = new Child('engine', directory, String(round));
       await child.printed(80 * round);
       await child.kill();
-      const engine = await open(directory);
+      const mark = await BatchMark.open(directory);
+      expect(mark.number).toBeGreaterThan(0);
+      const ports = { onFatal: noFatal, mark };
+      const engine = await Engine.open(directory, DEFAULT_ENGINE_SETTINGS, ports);
       expect(await expectExactCounts(engine, [0, 1, 2, 3])).toBeGreaterThan(0);
       await engine.close();
+      await mark.close();
     }
   });
 

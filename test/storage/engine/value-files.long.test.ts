@@ -6,7 +6,6 @@ import { appendFile, cp, readFile, rm, truncate, writeFile } from 'node:fs/promi
 import { join } from 'node:path';
 
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
-import { ClassicLevel } from 'classic-level';
 
 import { sizeOf, type StoredRecord } from '../../../src/core/common/operation.js';
 import { blockRow } from '../../../src/core/ordered/rows.js';
@@ -15,6 +14,7 @@ import { BLOCK_BYTES } from '../../../src/core/records/history-block.js';
 import { STAMP_BYTES } from '../../../src/core/records/stored-value.js';
 import { keyIn } from '../../../src/core/view/namespace.js';
 import { DEFAULT_ENGINE_SETTINGS, Engine } from '../../../src/storage/engine/engine.js';
+import { ChainedLevel } from '../../../src/storage/engine/chained-level.js';
 import type { Database } from '../../../src/storage/engine/open.js';
 import { RowMemory } from '../../../src/storage/engine/row-memory.js';
 import { fileKey, recordKey } from '../../../src/storage/engine/rows.js';
@@ -97,8 +97,7 @@ function four(first: number): StoredRecord[] {
 }
 
 async function change(directory: string, work: (rows: Database) => Promise<void>): Promise<void> {
-  const encoding = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const;
-  const rows: Database = new ClassicLevel(directory, encoding);
+  const rows = new ChainedLevel(directory);
   await work(rows);
   await rows.close();
 }

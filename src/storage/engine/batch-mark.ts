@@ -1,0 +1,57 @@
+import { Buffer } from 'node:buffer';
+import { existsSync } from 'node:fs';
+import { dirname } from 'node:path';
+
+import { type LogFile, readFully, realFiles, writeFully } from '../log/files.js';
+import { readNumber } from '../codec/bytes.js';
+import { checksum } from '../codec/checksum.js';
+
+/** A number and its CRC-32. */
+const MARK_BYTES = 12;
+
+/**
+ * The high-water mark of the engine's batches, in a file beside the engine's directory. An engine
+ * that lost its last batches looks like one that crashed earlier, so only this shows the loss.
+ */
+export class BatchMark {
+  private constructor(
+    private readonly file: LogFile,
+    /** Number of a batch that was durable; 0 if the file is new, torn or damaged. */
+    public number: number,
+  ) {}
+
+  /** Opens or creates the mark of the engine in `directory`. */
+  static async open(directory: string): Promise<BatchMark> {
+    const path = `${directory}.mark`;
+    // A missing engine is replaced by a new one, if the log can fill it: see `openStorage`.
+    if (existsSync(path) && !existsSync(directory)) await realFiles.remove(path);
+    const file = await realFiles.open(path, existsSync(path) ? 'r+' : 'wx+');
+    try {
+      await realFiles.syncDirectory(dirname(path));
+      const bytes = Buffer.alloc(MARK_BYTES);
+      await readFully(file, bytes, 0);
+      const number = readNumber(bytes);
+      return new BatchMark(file, bytes.equals(encode(number)) ? number : 0);
+    } catch (error) {
+      await file.close();
+      throw error;
+    }
+  }
+
+  /** Stores the number durably. It is written in place, so the flush changes no metadata. */
+  async set(number: number): Promise<void> {
+    await writeFully(this.file, encode(number), 0);
+    this.number = number;
+  }
+
+  close(): Promise<void> {
+    return this.file.close();
+  }
+}
+
+function encode(number: number): Buffer {
+  const bytes = Buffer.alloc(MARK_BYTES);
+  bytes.writeDoubleBE(number);
+  bytes.writeUInt32BE(checksum(bytes.subarray(0, 8)), 8);
+  return bytes;
+}

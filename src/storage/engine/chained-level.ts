@@ -1,0 +1,64 @@
+import { Buffer } from 'node:buffer';
+
+import { type ChainedBatch, ClassicLevel, type DatabaseOptions } from 'classic-level';
+
+import type { BatchMark } from './batch-mark.js';
+import { ALL_BATCHES, batchKey, batchOf, CHAIN_KEY } from './rows.js';
+
+const NO_BYTES = Buffer.alloc(0);
+
+/**
+ * LevelDB with numbered batches. Its recovery skips damaged parts of a write-ahead file, and
+ * accepts a missing one or a short manifest, without an error. These rules show such a loss (D7):
+ *
+ * 1. Batches are written one at a time and flushed, and none after a failure. So a crash can only
+ *    lose the last one.
+ * 2. Batch n puts `batchKey(n)` and deletes `batchKey(n - 1)`. So a gap leaves two such rows.
+ * 3. Only batch 1 puts `CHAIN_KEY`. So a lost beginning lacks that row.
+ * 4. The mark is set after the batch is durable, and before its writer continues. So the mark is
+ *    ahead of the engine only after a loss, and nothing depends on a batch beyond the mark.
+ * 5. Nothing is written after a loss was found. So every later start finds it again.
+ */
+export class ChainedLevel extends ClassicLevel<Buffer, Buffer> {
+  /** Number of the last batch. */
+  private number = 0;
+  /** End of the last batch. Stays rejected after a failure. */
+  private last: Promise<void> = Promise.resolve();
+
+  constructor(
+    directory: string,
+    private readonly mark?: BatchMark,
+    options?: DatabaseOptions<Buffer, Buffer>,
+  ) {
+    super(directory, {
+      ...options,
+      keyEncoding: 'buffer',
+      valueEncoding: 'buffer',
+      // Without its file CURRENT, LevelDB would begin again and delete all tables.
+      createIfMissing: (mark?.number ?? 0) === 0,
+    });
+  }
+
+  /** Finds the end of the chain; call it before `commit`. Returns what was lost, or null. */
+  async findLoss(): Promise<string | null> {
+    const [number = 0, later] = (await this.keys(ALL_BATCHES).all()).map(batchOf);
+    this.number = number;
+    if (later !== undefined || number < (this.mark?.number ?? 0)) return `batch ${number + 1}`;
+    return number > 0 && this.getSync(CHAIN_KEY) === undefined ? 'batch 1' : null;
+  }
+
+  /** Writes a batch durably. Every change of a row must be written this way. */
+  commit(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
+    if (batch.length === 0) return batch.close();
+    this.last = this.last.then(() => this.writeNext(batch));
+    return this.last;
+  }
+
+  private async writeNext(batch: ChainedBatch<this, Buffer, Buffer>): Promise<void> {
+    const number = ++this.number;
+    if (number === 1) batch.put(CHAIN_KEY, NO_BYTES);
+    else batch.del(batchKey(number - 1));
+    await batch.put(batchKey(number), NO_BYTES).write({ sync: true });
+    await this.mark?.set(number);
+  }
+}
