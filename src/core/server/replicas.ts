@@ -274,8 +274,8 @@ export class Replicas {
   /**
    * Continues with the logs that got the buckets of held ones. A server in the replica set of such
    * a log was in sync when the former logs ended, and has all of them. A learner continues, too, if
-   * it has followed them to their ends. Any other server keeps only the records, which a backfill
-   * compares.
+   * it has followed them to their ends, also where it is to leave (`LeavingReplicas`). Any other
+   * server keeps only the records, which a backfill compares.
    */
   private regroup(skipped: boolean): void {
     const { view, self, store, outbox, now } = this.host;
@@ -311,7 +311,7 @@ export class Replicas {
         parts.every((part) => part.ended);
       const continues = row.replicas.includes(self)
         ? parts.every((part) => !part.isPartial)
-        : row.target.includes(self) && parts.every((part) => followed.has(part));
+        : [...row.target, ...row.before].includes(self) && parts.every((one) => followed.has(one));
       if (isWhole && continues) {
         const haveEnded = parts.every((part) => part.hasEnded);
         assert(haveEnded, 'a new log begins only when the ends of the former ones are committed');

@@ -1,5 +1,4 @@
 import type { LogId, Ordinal } from '../common/ids.js';
-import type { Heartbeat } from '../protocol/messages.js';
 import { withTarget } from '../view/replica-set-changes.js';
 import { ChangePhase, learnersOf, type LogRow } from '../view/view.js';
 import type { NextView } from './next-view.js';
@@ -13,10 +12,7 @@ export class LeavingReplicas {
   /** The targets that end with such a server. */
   private readonly extended = new Map<LogId, readonly Ordinal[]>();
 
-  constructor(
-    private readonly draft: NextView,
-    private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
-  ) {}
+  constructor(private readonly draft: NextView) {}
 
   /** Call at each tick, before logs are split. `parts`: true for a log that is to be split. */
   settle(parts: (row: LogRow) => boolean): void {
@@ -25,9 +21,10 @@ export class LeavingReplicas {
     if (draft.change.phase !== ChangePhase.Move || draft.change.cancelled) return;
     for (const row of draft.rows()) {
       if (extended.has(row.log) || row.ending !== null) continue;
+      // One that has missed the split of its log has only the records, and compares them.
       const server = row.before.find((one) => {
         if (row.target.includes(one) || !this.isUseful(row, one)) return false;
-        return this.reports.get(one)?.copies.some(({ log }) => log === row.log);
+        return draft.newBuckets(row, one) === 0;
       });
       if (server === undefined || parts(row)) continue;
       const target = [...row.target, server];

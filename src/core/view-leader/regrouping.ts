@@ -32,7 +32,7 @@ export class Regrouping {
     private readonly draft: NextView,
     private readonly reports: ReadonlyMap<Ordinal, Heartbeat>,
   ) {
-    this.leaving = new LeavingReplicas(draft, reports);
+    this.leaving = new LeavingReplicas(draft);
   }
 
   /** Takes the buckets with damaged records on a server. Returns true if they have changed. */

@@ -420,3 +420,35 @@ test('a replica that is to leave returns to its set after a restart, until the m
   expect([...weather.row.replicas, ...weather.row.target]).not.toContain(leaving);
   expect(world.view.change).toMatchObject({ replicasMoved: 1, replicasLeast: 1 });
 });
+
+/**
+ * Pauses a server for 600 ms, `atMs` after a join begins whose copies never end. Returns the number
+ * of logs that lack an in-sync replica 8 s later.
+ */
+function shortLogs(joining: number, paused: number, atMs: number): number {
+  const weather = new Weather({ bucketCount: 16 }, joining);
+  const { world } = weather;
+  weather.writeEveryMs = weather.readEveryMs = 100;
+  const { id } = weather.host(joining).disk;
+  world.leader.drain(id, false);
+  weather.pass(3000);
+  world.clock.after(1000, () => world.leader.drain(id, true));
+  world.clock.after(1000 + atMs, () => weather.host(paused).process?.pause(600));
+  const noPages = wrap(Donor.prototype, 'onRequest', (original, _self, [from, request]) => {
+    if (from !== joining) original(from, request);
+  });
+  during(noPages, () => weather.pass(9000 + atMs));
+  expect(world.view.members.get(paused)?.slowness).toBeDefined();
+  expect(world.view.change.phase).toBe(ChangePhase.Move);
+  return Array.from(world.view.logs.values()).filter(({ replicas }) => replicas.length < 3).length;
+}
+
+test.each([-1000, -500, -200, 0, 200, 500, 1500])(
+  'a server that pauses %d ms after a join begins returns to all its sets during the move',
+  (atMs) => {
+    const short = [4, 5].flatMap((joining) =>
+      [1, 2, 3].map((one) => shortLogs(joining, one, atMs)),
+    );
+    expect(short).toEqual([0, 0, 0, 0, 0, 0]);
+  },
+);
