@@ -77,6 +77,7 @@ class Change {
   private readonly moved = new Map<number, number>();
   private looks = 0;
   private slowLooks = 0;
+  private shortLooks = 0;
 
   constructor(
     private readonly cluster: LocalCluster,
@@ -89,7 +90,10 @@ class Change {
   }
 
   get marks(): string {
-    return `a server was slow for ${Math.round((100 * this.slowLooks) / this.looks)} % of it`;
+    const [slow, short] = [this.slowLooks, this.shortLooks].map((looks) => {
+      return Math.round((100 * looks) / this.looks);
+    });
+    return `a server was slow for ${slow} % of it, and a copy was missing for ${short} %`;
   }
 
   async run(step: Step): Promise<void> {
@@ -159,11 +163,12 @@ class Change {
     });
   }
 
-  private note({ members, viewChange }: GetStatusResponse): void {
+  private note({ members, viewChange, underReplicated }: GetStatusResponse): void {
     const { number, recordsMoved } = viewChange!;
     if (number > this.before.epoch) this.moved.set(number, recordsMoved);
     const up = members.filter(({ member }) => member?.state === MemberState.Up);
     this.looks += 1;
+    if (underReplicated > 0) this.shortLooks += 1;
     if (up.some(({ member }) => member?.slowness?.endedAtMs === 0)) this.slowLooks += 1;
   }
 }

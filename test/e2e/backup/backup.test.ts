@@ -13,7 +13,7 @@ import { FORMATS } from '../../../src/core/common/formats.js';
 import { liveNamespaces } from '../../../src/core/view/namespace.js';
 import type { View } from '../../../src/core/view/view.js';
 import type { LocalCluster } from '../../../src/tools/harness/local-cluster.js';
-import { clientOf, startCluster, temporaryDirectory } from '../support.js';
+import { clientOf, startCluster, temporaryDirectory, THROUGH_FAULTS_MS } from '../support.js';
 import { run } from './support.js';
 
 jest.setTimeout(180_000);
@@ -59,7 +59,7 @@ async function recordsOf(client: KvsClient): Promise<string[]> {
 
 test('a backup is restored into a cluster of another size, and an export imported', async () => {
   const [source, target] = await Promise.all([startCluster(4), startCluster(1)]);
-  const [from, to] = [await clientOf(source), await clientOf(target)];
+  const [from, to] = [await clientOf(source, THROUGH_FAULTS_MS), await clientOf(target)];
   await fill(from);
   const expected = await recordsOf(from);
   expect(expected).toHaveLength(900);
@@ -123,7 +123,7 @@ async function wholeViewOf(cluster: LocalCluster, client: KvsClient): Promise<Vi
 
 test('namespaces, settings and users come back, and versions continue above the lost ones', async () => {
   const [source, target] = await Promise.all([startCluster(1), startCluster(1)]);
-  const [from, to] = [await clientOf(source), await clientOf(target)];
+  const [from, to] = [await clientOf(source, THROUGH_FAULTS_MS), await clientOf(target)];
   const { namespaces, users, tokens, settings } = from.admin;
   await namespaces.create('gone');
   await namespaces.delete('gone');

@@ -56,7 +56,10 @@ class Clearing {
     onFailure: (error: unknown) => void = unexpected,
   ) {
     const countsOf = (bucket: number): BucketCounts | undefined => this.counts.get(bucket);
-    this.rows = new ClearedBuckets(database, values, countsOf, { onFailure, pauseAfter: () => 100 });
+    this.rows = new ClearedBuckets(database, values, countsOf, {
+      onFailure,
+      pauseAfter: () => 100,
+    });
   }
 
   async clear(bucket: number): Promise<void> {
