@@ -179,11 +179,11 @@ export class LeaderProcess implements ElectionOutbox {
     });
   }
 
-  /** An operator drains a server, or cancels that. */
   setQuota(name: string, maxBytes: number): void {
     this.insist(({ namespaces }) => namespaces.setQuota(name, maxBytes));
   }
 
+  /** An operator drains a server, or cancels that. */
   drain(id: string, undo: boolean): void {
     this.insist(({ operator }) => operator.drain(id, undo));
   }

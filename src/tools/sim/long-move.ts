@@ -66,6 +66,8 @@ export class LongMove {
   private readonly cold: ReadonlySet<Key>;
   /** The last acknowledged value of each key. */
   private readonly values = new Map<Key, string | null>();
+  /** The disks from before the maintenance. */
+  private readonly disks: Host['disk'][] = [];
   private writers = 0;
   private isOver = false;
   private copied = 0;
@@ -150,6 +152,7 @@ export class LongMove {
     const { store } = disk;
     const [put, clear] = [store.put.bind(store), store.clear.bind(store)];
     disk.keptRecords = 100;
+    this.disks.push(disk);
     store.put = (bucket, record) => {
       const replaced = put(bucket, record);
       if (this.cold.has(record.key)) this[replaced > 0 ? 'repeated' : 'copied'] += 1;
@@ -158,13 +161,14 @@ export class LongMove {
     store.clear = (bucket) => {
       const keys = store.records(bucket).filter(({ key }) => this.cold.has(key));
       clear(bucket);
-      const left = this.world.hosts.filter((host) => {
-        return keys.every(({ key }) => host.disk.store.get(bucket, key) !== undefined);
+      const row = this.world.host(disk.ordinal)?.process?.machine.view.rows[bucket];
+      // The operator may have replaced the disk of an in-sync replica a moment ago.
+      const trusted = this.disks.filter(({ ordinal }) => row?.replicas.includes(ordinal));
+      const all = new Set([...trusted, ...this.world.hosts.map((host) => host.disk)]);
+      const left = Array.from(all).filter((one) => {
+        return keys.every(({ key }) => one.store.get(bucket, key) !== undefined);
       });
-      const isWanted = this.world
-        .host(disk.ordinal)
-        ?.process?.machine.view.rows[bucket]?.target.includes(disk.ordinal);
-      if (isWanted && keys.length > 0)
+      if (row?.target.includes(disk.ordinal) && keys.length > 0)
         this.report('M1', `server ${disk.ordinal} gave up its progress`);
       if (left.length >= REPLICAS) return;
       this.report('M2', `server ${disk.ordinal} left ${left.length} copies of bucket ${bucket}`);
