@@ -192,6 +192,19 @@ test('a power loss while a batch or its mark is written is no damage', async () 
   }
 });
 
+test('a start is still refused after a compaction has replaced a damaged table', async () => {
+  const { last } = await history('a clean stop');
+  const [name, bytes] = Array.from(last).find(([one]) => one.endsWith('.ldb'))!;
+  const path = await temporaryDirectory();
+  restore(path, [...last, [name, Buffer.from(bytes).fill(0, bytes.length - 8)]]);
+  expect(await outcomeAt(path)).toBe('refused');
+  restore(
+    path,
+    Array.from(last).filter(([one]) => one === name),
+  );
+  expect(await outcomeAt(path)).toBe('refused');
+});
+
 test('a start without the file CURRENT keeps the tables', async () => {
   const { last } = await history('a clean stop');
   const path = await temporaryDirectory();

@@ -40,6 +40,8 @@ export class BatchMark {
 
   /** Stores the number durably. It is written in place, so the flush changes no metadata. */
   async set(number: number): Promise<void> {
+    // On macOS, LevelDB's flush leaves the batch in the drive's cache, and this one empties that.
+    if (process.platform === 'darwin') await this.file.sync();
     await writeFully(this.file, encode(number), 0);
     this.number = number;
   }

@@ -19,7 +19,6 @@ import {
 } from './rows.js';
 import { BucketCounts } from './bucket-counts.js';
 import type { ChainedLevel } from './chained-level.js';
-import { damagedTable } from './table-check.js';
 import { bytesIn, freeBytesAt } from '../disk-space.js';
 import { isDamage, remedyFor, StorageError, toError } from '../storage-error.js';
 
@@ -47,7 +46,7 @@ export type StoredCounts = ReadonlyMap<BucketId, BucketCounts>;
 export async function markOpen(database: Database, directory: string): Promise<StoredCounts> {
   try {
     await database.open();
-    const loss = damagedTable(database) ?? (await database.findLoss());
+    const loss = await database.findLoss();
     if (loss !== null) {
       throw new StorageError(
         'DAMAGED',

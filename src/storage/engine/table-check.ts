@@ -2,8 +2,9 @@ import { Buffer } from 'node:buffer';
 import { closeSync, openSync, readSync } from 'node:fs';
 import { join } from 'node:path';
 
+import type { ClassicLevel } from 'classic-level';
+
 import { systemCode } from '../storage-error.js';
-import type { ChainedLevel } from './chained-level.js';
 
 // The layout of a table is in doc/table_format.md of LevelDB.
 const FOOTER_BYTES = 48;
@@ -25,7 +26,9 @@ const CRC = Int32Array.from({ length: 256 }, (_, byte) => {
  * LevelDB checks none of this, and would skip rows of the table and return older ones. The blocks
  * with the rows are not read, because a start would then take as long as reading all data.
  */
-export function damagedTable(database: ChainedLevel): string | null {
+export function damagedTable(
+  database: Pick<ClassicLevel, 'getProperty' | 'location'>,
+): string | null {
   const tables = database.getProperty('leveldb.sstables').matchAll(/^ (\d+):(\d+)\[/gm);
   for (const [, number = '', bytes] of tables) {
     const name = `${number.padStart(6, '0')}.ldb`;
