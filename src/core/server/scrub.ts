@@ -33,8 +33,10 @@ const PER_INTERVAL = { records: 20_000, bytes: 64 * 2 ** 20 } as const;
 const GROUPS = 4;
 /** Cost of skipping a row of another bucket, in checked records. */
 const SKIP_COST = 1 / 4;
-/** Pauses are this many times as long while data moves, which needs the same disks and cores. */
-const WHILE_MOVING = 10;
+/** Pauses are up to this many times as long while data moves, or a digest is computed here. */
+const WHILE_BUSY = 10;
+/** With this number of digests under way, a replica skips further ones. Each holds old files. */
+const MOST_RUNNING = 16;
 /** Its multiples are spread evenly between whole numbers (Knuth, TAOCP 3, section 6.4). */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
@@ -112,9 +114,8 @@ export class Scrub {
   tick(primaries: ReadonlySet<ServedPrimary>): void {
     const { now, settings } = this.host;
     const pauseMs = settings.digestEveryMs * this.intervals;
-    // Digests share one budget of time, so further ones would only pile up.
-    if (now - this.lastMs < pauseMs || this.running > 0) return;
-    if (now - this.lastMs < pauseMs * WHILE_MOVING && this.isMoving) return;
+    if (now - this.lastMs < pauseMs) return;
+    if (now - this.lastMs < pauseMs * WHILE_BUSY && (this.running > 0 || this.isMoving)) return;
     this.lastMs = now;
     this.intervals = 1;
     const next = this.choose(primaries);
@@ -164,7 +165,7 @@ export class Scrub {
   /** Digests the records after a digest entry was applied, before later entries change them. */
   onEntry(state: ReplicaState, { sequence, previous }: Entry): void {
     const { host } = this;
-    if (sequence <= state.blurredUpTo || state.isPartial) return;
+    if (sequence <= state.blurredUpTo || state.isPartial || this.running >= MOST_RUNNING) return;
     const bucket: number = previous;
     // Known damage would end the check of the other buckets.
     const group = this.groupOf(bucket, state).filter((one) => !this.isDamaged(one));

@@ -49,7 +49,7 @@ export class LeavingReplicas {
   /** True if the set stays too small without the server, until new copies are complete. */
   private isUseful(row: LogRow, server: Ordinal): boolean {
     const { draft } = this;
-    if (!draft.isUp(server) || row.replicas.includes(server)) return false;
+    if (!draft.isUp(server) || draft.isFull(server) || row.replicas.includes(server)) return false;
     const returning = learnersOf(row).filter((one) => draft.newBuckets(row, one) === 0);
     return row.replicas.length + returning.length < row.target.length;
   }

@@ -72,7 +72,9 @@ export class NextView {
 
   constructor(private base: View) {
     this.firstEpoch = base.epoch;
-    this.keepers = base.rows.map(({ replicas, target, before }) => {
+    this.keepers = base.rows.map((row) => {
+      const { replicas, target, before } = row;
+      if (learnersOf(row).length === 0) return replicas;
       return [...replicas, ...(before.length > 0 ? before : target)];
     });
     this.logs = new Map(base.logs);
@@ -174,6 +176,10 @@ export class NextView {
     const known = candidates(this.members());
     const all = this.isFounded ? known : known.filter(({ ordinal }) => this.isUp(ordinal));
     return this.full.size === 0 ? all : all.filter(({ ordinal }) => !this.isClosed(ordinal));
+  }
+
+  isFull(server: Ordinal): boolean {
+    return this.full.has(server);
   }
 
   private isClosed(server: Ordinal): boolean {

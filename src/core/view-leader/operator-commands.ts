@@ -30,6 +30,8 @@ interface CommandContext extends RemovalContext {
   readonly change: RebalanceProgress;
   /** Cancels the plan that is due. Returns false if none was. */
   forgetPlan(): boolean;
+  /** Takes the replicas that are to leave out of the targets: see `LeavingReplicas`. */
+  restoreTargets(): void;
   /** Replicas that are to move once their logs are divided. */
   deferred(): number;
 }
@@ -176,6 +178,7 @@ export class OperatorCommands {
    */
   private cancel(): void {
     const { draft, leader } = this;
+    leader.restoreTargets();
     const servers = draft.candidates().length;
     const wanted = replicasWanted(draft);
     const isWhole = draft

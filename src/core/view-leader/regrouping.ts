@@ -147,7 +147,6 @@ export class Regrouping {
 
   /** Leaves all buckets where they are. */
   forgetPlan(): void {
-    this.leaving.restore();
     this.table = [];
   }
 

@@ -172,6 +172,7 @@ export class ViewLeader {
       reports: this.reports,
       change: this.change,
       forgetPlan: () => planner.forgetPlan(),
+      restoreTargets: () => planner.regrouping.leaving.restore(),
       deferred: () => planner.regrouping.deferred,
     });
     for (const { ordinal, state } of view.members.values()) {

@@ -39,16 +39,18 @@ describe('comparison of replicas', () => {
     for (const server of [1, 2, 3]) expect(cluster.node(server).alarms).toEqual([]);
   });
 
-  test('begins no further one while the primary computes a digest', () => {
+  test('is rarer while the primary computes a digest, and at most 16 pile up on a replica', () => {
     const cluster = three();
-    const primary = cluster.node(1);
-    const digest = jest.spyOn(primary, 'digest').mockImplementationOnce(() => undefined);
-    cluster.pass(60_000);
-    expect(digest).toHaveBeenCalledTimes(1);
-    primary.digest(...digest.mock.calls[0]!);
-    digest.mockClear();
-    cluster.pass(1000);
-    expect(digest).toHaveBeenCalledTimes(1);
+    const [primary, secondary] = [1, 2].map((server) => {
+      return jest.spyOn(cluster.node(server), 'digest').mockImplementation(() => undefined);
+    });
+    cluster.pass(120_000);
+    expect(primary).toHaveBeenCalledTimes(2);
+    const tokens = primary!.mock.calls.map(([token]) => token);
+    primary!.mockRestore();
+    for (const token of tokens) cluster.node(1).digest(token, [0]);
+    cluster.pass(200_000);
+    expect(secondary).toHaveBeenCalledTimes(16);
   });
 
   test('names the bucket, the server and the entry where records differ (D7)', () => {

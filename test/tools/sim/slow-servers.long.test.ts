@@ -452,3 +452,25 @@ test.each([-1000, -500, -200, 0, 200, 500, 1500])(
     expect(short).toEqual([0, 0, 0, 0, 0, 0]);
   },
 );
+
+test('a cancelled join is taken back also in the logs that wait for a slow server', () => {
+  const weather = new Weather({ bucketCount: 16 }, 4);
+  const { world } = weather;
+  weather.writeEveryMs = weather.readEveryMs = 50;
+  const { id } = weather.host(4).disk;
+  world.leader.drain(id, false);
+  weather.pass(3000);
+  STUTTER(weather, weather.row.replicas[2]!);
+  weather.pass(1000);
+  world.leader.drain(id, true);
+  during(
+    wrap(Donor.prototype, 'onRequest', () => undefined),
+    () => {
+      weather.pass(4000);
+      expect(world.view.rows.some(({ target }) => target.length === 4)).toBe(true);
+      world.leader.steer({ cancel: true });
+      weather.pass(1000);
+    },
+  );
+  expect(world.view.rows.filter(({ target }) => target.includes(4))).toEqual([]);
+});
