@@ -20,6 +20,7 @@ import { DEFAULT_NAMESPACE, FIRST_ORDERED } from '../../src/core/view/namespace.
 import { NO_VIEW, type View } from '../../src/core/view/view.js';
 import { textOf } from '../../src/tools/checkers/ordered-model.js';
 import type { Cluster } from '../core/cluster.js';
+import * as fc from '../support/properties.js';
 import {
   ALL,
   answerOf,
@@ -229,10 +230,34 @@ describe('the revisions that the lost cluster may have given out', () => {
     expect(ask(watch(7))?.code).toBe(Code.Compacted);
   });
 
-  test('are below the floor, which grows with the age of the backup', () => {
-    const contents = { version: 500, createdMs: 1e12 } as Contents;
-    expect(versionFloorOf(contents, 0)).toBe(500 + 2 ** 36);
-    expect(versionFloorOf(contents, 1e12 + 1000)).toBe(500 + 2 ** 36 + 1e6);
+  test('rise with each restore, of any earlier backup and in any order', () => {
+    const step = fc.record({
+      afterMs: fc.oneof(fc.integer({ min: 1, max: 20_000 }), fc.integer({ min: 1, max: 1e10 })),
+      versionsPerMs: fc.nat(999),
+      restores: fc.option(fc.nat()),
+    });
+    const property = fc.property(fc.array(step), (steps) => {
+      let [version, nowMs] = [0, Date.UTC(2026, 11)];
+      const backups = [{ version, createdMs: nowMs } as Contents];
+      for (const { afterMs, versionsPerMs, restores } of steps) {
+        nowMs += afterMs;
+        version += afterMs * versionsPerMs;
+        backups.push({ version, createdMs: nowMs } as Contents);
+        if (restores === null) continue;
+        const floor = versionFloorOf(backups[restores % backups.length]!, nowMs);
+        expect(floor).toBeGreaterThan(version);
+        version = floor;
+      }
+    });
+    fc.assert(property);
+  });
+
+  test('continue from those of the backup if a clock was wrong', () => {
+    const createdMs = Date.UTC(2026, 11);
+    const floorAt = (version: number, wallMs: number): number =>
+      versionFloorOf({ version, createdMs } as Contents, wallMs);
+    expect(floorAt(500, 0)).toBe(500 + 2 ** 36);
+    expect(floorAt(2 ** 50, createdMs + 1000)).toBe(2 ** 50 + 2 ** 36 + 1e6);
   });
 });
 

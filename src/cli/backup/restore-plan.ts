@@ -11,6 +11,8 @@ import type { Contents, SavedSpace } from './contents.js';
 
 /** More versions than a log gives out in a millisecond. */
 const VERSIONS_PER_MS = 1000;
+/** No cluster gave out a version before this time. */
+const FIRST_MS = Date.UTC(2026, 0);
 /** Covers a clock that is 19 hours late, or the versions that 16 accepted losses skip (D6). */
 const VERSIONS_SPARE = 2 ** 36;
 
@@ -75,10 +77,19 @@ export function refuseOlderCluster({ build, view: saved }: Contents, view: View)
   );
 }
 
-/** Returns a number above all versions and revisions that the backup's cluster can have by now. */
+/**
+ * Returns a number above all versions and revisions that the backup's cluster can have by now. It
+ * depends only on the time, because that cluster may have restored other backups since this one.
+ * If the backup shows that a clock was wrong, it also counts on from the backup's own version.
+ */
 export function versionFloorOf({ version, createdMs }: Contents, wallMs: number): number {
-  const since = Math.max(0, wallMs - createdMs) * VERSIONS_PER_MS;
-  return Math.min(LIMITS.versionFloor, version + since + VERSIONS_SPARE);
+  const isPlausible = createdMs <= wallMs && version <= versionsBetween(FIRST_MS, createdMs);
+  const own = isPlausible ? 0 : version + versionsBetween(createdMs, wallMs) + VERSIONS_SPARE;
+  return Math.min(LIMITS.versionFloor, Math.max(own, versionsBetween(FIRST_MS, wallMs)));
+}
+
+function versionsBetween(fromMs: number, toMs: number): number {
+  return Math.max(0, toMs - fromMs) * VERSIONS_PER_MS;
 }
 
 export function settingsOf({ parameters: saved }: View, { parameters }: View): Settings {

@@ -114,6 +114,29 @@ test('the command of the timer keeps the newest backups, and their age survives 
   expect(await pageOf(cluster.leader)).toMatch(/^kvs_backup_age_seconds \d/m);
 });
 
+test('fencing tokens and versions rise also if the lost cluster had restored an older backup', async () => {
+  const [lost, fresh] = await Promise.all([startCluster(1), startCluster(1)]);
+  const directory = temporaryDirectory();
+  const [older, newer] = [join(directory, 'older'), join(directory, 'newer')];
+  const use = async (cluster: typeof lost): Promise<[number, number]> => {
+    const client = await clientOf(cluster);
+    const { version } = await client.set('k', 'v');
+    return [version, await client.namespace('jobs').withLock('job', ({ token }) => token)];
+  };
+  await run(lost, 'namespace', 'create', 'jobs', '--kind', 'ordered');
+  await use(lost);
+  const weekAgo = jest.spyOn(Date, 'now').mockReturnValue(Date.now() - 7 * 86_400_000);
+  await run(lost, 'backup', older).finally(() => weekAgo.mockRestore());
+  await run(lost, 'backup', newer);
+  await run(lost, 'namespace', 'delete', 'jobs');
+  await run(lost, 'restore', older, '--namespace', 'jobs');
+  const [version, token] = await use(lost);
+  await run(fresh, 'restore', newer);
+  const after = await use(fresh);
+  expect(after[0]).toBeGreaterThan(version);
+  expect(after[1]).toBeGreaterThan(token);
+});
+
 test('a bank keeps its total and its token while a server dies and another joins', async () => {
   const lines: string[] = [];
   await withClusters((create, directory) =>
