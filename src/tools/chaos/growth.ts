@@ -119,7 +119,7 @@ class Change {
       case 'replace':
         await oldest.kill();
         await rm(oldest.directory, { recursive: true });
-        await untilReady(await cluster.addServer(['--listen', listen]));
+        await this.untilReady(await cluster.addServer(['--listen', listen]));
         return this.untilWhole(this.live.length);
       case 'away':
         await this.restart(oldest, 60_000);
@@ -140,8 +140,16 @@ class Change {
     await pause(awayMs);
     server.spawn(['--listen', listen]);
     await server.ready();
-    await untilReady(server);
-    this.note(await this.cluster.status());
+    await this.untilReady(server);
+  }
+
+  private untilReady(server: Daemon): Promise<void> {
+    return waitFor(`${server.name} to be ready`, STEP_MS, async () => {
+      await pause(250);
+      const { ok } = await fetch(`http://${server.ports!.http}/readyz`);
+      this.note(await this.cluster.status());
+      return ok;
+    });
   }
 
   private async untilWhole(servers: number, isRough = false): Promise<void> {
@@ -185,13 +193,6 @@ async function disturb(server: Daemon, kills: boolean): Promise<void> {
   server.signal('SIGSTOP');
   await pause(2000);
   server.signal('SIGCONT');
-}
-
-function untilReady(server: Daemon): Promise<void> {
-  return waitFor(`${server.name} to be ready`, STEP_MS, async () => {
-    await pause(250);
-    return (await fetch(`http://${server.ports!.http}/readyz`)).ok;
-  });
 }
 
 /** Records in no order of keys, whose values are parts of one buffer that does not compress. */
